@@ -1,6 +1,7 @@
 //! What a kernel is created with.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,29 @@ pub struct KernelSpec {
 }
 
 impl KernelSpec {
+    /// The user who has the cluster's own token, and all kernels that name no owner.
+    pub const ADMIN: &str = "admin";
+
+    // The gateway alone writes these into `env`: clients can set only `KERNEL_…`. Stored records thus keep their form.
+    pub const OWNER: &str = "NBOS_OWNER";
+    pub const HOME: &str = "NBOS_HOME";
+    pub const MEMORY_LIMIT: &str = "NBOS_MEMORY_LIMIT";
+
+    /// The user who created the kernel, as a gateway has proven it.
+    pub fn owner(&self) -> &str {
+        self.env.get(Self::OWNER).map_or(Self::ADMIN, String::as_str)
+    }
+
+    /// The directory of the owner's notebooks; the admin has none of their own.
+    pub fn home(&self) -> Option<&Path> {
+        self.env.get(Self::HOME).map(Path::new)
+    }
+
+    /// Bytes of memory for all processes of the owner on one host.
+    pub fn memory_limit(&self) -> Option<u64> {
+        self.env.get(Self::MEMORY_LIMIT)?.parse().ok()
+    }
+
     /// Whom the kernel belongs to, as far as sharing GPUs is concerned: what front ends for many users put into its environment, else
     /// no user in particular.
     pub fn user(&self) -> &str {
