@@ -116,6 +116,10 @@ codes! {
     ConnectionFileUnusable = "NB0150",
     /// a kernelspec cannot be installed or removed
     KernelspecUnusable = "NB0151",
+    /// the helper for isolation cannot start
+    HelperNotStarted = "NB0160",
+    /// the helper for isolation does not serve this node
+    HelperUnreachable = "NB0161",
     /// the mesh cannot listen on its address
     MeshAddressUnusable = "NB0201",
     /// something that is no cluster node connected to the mesh port
@@ -238,6 +242,10 @@ codes! {
     ForeignKernelLost = "NB0430",
     /// a kernel in another language cannot be started
     ForeignNotStarted = "NB0431",
+    /// a kernel's process ran out of memory
+    OutOfMemory = "NB0440",
+    /// a kernel's process cannot be isolated
+    NotIsolated = "NB0441",
     /// the gateway cannot listen on its address
     GatewayAddressUnusable = "NB0501",
     /// token missing or wrong
@@ -465,7 +473,7 @@ codes! {
 impl Code {
     /// Whether a kernel's replica gave it: `NB04xx`.
     pub fn is_of_replica(self) -> bool {
-        (Self::ExecutorLost..=Self::ForeignNotStarted).contains(&self)
+        (Self::ExecutorLost..=Self::NotIsolated).contains(&self)
     }
 }
 
