@@ -232,6 +232,8 @@ codes! {
     GpusNotHeld = "NB0413",
     /// a cell does not say how many GPUs it needs
     GpuCountUnclear = "NB0414",
+    /// A cell of a subshell was cut
+    SubshellCellCut = "NB0415",
     /// memory stays on GPUs that a cell has given back
     GpuMemoryLeft = "NB0420",
     /// background work of a session ended, or stayed on another host
