@@ -466,7 +466,7 @@ fn configuration(names: &[String], shape: &Shape) -> String {
     text
 }
 
-fn free_ports(count: usize) -> Vec<u16> {
+pub(crate) fn free_ports(count: usize) -> Vec<u16> {
     let first = PORTS.start + (std::process::id() % u32::from(PORTS.end - PORTS.start)) as u16;
     let candidates = (first..PORTS.end).chain(PORTS.start..first);
     candidates

@@ -5,7 +5,7 @@
 //! true afterwards. A step that does not end panics with what it waited for, and a failed scenario shows the end of every
 //! node's log. The scenarios are in `tests/scenarios`: t00 the repository itself, t01 and t41 what released versions
 //! promised (`released/`), t10 to t14 a session and its front ends, t15 to t19 its state, t20 the command line, t30 to t45 faults, t50 to t58 GPUs,
-//! moves, hosts, loads and starts, t60 bad input, t70 the corpus, t90 regressions. `tests/model` is a model check.
+//! moves, hosts, loads and starts, t60 bad input, t62 and t63 isolation, t70 the corpus, t90 regressions. `tests/model` is a model check.
 
 mod apart;
 mod client;
@@ -31,6 +31,7 @@ mod sample;
 mod seed;
 mod trace;
 mod wait;
+mod walled;
 mod wire;
 
 pub use apart::serves_as_up;
@@ -54,4 +55,5 @@ pub use sample::{Sample, facts, millis, root};
 pub use seed::Seed;
 pub use trace::Trace;
 pub use wait::{LONG, SHORT, eventually, holds, within};
+pub use walled::Walled;
 pub use wire::{Heard, Wire, answer_to_plain_text};

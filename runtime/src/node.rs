@@ -295,7 +295,14 @@ impl Boot<'_> {
     fn files(&self, register: Register, objects: Objects, mesh: &Mesh, control: &ControlHandle) -> Files {
         let control = control.clone();
         let hosts = Arc::new(move || control.view().hosts.keys().cloned().collect::<Vec<_>>());
-        Files::new(register, objects, mesh.clone(), self.paths.projects(), hosts)
+        Files::new(
+            register,
+            objects,
+            mesh.clone(),
+            self.paths.projects(),
+            hosts,
+            self.config.kernel.links(),
+        )
     }
 
     /// The zygote, and the kernels started ahead.
@@ -348,6 +355,9 @@ impl Boot<'_> {
         let is_apart = !self.table.mesh.ip().is_loopback();
         let takes_files = self.config.kernel.take_files.unwrap_or(is_apart);
         let mut options = nbos_python::Options {
+            host: self.table.name.clone(),
+            state: self.paths.state().to_owned(),
+            notebooks: self.config.gateway.notebooks.clone().unwrap_or_else(|| ".".into()),
             store_has_credentials: self.config.objects.s3.is_some(),
             projects: takes_files.then(|| self.paths.projects()),
             environments: Some(Environments {

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use nbos_isolation::Links;
 use nbos_mesh::{Mesh, NodeName, PeerState};
 use nbos_objects::{BlobId, Objects};
 use parking_lot::Mutex;
@@ -60,6 +61,7 @@ struct Inner {
     objects: Objects,
     mesh: Mesh,
     names: Names,
+    links: Links,
     marks: Marks,
     workers: Workers,
     /// The version of each file that this host has in its directories.
@@ -95,13 +97,21 @@ struct Lacks {
 
 impl Files {
     /// `projects` has the directories of sessions that were given none.
-    pub fn new(register: Register, objects: Objects, mesh: Mesh, projects: PathBuf, hosts: Hosts) -> Self {
+    pub fn new(
+        register: Register,
+        objects: Objects,
+        mesh: Mesh,
+        projects: PathBuf,
+        hosts: Hosts,
+        links: Links,
+    ) -> Self {
         Self(Arc::new(Inner {
             register,
             objects,
             mesh,
             names: Names { projects },
-            marks: Marks::default(),
+            links,
+            marks: Marks::new(links),
             workers: Workers::default(),
             had: Mutex::default(),
             folders: Mutex::default(),
@@ -456,7 +466,7 @@ impl Files {
             .collect();
         let last: RefCell<Option<(BlobId, Bytes)>> = RefCell::new(None);
         let content = |piece: &Piece| self.content(piece, &last);
-        let placer = match Placer::new(folder, folders, &self.0.workers, &content) {
+        let placer = match Placer::new(folder, self.links(), folders, &self.0.workers, &content) {
             Ok(placer) => placer,
             Err(error) => {
                 let all = wanted.into_iter().map(|(name, _)| (name, Some(error.to_string())));
@@ -510,6 +520,10 @@ impl Files {
         let is_up = |host: &NodeName| matches!(self.0.mesh.peer_state(host), PeerState::Up { .. });
         let (up, away): (Vec<_>, Vec<_>) = others.partition(is_up);
         [up, away].concat()
+    }
+
+    pub(crate) fn links(&self) -> Links {
+        self.0.links
     }
 
     pub(crate) fn objects(&self) -> &Objects {

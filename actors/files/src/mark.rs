@@ -7,14 +7,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use nbos_isolation::Links;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::name::{Name, Names};
+use crate::place::open_plain;
 
 /// Begins the names of files that nbos puts beside those of users.
 pub(crate) const PREFIX: &str = ".nbos-";
@@ -40,24 +42,33 @@ pub(crate) enum Sight {
 /// What this host knows of marks.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
+    links: Links,
     own: Mutex<BTreeMap<PathBuf, String>>,
     /// Marks that were found here count for good, also when they are deleted.
     found: Mutex<BTreeSet<Mark>>,
 }
 
 impl Marks {
+    pub(crate) fn new(links: Links) -> Self {
+        Self {
+            links,
+            ..Self::default()
+        }
+    }
+
     /// The mark of a directory, which is there when this returns.
     pub(crate) fn of(&self, folder: &Path, names: &Names) -> io::Result<Mark> {
+        let at = self.links.existing(folder)?;
         let mut own = self.own.lock();
         let name = match own.get(folder) {
             Some(name) => name.clone(),
             None => {
-                let name = existing(folder)?.unwrap_or_else(|| format!("{PREFIX}{}", uuid::Uuid::new_v4().simple()));
+                let name = existing(&at)?.unwrap_or_else(|| format!("{PREFIX}{}", uuid::Uuid::new_v4().simple()));
                 own.insert(folder.to_owned(), name.clone());
                 name
             }
         };
-        let place = folder.join(&name);
+        let place = at.join(&name);
         if fs::symlink_metadata(&place).is_err() {
             // After `git clean` and the like it is made again with the name that other hosts know.
             let made = OpenOptions::new().write(true).create_new(true).mode(0o444).open(place);
@@ -125,7 +136,8 @@ fn is_original(place: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(place) else {
         return false;
     };
-    found.is_file() && fs::read_to_string(place).is_ok_and(|inode| inode == found.ino().to_string())
+    let content = || io::read_to_string(open_plain(place)?.take(DIGITS as u64));
+    found.is_file() && content().is_ok_and(|inode| inode == found.ino().to_string())
 }
 
 #[cfg(test)]

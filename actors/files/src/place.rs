@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use nbos_isolation::{Anchored, Links};
 use nix::fcntl::{AT_FDCWD, OFlag, posix_fallocate};
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
@@ -21,6 +22,9 @@ use crate::entry::{Entry, Kind, Piece, Stamp, is_missing};
 use crate::index::{KEPT, Known};
 use crate::mark::PREFIX;
 use crate::workers::Workers;
+
+/// A link or a pipe may have taken the place of a file since it was looked at.
+const PLAIN: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_NONBLOCK);
 
 /// What became of a file.
 #[derive(Debug)]
@@ -36,6 +40,7 @@ pub(crate) enum Placed {
 /// Writes below one directory.
 pub(crate) struct Placer<'a> {
     root: &'a Path,
+    links: Links,
     device: u64,
     workers: &'a Workers,
     content: &'a dyn Fn(&Piece) -> io::Result<Bytes>,
@@ -47,13 +52,15 @@ pub(crate) struct Placer<'a> {
 impl<'a> Placer<'a> {
     pub(crate) fn new(
         root: &'a Path,
+        links: Links,
         folders: BTreeSet<PathBuf>,
         workers: &'a Workers,
         content: &'a dyn Fn(&Piece) -> io::Result<Bytes>,
     ) -> io::Result<Self> {
         Ok(Self {
             root,
-            device: fs::metadata(root)?.dev(),
+            links,
+            device: fs::metadata(&links.existing(root)?)?.dev(),
             workers,
             content,
             folders,
@@ -80,7 +87,7 @@ impl<'a> Placer<'a> {
         for (path, known) in folders.iter().rev() {
             if fs::symlink_metadata(path).is_ok_and(|found| found.is_dir()) {
                 // It may belong to another account.
-                let _ = fs::set_permissions(path, Permissions::from_mode(known.entry.mode));
+                let _ = self.set_mode(path, known.entry.mode);
             }
         }
         placed
@@ -109,20 +116,18 @@ impl<'a> Placer<'a> {
             return self.remove(path, known).map(|()| Placed::Here);
         }
         self.make_parents(path)?;
-        let found = found_at(path)?;
-        let Some(found) = found else {
-            return self.replace(path, None, known).map(|()| Placed::Here);
+        let at = self.links.entry(path)?;
+        let Some(found) = found_at(&at)? else {
+            return self.replace(&at, None, known).map(|()| Placed::Here);
         };
         let is_here = match &entry.kind {
             Kind::Folder => found.is_dir(),
-            Kind::Link(target) => {
-                found.is_symlink() && fs::read_link(path)?.as_os_str().as_bytes() == target.as_slice()
-            }
+            Kind::Link(target) => found.is_symlink() && fs::read_link(&at)?.as_os_str().as_bytes() == target.as_slice(),
             _ => found.is_file() && entry.stamp.is_of(&found),
         };
         if is_here {
             if found.is_file() && found.permissions().mode() & 0o777 != entry.mode {
-                fs::set_permissions(path, Permissions::from_mode(entry.mode))?;
+                self.set_mode(path, entry.mode)?;
             }
             return Ok(Placed::Here);
         }
@@ -130,7 +135,11 @@ impl<'a> Placer<'a> {
         {
             return Ok(Placed::Changing);
         }
-        self.replace(path, Some(&found), known).map(|()| Placed::Here)
+        self.replace(&at, Some(&found), known).map(|()| Placed::Here)
+    }
+
+    fn set_mode(&self, path: &Path, mode: u32) -> io::Result<()> {
+        fs::set_permissions(&self.links.existing(path)?, Permissions::from_mode(mode))
     }
 
     /// Every directory on the way must be one, on the same disk.
@@ -142,7 +151,7 @@ impl<'a> Placer<'a> {
             let found = match found_at(&folder)? {
                 Some(found) => found,
                 None => {
-                    DirBuilder::new().create(&folder)?;
+                    DirBuilder::new().create(&self.links.entry(&folder)?)?;
                     fs::symlink_metadata(&folder)?
                 }
             };
@@ -165,6 +174,7 @@ impl<'a> Placer<'a> {
                 return Ok(()); // a link leads elsewhere
             }
         }
+        let path = &self.links.entry(path)?;
         let found = fs::symlink_metadata(path)?;
         if found.is_dir() {
             // It may hold what the index does not have.
@@ -185,14 +195,11 @@ impl<'a> Placer<'a> {
         }
         if let (Kind::File(pieces), Some(found)) = (&entry.kind, found.filter(|found| found.is_file())) {
             if !is_known(found, known) && self.holds(path, found, pieces)? {
-                return mark(&File::open(path)?, entry);
+                return mark(&open_plain(path)?, entry);
             }
             // Variables that came from elsewhere have it open or mapped, and are to see the new content.
             if is_known(found, known) && self.is_open(found) {
-                let file = OpenOptions::new()
-                    .write(true)
-                    .custom_flags(OFlag::O_NOFOLLOW.bits())
-                    .open(path)?;
+                let file = OpenOptions::new().write(true).custom_flags(PLAIN.bits()).open(path)?;
                 reserve(&file, found, entry.stamp.size)?;
                 return self.write(&file, entry, pieces);
             }
@@ -233,7 +240,7 @@ impl<'a> Placer<'a> {
         if found.len() != pieces.iter().map(|piece| u64::from(piece.size)).sum::<u64>() {
             return Ok(false);
         }
-        let mut file = File::open(path)?;
+        let mut file = open_plain(path)?;
         for piece in pieces {
             let mut there = vec![0; piece.size as usize];
             file.read_exact(&mut there)?;
@@ -255,16 +262,14 @@ impl<'a> Placer<'a> {
         if !self.folders.contains(folder) || mode & 0o300 == 0o300 {
             return None;
         }
-        fs::set_permissions(folder, Permissions::from_mode(mode | 0o300)).ok()?;
-        Some(OpenFolder {
-            path: folder.to_owned(),
-            mode,
-        })
+        let path = self.links.existing(folder).ok()?;
+        fs::set_permissions(&path, Permissions::from_mode(mode | 0o300)).ok()?;
+        Some(OpenFolder { path, mode })
     }
 }
 
 struct OpenFolder {
-    path: PathBuf,
+    path: Anchored,
     mode: u32,
 }
 
@@ -272,6 +277,10 @@ impl Drop for OpenFolder {
     fn drop(&mut self) {
         let _ = fs::set_permissions(&self.path, Permissions::from_mode(self.mode));
     }
+}
+
+pub(crate) fn open_plain(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).custom_flags(PLAIN.bits()).open(path)
 }
 
 fn found_at(path: &Path) -> io::Result<Option<Metadata>> {

@@ -97,8 +97,14 @@ impl Hosts {
         let wanted = news.map(|(name, known)| (names.path(name), known.clone())).collect();
         self.brought[host] = self.index.version();
         let content = |piece: &Piece| Ok(self.content[&piece.chunk].clone());
-        let placer =
-            Placer::new(&root, BTreeSet::from([root.join("r")]), &self.workers, &content).expect("a directory");
+        let placer = Placer::new(
+            &root,
+            nbos_isolation::Links::Refused,
+            BTreeSet::from([root.join("r")]),
+            &self.workers,
+            &content,
+        )
+        .expect("a directory");
         let placed = placer.put_all(wanted);
         placed
             .into_iter()

@@ -1,22 +1,21 @@
 //! Tells all hosts what has changed in a directory of this one.
 
-use std::fs::OpenOptions;
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
+use nbos_isolation::Links;
 use nbos_objects::BlobId;
 use nbos_protocol::Refusal;
 use nbos_python::{CHUNK_BYTES, Chunks};
-use nix::fcntl::OFlag;
 
-use crate::entry::{Entry, Kind, Piece};
+use crate::entry::{Entry, Kind, Piece, is_missing};
 use crate::files::{Files, blocking};
 use crate::index::{Change, Put};
 use crate::mark::Mark;
 use crate::name::Name;
+use crate::place::open_plain;
 
 /// Files up to this size share chunks: a thousand small ones are a few chunks.
 const SMALL: u64 = 256 << 10;
@@ -131,10 +130,19 @@ impl Files {
     fn look(&self, folder: &Path, paths: Vec<PathBuf>) -> io::Result<(Mark, Vec<Change>, Vec<Unread>)> {
         let mark = self.mark(folder)?;
         let (mut changes, mut unread) = (Vec::new(), Vec::new());
-        for path in paths {
+        // A kernel's process names the paths, and its user can make it name any.
+        let is_inside = |path: &PathBuf| {
+            path.strip_prefix(folder)
+                .is_ok_and(|below| below.components().all(|step| step != Component::ParentDir))
+        };
+        for path in paths.into_iter().filter(is_inside) {
             let name = self.name(&path);
             let (known, had) = self.known(&name);
-            let Ok(Some(entry)) = Entry::at(&path) else {
+            let found = match self.links().entry(&path) {
+                Err(error) if is_missing(&error) => Ok(Some(Entry::default())),
+                at => at.and_then(|at| Entry::at(&at)),
+            };
+            let Ok(Some(entry)) = found else {
                 continue;
             };
             if known.map_or(entry.kind == Kind::Gone, |known| entry.is(&known)) {
@@ -177,9 +185,9 @@ impl Files {
             }
         }
         let jobs = jobs(&files).into_iter().map(|parts| {
-            let (chunks, waits) = (chunks.clone(), Arc::clone(waits));
+            let (chunks, waits, links) = (chunks.clone(), Arc::clone(waits), self.links());
             async move {
-                let (content, pieces) = blocking(move || read(&parts)).await;
+                let (content, pieces) = blocking(move || read(&parts, links)).await;
                 let Some((id, content)) = content else {
                     return Ok((None, pieces));
                 };
@@ -260,12 +268,12 @@ fn jobs(files: &[Unread]) -> Vec<Vec<Part>> {
 }
 
 /// A chunk with these parts, unless nothing is in them.
-fn read(parts: &[Part]) -> (Option<(BlobId, Vec<u8>)>, Pieces) {
+fn read(parts: &[Part], links: Links) -> (Option<(BlobId, Vec<u8>)>, Pieces) {
     let mut content = Vec::new();
     let mut found = Vec::new();
     for part in parts {
         let before = content.len();
-        let read = read_part(part, &mut content);
+        let read = read_part(part, links, &mut content);
         if read.is_err() {
             content.truncate(before);
         }
@@ -281,13 +289,8 @@ fn read(parts: &[Part]) -> (Option<(BlobId, Vec<u8>)>, Pieces) {
     ((!content.is_empty()).then_some((chunk, content)), pieces)
 }
 
-fn read_part(part: &Part, content: &mut Vec<u8>) -> io::Result<usize> {
-    // What has taken the file's place since may be a pipe.
-    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
-    let mut file = OpenOptions::new()
-        .read(true)
-        .custom_flags(flags.bits())
-        .open(&part.path)?;
+fn read_part(part: &Part, links: Links, content: &mut Vec<u8>) -> io::Result<usize> {
+    let mut file = open_plain(&links.entry(&part.path)?)?;
     file.seek(SeekFrom::Start(part.at))?;
     content.reserve(part.size as usize);
     file.take(part.size).read_to_end(content)

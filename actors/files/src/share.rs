@@ -63,12 +63,13 @@ impl Files {
             if !fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir()) {
                 continue;
             }
-            for entry in fs::read_dir(&path).into_iter().flatten().flatten() {
+            let entries = self.links().existing(&path).and_then(|dir| fs::read_dir(&dir));
+            for entry in entries.into_iter().flatten().flatten() {
                 let name = entry.file_name();
                 let name = name.to_string_lossy();
                 if name == CHECKPOINTS || !name.starts_with('.') && !LEFT_OUT.contains(&&*name) {
-                    open.push(entry.path());
-                    all.insert(entry.path());
+                    open.push(path.join(entry.file_name()));
+                    all.insert(path.join(entry.file_name()));
                 }
             }
         }

@@ -224,19 +224,20 @@ impl State {
             within: Duration::from_secs(host.options.gpu_wait),
             terms: Terms::Firm,
         };
-        let asked = spec.env.get("KERNEL_WORKING_DIR").or(spec.path.as_ref());
-        let asked = asked.map(std::path::PathBuf::from).filter(|path| path.is_dir());
+        let cwd = host
+            .options
+            .directory_of(identity.kernel, spec, std::path::Path::is_dir);
         let start = Start {
             number: self.processes,
             name,
             kernel,
-            common_env: host.options.env.clone(),
+            options: host.options.clone(),
             own_env: spec.env.clone(),
-            cwd: asked.or_else(|| host.options.working_dir.clone()),
+            owner: nbos_python::Owner::of(spec, cwd.as_deref()),
+            cwd,
             gpus: (spec.gpus > 0).then(|| (host.gpus.clone(), request)),
             guard: host.guard.clone(),
             below: services.sockets.clone(),
-            store_has_credentials: host.options.store_has_credentials,
         };
         let myself = self.myself.clone();
         let sink = Arc::new(move |flow| drop(myself.cast(Message::Process(flow))));

@@ -1,23 +1,26 @@
-//! Where one process and its node find each other: a connection file, and free ports of this machine.
+//! Where one process and its node find each other: a connection file, and free ports of this machine or sockets in files.
 
-use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
+use nbos_python::{Enclosure, ProcessDir};
 use serde_json::json;
+use tokio::net::TcpStream;
 use uuid::Uuid;
 
-/// The end of what a process wrote that people are shown.
-const TAIL: usize = 2_000;
+/// Between two attempts to reach a process that does not listen yet.
+const DIAL_PAUSE: Duration = Duration::from_millis(40);
 
 /// A private directory of one process. It goes with the process.
 pub(crate) struct Place {
-    dir: PathBuf,
+    pub(crate) dir: ProcessDir,
     pub(crate) file: PathBuf,
     pub(crate) key: String,
     pub(crate) ports: Ports,
+    is_in_files: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -30,49 +33,48 @@ pub(crate) struct Ports {
 }
 
 impl Place {
-    /// TCP, since not every kernel can use sockets in files; the key keeps others out.
-    pub(crate) fn make(below: &Path, kernel_name: &str) -> io::Result<Self> {
-        let dir = below.join(&Uuid::new_v4().simple().to_string()[..12]);
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        let (file, key, ports) = (dir.join("connection.json"), Uuid::new_v4().to_string(), Ports::free()?);
+    /// TCP, since not every kernel can use sockets in files. An isolated kernel has to: the key keeps others from sending it code, but any
+    /// account could subscribe to its outputs at a port.
+    pub(crate) fn make(below: &Path, kernel_name: &str, enclosure: Option<&Arc<Enclosure>>) -> io::Result<Self> {
+        let (dir, is_in_files) = (ProcessDir::create(below, enclosure)?, enclosure.is_some());
+        let (key, ports) = (Uuid::new_v4().to_string(), Ports::free()?);
+        let (transport, ip) = if is_in_files {
+            ("ipc", dir.path("k").display().to_string())
+        } else {
+            ("tcp", "127.0.0.1".to_owned())
+        };
         let content = json!({
-            "transport": "tcp", "ip": "127.0.0.1", "key": key, "signature_scheme": "hmac-sha256", "kernel_name": kernel_name,
+            "transport": transport, "ip": ip, "key": key, "signature_scheme": "hmac-sha256", "kernel_name": kernel_name,
             "shell_port": ports.shell, "iopub_port": ports.iopub, "stdin_port": ports.stdin,
             "control_port": ports.control, "hb_port": ports.heartbeat,
         });
-        let open = fs::OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&file)?;
-        serde_json::to_writer(open, &content)?;
-        Ok(Self { dir, file, key, ports })
+        let file = dir.write("connection.json", &content)?;
+        Ok(Self {
+            dir,
+            file,
+            key,
+            ports,
+            is_in_files,
+        })
     }
 
-    /// A file for what the process writes to its standard streams.
-    pub(crate) fn log(&self) -> io::Result<fs::File> {
-        let mut options = fs::OpenOptions::new();
-        options.create(true).append(true).mode(0o600).open(self.dir.join("log"))
-    }
-
-    /// Why a process ended, with the end of what it wrote on lines of its own: users read the first one.
-    pub(crate) fn with_log(&self, why: &str) -> String {
-        let text = fs::read(self.dir.join("log")).unwrap_or_default();
-        let tail = String::from_utf8_lossy(&text[text.len().saturating_sub(TAIL)..])
-            .trim()
-            .to_owned();
-        if tail.is_empty() {
-            why.to_owned()
-        } else {
-            format!("{why}\n{tail}")
+    /// The endpoint of a port, once the process listens there: ZMQ's own attempts become rare while a slow kernel starts.
+    pub(crate) async fn endpoint(&self, port: u16) -> String {
+        loop {
+            let found = if self.is_in_files {
+                // Jupyter joins path and port with a dash; a kernel that was written for TCP uses a colon.
+                ['-', ':']
+                    .iter()
+                    .find_map(|joint| self.dir.endpoint(&format!("k{joint}{port}")).ok())
+            } else {
+                let dialled = TcpStream::connect(("127.0.0.1", port)).await;
+                dialled.ok().map(|_| format!("tcp://127.0.0.1:{port}"))
+            };
+            match found {
+                Some(endpoint) => return endpoint,
+                None => tokio::time::sleep(DIAL_PAUSE).await,
+            }
         }
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        // Best effort: what holds it goes with the node anyway.
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 

@@ -1,19 +1,15 @@
 //! One process of a foreign kernel: its GPUs leased, started, connected, fed and ended.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_gpu::{Gpus, Lease, LeaseRequest};
 use nbos_protocol::{Channel, InstalledKernel, JupyterMessage};
-use nbos_python::{Guard, Signer, interrupt_group, kill_group, withhold};
+use nbos_python::{Enclosure, Guard, Options, Owner, Process, Program, Remote, Signer};
 use serde_json::json;
-use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -24,9 +20,6 @@ use crate::place::Place;
 
 /// Julia compiles for half a minute before it answers, on a machine with other work.
 const START_WITHIN: Duration = Duration::from_secs(90);
-
-/// Between two attempts to reach a process that does not listen yet.
-const DIAL_PAUSE: Duration = Duration::from_millis(40);
 
 /// Pause before a kernel that has not been heard on iopub is asked again, doubled each time.
 const FIRST_NUDGE: Duration = Duration::from_millis(20);
@@ -45,7 +38,7 @@ const MAX_WAITING: usize = 1_024;
 const RENEW_EVERY: Duration = Duration::from_secs(3);
 
 /// From the end of a process's sockets to its own.
-const END_WITHIN: Duration = Duration::from_millis(200);
+const END_WITHIN: Duration = Duration::from_secs(2);
 
 const ENDED_ON_PURPOSE: &str = "it was ended on purpose";
 
@@ -55,8 +48,8 @@ pub(crate) struct Start {
     pub(crate) number: u64,
     pub(crate) name: String,
     pub(crate) kernel: InstalledKernel,
-    /// Variables of all kernels; those of the kernelspec come on top.
-    pub(crate) common_env: BTreeMap<String, String>,
+    /// They have the variables of all kernels; those of the kernelspec come on top.
+    pub(crate) options: Options,
     /// The kernel's own, which come last.
     pub(crate) own_env: BTreeMap<String, String>,
     pub(crate) cwd: Option<PathBuf>,
@@ -65,7 +58,7 @@ pub(crate) struct Start {
     pub(crate) guard: Guard,
     /// Where its private directory is made.
     pub(crate) below: PathBuf,
-    pub(crate) store_has_credentials: bool,
+    pub(crate) owner: Owner,
 }
 
 pub(crate) struct Flow {
@@ -97,7 +90,7 @@ pub(crate) struct Handle {
     shell: mpsc::Sender<JupyterMessage>,
     control: mpsc::Sender<JupyterMessage>,
     stdin: mpsc::Sender<JupyterMessage>,
-    pid: Arc<OnceLock<u32>>,
+    remote: Arc<OnceLock<Remote>>,
     killed: CancellationToken,
 }
 
@@ -112,18 +105,21 @@ impl Handle {
             // Clients do not write to iopub.
             Channel::Iopub => return true,
         };
+        if let Some(remote) = self.remote.get() {
+            remote.gets_work();
+        }
         sender.try_send(message).is_ok()
     }
 
     /// `SIGINT` to the process and what it has started, as Jupyter sends it.
     pub(crate) fn interrupt(&self) {
-        if let Some(pid) = self.pid.get() {
-            interrupt_group(pid.cast_signed());
+        if let Some(remote) = self.remote.get() {
+            remote.interrupt();
         }
     }
 
     pub(crate) fn pid(&self) -> Option<u32> {
-        self.pid.get().copied()
+        self.remote.get().map(Remote::pid)
     }
 }
 
@@ -138,13 +134,13 @@ pub(crate) fn spawn(start: Start, sink: Sink) -> Handle {
     let (shell, shell_inbox) = mpsc::channel(MAX_WAITING);
     let (control, control_inbox) = mpsc::channel(MAX_WAITING);
     let (stdin, stdin_inbox) = mpsc::channel(MAX_WAITING);
-    let (pid, killed) = (Arc::new(OnceLock::new()), CancellationToken::new());
+    let (remote, killed) = (Arc::new(OnceLock::new()), CancellationToken::new());
     let handle = Handle {
         number: start.number,
         shell,
         control,
         stdin,
-        pid: Arc::clone(&pid),
+        remote: Arc::clone(&remote),
         killed: killed.clone(),
     };
     let outlet = Outlet {
@@ -154,7 +150,7 @@ pub(crate) fn spawn(start: Start, sink: Sink) -> Handle {
     };
     let inboxes = [shell_inbox, control_inbox, stdin_inbox];
     nbos_supervision::spawn(async move {
-        let why = live(start, inboxes, &outlet, &pid, &killed).await;
+        let why = live(start, inboxes, &outlet, &remote, &killed).await;
         outlet.tell(Event::Ended { why });
     });
     handle
@@ -212,7 +208,7 @@ async fn live(
     start: Start,
     inboxes: [mpsc::Receiver<JupyterMessage>; 3],
     outlet: &Outlet,
-    pid: &OnceLock<u32>,
+    remote: &OnceLock<Remote>,
     killed: &CancellationToken,
 ) -> String {
     let held = match &start.gpus {
@@ -225,19 +221,13 @@ async fn live(
             () = killed.cancelled() => return ENDED_ON_PURPOSE.to_owned(),
         },
     };
-    let place = match Place::make(&start.below, &start.name) {
-        Ok(place) => place,
-        Err(error) => return format!("its connection file cannot be made: {error}"),
-    };
-    let mut child = match launch(&start, &place, held.as_ref()) {
-        Ok(child) => child,
+    let (place, mut child) = match launch(&start, held.as_ref()).await {
+        Ok(launched) => launched,
         Err(why) => return why,
     };
-    let Some(id) = child.id() else {
-        return "it ended at once".to_owned();
-    };
-    let _ = pid.set(id);
-    start.guard.watch(id).await;
+    let id = child.id();
+    let _ = remote.set(child.remote());
+    start.guard.watch_process(&child).await;
     // From now on: a slow start takes longer than the lease.
     let lease = async {
         match &held {
@@ -248,53 +238,63 @@ async fn live(
     let why = tokio::select! {
         why = lease => why,
         // The sockets of a process that died may close before its end is seen, which says more.
-        why = serve(&place, inboxes, outlet, held.as_ref()) => match tokio::time::timeout(END_WITHIN, child.wait()).await {
-            Ok(status) => told(status),
-            Err(_) => why,
-        },
-        status = child.wait() => told(status),
+        why = serve(&place, inboxes, outlet, held.as_ref()) => tokio::time::timeout(END_WITHIN, child.wait()).await.unwrap_or(why),
+        status = child.wait() => status,
         () = killed.cancelled() => ENDED_ON_PURPOSE.to_owned(),
     };
-    kill_group(id.cast_signed());
-    let _ = child.wait().await;
+    child.end().await;
     start.guard.forget(id).await;
     drop(held);
-    place.with_log(&why)
+    place.dir.above_log(why)
 }
 
-fn told(status: std::io::Result<std::process::ExitStatus>) -> String {
-    status.map_or_else(|error| error.to_string(), |status| status.to_string())
-}
-
-fn launch(start: &Start, place: &Place, held: Option<&Held>) -> Result<Child, String> {
-    let broken = |error: std::io::Error| format!("its log cannot be opened: {error}");
-    let log: File = place.log().map_err(broken)?;
-    let log_again = log.try_clone().map_err(broken)?;
-    let argv = arguments(&start.kernel, &place.file);
-    let mut command = Command::new(&argv[0]);
-    withhold(&mut command, start.store_has_credentials);
-    command
-        .args(&argv[1..])
-        .envs(&start.common_env)
-        .envs(start.kernel.env.iter().map(|(name, value)| (name, expanded(value))))
-        .envs(&start.own_env);
+async fn launch(start: &Start, held: Option<&Held>) -> Result<(Place, Process), String> {
+    let enclosure = start.options.is_isolated().then(|| enclosure(start)).transpose()?;
+    let place = Place::make(&start.below, &start.name, enclosure.as_ref())
+        .map_err(|error| format!("its connection file cannot be made: {error}"))?;
+    let mut env = start.options.env.clone();
+    env.extend(
+        start
+            .kernel
+            .env
+            .iter()
+            .map(|(name, value)| (name.clone(), expanded(value))),
+    );
+    env.extend(start.own_env.clone());
     if let Some(held) = held {
         let uuids: Vec<&str> = held.lease.devices.iter().map(|device| device.uuid.as_str()).collect();
-        command
-            .env("CUDA_VISIBLE_DEVICES", uuids.join(","))
-            .env("NBOS_GPUS", uuids.join(","));
+        env.extend(["CUDA_VISIBLE_DEVICES", "NBOS_GPUS"].map(|name| (name.to_owned(), uuids.join(","))));
     }
-    if let Some(cwd) = start.cwd.as_ref().filter(|cwd| cwd.is_dir()) {
-        command.current_dir(cwd);
+    let program = Program {
+        argv: arguments(&start.kernel, &place.file)
+            .into_iter()
+            .map(Into::into)
+            .collect(),
+        env: env
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect(),
+        cwd: start.cwd.clone().filter(|cwd| cwd.is_dir()),
+        store_has_credentials: start.options.store_has_credentials,
+    };
+    let process = Process::start(program, &place.dir, enclosure.as_ref()).await?;
+    Ok((place, process))
+}
+
+/// The owner's enclosure, which shows the kernelspec and its program.
+fn enclosure(start: &Start) -> Result<Arc<Enclosure>, String> {
+    let mut enclosure = Enclosure::new(&start.options, &start.owner, &start.below)?;
+    enclosure.show(Path::new(&start.kernel.dir));
+    let program = &arguments(&start.kernel, Path::new(""))[0];
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    // An absolute path takes the place of the directory that it is joined to.
+    if let Some(program) = std::env::split_paths(&path)
+        .map(|dir| dir.join(program))
+        .find(|file| file.is_file())
+    {
+        enclosure.show_program(&program);
     }
-    command
-        .stdin(Stdio::null())
-        .stdout(log)
-        .stderr(log_again)
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| format!("`{}` does not run: {error}", argv[0]))
+    Ok(Arc::new(enclosure))
 }
 
 /// The command line, with what Jupyter fills in.
@@ -362,28 +362,22 @@ async fn serve(
         why = both_ways(Channel::Shell, sockets.shell, &signer, outlet, shell) => why,
         why = both_ways(Channel::Control, sockets.control, &signer, outlet, control) => why,
         why = both_ways(Channel::Stdin, sockets.stdin, &signer, outlet, stdin) => why,
-        why = outputs(sockets.iopub, &signer, outlet) => why,
+        why = outputs(sockets.iopub, place, &signer, outlet) => why,
     }
 }
 
 async fn connect(place: &Place, signer: &Signer) -> Result<Sockets, String> {
     let ports = place.ports;
-    // ZMQ's own attempts become rare while a slow kernel starts.
-    for port in [ports.shell, ports.iopub, ports.stdin, ports.control] {
-        while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
-            tokio::time::sleep(DIAL_PAUSE).await;
-        }
-    }
     let identity = Uuid::new_v4().simple().to_string();
     let mut sockets = Sockets {
-        shell: dealer(ports.shell, &identity).await?,
-        control: dealer(ports.control, &identity).await?,
+        shell: dealer(&place.endpoint(ports.shell).await, &identity).await?,
+        control: dealer(&place.endpoint(ports.control).await, &identity).await?,
         // Kernels ask for input at the identity that sent the cell.
-        stdin: dealer(ports.stdin, &identity).await?,
+        stdin: dealer(&place.endpoint(ports.stdin).await, &identity).await?,
         iopub: SubSocket::new(),
     };
     let broken = |error: zeromq::ZmqError| error.to_string();
-    let iopub = format!("tcp://127.0.0.1:{}", ports.iopub);
+    let iopub = place.endpoint(ports.iopub).await;
     sockets.iopub.connect(&iopub).await.map_err(broken)?;
     sockets.iopub.subscribe("").await.map_err(broken)?;
     // From the first output that is heard on, none is lost.
@@ -409,15 +403,14 @@ async fn connect(place: &Place, signer: &Signer) -> Result<Sockets, String> {
     Ok(sockets)
 }
 
-async fn dealer(port: u16, identity: &str) -> Result<DealerSocket, String> {
+async fn dealer(endpoint: &str, identity: &str) -> Result<DealerSocket, String> {
     let mut options = SocketOptions::default();
     let identity = identity
         .parse()
         .map_err(|error| format!("a socket's identity is not valid: {error}"))?;
     options.peer_identity(identity);
     let mut socket = DealerSocket::with_options(options);
-    let endpoint = format!("tcp://127.0.0.1:{port}");
-    socket.connect(&endpoint).await.map_err(|error| error.to_string())?;
+    socket.connect(endpoint).await.map_err(|error| error.to_string())?;
     Ok(socket)
 }
 
@@ -457,8 +450,9 @@ async fn both_ways(
     tokio::select! { why = reader => why, why = writer => why }
 }
 
-async fn outputs(mut socket: SubSocket, signer: &Signer, outlet: &Outlet) -> String {
+async fn outputs(mut socket: SubSocket, place: &Place, signer: &Signer, outlet: &Outlet) -> String {
     loop {
+        place.dir.trim_log();
         match socket.recv().await {
             Ok(zmq) => pass(Channel::Iopub, zmq, signer, outlet).await,
             Err(error) => return format!("its iopub socket broke: {error}"),

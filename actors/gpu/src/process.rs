@@ -8,10 +8,11 @@ use crate::GpuProcess;
 const MOST_PARENTS: usize = 64;
 
 /// Processes that use a device without a lease. Where no session may have memory, that is every process with more than a context there, and
-/// else those that this node has not started.
+/// else those that neither this node nor the helper for isolation has started.
 pub(crate) fn strangers(on_device: &[GpuProcess], is_used: bool, context: u64) -> Vec<u32> {
     let uses = |it: &&GpuProcess| it.memory.is_none_or(|bytes| bytes > context);
-    let is_stranger = |it: &&GpuProcess| (!is_used && uses(it)) || !is_below(it.pid, std::process::id());
+    let is_ours = |pid| is_below(pid, std::process::id()) || nbos_isolation::is_isolated(pid);
+    let is_stranger = |it: &&GpuProcess| (!is_used && uses(it)) || !is_ours(it.pid);
     on_device.iter().filter(is_stranger).map(|it| it.pid).collect()
 }
 

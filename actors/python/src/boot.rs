@@ -13,9 +13,11 @@ use uuid::Uuid;
 use zeromq::{DealerSocket, Socket, SocketOptions, SocketRecv, SocketSend, SubSocket};
 
 use crate::buffers::Buffers;
-use crate::connection::{ConnectionFile, Port};
+use crate::connection::{ConnectionFile, Port, SIDE};
 use crate::guard::Guard;
-use crate::launch::{KernelEnv, Launcher, Process};
+use crate::launch::{KernelEnv, Launcher};
+use crate::process::Process;
+use crate::process_dir::ProcessDir;
 use crate::side::{self, Frame};
 use crate::wire::Signer;
 
@@ -70,7 +72,7 @@ impl Booted {
         match tokio::time::timeout(BEGIN_WITHIN, told).await {
             Ok(Ok(Frame::Begun)) => Ok(()),
             Ok(Ok(_)) => Err("it did not say that it has begun".to_owned()),
-            Ok(Err(error)) => Err(self.files.with_log(format!("its side channel broke: {error}"))),
+            Ok(Err(error)) => Err(self.files.dir.with_log(format!("its side channel broke: {error}"))),
             Err(_) => Err("it did not begin in time".to_owned()),
         }
     }
@@ -82,13 +84,16 @@ pub(crate) async fn boot(launcher: &Launcher, given: &KernelEnv, killed: &Cancel
         slot = Arc::clone(&launcher.starts).acquire_owned() => slot.map_err(|_| "the host is stopping".to_owned())?,
         () = killed.cancelled() => return Err("it was ended before it started".to_owned()),
     };
-    let files = ConnectionFile::create(&launcher.python.socket_dir)
+    let files = ProcessDir::create(&launcher.python.socket_dir, launcher.enclosure.as_ref())
+        .and_then(ConnectionFile::create)
         .map_err(|error| format!("its socket directory cannot be made: {error}"))?;
-    let listener =
-        UnixListener::bind(&files.side).map_err(|error| format!("its side socket cannot be made: {error}"))?;
+    let listener = files
+        .dir
+        .listen(SIDE)
+        .map_err(|error| format!("its side socket cannot be made: {error}"))?;
     let mut process = launcher.launch(given, &files).await?;
     let id = process.id();
-    launcher.guard.watch(id).await;
+    launcher.guard.watch_process(&process).await;
     let started = tokio::select! {
         started = tokio::time::timeout(START_WITHIN, connect(&listener, &files)) => match started {
             Ok(started) => started,
@@ -110,7 +115,7 @@ pub(crate) async fn boot(launcher: &Launcher, given: &KernelEnv, killed: &Cancel
         Err(why) => {
             process.end().await;
             launcher.guard.forget(id).await;
-            Err(files.with_log(why))
+            Err(files.dir.with_log(why))
         }
     }
 }
@@ -148,7 +153,7 @@ async fn connect(listener: &UnixListener, files: &ConnectionFile) -> Result<(Uni
     };
     sockets
         .iopub
-        .connect(&files.endpoint(Port::Iopub))
+        .connect(&files.endpoint(Port::Iopub)?)
         .await
         .map_err(|error| broken(&error))?;
     sockets.iopub.subscribe("").await.map_err(|error| broken(&error))?;
@@ -201,7 +206,7 @@ async fn dealer(files: &ConnectionFile, port: Port, identity: &str) -> Result<De
     options.peer_identity(identity);
     let mut socket = DealerSocket::with_options(options);
     socket
-        .connect(&files.endpoint(port))
+        .connect(&files.endpoint(port)?)
         .await
         .map_err(|error| format!("its sockets cannot be used: {error}"))?;
     Ok(socket)

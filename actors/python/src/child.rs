@@ -16,8 +16,9 @@ use crate::boot::{Booted, NUDGE_PREFIX, Sockets};
 use crate::buffers::Buffers;
 use crate::chunks::Chunks;
 use crate::event::ChildEvent;
-use crate::guard::interrupt_group;
 use crate::launch::KernelEnv;
+use crate::process::Remote;
+use crate::process_dir::ProcessDir;
 use crate::pythons::Pythons;
 use crate::side::{self, Frame, Order};
 use crate::wire::Signer;
@@ -38,8 +39,8 @@ const MAX_ORDERS: usize = 16;
 /// Chunks of the child handed to the store at once: enough to keep disk and network busy, 16 MiB in memory.
 const CHUNKS_AT_ONCE: usize = 4;
 
-/// From the end of a process's sockets to its own.
-const END_WITHIN: Duration = Duration::from_millis(200);
+/// From the end of a process's sockets to the news of its own, for which Linux first has to take its memory back.
+const END_WITHIN: Duration = Duration::from_secs(2);
 
 /// What the replica actor gets, with its share of the flow-control budget.
 pub struct Flow {
@@ -57,7 +58,7 @@ pub struct ChildHandle {
     stdin: mpsc::Sender<JupyterMessage>,
     side: mpsc::Sender<Order>,
     killed: CancellationToken,
-    pid: Arc<std::sync::OnceLock<u32>>,
+    remote: Arc<std::sync::OnceLock<Remote>>,
 }
 
 impl ChildHandle {
@@ -71,6 +72,9 @@ impl ChildHandle {
             // Clients do not write to iopub.
             Channel::Iopub => return true,
         };
+        if let Some(remote) = self.remote.get() {
+            remote.gets_work();
+        }
         sender.try_send(message).is_ok()
     }
 
@@ -82,8 +86,8 @@ impl ChildHandle {
     /// `SIGINT` to the process and to the subprocesses in its group, as Jupyter sends it: what waits for them would go on waiting. Until the
     /// process answers there is nothing to interrupt.
     pub fn interrupt(&self) {
-        if let Some(pid) = self.pid.get() {
-            interrupt_group(pid.cast_signed());
+        if let Some(remote) = self.remote.get() {
+            remote.interrupt();
         }
     }
 
@@ -92,7 +96,7 @@ impl ChildHandle {
     }
 
     pub fn pid(&self) -> Option<u32> {
-        self.pid.get().copied()
+        self.remote.get().map(Remote::pid)
     }
 }
 
@@ -122,7 +126,7 @@ pub fn spawn(start: Start, sink: Sink) -> ChildHandle {
     let (stdin, stdin_inbox) = mpsc::channel(MAX_WAITING);
     let (side, side_inbox) = mpsc::channel(MAX_ORDERS);
     let killed = CancellationToken::new();
-    let pid = Arc::new(std::sync::OnceLock::new());
+    let remote = Arc::new(std::sync::OnceLock::new());
     let handle = ChildHandle {
         id: start.id,
         shell,
@@ -130,14 +134,14 @@ pub fn spawn(start: Start, sink: Sink) -> ChildHandle {
         stdin,
         side,
         killed: killed.clone(),
-        pid: Arc::clone(&pid),
+        remote: Arc::clone(&remote),
     };
     let life = Life {
         flow: Arc::new(Semaphore::new(FLOW_BYTES)),
         sink,
         id: start.id,
         killed,
-        pid,
+        remote,
         inboxes: Inboxes {
             shell: shell_inbox,
             control: control_inbox,
@@ -161,7 +165,7 @@ struct Life {
     sink: Sink,
     id: ChildId,
     killed: CancellationToken,
-    pid: Arc<std::sync::OnceLock<u32>>,
+    remote: Arc<std::sync::OnceLock<Remote>>,
     inboxes: Inboxes,
 }
 
@@ -201,11 +205,11 @@ impl Life {
             sink,
             id,
             killed,
-            pid,
+            remote,
             inboxes,
         } = self;
         let outlet = Outlet { flow, sink, id };
-        let why = match run(start, &outlet, &killed, &pid, inboxes).await {
+        let why = match run(start, &outlet, &killed, &remote, inboxes).await {
             Ok(why) | Err(why) => why,
         };
         (outlet.sink)(Flow {
@@ -221,7 +225,7 @@ async fn run(
     start: Start,
     outlet: &Outlet,
     killed: &CancellationToken,
-    pid: &std::sync::OnceLock<u32>,
+    remote: &std::sync::OnceLock<Remote>,
     inboxes: Inboxes,
 ) -> Result<String, String> {
     let began = Instant::now();
@@ -238,9 +242,17 @@ async fn run(
     };
     let id = process.id();
     tracing::debug!(pid = id, took = ?began.elapsed(), "python process ready");
-    let _ = pid.set(id);
+    let _ = remote.set(process.remote());
     outlet.put(ChildEvent::Ready { pid: id }, 0).await;
-    let pumps = pump(stream, sockets, signer, outlet, inboxes, start.chunks.clone());
+    let pumps = pump(
+        stream,
+        sockets,
+        &files.dir,
+        signer,
+        outlet,
+        inboxes,
+        start.chunks.clone(),
+    );
     let result = {
         // Asked for once: a zygote can tell an exit status a single time.
         let ended = process.wait();
@@ -248,10 +260,10 @@ async fn run(
         tokio::select! {
             // The sockets of a process that died may close before its end is seen, which says more.
             why = pumps => match tokio::time::timeout(END_WITHIN, &mut ended).await {
-                Ok(status) => Ok(files.above_log(status)),
-                Err(_) => Err(files.above_log(why)),
+                Ok(status) => Ok(files.dir.above_log(status)),
+                Err(_) => Err(files.dir.above_log(why)),
             },
-            status = &mut ended => Ok(files.above_log(status)),
+            status = &mut ended => Ok(files.dir.above_log(status)),
             () = killed.cancelled() => Ok("it was ended on purpose".to_owned()),
         }
     };
@@ -264,6 +276,7 @@ async fn run(
 async fn pump(
     stream: UnixStream,
     sockets: Sockets,
+    dir: &ProcessDir,
     signer: Signer,
     outlet: &Outlet,
     inboxes: Inboxes,
@@ -274,7 +287,7 @@ async fn pump(
         why = pump_dealer(Channel::Shell, sockets.shell, signer.clone(), outlet.clone(), inboxes.shell) => why,
         why = pump_dealer(Channel::Control, sockets.control, signer.clone(), outlet.clone(), inboxes.control) => why,
         why = pump_dealer(Channel::Stdin, sockets.stdin, signer.clone(), outlet.clone(), inboxes.stdin) => why,
-        why = pump_iopub(sockets.iopub, signer, outlet.clone()) => why,
+        why = pump_iopub(sockets.iopub, dir, signer, outlet.clone()) => why,
         why = pump_side(side_read, outlet.clone(), chunks.clone()) => why,
         why = pump_orders(side_write, inboxes.side, chunks) => why,
     }
@@ -309,8 +322,9 @@ async fn pump_dealer(
     tokio::select! { why = reader => why, why = writer => why }
 }
 
-async fn pump_iopub(mut socket: SubSocket, signer: Signer, outlet: Outlet) -> String {
+async fn pump_iopub(mut socket: SubSocket, dir: &ProcessDir, signer: Signer, outlet: Outlet) -> String {
     loop {
+        dir.trim_log();
         match socket.recv().await {
             Ok(zmq) => emit(&signer, zmq, Channel::Iopub, &outlet).await,
             Err(error) => return format!("its iopub socket broke: {error}"),

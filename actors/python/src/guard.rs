@@ -5,13 +5,14 @@
 //! process is killed, and the directory of their sockets removed. Silence for longer than [`SILENCE`] means that the node is stopped: every process that runs a
 //! cell is killed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use nbos_isolation::{Helper, lineage};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -19,6 +20,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::process::Process;
 use crate::secrets::withhold;
 
 /// Equal to the silence after which a replica gives up its own cell, for the same reason.
@@ -88,6 +90,17 @@ impl Guard {
         self.order(format!("watch {pid}\n")).await;
     }
 
+    /// As [`Guard::watch`]; the guard has the helper kill an isolated process.
+    pub async fn watch_process(&self, process: &Process) {
+        match process.helper() {
+            Some(helper) => {
+                self.order(format!("watch {} {}\n", process.id(), helper.display()))
+                    .await
+            }
+            None => self.watch(process.id()).await,
+        }
+    }
+
     /// It ended.
     pub async fn forget(&self, pid: u32) {
         self.order(format!("forget {pid}\n")).await;
@@ -149,13 +162,13 @@ pub fn run_guard<R: Read + AsFd>(mut input: R, sockets: &Path) -> std::io::Resul
 
 #[derive(Default)]
 struct Watched {
-    all: BTreeSet<i32>,
+    all: BTreeMap<i32, Option<Helper>>,
     armed: BTreeSet<i32>,
 }
 
 impl Watched {
     fn obey(&mut self, line: &str) {
-        let mut words = line.split(' ');
+        let mut words = line.splitn(3, ' ');
         let order = words.next().unwrap_or_default();
         let Some(pid) = words
             .next()
@@ -166,13 +179,14 @@ impl Watched {
         };
         match order {
             "watch" => {
-                self.all.insert(pid);
+                self.all
+                    .insert(pid, words.next().map(|socket| Helper { socket: socket.into() }));
             }
             "forget" => {
                 self.all.remove(&pid);
                 self.armed.remove(&pid);
             }
-            "arm" if self.all.contains(&pid) => {
+            "arm" if self.all.contains_key(&pid) => {
                 self.armed.insert(pid);
             }
             "disarm" => {
@@ -183,15 +197,26 @@ impl Watched {
     }
 
     fn kill_armed(&mut self) {
-        for pid in std::mem::take(&mut self.armed) {
-            kill_group(pid);
+        let armed = std::mem::take(&mut self.armed);
+        for pid in &armed {
+            if let Some(Some(helper)) = self.all.get(pid) {
+                // A helper that cannot be reached has ended, and its service manager ends its jobs.
+                let _ = helper.kill(pid.cast_unsigned());
+            }
         }
+        self.kill_own(armed.iter());
     }
 
-    fn kill_all(&mut self) {
-        for pid in std::mem::take(&mut self.all) {
-            kill_group(pid);
-        }
+    /// The helper sees the node's connections close, and ends the isolated processes by itself.
+    fn kill_all(&self) {
+        self.kill_own(self.all.keys());
+    }
+
+    fn kill_own<'a>(&self, pids: impl Iterator<Item = &'a i32>) {
+        let own = pids.filter(|pid| self.all.get(pid) == Some(&None));
+        let own: Vec<u32> = own.map(|pid| pid.cast_unsigned()).collect();
+        own.iter().for_each(|pid| kill_group(pid.cast_signed()));
+        lineage::kill(&own);
     }
 }
 

@@ -28,6 +28,12 @@ pub struct PoolKeeper;
 impl PoolKeeper {
     /// The child of the supervisor `host`.
     pub fn child(pool: WarmPool, policy: PoolPolicy) -> ChildSpec {
+        // An isolated kernel cannot be started before its user is known.
+        let policy = if pool.has_tenants() {
+            PoolPolicy::Fixed { size: 0 }
+        } else {
+            policy
+        };
         ChildSpec::actor("warm", "warm-pool", Restart::Permanent, || Self, (pool, policy))
     }
 }
@@ -156,7 +162,7 @@ impl State {
 }
 
 /// Returns when no kernel has started for a moment and none is starting.
-async fn calm(pool: &WarmPool) {
+pub(crate) async fn calm(pool: &WarmPool) {
     let mut wanted = pool.wanted();
     let began = Instant::now();
     let mut quiet_since = began;

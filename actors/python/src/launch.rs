@@ -1,20 +1,19 @@
 //! Makes a Python process: forked by the zygote where that makes no difference, else started the ordinary way.
 
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
-use std::os::unix::fs::OpenOptionsExt;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
 use crate::PythonOptions;
-use crate::connection::ConnectionFile;
-use crate::guard::{Guard, kill_group};
-use crate::secrets::withhold;
+use crate::connection::{ConnectionFile, SIDE};
+use crate::enclosure::{Enclosure, Owner};
+use crate::guard::Guard;
+use crate::process::{Process, Program};
 use crate::start_stage::StartStage;
-use crate::zygote::{Forked, Zygote};
+use crate::zygote::Zygote;
 
 /// What processes of a host have in common.
 #[derive(Clone)]
@@ -30,6 +29,10 @@ pub(crate) struct Launcher {
     pub(crate) starts: Arc<Semaphore>,
     pub(crate) guard: Guard,
     pub(crate) zygote: Option<Zygote>,
+    /// Where the zygote starts; without it, in the node's own directory.
+    pub(crate) zygote_dir: Option<PathBuf>,
+    /// Without it, processes run under the node's account.
+    pub(crate) enclosure: Option<Arc<Enclosure>>,
 }
 
 /// What a process of one kernel is given.
@@ -39,45 +42,7 @@ pub struct KernelEnv {
     pub env: BTreeMap<String, String>,
     /// Without it, the node's own.
     pub cwd: Option<PathBuf>,
-}
-
-/// A running process; dropping it kills it.
-pub(crate) enum Process {
-    Started { child: tokio::process::Child, id: u32 },
-    Forked(Forked),
-}
-
-impl Process {
-    pub(crate) fn id(&self) -> u32 {
-        match self {
-            Self::Started { id, .. } => *id,
-            Self::Forked(forked) => forked.id(),
-        }
-    }
-
-    pub(crate) fn has_ended(&mut self) -> bool {
-        match self {
-            Self::Started { child, .. } => !matches!(child.try_wait(), Ok(None)),
-            Self::Forked(forked) => forked.has_ended(),
-        }
-    }
-
-    /// Returns when it has ended, and how. May be cancelled and called again.
-    pub(crate) async fn wait(&mut self) -> String {
-        match self {
-            Self::Started { child, .. } => {
-                let status = child.wait().await;
-                status.map_or_else(|error| error.to_string(), |status| status.to_string())
-            }
-            Self::Forked(forked) => forked.wait().await,
-        }
-    }
-
-    /// Ends it and its subprocesses, which are in its group.
-    pub(crate) async fn end(mut self) {
-        kill_group(self.id().cast_signed());
-        self.wait().await;
-    }
+    pub owner: Owner,
 }
 
 impl Launcher {
@@ -88,71 +53,56 @@ impl Launcher {
 
     pub(crate) async fn launch(&self, given: &KernelEnv, files: &ConnectionFile) -> Result<Process, String> {
         let cwd = given.cwd.as_deref().filter(|cwd| cwd.is_dir());
+        let side = files.dir.path(SIDE);
         let mut argv = vec![
             Path::new("-f"),
             files.path.as_path(),
             Path::new("--side"),
-            files.side.as_path(),
+            side.as_path(),
         ];
         if self.audit {
             argv.push(Path::new("--audit"));
         }
         if let Some(zygote) = self.zygote.as_ref().filter(|_| self.fit(given) >= StartStage::Fork) {
-            match zygote.fork(&argv, &given.env, cwd, &files.log).await {
-                Ok(forked) => return Ok(Process::Forked(forked)),
+            match zygote.fork(&argv, &given.env, cwd, &files.dir.log_path()).await {
+                Ok(forked) => return Ok(forked),
                 Err(why) => tracing::info!(why, "kernel not forked; started the ordinary way"),
             }
         }
-        self.start(given, cwd, &argv, files)
+        let program = self.program("nbos_kernel", &argv, &given.env, cwd);
+        Process::start(program, &files.dir, self.enclosure.as_ref()).await
     }
 
-    fn start(
+    /// `python -m MODULE ARGV`, with variables beyond those of all kernels.
+    pub(crate) fn program(
         &self,
-        given: &KernelEnv,
-        cwd: Option<&Path>,
+        module: &str,
         argv: &[&Path],
-        files: &ConnectionFile,
-    ) -> Result<Process, String> {
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(&files.log)
-            .map_err(|error| format!("its log cannot be opened: {error}"))?;
-        let log_again = log
-            .try_clone()
-            .map_err(|error| format!("its log cannot be opened: {error}"))?;
-        let path = given.env.get("PYTHONPATH").or_else(|| self.env.get("PYTHONPATH"));
-        let mut command = tokio::process::Command::new(&self.python.interpreter);
-        withhold(&mut command, self.store_has_credentials);
-        command
-            .args(["-m", "nbos_kernel"])
-            .args(argv)
-            // Sets iterate alike on every replica of a kernel, forked or not.
-            .env("PYTHONHASHSEED", self.python.hash_seed.to_string())
-            .envs(&self.env)
-            .envs(&given.env)
-            .env("PYTHONPATH", python_path(&self.python.shim_path, path))
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(log_again)
-            .process_group(0)
-            .kill_on_drop(true);
-        if let Some(cwd) = cwd {
-            command.current_dir(cwd);
+        own: &BTreeMap<String, String>,
+        cwd: Option<&Path>,
+    ) -> Program {
+        let python = [self.python.interpreter.as_path(), Path::new("-m"), Path::new(module)];
+        let path = own.get("PYTHONPATH").or_else(|| self.env.get("PYTHONPATH"));
+        // Sets iterate alike on every replica of a kernel, forked or not.
+        let mut env = vec![("PYTHONHASHSEED".into(), self.python.hash_seed.to_string().into())];
+        env.extend(
+            self.env
+                .iter()
+                .chain(own)
+                .map(|(name, value)| (name.into(), value.into())),
+        );
+        env.push(("PYTHONPATH".into(), python_path(&self.python.shim_path, path)));
+        Program {
+            argv: python.iter().chain(argv).map(OsString::from).collect(),
+            env,
+            cwd: cwd.map(Path::to_owned),
+            store_has_credentials: self.store_has_credentials,
         }
-        let child = command
-            .spawn()
-            .map_err(|error| format!("{} cannot be started: {error}", self.python.interpreter.display()))?;
-        let id = child.id().ok_or("it ended at once")?;
-        Ok(Process::Started { child, id })
     }
 }
 
-pub(crate) fn python_path(shim: &Path, users: Option<&String>) -> std::ffi::OsString {
-    let inherited = users
-        .map(std::ffi::OsString::from)
-        .or_else(|| std::env::var_os("PYTHONPATH"));
+fn python_path(shim: &Path, users: Option<&String>) -> OsString {
+    let inherited = users.map(OsString::from).or_else(|| std::env::var_os("PYTHONPATH"));
     let mut path = shim.as_os_str().to_owned();
     if let Some(inherited) = inherited.filter(|inherited| !inherited.is_empty()) {
         path.push(":");

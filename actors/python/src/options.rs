@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use nbos_isolation::{Level, Limits, Links};
 use nbos_protocol::{KernelId, KernelSpec};
 use serde::{Deserialize, Serialize};
 
+use crate::enclosure::Owner;
 use crate::environment::Environments;
 
 /// How Python is started on this host.
@@ -49,6 +51,25 @@ pub struct Options {
     pub store_within: u64,
     /// Seconds that a cell waits for GPUs that others use, at all hosts of its kernel at once.
     pub gpu_wait: u64,
+    /// How far the kernels of different users are kept apart. The next four keys count only where they are.
+    pub isolation: Level,
+    /// The socket of `nbos helper`.
+    pub helper: PathBuf,
+    /// Processes and threads of one user on a host.
+    pub max_processes: u32,
+    /// The share of busy processors that all users have together, where other cgroups beside theirs have 100.
+    pub cpu_weight: u32,
+    /// Directories that kernels can read although a sandbox leaves them out, or a directory above them is closed.
+    pub visible: Vec<PathBuf>,
+    /// The node says its name.
+    #[serde(skip)]
+    pub host: String,
+    /// The node says its state directory, which isolated kernels do not see.
+    #[serde(skip)]
+    pub state: PathBuf,
+    /// The node says where the admin's notebooks are, which isolated kernels of other users do not see.
+    #[serde(skip)]
+    pub notebooks: PathBuf,
     /// The node's object store takes its credentials from the `AWS_…` variables of the environment, which kernels then do not get. Not an
     /// operator's choice: the node says so when `[objects] s3` is set.
     #[serde(skip)]
@@ -75,6 +96,14 @@ impl Default for Options {
             take_files: None,
             store_within: 600,
             gpu_wait: 600,
+            isolation: Level::None,
+            helper: Self::HELPER.into(),
+            max_processes: 4_096,
+            cpu_weight: 50,
+            visible: Vec::new(),
+            host: String::new(),
+            state: PathBuf::new(),
+            notebooks: PathBuf::new(),
             store_has_credentials: false,
             projects: None,
             environments: None,
@@ -83,16 +112,60 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Where the helper listens unless it is told otherwise.
+    pub const HELPER: &str = "/run/nbos-helper/socket";
+
+    pub fn is_isolated(&self) -> bool {
+        self.isolation != Level::None
+    }
+
+    /// How the node treats links in directories that kernels write to.
+    pub fn links(&self) -> Links {
+        Links::at(self.isolation)
+    }
+
+    /// Of a user who may have so many bytes of memory.
+    pub fn limits(&self, memory: Option<u64>) -> Limits {
+        Limits {
+            memory,
+            processes: self.max_processes,
+            cpu_weight: self.cpu_weight,
+        }
+    }
+
+    /// Where the packages of an owner's projects are. Isolated kernels can write to their home alone.
+    pub fn environments_of(&self, owner: &Owner) -> Option<Environments> {
+        let mut environments = self.environments.clone()?;
+        if self.is_isolated() {
+            environments.below = owner.home.join(".local/share/nbos/environments");
+        }
+        Some(environments)
+    }
+
     /// The directory that a kernel works in: the first of its choices that `can_be` one. None: the node's own.
     pub fn directory_of(&self, kernel: KernelId, spec: &KernelSpec, can_be: impl Fn(&Path) -> bool) -> Option<PathBuf> {
         let asked = spec.env.get("KERNEL_WORKING_DIR").or(spec.path.as_ref());
-        let asked = asked.map(PathBuf::from);
-        let Some(projects) = &self.projects else {
-            return asked.filter(|path| path.is_dir()).or_else(|| self.working_dir.clone());
+        let asked = asked
+            .map(PathBuf::from)
+            .filter(|path| self.projects.is_some() || path.is_dir());
+        if let Some(home) = spec.home() {
+            let mut choices = asked
+                .into_iter()
+                .filter(|path| path.starts_with(home))
+                .chain([home.to_owned()]);
+            return choices.find(|path| can_be(path)).or_else(|| Some(home.to_owned()));
+        }
+        let own = self.projects.as_ref().map(|projects| projects.join(kernel.to_string()));
+        let choices = [asked, self.working_dir.clone(), own].into_iter().flatten();
+        // An isolated kernel sees its directory under one name, without the links that lead there.
+        let real = |path: PathBuf| {
+            if self.is_isolated() {
+                path.canonicalize().unwrap_or(path)
+            } else {
+                path
+            }
         };
-        let own = projects.join(kernel.to_string());
-        let mut choices = [asked, self.working_dir.clone(), Some(own)].into_iter().flatten();
-        choices.find(|path| can_be(path))
+        choices.map(real).find(|path| self.projects.is_none() || can_be(path))
     }
 }
 

@@ -1,13 +1,27 @@
-//! The one call that Rust cannot check.
+//! The calls that Rust cannot check.
 #![allow(unsafe_code)]
 
 use std::io;
 use std::os::fd::OwnedFd;
 
+use nix::libc;
 use tokio::io::unix::AsyncFd;
 
 /// Waits for a process by its descriptor, which becomes readable when the process ends.
 pub(crate) fn watched(process: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: an `OwnedFd` is a valid descriptor that only its owner closes, and it stays inside the `AsyncFd` until that goes.
     Ok(unsafe { AsyncFd::register(process) }?)
+}
+
+/// The most bytes of memory that a child has had which has ended and is not reaped yet. Only the raw call tells that and leaves the child
+/// to be reaped: waitid(2).
+pub(crate) fn peak_of_ended(child: u32) -> Option<u64> {
+    let flags = libc::WEXITED | libc::WNOWAIT | libc::WNOHANG;
+    // SAFETY: zeros are valid for both structures, and the call writes to them alone.
+    let usage = unsafe {
+        let (mut info, mut usage): (libc::siginfo_t, libc::rusage) = std::mem::zeroed();
+        libc::syscall(libc::SYS_waitid, libc::P_PID, child, &raw mut info, flags, &raw mut usage);
+        usage
+    };
+    u64::try_from(usage.ru_maxrss).ok().filter(|kib| *kib > 0).map(|kib| kib << 10)
 }

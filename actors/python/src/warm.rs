@@ -12,10 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::PythonOptions;
 use crate::boot::{Booted, boot};
+use crate::enclosure::{Enclosure, Owner};
 use crate::guard::Guard;
 use crate::launch::{KernelEnv, Launcher};
 use crate::options::Options;
 use crate::start_stage::StartStage;
+use crate::tenants::Tenants;
 use crate::zygote::Zygote;
 
 /// Files that IPython reads from the directory it boots in; a kernel that starts where one is boots there.
@@ -34,6 +36,9 @@ pub struct WarmPool {
 
 struct Shared {
     launcher: Launcher,
+    /// With them, all kernels come from the pools of their owners. The zygote of this pool then only compiles the shim, which users cannot
+    /// write to.
+    tenants: Option<Tenants>,
     /// The environment of kernels that no session has yet.
     default_env: KernelEnv,
     /// Starts at once that take up the whole machine.
@@ -54,22 +59,58 @@ struct State {
 impl WarmPool {
     /// Starts the zygote, unless the options say otherwise; the pool is empty. `path` is its place in the tree.
     pub fn new(python: PythonOptions, options: &Options, guard: Guard, tree: &Tree, path: &str) -> Self {
-        let zygote = options.zygote.then(|| {
-            let path = format!("{path}/zygote");
-            Zygote::start(python.clone(), options, guard.clone(), tree.clone(), path)
-        });
-        let launcher = Launcher {
+        Self::with(python, options, guard, tree, path, None)
+    }
+
+    /// A pool of the same Python for one owner.
+    pub(crate) fn enclosed(&self, options: &Options, owner: &Owner) -> Result<Self, String> {
+        let Launcher { python, guard, .. } = &self.shared.launcher;
+        let mut enclosure = Enclosure::new(options, owner, &python.socket_dir)?;
+        enclosure.show_program(&python.interpreter);
+        enclosure.show_shim(&python.shim_path);
+        let options = Options {
+            working_dir: Some(owner.home.clone()),
+            ..options.clone()
+        };
+        let path = format!("{}/of-{}", self.shared.path, owner.name);
+        Ok(Self::with(
+            python.clone(),
+            &options,
+            guard.clone(),
+            &self.shared.tree,
+            &path,
+            Some(enclosure),
+        ))
+    }
+
+    fn with(
+        python: PythonOptions,
+        options: &Options,
+        guard: Guard,
+        tree: &Tree,
+        path: &str,
+        enclosure: Option<Enclosure>,
+    ) -> Self {
+        let tenants = (options.is_isolated() && enclosure.is_none()).then(|| Tenants::new(options.clone()));
+        let mut launcher = Launcher {
             python,
             env: options.env.clone(),
             store_has_credentials: options.store_has_credentials,
             audit: options.audit,
             starts: Arc::new(Semaphore::new(options.starts_at_once)),
             guard,
-            zygote,
+            zygote: None,
+            // Python imports from the directory that it starts in, so that must be none that kernels write to.
+            zygote_dir: options.is_isolated().then(|| "/".into()),
+            enclosure: enclosure.map(Arc::new),
         };
+        launcher.zygote = options
+            .zygote
+            .then(|| Zygote::start(launcher.clone(), tree.clone(), format!("{path}/zygote")));
         Self {
             shared: Arc::new(Shared {
                 launcher,
+                tenants,
                 default_env: KernelEnv {
                     cwd: options.working_dir.clone(),
                     ..KernelEnv::default()
@@ -107,6 +148,15 @@ impl WarmPool {
     /// No kernel of a session is being started, so a start ahead would disturb none.
     pub fn is_calm(&self) -> bool {
         self.shared.launcher.starts.available_permits() == self.shared.at_once
+    }
+
+    pub(crate) fn has_tenants(&self) -> bool {
+        self.shared.tenants.is_some()
+    }
+
+    /// A kernel of its zygote runs, or a kernel is being started.
+    pub(crate) fn is_in_use(&self) -> bool {
+        !self.is_calm() || self.shared.launcher.zygote.as_ref().is_some_and(Zygote::has_forks)
     }
 
     /// Starts one more; returns what it took.
@@ -175,6 +225,14 @@ impl WarmPool {
 
     /// A kernel's process: from here if one waits and the kernel allows it, else a new one.
     pub(crate) async fn take_or_boot(&self, given: &KernelEnv, killed: &CancellationToken) -> Result<Booted, String> {
+        let pool = match &self.shared.tenants {
+            Some(tenants) => tenants.pool(self, &given.owner)?,
+            None => self.clone(),
+        };
+        pool.provide(given, killed).await
+    }
+
+    async fn provide(&self, given: &KernelEnv, killed: &CancellationToken) -> Result<Booted, String> {
         if self.could_be_warm(given) {
             self.shared.wanted.send_modify(|wanted| *wanted += 1);
             while let Some(mut booted) = self.take() {

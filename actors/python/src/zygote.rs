@@ -4,30 +4,20 @@
 //! any use. Kernels outlive a zygote that crashed; those that start meanwhile start the ordinary way.
 
 use std::collections::BTreeMap;
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::process::ExitStatusExt;
-use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbos_supervision::{Status, Tree};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
-use tokio::io::unix::AsyncFd;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixListener;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::PythonOptions;
-use crate::guard::{Guard, kill_group};
-use crate::launch::python_path;
-use crate::options::Options;
-use crate::secrets::withhold;
-use crate::sys::watched;
+use crate::launch::Launcher;
+use crate::process::Process;
+use crate::process_dir::ProcessDir;
 
 /// Its imports take a third of a second; a loaded two-core machine needs some seconds.
 const START_WITHIN: Duration = Duration::from_secs(30);
@@ -48,12 +38,18 @@ const LIVED: Duration = Duration::from_secs(10);
 /// Asks waiting for their turn; each is a kernel that starts or ended.
 const MAX_ASKS: usize = 256;
 
+/// Bytes of an answer; the zygote of an isolated user is that user's to change.
+const MAX_ANSWER: u64 = 4_096;
+
+const SOCKET: &str = "zygote";
+
 /// Asks the zygote. Cheap to clone; the last clone ends it.
 #[derive(Clone)]
 pub(crate) struct Zygote {
     asks: mpsc::Sender<Ask>,
     condition: watch::Receiver<Condition>,
-    _ends: Arc<DropGuard>,
+    patience: Duration,
+    ends: Arc<DropGuard>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,11 +63,11 @@ enum Condition {
 enum Ask {
     Fork {
         line: String,
-        reply: oneshot::Sender<Result<(u32, OwnedFd), String>>,
+        reply: oneshot::Sender<Result<Process, String>>,
     },
     Reap {
         line: String,
-        reply: oneshot::Sender<Option<i32>>,
+        reply: oneshot::Sender<Reaped>,
     },
 }
 
@@ -96,20 +92,36 @@ enum Answer {
     Ready {},
     Forked { pid: u32 },
     Failed { why: String },
-    Reaped { status: Option<i32> },
+    Reaped(Reaped),
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Reaped {
+    pub(crate) status: Option<i32>,
+    /// The most bytes of memory that the process has had.
+    pub(crate) peak: Option<u64>,
+}
+
+/// The life of a zygote in which it forked a process.
+pub(crate) struct Origin {
+    zygote: Zygote,
+    generation: u64,
 }
 
 impl Zygote {
     /// Starts it in the background, and again whenever it ends. `path` is its place in the tree.
-    pub(crate) fn start(python: PythonOptions, options: &Options, guard: Guard, tree: Tree, path: String) -> Self {
+    pub(crate) fn start(launcher: Launcher, tree: Tree, path: String) -> Self {
         let (asks, inbox) = mpsc::channel(MAX_ASKS);
         let (told, condition) = watch::channel(Condition::Starting);
         let ended = CancellationToken::new();
+        // A user's kernels share the temporary directories of their zygote, and the first always starts together with it.
+        let patience = if launcher.enclosure.is_some() {
+            START_WITHIN
+        } else {
+            PATIENCE
+        };
         let keeper = Keeper {
-            python,
-            env: options.env.clone(),
-            store_has_credentials: options.store_has_credentials,
-            guard,
+            launcher,
             tree,
             path,
             inbox,
@@ -121,7 +133,8 @@ impl Zygote {
         Self {
             asks,
             condition,
-            _ends: Arc::new(ended.drop_guard()),
+            patience,
+            ends: Arc::new(ended.drop_guard()),
         }
     }
 
@@ -135,7 +148,7 @@ impl Zygote {
         env: &BTreeMap<String, String>,
         cwd: Option<&Path>,
         log: &Path,
-    ) -> Result<Forked, String> {
+    ) -> Result<Process, String> {
         let generation = self.ready().await.ok_or("the zygote is not there")?;
         let order = Order::Fork { argv, env, cwd, log };
         let line = serde_json::to_string(&order).map_err(|error| error.to_string())?;
@@ -144,7 +157,10 @@ impl Zygote {
             .try_send(Ask::Fork { line, reply })
             .map_err(|_| "the zygote has too much to do")?;
         match tokio::time::timeout(ANSWER_WITHIN, answer).await {
-            Ok(Ok(Ok((pid, process)))) => Forked::new(pid, process, self.clone(), generation),
+            Ok(Ok(Ok(process))) => Ok(process.forked_by(Origin {
+                zygote: self.clone(),
+                generation,
+            })),
             Ok(Ok(Err(why))) => Err(why),
             Ok(Err(_)) => Err("the zygote ended".to_owned()),
             Err(_) => Err("the zygote did not answer in time".to_owned()),
@@ -155,95 +171,41 @@ impl Zygote {
         *self.condition.borrow() == Condition::Starting
     }
 
+    /// Whether a process that it has forked is still held: each has a clone.
+    pub(crate) fn has_forks(&self) -> bool {
+        Arc::strong_count(&self.ends) > 1
+    }
+
     async fn ready(&self) -> Option<u64> {
         let mut condition = self.condition.clone();
         let decided = condition.wait_for(|condition| !matches!(condition, Condition::Starting));
-        match tokio::time::timeout(PATIENCE, decided).await.ok()?.ok().as_deref()? {
+        match tokio::time::timeout(self.patience, decided)
+            .await
+            .ok()?
+            .ok()
+            .as_deref()?
+        {
             Condition::Ready(generation) => Some(*generation),
             Condition::Starting | Condition::Down => None,
         }
     }
+}
 
+impl Origin {
     /// How a process ended; not known when its zygote is gone.
-    async fn reap(&self, pid: u32, generation: u64) -> Option<ExitStatus> {
-        if *self.condition.borrow() != Condition::Ready(generation) {
+    pub(crate) async fn reap(&self, pid: u32) -> Option<Reaped> {
+        if *self.zygote.condition.borrow() != Condition::Ready(self.generation) {
             return None;
         }
         let line = serde_json::to_string(&Order::Reap { pid }).ok()?;
         let (reply, answer) = oneshot::channel();
-        self.asks.try_send(Ask::Reap { line, reply }).ok()?;
-        let status = tokio::time::timeout(ANSWER_WITHIN, answer).await.ok()?.ok()??;
-        Some(ExitStatus::from_raw(status))
-    }
-}
-
-/// A process that the zygote made. Dropping it kills its group.
-pub(crate) struct Forked {
-    pid: u32,
-    /// Readable when the process has ended, also if its parent has changed by then.
-    process: AsyncFd<OwnedFd>,
-    zygote: Zygote,
-    generation: u64,
-    status: Option<String>,
-}
-
-impl Forked {
-    fn new(pid: u32, process: OwnedFd, zygote: Zygote, generation: u64) -> Result<Self, String> {
-        match watched(process) {
-            Ok(process) => Ok(Self {
-                pid,
-                process,
-                zygote,
-                generation,
-                status: None,
-            }),
-            Err(error) => {
-                kill_group(pid.cast_signed());
-                Err(format!("its end cannot be watched: {error}"))
-            }
-        }
-    }
-
-    pub(crate) fn id(&self) -> u32 {
-        self.pid
-    }
-
-    pub(crate) fn has_ended(&self) -> bool {
-        let process = PollFd::new(self.process.get_ref().as_fd(), PollFlags::POLLIN);
-        !matches!(poll(&mut [process], PollTimeout::ZERO), Ok(0))
-    }
-
-    /// Returns when it has ended, and how. May be called again.
-    pub(crate) async fn wait(&mut self) -> String {
-        if let Some(status) = &self.status {
-            return status.clone();
-        }
-        if let Err(error) = self.process.readable().await {
-            tracing::warn!(pid = self.pid, %error, "end of a python process cannot be watched");
-        }
-        let status = self.zygote.reap(self.pid, self.generation).await;
-        let status = status.map_or_else(
-            || "its exit status is not known".to_owned(),
-            |status| status.to_string(),
-        );
-        self.status.insert(status).clone()
-    }
-}
-
-impl Drop for Forked {
-    fn drop(&mut self) {
-        if self.status.is_none() {
-            kill_group(self.pid.cast_signed());
-        }
+        self.zygote.asks.try_send(Ask::Reap { line, reply }).ok()?;
+        tokio::time::timeout(ANSWER_WITHIN, answer).await.ok()?.ok()
     }
 }
 
 struct Keeper {
-    python: PythonOptions,
-    /// That of all kernels.
-    env: BTreeMap<String, String>,
-    store_has_credentials: bool,
-    guard: Guard,
+    launcher: Launcher,
     tree: Tree,
     path: String,
     inbox: mpsc::Receiver<Ask>,
@@ -254,8 +216,7 @@ struct Keeper {
 
 /// A zygote that has said that it is ready.
 struct Running {
-    process: tokio::process::Child,
-    pid: u32,
+    process: Process,
     orders: OwnedWriteHalf,
     answers: BufReader<OwnedReadHalf>,
 }
@@ -294,7 +255,7 @@ impl Keeper {
             Ok(Err(why)) => return why,
             Err(_) => return format!("it did not come up within {} s", START_WITHIN.as_secs()),
         };
-        self.guard.watch(running.pid).await;
+        self.launcher.guard.watch_process(&running.process).await;
         self.generation += 1;
         self.note(Status::Running, None);
         self.told.send_replace(Condition::Ready(self.generation));
@@ -306,54 +267,36 @@ impl Keeper {
                         break why;
                     }
                 }
-                status = running.process.wait() => {
-                    break status.map_or_else(|error| error.to_string(), |status| status.to_string());
-                }
+                status = running.process.wait() => break status,
             }
         };
-        self.guard.forget(running.pid).await;
+        self.launcher.guard.forget(running.process.id()).await;
         why
     }
 
     async fn launch(&self) -> Result<Running, String> {
         let broken = |error: std::io::Error| format!("it cannot be started: {error}");
-        let place = Place::new(&self.python.socket_dir);
-        let listener = UnixListener::bind(&place.0).map_err(broken)?;
-        let mut command = tokio::process::Command::new(&self.python.interpreter);
-        withhold(&mut command, self.store_has_credentials);
-        let mut process = command
-            .args(["-m", "nbos_kernel.zygote"])
-            .arg(&place.0)
-            .env("PYTHONHASHSEED", self.python.hash_seed.to_string())
-            .envs(&self.env)
-            .env(
-                "PYTHONPATH",
-                python_path(&self.python.shim_path, self.env.get("PYTHONPATH")),
-            )
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .process_group(0)
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(broken)?;
-        let pid = process.id().ok_or("it ended at once")?;
+        let enclosure = self.launcher.enclosure.as_ref();
+        let dir = ProcessDir::create(&self.launcher.python.socket_dir, enclosure).map_err(broken)?;
+        let listener = dir.listen(SOCKET).map_err(broken)?;
+        let cwd = self.launcher.zygote_dir.as_deref();
+        let program = self
+            .launcher
+            .program("nbos_kernel.zygote", &[&dir.path(SOCKET)], &BTreeMap::new(), cwd);
+        let mut process = Process::start(program, &dir, enclosure).await?;
         let (stream, _) = tokio::select! {
             stream = listener.accept() => stream.map_err(broken)?,
-            status = process.wait() => {
-                return Err(format!("it ended while starting ({})", status.map_err(broken)?));
-            }
+            status = process.wait() => return Err(dir.with_log(format!("it ended while starting ({status})"))),
         };
         let (answers, orders) = stream.into_split();
         let mut running = Running {
             process,
-            pid,
             orders,
             answers: BufReader::new(answers),
         };
         match running.read().await? {
             Answer::Ready {} => Ok(running),
-            Answer::Forked { .. } | Answer::Failed { .. } | Answer::Reaped { .. } => {
+            Answer::Forked { .. } | Answer::Failed { .. } | Answer::Reaped(_) => {
                 Err("it did not say first that it is ready".to_owned())
             }
         }
@@ -373,16 +316,15 @@ impl Running {
             Ask::Fork { reply, .. } if reply.is_closed() => {}
             Ask::Fork { line, reply } => {
                 let answer = match self.ask(&line).await? {
-                    Answer::Forked { pid } => held(pid),
+                    Answer::Forked { pid } => self.process.adopt(pid).await,
                     Answer::Failed { why } => Err(why),
-                    Answer::Ready {} | Answer::Reaped { .. } => return Err(out_of_turn()),
+                    Answer::Ready {} | Answer::Reaped(_) => return Err(out_of_turn()),
                 };
-                if let Err(Ok((pid, _))) = reply.send(answer) {
-                    kill_group(pid.cast_signed());
-                }
+                // A process that the launcher no longer waits for is dropped, which kills it.
+                drop(reply.send(answer));
             }
             Ask::Reap { line, reply } => match self.ask(&line).await? {
-                Answer::Reaped { status } => drop(reply.send(status)),
+                Answer::Reaped(reaped) => drop(reply.send(reaped)),
                 Answer::Ready {} | Answer::Forked { .. } | Answer::Failed { .. } => return Err(out_of_turn()),
             },
         }
@@ -404,7 +346,8 @@ impl Running {
 
     async fn read(&mut self) -> Result<Answer, String> {
         let mut line = String::new();
-        self.answers
+        (&mut self.answers)
+            .take(MAX_ANSWER)
             .read_line(&mut line)
             .await
             .map_err(|error| error.to_string())?;
@@ -412,34 +355,6 @@ impl Running {
     }
 }
 
-/// The zygote keeps a process that ended until it is told to reap it, so the number is still that of its child.
-fn held(pid: u32) -> Result<(u32, OwnedFd), String> {
-    let number = Pid::from_raw(pid.cast_signed()).ok_or("its process id is out of range")?;
-    match pidfd_open(number, PidfdFlags::empty()) {
-        Ok(process) => Ok((pid, process)),
-        Err(error) => {
-            kill_group(pid.cast_signed());
-            Err(format!("its end cannot be watched: {error}"))
-        }
-    }
-}
-
 fn out_of_turn() -> String {
     "it answered what it was not asked".to_owned()
-}
-
-/// The socket's path while the zygote connects.
-struct Place(PathBuf);
-
-impl Place {
-    fn new(socket_dir: &Path) -> Self {
-        Self(socket_dir.join(format!("z{}", &uuid::Uuid::new_v4().simple().to_string()[..11])))
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        // Best effort: what holds it goes with the node anyway.
-        let _ = std::fs::remove_file(&self.0);
-    }
 }

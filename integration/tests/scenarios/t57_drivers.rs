@@ -314,3 +314,17 @@ async fn a_gpu_that_is_lost_takes_no_other_with_it() {
     drivers.hang(1);
     becomes(&cluster, 1, "failed").await;
 }
+
+#[tokio::test]
+async fn a_cell_without_a_lease_finds_no_gpu() {
+    let Some(drivers) = Drivers::with_gpus(1, "t57_drivers::a_cell_without_a_lease_finds_no_gpu") else {
+        return;
+    };
+    let mut cluster = drivers.cluster("");
+    cluster.up().await;
+    let mut cells = notebook(&cluster).await;
+    // 100 is CUDA_ERROR_NO_DEVICE.
+    for (gpus, found) in [(0, "100\n"), (1, "0\n")] {
+        assert_eq!(cells.run(&on_gpus(gpus, "print(use()[0])")).await.stdout(), found);
+    }
+}

@@ -5,6 +5,7 @@ mod environment;
 mod files;
 mod guard;
 mod handover;
+mod helper;
 mod hosts;
 mod kernel;
 mod kernel_id;
@@ -41,6 +42,7 @@ pub struct Cli {
 enum Command {
     Up(up::Up),
     Node(node::Node),
+    Helper(helper::Helper),
     Run(Box<run::Run>),
     Tree(tree::Tree),
     Hosts(hosts::Hosts),
@@ -66,6 +68,10 @@ impl Cli {
         // A guard has to work while everything else on the machine does not: one thread and nothing else.
         if let Command::Guard(guard) = self.command {
             return guard.run();
+        }
+        // The helper changes namespaces and waits for signals, both of which need a process without other threads.
+        if let Command::Helper(helper) = self.command {
+            return helper.run();
         }
         // Computes, and waits for no other process.
         if let Command::Sim(sim) = self.command {
@@ -103,6 +109,7 @@ impl Command {
             Self::Load(load) => Box::pin(load.run()).await,
             Self::Trace(trace) => trace.run(),
             Self::Sim(sim) => sim.run(),
+            Self::Helper(helper) => helper.run(),
             Self::Guard(guard) => guard.run(),
         }
     }
@@ -141,6 +148,7 @@ fn code(error: &anyhow::Error) -> Option<&'static str> {
             .or_else(|| cause.downcast_ref::<nbos_trace::Error>().map(nbos_trace::Error::code))
             .or_else(|| cause.downcast_ref::<replay::Error>().map(replay::Error::code))
             .or_else(|| cause.downcast_ref::<simulation::Error>().map(simulation::Error::code))
+            .or_else(|| helper::code(cause))
             // What keeps a node from starting.
             .or_else(|| {
                 cause

@@ -78,6 +78,9 @@ impl Node {
             }
             .into());
         }
+        if config.node(&self.name).is_some_and(|node| node.has(Role::Host)) {
+            super::helper::expect(&config).await?;
+        }
         let state = StateDir::open(&self.state_dir)?;
         let secrets = secrets(&state, &config, &self.name)?;
         let _lock = state.lock_node(&self.name, LOCK_WITHIN)?;

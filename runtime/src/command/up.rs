@@ -50,6 +50,7 @@ impl Up {
             python: self.python.as_deref(),
         };
         let (plan, turn) = wanted.prepare(state.clone(), lock)?;
+        super::helper::expect(&plan.loaded.config).await?;
         let (_handle, stop) = Stop::on_signals()?;
         let has_pages = plan.loaded.config.gateway.lab;
         if has_pages {

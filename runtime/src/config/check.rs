@@ -31,8 +31,30 @@ pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
     check_addresses(config, &mut problems);
     check_counts(config, &mut problems);
     check_scaling(config, &mut problems);
+    check_isolation(config, &mut problems);
     problems.extend(environment::check(config));
     problems
+}
+
+fn check_isolation(config: &ClusterConfig, problems: &mut Vec<Problem>) {
+    let kernel = &config.kernel;
+    let mut refuse = |place: &str, why: &str| problems.push(Problem::new(Code::ConfigBadValue, place, why));
+    if let Err(why) = kernel.limits(None).check() {
+        refuse("[kernel]", &why);
+    }
+    if kernel
+        .visible
+        .iter()
+        .any(|dir| !dir.is_absolute() || dir.parent().is_none())
+    {
+        refuse("[kernel], key `visible`", "each must be an absolute path below `/`");
+    }
+    if kernel.is_isolated() && config.gpu.release == nbos_gpu::ReleaseOption::Checkpoint {
+        refuse(
+            "[gpu], key `release`",
+            "with [kernel] isolation the node cannot suspend processes, which belong to other accounts",
+        );
+    }
 }
 
 fn check_node(node: &NodeTable, problems: &mut Vec<Problem>) {

@@ -1,14 +1,15 @@
 //! The replica's Python process: started, told what to do, and ended.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_objects::BlobId;
 use nbos_protocol::{Channel, JupyterMessage};
-use nbos_python::{self as python, Apply, ChildEvent, ChildHandle, ChildId, Flow, KernelEnv, Order, Sink, Start};
+use nbos_python::{
+    self as python, Apply, ChildEvent, ChildHandle, ChildId, Flow, KernelEnv, Order, Owner, Sink, Start,
+};
 use nbos_supervision::{Status, spawn};
 
 use super::actor::State;
@@ -115,13 +116,14 @@ impl State {
         self.next_child += 1;
         let id = ChildId(self.next_child);
         let cwd = self.working_dir();
-        let env = self.variables(cwd.as_deref());
+        let owner = Owner::of(&self.identity.spec, cwd.as_deref());
+        let env = self.variables(cwd.as_deref(), &owner);
         self.enter(cwd.as_deref());
         let start = Start {
             id,
             pythons: self.services.pythons.clone(),
             kernelspec: self.identity.spec.name.clone(),
-            given: KernelEnv { env, cwd },
+            given: KernelEnv { env, cwd, owner },
             chunks: self.chunks.clone(),
         };
         let myself = self.myself.clone();
@@ -136,7 +138,7 @@ impl State {
     }
 
     /// The kernel's own, and those that tell its process what it takes along and where its project's packages are.
-    fn variables(&self, cwd: Option<&Path>) -> BTreeMap<String, String> {
+    fn variables(&self, cwd: Option<&Path>, owner: &Owner) -> BTreeMap<String, String> {
         let options = &self.services.options;
         let mut env = self.identity.spec.env.clone();
         let mut say = |name: &str, value: String| env.insert(name.to_owned(), value);
@@ -150,7 +152,7 @@ impl State {
         if options.projects.is_some() {
             say("NBOS_SEPARATE_HOSTS", "1".to_owned());
         }
-        if let Some(environments) = &options.environments {
+        if let Some(environments) = options.environments_of(owner) {
             let project = cwd.map(Path::to_owned).or_else(|| std::env::current_dir().ok());
             let kernelspec = &self.identity.spec.name;
             let python = self.services.pythons.has(kernelspec).then_some(kernelspec.as_str());
@@ -169,8 +171,8 @@ impl State {
     /// Where the process starts; None: in the node's own directory. Hosts that are separate machines make what is missing, so that the session
     /// has the same directory on each.
     fn working_dir(&self) -> Option<PathBuf> {
-        let made = |path: &Path| path.is_dir() || (path.is_absolute() && fs::create_dir_all(path).is_ok());
         let options = &self.services.options;
+        let made = |path: &Path| (path.is_absolute() || path.is_dir()) && options.links().make_dir(path).is_ok();
         options.directory_of(self.identity.kernel, &self.identity.spec, made)
     }
 

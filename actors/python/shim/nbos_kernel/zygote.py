@@ -7,8 +7,8 @@ or reads the environment when it is imported (numpy's BLAS, torch) is left to th
 Orders and answers are lines of JSON on the socket, in turns:
 
 - ``{"t": "fork", "argv", "env", "cwd", "log"}`` → ``{"t": "forked", "pid"}`` or ``{"t": "failed", "why"}``
-- ``{"t": "reap", "pid"}`` → ``{"t": "reaped", "status"}``: the wait status of a kernel that has ended (null: it has not).
-  Until then it keeps its number, so that the node cannot mistake another process for it.
+- ``{"t": "reap", "pid"}`` → ``{"t": "reaped", "status", "peak"}``: the wait status of a kernel that has ended (null: it has not),
+  and the most bytes of memory that it had. Until then it keeps its number, so that the node cannot mistake another process for it.
 
 It ends when the socket closes, with its node.
 """
@@ -53,7 +53,7 @@ def _serve(control: socket.socket) -> dict[str, Any] | None:
         for line in orders:
             order = json.loads(line)
             if order["t"] == "reap":
-                _send(control, {"t": "reaped", "status": _status(order["pid"])})
+                _send(control, {"t": "reaped", **_reap(order["pid"])})
                 continue
             try:
                 pid = os.fork()
@@ -78,12 +78,12 @@ def _lead(pid: int) -> None:
         os.setpgid(pid, pid)
 
 
-def _status(pid: int) -> int | None:
-    try:
-        ended, status = os.waitpid(pid, os.WNOHANG)
-    except ChildProcessError:
-        return None  # not a kernel of this zygote
-    return status if ended else None
+def _reap(pid: int) -> dict[str, int | None]:
+    with suppress(ChildProcessError):  # not a kernel of this zygote
+        ended, status, usage = os.wait4(pid, os.WNOHANG)
+        if ended:
+            return {"status": status, "peak": usage.ru_maxrss * 1024}
+    return {"status": None, "peak": None}
 
 
 def _become(order: dict[str, Any]) -> None:

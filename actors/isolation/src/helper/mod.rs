@@ -1,0 +1,15 @@
+//! The privileged helper: `nbos helper`.
+//!
+//! It serves one account, that of the nodes, and gives it no more than this: programs run under uids that the helper keeps for users, with
+//! directories that the account could open itself. It signals only what it has started, reads no configuration or state of the cluster, and
+//! runs no program but itself as root.
+
+mod accounts;
+mod enter;
+mod jobs;
+mod mounts;
+mod sandbox;
+mod server;
+
+pub use enter::enter;
+pub use server::{Error, Options, serve};

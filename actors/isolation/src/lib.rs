@@ -1,0 +1,18 @@
+//! Keeps the processes of one user away from other users and from the node.
+//!
+//! [`helper`] is the only part of nbos that needs root. A node asks it, through a [`Helper`], to start a program under a user's account, in a
+//! cgroup, with a [`View`] of the file system. The rest needs no rights: [`Links`] for directories that users write to, and [`lineage`] for
+//! processes that run under the node's own account.
+
+mod cgroup;
+mod client;
+pub mod helper;
+pub mod lineage;
+mod links;
+mod protocol;
+mod sys;
+
+pub use cgroup::{Cgroup, is_isolated};
+pub use client::{Helper, Interrupter, Job};
+pub use links::{Anchored, Links};
+pub use protocol::{Access, Ended, Level, Limits, OutOfMemory, Start, Tenant, View};

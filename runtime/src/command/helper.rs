@@ -1,0 +1,108 @@
+//! `nbos helper`.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use nbos_isolation::helper::{Options, enter, serve};
+use nbos_protocol::Code;
+use nix::unistd::{Group, User};
+
+use super::start::log_to_stderr;
+use crate::config::ClusterConfig;
+
+/// Start kernels under accounts of their users, for [kernel] isolation; runs as root
+#[derive(Debug, clap::Args)]
+pub(super) struct Helper {
+    /// The account that runs the nodes of this machine: its name, or UID:GID
+    #[arg(long = "for", value_name = "ACCOUNT", value_parser = account, required_unless_present = "enter")]
+    node: Option<Account>,
+    /// Where nodes find the helper: [kernel] helper
+    #[arg(long, value_name = "PATH", default_value = nbos_python::Options::HELPER)]
+    socket: PathBuf,
+    /// Where the helper notes which user has which uid
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/nbos-helper")]
+    state_dir: PathBuf,
+    /// Uids for users, which nothing else on this machine may use
+    #[arg(long, value_name = "FIRST-LAST", value_parser = uids, default_value = "1900000000-1999999999")]
+    uids: RangeInclusive<u32>,
+    /// A group that all users are in, such as that of the GPUs' devices; may be repeated
+    #[arg(long = "group", value_name = "GROUP", value_parser = group)]
+    groups: Vec<u32>,
+    /// Started by the helper: become a user's program
+    #[arg(long, hide = true, exclusive = true)]
+    enter: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Account {
+    uid: u32,
+    gid: u32,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("[kernel] isolation needs `nbos helper`: {0}")]
+pub(super) struct Unreachable(String);
+
+impl Helper {
+    pub(super) fn run(self) -> anyhow::Result<ExitCode> {
+        let Some(node) = self.node.filter(|_| !self.enter) else {
+            enter()?;
+            return Ok(ExitCode::FAILURE);
+        };
+        log_to_stderr("info");
+        serve(Options {
+            socket: self.socket,
+            state_dir: self.state_dir,
+            node_uid: node.uid,
+            node_gid: node.gid,
+            uids: self.uids,
+            groups: self.groups,
+        })?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Fails when the configuration needs a helper and none serves this account.
+pub(super) async fn expect(config: &ClusterConfig) -> Result<(), Unreachable> {
+    if !config.kernel.is_isolated() {
+        return Ok(());
+    }
+    let socket = config.kernel.helper.clone();
+    nbos_isolation::Helper { socket }.greet().await.map_err(Unreachable)
+}
+
+pub(super) fn code(error: &(dyn std::error::Error + 'static)) -> Option<&'static str> {
+    let own = error
+        .is::<nbos_isolation::helper::Error>()
+        .then_some(Code::HelperNotStarted);
+    own.or_else(|| error.is::<Unreachable>().then_some(Code::HelperUnreachable))
+        .map(Code::as_str)
+}
+
+fn account(text: &str) -> Result<Account, &'static str> {
+    let named = || {
+        User::from_name(text)
+            .ok()?
+            .map(|user| (user.uid.as_raw(), user.gid.as_raw()))
+    };
+    let (uid, gid) = numbers(text, ':')
+        .or_else(named)
+        .ok_or("this machine has no such account")?;
+    Ok(Account { uid, gid })
+}
+
+fn group(text: &str) -> Result<u32, &'static str> {
+    let named = || Group::from_name(text).ok()?.map(|group| group.gid.as_raw());
+    text.parse().ok().or_else(named).ok_or("this machine has no such group")
+}
+
+fn uids(text: &str) -> Result<RangeInclusive<u32>, &'static str> {
+    let (first, last) = numbers(text, '-').ok_or("write two numbers, for example 60000-64999")?;
+    Ok(first..=last)
+}
+
+fn numbers(text: &str, between: char) -> Option<(u32, u32)> {
+    let (first, second) = text.split_once(between)?;
+    Some((first.parse().ok()?, second.parse().ok()?))
+}
