@@ -80,6 +80,11 @@ bench-start:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench start
 
+# measures a thousand sleeping sessions, in a release build, ten minutes; writes docs/results/idle.md
+bench-idle:
+    cargo build --release -p nbos
+    cargo bench -p nbos-integration --bench idle
+
 # measures how fast the scheduling policy decides and simulates, two minutes; writes docs/results/policy.md
 bench-policy:
     cargo bench -p nbos-integration --bench policy

@@ -2,26 +2,34 @@
 
 use std::sync::Arc;
 
+use nbos_accounts::Accounts;
 use nbos_files::Files;
+use nbos_protocol::users::Users;
 
-use crate::auth::Token;
+use crate::audit::Audit;
+use crate::auth::Door;
 use crate::bridge::Bridges;
 use crate::cluster::Cluster;
-use crate::contents::Contents;
+use crate::contents::Homes;
 use crate::events::Feed;
 use crate::keeper::Keeper;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::pages::Lab;
+use crate::prices::Prices;
 use crate::room::Room;
 
 pub(crate) struct App {
-    pub(crate) token: Token,
+    pub(crate) door: Door,
+    pub(crate) users: Arc<Users>,
+    pub(crate) audit: Audit,
+    pub(crate) accounts: Accounts,
+    pub(crate) prices: Prices,
     pub(crate) options: Arc<Options>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) lab: Lab,
     pub(crate) bridges: Bridges,
-    pub(crate) contents: Arc<Contents>,
+    pub(crate) homes: Arc<Homes>,
     pub(crate) keeper: Keeper,
     /// The way of these to other hosts, which have disks of their own.
     pub(crate) files: Option<Files>,

@@ -1,6 +1,10 @@
-//! Which requests may use the gateway: those with the token, and those of browsers whose user has shown it once. Pure.
+//! Who is asking. This file and `browser` find the token of a request, `door` says whose it is, `need` what a route asks of that user.
 
 mod browser;
+mod caller;
+mod door;
+mod hub;
+mod need;
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,9 +16,12 @@ use serde::Deserialize;
 use subtle::ConstantTimeEq;
 
 pub(crate) use self::browser::{Entrance, LOGIN, local};
+pub(crate) use self::caller::Caller;
+pub(crate) use self::door::{Door, new_token, token_id};
+pub(crate) use self::need::Need;
 use crate::error::Error;
 
-/// The shared secret of the cluster's front door. Never printed.
+/// The cluster's own token, which is the admin's. Never printed.
 #[derive(Clone)]
 pub(crate) struct Token(Arc<str>);
 
@@ -28,16 +35,24 @@ impl Token {
         Self(Arc::from(secret))
     }
 
-    /// Lets a request pass that shows the token: `?token=` (browsers cannot set headers on a WebSocket; it wins as in
-    /// kernel_gateway), `Authorization: token T` or `Authorization: Bearer T`. Without one, the login cookie counts for the gateway's
-    /// own pages.
-    pub(crate) fn check(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<(), Error> {
-        match query_token(uri).or_else(|| header_token(headers)) {
-            Some(offered) if self.matches(&offered) => Ok(()),
-            Some(_) => Err(Error::Unauthorized),
-            None if self.knows_browser(headers) => browser::from_own_page(method, headers),
+    /// The token that a request shows: `?token=` (browsers cannot set headers on a WebSocket; it wins as in kernel_gateway),
+    /// `Authorization: token T` or `Authorization: Bearer T`. Without one, the login cookie counts for the gateway's own pages.
+    fn shown(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<String, Error> {
+        if let Some(offered) = query_token(uri).or_else(|| header_token(headers)) {
+            return Ok(offered);
+        }
+        match self.of_browser(headers) {
+            Some(kept) => browser::from_own_page(method, headers).map(|()| kept),
             None => Err(browser::foreign_origin(headers).map_or(Error::Unauthorized, Error::ForeignOrigin)),
         }
+    }
+
+    /// The door of a cluster that has no other token.
+    #[cfg(test)]
+    fn check(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<(), Error> {
+        self.matches(&self.shown(method, uri, headers)?)
+            .then_some(())
+            .ok_or(Error::Unauthorized)
     }
 
     /// Takes the same time for every wrong token of the right length. An empty secret lets no request in.

@@ -18,3 +18,4 @@ pub(crate) use actor::{BridgeContext, BridgeRef};
 pub(crate) use bridges::{Attached, Bridges, Registry};
 pub(crate) use endpoint::{Endpoint, EndpointArguments};
 pub(crate) use event::{ClientId, SocketId};
+pub(crate) use own::refused_execute;

@@ -6,6 +6,7 @@ mod environments;
 mod hosts;
 mod installed;
 mod kernels;
+mod people;
 mod sessions;
 mod tree;
 

@@ -3,6 +3,7 @@
 
 mod change;
 mod checkpoints;
+mod homes;
 mod model;
 mod names;
 mod outputs;
@@ -13,6 +14,7 @@ mod save;
 mod trash;
 mod trust;
 
+pub(crate) use self::homes::Homes;
 pub(crate) use self::model::{Format, Kind, Model};
 pub(crate) use self::outputs::Shown;
 pub(crate) use self::path::ApiPath;

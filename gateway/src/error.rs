@@ -19,6 +19,16 @@ pub enum Error {
     Server(String),
     #[error("token missing or wrong")]
     Unauthorized,
+    #[error("{0}")]
+    Forbidden(String),
+    #[error("JupyterHub does not say whose this token is; try again")]
+    HubSilent,
+    #[error(
+        "{0} is open to other machines without TLS: set [gateway] tls, or plain_http = true where the way there is protected"
+    )]
+    PlainHttp(SocketAddr),
+    #[error("{path} cannot be used for TLS: {why}")]
+    Tls { path: String, why: String },
     #[error("origin {0} may not use this gateway without a token")]
     ForeignOrigin(String),
     #[error("{0}")]
@@ -90,6 +100,10 @@ impl Error {
         match self {
             Self::Bind { .. } => Code::GatewayAddressUnusable,
             Self::Unauthorized => Code::Unauthorized,
+            Self::Forbidden(_) => Code::Forbidden,
+            Self::HubSilent => Code::HubSilent,
+            Self::PlainHttp(_) => Code::PlainHttp,
+            Self::Tls { .. } => Code::GatewayTls,
             Self::ForeignOrigin(_) => Code::ForeignOrigin,
             Self::BadRequest(_) => Code::BadRequest,
             Self::BodyTooLarge { .. } => Code::BodyTooLarge,
@@ -129,7 +143,11 @@ impl Error {
     fn status(&self) -> StatusCode {
         match self {
             Self::Unauthorized => StatusCode::UNAUTHORIZED,
-            Self::ForeignOrigin(_) | Self::TooManyKernels { .. } | Self::FileDenied(_) => StatusCode::FORBIDDEN,
+            Self::ForeignOrigin(_)
+            | Self::Forbidden(_)
+            | Self::PlainHttp(_)
+            | Self::TooManyKernels { .. }
+            | Self::FileDenied(_) => StatusCode::FORBIDDEN,
             Self::BadRequest(_)
             | Self::Malformed(_)
             | Self::BadEnvironment { .. }
@@ -154,9 +172,12 @@ impl Error {
             | Self::SlowClient
             | Self::NoNotebooks(_)
             | Self::NoLab
+            | Self::HubSilent
             | Self::NoRoom
             | Self::DiskSilent(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Bind { .. } | Self::Server(_) | Self::FileFailed { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Bind { .. } | Self::Tls { .. } | Self::Server(_) | Self::FileFailed { .. } => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
             Self::Refused(refusal) => status_of_code(refusal.code),
         }
     }
@@ -175,6 +196,7 @@ fn status_of_code(code: Code) -> StatusCode {
         | Code::SessionUnknown
         | Code::NoSuchActor
         | Code::NoSuchGpu
+        | Code::TokenUnknown
         | Code::EnvironmentUnknown => StatusCode::NOT_FOUND,
         Code::ReplicaLeaving
         | Code::AlreadyMoving
@@ -184,6 +206,7 @@ fn status_of_code(code: Code) -> StatusCode {
         | Code::EnvironmentInUse
         | Code::NotReplicated
         | Code::GpuNotSimulated => StatusCode::CONFLICT,
+        Code::LimitReached => StatusCode::FORBIDDEN,
         Code::EnvironmentsFull => StatusCode::INSUFFICIENT_STORAGE,
         _ if code.is_of_replica() => StatusCode::CONFLICT,
         _ => StatusCode::SERVICE_UNAVAILABLE,

@@ -11,6 +11,7 @@ use actix_web::{HttpServer, web};
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
+use tokio_rustls::rustls::ServerConfig;
 
 use crate::app::App;
 use crate::error::Error;
@@ -33,6 +34,7 @@ pub(crate) struct HttpArguments {
     pub(crate) address: SocketAddr,
     /// Bound before the first start, so that a port in use is the caller's error; bound again at a restart.
     pub(crate) listener: Arc<Mutex<Option<TcpListener>>>,
+    pub(crate) tls: Option<ServerConfig>,
     pub(crate) app: Arc<App>,
 }
 
@@ -54,7 +56,12 @@ impl Actor for Http {
     async fn pre_start(
         &self,
         myself: ActorRef<Message>,
-        HttpArguments { address, listener, app }: HttpArguments,
+        HttpArguments {
+            address,
+            listener,
+            tls,
+            app,
+        }: HttpArguments,
     ) -> Result<State, ActorProcessingErr> {
         let bound = listener.lock().take();
         let listener = match bound {
@@ -63,7 +70,7 @@ impl Actor for Http {
         };
         let (started, handle) = oneshot::channel();
         thread::Builder::new().name("gateway-http".to_owned()).spawn(move || {
-            let ended = actix::System::new().block_on(serve(listener, app, started));
+            let ended = actix::System::new().block_on(serve(listener, tls, app, started));
             let reason = ended.map_or_else(|error| error.to_string(), |()| "stopped".to_owned());
             // After a stop the receiver is gone.
             let _ = myself.cast(Message::Ended(reason));
@@ -101,7 +108,12 @@ impl Drop for State {
     }
 }
 
-async fn serve(listener: TcpListener, app: Arc<App>, started: oneshot::Sender<ServerHandle>) -> std::io::Result<()> {
+async fn serve(
+    listener: TcpListener,
+    tls: Option<ServerConfig>,
+    app: Arc<App>,
+    started: oneshot::Sender<ServerHandle>,
+) -> std::io::Result<()> {
     let workers = app.options.workers.max(1);
     let data = web::Data::from(app);
     let server = HttpServer::new(move || {
@@ -117,9 +129,11 @@ async fn serve(listener: TcpListener, app: Arc<App>, started: oneshot::Sender<Se
     .tcp_nodelay(true)
     .client_disconnect_timeout(LINGER)
     .shutdown_timeout(SHUTDOWN_SECONDS)
-    .disable_signals()
-    .listen(listener)?
-    .run();
+    .disable_signals();
+    let server = match tls {
+        Some(tls) => server.listen_rustls_0_23(listener, tls)?.run(),
+        None => server.listen(listener)?.run(),
+    };
     let _ = started.send(server.handle());
     server.await
 }

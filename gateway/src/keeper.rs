@@ -11,7 +11,7 @@ use nbos_scheduler::KernelRecord;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::contents::{ApiPath, Contents, Shown};
+use crate::contents::{ApiPath, Contents, Homes, Shown};
 use crate::error::Error;
 
 /// An executor answers from memory, and a client waits for the notebook.
@@ -23,27 +23,24 @@ const NOTEBOOK: &str = "notebook";
 #[derive(Clone)]
 pub(crate) struct Keeper {
     cluster: Arc<Cluster>,
-    contents: Arc<Contents>,
+    homes: Arc<Homes>,
     files: Option<Files>,
 }
 
 impl Keeper {
-    pub(crate) fn new(cluster: Arc<Cluster>, contents: Arc<Contents>, files: Option<Files>) -> Self {
-        Self {
-            cluster,
-            contents,
-            files,
-        }
+    pub(crate) fn new(cluster: Arc<Cluster>, homes: Arc<Homes>, files: Option<Files>) -> Self {
+        Self { cluster, homes, files }
     }
 
     /// Puts into a notebook what its cells have shown, before a client reads it.
-    pub(crate) async fn update(&self, path: &ApiPath) {
-        self.update_all(self.notebooks(|_, at| at == path)).await;
+    pub(crate) async fn update(&self, user: &str, path: &ApiPath) {
+        self.update_all(self.notebooks(|of, at| at == path && of.spec.owner() == user))
+            .await;
     }
 
     /// Does the same for a kernel whose cells have ended while no client was connected.
     pub(crate) async fn save(&self, kernel: KernelId) {
-        self.update_all(self.notebooks(|of, _| of == kernel)).await;
+        self.update_all(self.notebooks(|of, _| of.id == kernel)).await;
     }
 
     /// The cells of notebooks that run or wait at a kernel.
@@ -60,14 +57,14 @@ impl Keeper {
         Ok(named.collect())
     }
 
-    /// The notebooks that have a session, with their kernels.
-    fn notebooks(&self, is_meant: impl Fn(KernelId, &ApiPath) -> bool) -> Vec<(ApiPath, KernelRecord)> {
+    /// The notebooks in which owners run their kernels, with these kernels.
+    fn notebooks(&self, is_meant: impl Fn(&KernelRecord, &ApiPath) -> bool) -> Vec<(ApiPath, KernelRecord)> {
         let state = self.cluster.view();
         let sessions = state.sessions.values().filter(|session| session.kind == NOTEBOOK);
         let notebooks = sessions.filter_map(|session| {
             let path = ApiPath::parse(&session.path).ok()?;
             let kernel = state.kernels.get(&session.kernel)?;
-            is_meant(kernel.id, &path).then(|| (path, kernel.clone()))
+            (state.owner_of(session) == kernel.spec.owner() && is_meant(kernel, &path)).then(|| (path, kernel.clone()))
         });
         notebooks.collect()
     }
@@ -82,16 +79,13 @@ impl Keeper {
     }
 
     async fn add_outputs(&self, path: ApiPath, kernel: &KernelRecord) -> Result<(), Error> {
-        if let Some(files) = self
-            .files
-            .as_ref()
-            .filter(|files| !files.is_current(self.contents.root()))
-        {
+        let contents = self.homes.of(kernel.spec.owner());
+        if let Some(files) = self.files.as_ref().filter(|files| !files.is_current(contents.root())) {
             // Its user may have saved it through another gateway, which has another disk.
-            let _ = tokio::time::timeout(ASK_WITHIN, files.bring(self.contents.root())).await;
+            let _ = tokio::time::timeout(ASK_WITHIN, files.bring(contents.root())).await;
         }
         let notebook = path.clone();
-        let Some(since) = self.on_disk(move |contents| contents.saved_at(&notebook)).await? else {
+        let Some(since) = on_disk(&contents, move |contents| Ok(contents.saved_at(&notebook))).await? else {
             return Ok(());
         };
         let request = ReplicaRequest::Cells { since: Some(since) };
@@ -99,24 +93,27 @@ impl Keeper {
             return Ok(());
         };
         let notebook = path.clone();
-        let has_new = self.on_disk(move |contents| match shown(&cells) {
+        let has_new = on_disk(&contents, move |contents| match shown(&cells) {
             shown if shown.is_empty() => Ok(false),
             shown => contents.add_outputs(&notebook, &shown),
         });
-        if has_new.await??
+        if has_new.await?
             && let Some(files) = &self.files
         {
-            files.share(self.contents.root(), self.contents.traces(&path)).await;
+            files.share(contents.root(), contents.traces(&path)).await;
         }
         Ok(())
     }
+}
 
-    /// Does the work on a thread that may wait.
-    async fn on_disk<T: Send + 'static>(&self, work: impl FnOnce(&Contents) -> T + Send + 'static) -> Result<T, Error> {
-        let contents = Arc::clone(&self.contents);
-        let done = tokio::task::spawn_blocking(move || work(&contents));
-        done.await.map_err(|error| Error::Server(error.to_string()))
-    }
+/// Does the work on a thread that may wait.
+async fn on_disk<T: Send + 'static>(
+    contents: &Arc<Contents>,
+    work: impl FnOnce(&Contents) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let contents = Arc::clone(contents);
+    let done = tokio::task::spawn_blocking(move || contents.enter(work));
+    done.await.map_err(|error| Error::Server(error.to_string()))?
 }
 
 /// What the cells of a notebook have shown, in the form of its file.

@@ -7,6 +7,7 @@
 //! `pages` JupyterLab's pages, and `keeper` puts into notebooks what their cells have shown while no page was open.
 
 mod app;
+mod audit;
 mod auth;
 mod bridge;
 mod clock;
@@ -20,14 +21,19 @@ mod keeper;
 mod metrics;
 mod options;
 mod pages;
+mod prices;
 mod rest;
 mod room;
 mod server;
 mod socket;
 #[cfg(test)]
 mod tests;
+mod tls;
 
+pub use audit::AuditOptions;
 pub use error::Error;
 pub use options::Options;
 pub use pages::LabFiles;
+pub use prices::Prices;
 pub use server::{Gateway, GatewayHandle, GatewayOptions};
+pub use tls::Tls;

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+use crate::tls::Tls;
+
 /// Every key has a default; an unknown key is an error.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -15,6 +17,10 @@ pub struct Options {
     /// Value of `Access-Control-Allow-Origin`. Pages of other origins must show the token: the login cookie is good
     /// for the gateway's own pages alone.
     pub allow_origin: String,
+    /// Serve HTTPS instead of HTTP.
+    pub tls: Option<Tls>,
+    /// People's tokens may come from other machines without TLS, because a proxy or a private network protects them.
+    pub plain_http: bool,
     /// Serve JupyterLab's pages to browsers.
     pub lab: bool,
     /// Command line shown in the kernelspec; the replicas start their own.
@@ -61,6 +67,8 @@ impl Default for Options {
         Self {
             workers: 2,
             allow_origin: "*".to_owned(),
+            tls: None,
+            plain_http: false,
             lab: true,
             kernel_argv: ["python3", "-m", "nbos_kernel", "-f", "{connection_file}"]
                 .map(str::to_owned)
@@ -86,6 +94,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// Whether people's tokens may come from other machines.
+    pub fn is_protected(&self) -> bool {
+        self.tls.is_some() || self.plain_http
+    }
+
     pub(crate) fn kept_for(&self) -> Duration {
         Duration::from_secs(self.kept_seconds)
     }

@@ -5,15 +5,21 @@ mod body;
 mod contents;
 mod disk;
 mod environments;
+mod guard;
 mod kernels;
 mod kernelspecs;
 pub(crate) mod model;
 mod notebook;
+mod owner;
 mod routes;
 mod sessions;
+mod shares;
 mod status;
+mod tokens;
+mod usage;
 
 pub(crate) use body::text;
+pub(crate) use guard::{guard, unreadable};
+pub(crate) use routes::configure;
 #[cfg(test)]
 pub(crate) use routes::routes;
-pub(crate) use routes::{configure, guard, unreadable};

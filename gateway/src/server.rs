@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use nbos_accounts::Accounts;
 use nbos_files::Files;
 use nbos_mesh::Mesh;
 use nbos_protocol::Refusal;
+use nbos_protocol::users::Users;
 use nbos_scheduler::ControlHandle;
 use nbos_supervision::{ChildSpec, Restart, Supervisor, SupervisorHandle, Tree};
 use parking_lot::Mutex;
@@ -15,11 +17,12 @@ use ractor::Actor;
 use tokio::runtime::Handle;
 
 use crate::app::App;
-use crate::auth::Token;
+use crate::audit::{Audit, AuditOptions};
+use crate::auth::Door;
 use crate::bridge::{BridgeContext, Bridges, Endpoint, EndpointArguments, Registry};
 use crate::clock::unix_micros;
 use crate::cluster::Cluster;
-use crate::contents::Contents;
+use crate::contents::Homes;
 use crate::error::Error;
 use crate::events::{Feed, Watcher, WatcherArguments};
 use crate::http::{Http, HttpArguments};
@@ -27,7 +30,9 @@ use crate::keeper::Keeper;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::pages::{Lab, LabFiles};
+use crate::prices::Prices;
 use crate::room::Room;
+use crate::tls::Tls;
 
 /// Name of the gateway's supervisor under its node's.
 const NAME: &str = "gateway";
@@ -37,11 +42,11 @@ const GOODBYE: Duration = Duration::from_secs(1);
 const GOODBYE_PAUSE: Duration = Duration::from_millis(10);
 
 /// What a gateway is started with.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct GatewayOptions {
     /// Where HTTP is served; port 0 takes a free one.
     pub listen: SocketAddr,
-    /// The secret that every request must show; not empty.
+    /// The admin's token; not empty.
     pub token: String,
     /// The `[gateway]` table.
     pub options: Options,
@@ -51,6 +56,12 @@ pub struct GatewayOptions {
     pub closed: Vec<PathBuf>,
     /// Where hosts have disks of their own: what is changed here gets to the others.
     pub files: Option<Files>,
+    pub users: Arc<Users>,
+    pub accounts: Accounts,
+    pub prices: Prices,
+    pub audit: AuditOptions,
+    /// Where the audit log is written.
+    pub audit_file: PathBuf,
 }
 
 /// Starts gateways.
@@ -77,12 +88,22 @@ impl Gateway {
             lab,
             closed,
             files,
+            users,
+            accounts,
+            prices,
+            audit,
+            audit_file,
         }: GatewayOptions,
         mesh: Mesh,
         control: ControlHandle,
         tree: &Tree,
         parent: &SupervisorHandle,
     ) -> Result<GatewayHandle, Error> {
+        let tls = options.tls.as_ref().map(Tls::server).transpose()?;
+        if !options.is_protected() && !listen.ip().is_loopback() {
+            let error = Error::PlainHttp(listen);
+            tracing::warn!(code = %error.code(), %error, "the token and all code cross the network unencrypted");
+        }
         let listener = TcpListener::bind(listen).map_err(|source| Error::Bind { addr: listen, source })?;
         let address = listener
             .local_addr()
@@ -90,8 +111,8 @@ impl Gateway {
         let (options, metrics, registry) = (Arc::new(options), Arc::<Metrics>::default(), Arc::<Registry>::default());
         let supervisor = Arc::new(OnceLock::new());
         let cluster = Arc::new(Cluster::new(mesh.clone(), control.clone()));
-        let contents = Arc::new(Contents::new(&options, &token, &closed));
-        let keeper = Keeper::new(Arc::clone(&cluster), Arc::clone(&contents), files.clone());
+        let homes = Arc::new(Homes::new(&options, &users, &token, &closed));
+        let keeper = Keeper::new(Arc::clone(&cluster), Arc::clone(&homes), files.clone());
         let context = BridgeContext {
             mesh: mesh.clone(),
             control: control.clone(),
@@ -102,9 +123,13 @@ impl Gateway {
         };
         let feed = Feed::new();
         let app = Arc::new(App {
-            token: Token::new(&token),
+            door: Door::new(&token, &options, Arc::clone(&users), Arc::clone(&cluster)),
+            audit: Audit::open(audit_file, audit).map_err(|error| Error::Server(error.to_string()))?,
+            users,
+            accounts,
+            prices,
             lab: Lab::new(if options.lab { lab } else { LabFiles::default() }),
-            contents,
+            homes,
             keeper,
             files,
             room: Room::new(options.max_contents_bytes),
@@ -123,6 +148,7 @@ impl Gateway {
         let http = HttpArguments {
             address,
             listener: Arc::new(Mutex::new(Some(listener))),
+            tls,
             app,
         };
         let own = Own {

@@ -2,6 +2,7 @@
 
 mod connection;
 mod guard;
+mod guest;
 mod outbox;
 mod queue;
 mod reader;

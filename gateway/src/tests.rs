@@ -4,4 +4,5 @@ mod contents;
 mod fixture;
 mod http;
 mod pages;
+mod rights;
 mod websocket;

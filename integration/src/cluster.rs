@@ -467,7 +467,8 @@ fn configuration(names: &[String], shape: &Shape) -> String {
 }
 
 pub(crate) fn free_ports(count: usize) -> Vec<u16> {
-    let first = PORTS.start + (std::process::id() % u32::from(PORTS.end - PORTS.start)) as u16;
+    // Scenarios that start side by side have neighbouring process ids.
+    let first = PORTS.start + (std::process::id() * 17 % u32::from(PORTS.end - PORTS.start)) as u16;
     let candidates = (first..PORTS.end).chain(PORTS.start..first);
     candidates
         .filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::client::{self, Client};
 use crate::config::ClusterConfig;
 use crate::secrets::Secrets;
 use crate::state_dir::{Error, StateDir, write_private};
@@ -31,10 +32,11 @@ pub struct NodeEntry {
 impl Connection {
     /// A cluster none of whose nodes has started: every `pid` is 0.
     pub fn of(config: &ClusterConfig, secrets: &Secrets) -> Self {
+        let scheme = if config.gateway.tls.is_some() { "https" } else { "http" };
         let nodes = config.nodes.iter().map(|node| NodeEntry {
             name: node.name.clone(),
             pid: 0,
-            gateway: node.gateway.map(url),
+            gateway: node.gateway.map(|listens| url(scheme, listens)),
             mesh: node.mesh.to_string(),
         });
         let nodes: Vec<_> = nodes.collect();
@@ -62,6 +64,15 @@ impl Connection {
         }
     }
 
+    /// A client of its gateways. With TLS it believes the certificate that they were started with, which seldom names a loopback address.
+    pub fn client(&self, state: &StateDir) -> Result<Client, client::Error> {
+        let client = Client::new(self.urls.iter().map(String::as_str), &self.token)?;
+        Ok(match fs::read(state.certificate_file()) {
+            Ok(certificate) => client.trusting(&certificate),
+            Err(_) => client,
+        })
+    }
+
     pub fn write(&self, state: &StateDir) -> Result<(), Error> {
         let text = serde_json::to_vec_pretty(self).expect("invariant: strings and numbers always serialise");
         write_private(&state.connection_file(), &text)
@@ -74,13 +85,13 @@ impl Connection {
 }
 
 /// A listener on every interface is reached through loopback from this machine.
-fn url(listens: SocketAddr) -> String {
+fn url(scheme: &str, listens: SocketAddr) -> String {
     let ip = match listens.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
         IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
         ip => ip,
     };
-    format!("http://{}", SocketAddr::new(ip, listens.port()))
+    format!("{scheme}://{}", SocketAddr::new(ip, listens.port()))
 }
 
 #[cfg(test)]

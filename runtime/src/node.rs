@@ -6,16 +6,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
-use nbos_consensus::{GroupId, GroupOptions, Groups, Health, LogOptions, ReplicaId};
+use nbos_accounts::{Accountant, Accounts, Meter};
+use nbos_consensus::{Group, GroupId, GroupOptions, Groups, Health, LogOptions, ReplicaId, StateMachine};
 use nbos_files::{Files, Lookout, Machine, Register, Registrar};
 use nbos_gateway::{Gateway, GatewayOptions};
 use nbos_gpu::{GpuOptions, Gpus};
 use nbos_host::{Host, NodeActor};
-use nbos_kernel::HostServices;
+use nbos_kernel::{HostServices, Sleepers};
 use nbos_mesh::{Mesh, MeshOptions, NodeName};
 use nbos_objects::Objects;
 use nbos_python::{Environments, Guard, PoolKeeper, PythonOptions, Pythons, WarmPool};
-use nbos_scheduler::{ControlHandle, ControlMachine, Planner, Scheduler};
+use nbos_scheduler::{ControlHandle, ControlMachine, Extent, Planner, Scheduler};
 use nbos_supervision::{Intensity, Options, Supervisor, SupervisorHandle, Tree};
 
 use crate::config::{ClusterConfig, NodeTable, Role};
@@ -104,6 +105,7 @@ impl Boot<'_> {
         self.root.add(NodeActor::child(mesh.clone(), self.tree.clone())).await?;
         let groups = self.groups(&mesh).await?;
         let control = self.control(&mesh, &groups).await?;
+        self.accountant(&mesh, &groups, &control).await?;
         let register = self.register(&mesh, &groups).await?;
         tokio::spawn(crate::peers::follow(mesh.clone(), control.clone(), self.peers()));
         let files = match (self.table.has(Role::Host), register) {
@@ -159,22 +161,19 @@ impl Boot<'_> {
 
     /// The control group's replica on a control node, and every node's handle.
     async fn control(&self, mesh: &Mesh, groups: &Groups) -> anyhow::Result<ControlHandle> {
-        let members = self.control_nodes();
-        let nodes: Vec<NodeName> = members.keys().cloned().collect();
-        let Some(number) = members.get(mesh.local()) else {
-            return Ok(ControlHandle::remote(mesh.clone(), nodes));
-        };
+        let nodes: Vec<NodeName> = self.control_nodes().into_keys().collect();
         let (machine, view) = ControlMachine::new();
-        let founders = members.iter().map(|(node, number)| (ReplicaId(*number), node.clone()));
-        let group = groups
-            .found(
-                GroupId::control(),
-                ReplicaId(*number),
-                &founders.collect(),
-                Box::new(machine),
-                GroupOptions::control(),
-            )
-            .await?;
+        let Some(group) = self
+            .join(groups, GroupId::control(), Box::new(machine), GroupOptions::control())
+            .await?
+        else {
+            let extent = if self.table.has(Role::Gateway) {
+                Extent::Whole
+            } else {
+                Extent::WithoutPeople
+            };
+            return Ok(ControlHandle::remote(mesh.clone(), nodes, extent));
+        };
         let hosts = self.config.with_role(Role::Host);
         let hosts = hosts.map(|node| NodeName::from(node.name.as_str())).collect();
         let arguments = nbos_scheduler::Arguments {
@@ -182,11 +181,68 @@ impl Boot<'_> {
             group,
             view: view.clone(),
             replicas: self.config.cluster.replicas,
+            users: Arc::new(self.config.users.clone()),
+            idle: self.config.idle,
             loads: nbos_scheduler::Loads::default(),
             planner: Planner::new(self.config.scheduler.clone(), hosts, self.config.cluster.replicas),
         };
         self.root.add(Scheduler::child(arguments)).await?;
         Ok(ControlHandle::local(mesh.clone(), nodes, view))
+    }
+
+    /// This node's replica of a group of the control nodes; none on other nodes.
+    async fn join(
+        &self,
+        groups: &Groups,
+        id: GroupId,
+        machine: Box<dyn StateMachine>,
+        options: GroupOptions,
+    ) -> anyhow::Result<Option<Group>> {
+        let members = self.control_nodes();
+        let Some(number) = members.get(&NodeName::from(self.table.name.as_str())) else {
+            return Ok(None);
+        };
+        let founders = members
+            .iter()
+            .map(|(node, number)| (ReplicaId(*number), node.clone()))
+            .collect();
+        Ok(Some(
+            groups
+                .found(id, ReplicaId(*number), &founders, machine, options)
+                .await?,
+        ))
+    }
+
+    /// Control nodes keep the accounts.
+    async fn accountant(&self, mesh: &Mesh, groups: &Groups, control: &ControlHandle) -> anyhow::Result<()> {
+        let (machine, control) = (nbos_accounts::Machine::default(), control.clone());
+        if let Some(group) = self
+            .join(
+                groups,
+                GroupId::new("accounts")?,
+                Box::new(machine.clone()),
+                GroupOptions::kernel(),
+            )
+            .await?
+        {
+            let exists = Arc::new(move |kernel| {
+                let view = control.view();
+                view.version == 0 || view.kernels.contains_key(&kernel)
+            });
+            self.root
+                .add(Accountant::child(nbos_accounts::Arguments {
+                    mesh: mesh.clone(),
+                    group,
+                    machine,
+                    exists,
+                }))
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn accounts(&self, mesh: &Mesh) -> Accounts {
+        Accounts::new(mesh.clone(), self.control_nodes().into_keys().collect())
     }
 
     /// With the number of each in the groups of control nodes: by name, so that every node counts alike.
@@ -202,21 +258,19 @@ impl Boot<'_> {
         if self.kernels().projects.is_none() {
             return Ok(None);
         }
-        let members = self.control_nodes();
-        let register = Register::new(mesh.clone(), members.keys().cloned().collect());
-        if let Some(number) = members.get(mesh.local()) {
-            let founders = members.iter().map(|(node, number)| (ReplicaId(*number), node.clone()));
+        let register = Register::new(mesh.clone(), self.control_nodes().into_keys().collect());
+        if let Some(group) = self
+            .join(
+                groups,
+                GroupId::new("files")?,
+                Box::new(Machine::of(&register)),
+                GroupOptions::kernel(),
+            )
+            .await?
+        {
             let arguments = nbos_files::Arguments {
                 mesh: mesh.clone(),
-                group: groups
-                    .found(
-                        GroupId::new("files")?,
-                        ReplicaId(*number),
-                        &founders.collect(),
-                        Box::new(Machine::of(&register)),
-                        GroupOptions::kernel(),
-                    )
-                    .await?,
+                group,
                 register: register.clone(),
             };
             self.root.add(Registrar::child(arguments)).await?;
@@ -246,7 +300,17 @@ impl Boot<'_> {
         let pythons = self.pythons(&host, &warm, control, &guard);
         let objects = self.objects(mesh, &object_supervisor).await?;
         let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
+        let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
+        let (reporting, root) = (meter.clone().keep_reporting(), self.root.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = reporting => {}
+                () = root.ended() => {}
+            }
+        });
         let services = HostServices {
+            meter,
+            sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.sleep_after),
             mesh: mesh.clone(),
             groups: groups.clone(),
             objects,
@@ -414,6 +478,11 @@ impl Boot<'_> {
                 ..self.config.gateway.clone()
             },
             lab: crate::python::lab::files(&self.paths.python),
+            users: Arc::new(self.config.users.clone()),
+            accounts: self.accounts(mesh),
+            prices: self.config.prices.clone(),
+            audit: self.config.audit,
+            audit_file: self.paths.dir.join("audit.log"),
             closed: state_of(self.paths),
             files,
         };

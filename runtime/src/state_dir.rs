@@ -115,6 +115,11 @@ impl StateDir {
         self.root.join("connection.json")
     }
 
+    /// The certificate of the running gateways, in DER.
+    pub(crate) fn certificate_file(&self) -> PathBuf {
+        self.root.join("nodes/gateway.der")
+    }
+
     pub fn running_config(&self) -> PathBuf {
         self.root.join("running.toml")
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::replica::{Raft, Replica};
@@ -20,6 +20,10 @@ pub(crate) struct RaftGroup;
 pub(crate) enum Message {
     /// No command has come for a while: the group may be parked.
     Idle,
+    /// The replica may be able to lie dormant.
+    Drowsy,
+    /// A request has come for the dormant replica.
+    Roused,
     /// openraft ended by itself.
     Ended(String),
 }
@@ -29,9 +33,9 @@ impl ractor::Message for Message {}
 
 pub(crate) struct Running {
     replica: Arc<Replica>,
-    raft: Raft,
-    watcher: JoinHandle<()>,
-    recall: JoinHandle<()>,
+    /// None while the replica is dormant.
+    raft: Option<Raft>,
+    tasks: JoinSet<()>,
 }
 
 impl Actor for RaftGroup {
@@ -40,16 +44,13 @@ impl Actor for RaftGroup {
     type Arguments = Arc<Replica>;
 
     async fn pre_start(&self, myself: ActorRef<Message>, replica: Arc<Replica>) -> Result<Running, ActorProcessingErr> {
-        let raft = replica.start().await?;
-        let watcher = tokio::spawn(watch(myself, replica.clone(), raft.clone()));
-        let (asks, through) = (replica.clone(), raft.clone());
-        let recall = tokio::spawn(async move { asks.recall(&through).await });
-        Ok(Running {
+        let mut running = Running {
             replica,
-            raft,
-            watcher,
-            recall,
-        })
+            raft: None,
+            tasks: JoinSet::new(),
+        };
+        running.start(myself).await?;
+        Ok(running)
     }
 
     async fn handle(
@@ -60,9 +61,25 @@ impl Actor for RaftGroup {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Idle => {
-                running.replica.park(&running.raft).await;
+                if let Some(raft) = &running.raft {
+                    // Boxed, as the other large futures here: the actor's task would keep their size while it is dormant.
+                    Box::pin(running.replica.park(raft)).await;
+                }
                 Ok(())
             }
+            Message::Drowsy if running.raft.is_some() && running.replica.may_lie_dormant() => {
+                running.end().await;
+                let is_dormant = &running.replica.dormancy.is_dormant;
+                is_dormant.send_replace(true);
+                let mut is_dormant = is_dormant.subscribe();
+                running.tasks.spawn(async move {
+                    let _ = is_dormant.wait_for(|is_dormant| !is_dormant).await;
+                    let _ = myself.cast(Message::Roused);
+                });
+                Ok(())
+            }
+            Message::Drowsy => Ok(()),
+            Message::Roused => running.start(myself).await,
             Message::Ended(why) => {
                 running.end().await;
                 if running.replica.machine.is_broken() {
@@ -84,11 +101,26 @@ impl Actor for RaftGroup {
 }
 
 impl Running {
+    async fn start(&mut self, myself: ActorRef<Message>) -> Result<(), ActorProcessingErr> {
+        let raft = self.raft.insert(Box::pin(self.replica.start()).await?).clone();
+        let replica = self.replica.clone();
+        self.tasks.spawn(watch(myself.clone(), replica.clone(), raft.clone()));
+        self.tasks.spawn(async move {
+            replica.recall(&raft).await;
+            loop {
+                replica.drowsy().await;
+                let _ = myself.cast(Message::Drowsy);
+            }
+        });
+        Ok(())
+    }
+
     async fn end(&mut self) {
-        self.watcher.abort();
-        self.recall.abort();
+        self.tasks.shutdown().await;
         self.replica.raft.send_replace(None);
-        if let Err(error) = self.raft.shutdown().await {
+        if let Some(raft) = self.raft.take()
+            && let Err(error) = Box::pin(raft.shutdown()).await
+        {
             tracing::warn!(group = %self.replica.group(), %error, "openraft did not end in order");
         }
     }

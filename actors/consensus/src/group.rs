@@ -93,7 +93,7 @@ impl Group {
     /// the leader is lost, its lease has to end first (`election_max` after its last message); the replica campaigns again until then.
     pub async fn elect(&self) -> Result<(), Error> {
         let replica = &self.replica;
-        let raft = replica.raft()?;
+        let raft = replica.roused().await?;
         let started = Instant::now();
         let lease = replica.options.election_max;
         let deadline = started + 4 * lease;
@@ -144,6 +144,16 @@ impl Group {
     pub async fn park(&self) -> Result<bool, Error> {
         let raft = self.replica.raft()?;
         Ok(self.replica.park(&raft).await)
+    }
+
+    /// Says whether a long time without work is expected. The replica then gives up most of its memory, and the next command may have to
+    /// wait for an election.
+    pub fn allow_dormancy(&self, allowed: bool) {
+        self.replica.dormancy.allowed.send_replace(allowed);
+    }
+
+    pub fn is_dormant(&self) -> bool {
+        *self.replica.dormancy.is_dormant.borrow()
     }
 
     /// Wakes the group, as any command does.

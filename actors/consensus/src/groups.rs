@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::actor::RaftGroup;
+use crate::dormancy::Dormancy;
 use crate::error::Error;
 use crate::founding::{self, Age};
 use crate::group::Group;
@@ -183,6 +184,7 @@ impl Groups {
             raft: watch::Sender::new(None),
             status: watch::Sender::new(Status::default()),
             parking: Arc::default(),
+            dormancy: Dormancy::default(),
             campaigns: Mutex::default(),
             here: Mutex::default(),
             heard: Mutex::new(None),
@@ -289,12 +291,14 @@ impl Groups {
 
     fn replace_leader(&self, node: &NodeName, ended: bool) {
         let led = |replica: &&Arc<Replica>| {
-            replica
-                .status
-                .borrow()
-                .leader
-                .as_ref()
-                .is_some_and(|(_, on)| on == node)
+            // A dormant replica looks for a leader when it has work.
+            !*replica.dormancy.is_dormant.borrow()
+                && replica
+                    .status
+                    .borrow()
+                    .leader
+                    .as_ref()
+                    .is_some_and(|(_, on)| on == node)
         };
         let affected: Vec<_> = self.inner.running.lock().values().filter(led).cloned().collect();
         let between = Duration::from_secs(1) / ELECTIONS_A_SECOND;

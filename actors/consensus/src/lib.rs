@@ -9,6 +9,7 @@
 
 mod actor;
 mod campaigns;
+mod dormancy;
 mod error;
 mod founding;
 mod group;

@@ -7,6 +7,7 @@ use nbos_mesh::{NodeName, codec};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
+use crate::dormancy::SOON;
 use crate::id::ReplicaId;
 use crate::options::Rest;
 use crate::parking::Parking;
@@ -28,6 +29,11 @@ impl Replica {
     pub(crate) fn rest_at(&self, metrics: &Metrics) -> Option<Instant> {
         let Rest::After(idle) = self.options.rest else {
             return None;
+        };
+        let idle = if *self.dormancy.allowed.borrow() {
+            idle.min(SOON)
+        } else {
+            idle
         };
         let leads_awake = metrics.state.is_leader() && self.parking.lock().is_awake();
         leads_awake.then(|| *self.active.lock() + idle)

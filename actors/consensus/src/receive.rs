@@ -17,7 +17,7 @@ use crate::wire::{Ask, Outcome, Reply};
 impl Replica {
     /// Answers a request that is addressed to this replica.
     pub(crate) async fn receive(&self, node: &NodeName, from: ReplicaId, ask: Ask) -> Result<Bytes, Error> {
-        let raft = self.raft()?;
+        let raft = self.roused().await?;
         self.check_sender(&raft, node, from)?;
         let reply = self.reply(&raft, (from, node), ask).await?;
         codec::encode(&reply).map_err(|error| self.internal(error))

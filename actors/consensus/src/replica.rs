@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::campaigns::Campaigns;
+use crate::dormancy::Dormancy;
 use crate::error::Error;
 use crate::id::{GroupId, LogIndex, ReplicaId};
 use crate::machine::Machine;
@@ -47,10 +48,11 @@ pub(crate) struct Replica {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) log: Log,
     pub(crate) machine: Machine,
-    /// The running openraft. None while the actor restarts, and after it has stopped.
+    /// The running openraft. None while the replica is dormant or its actor restarts, and after it has stopped.
     pub(crate) raft: watch::Sender<Option<Raft>>,
     pub(crate) status: watch::Sender<Status>,
     pub(crate) parking: Arc<Mutex<Parking>>,
+    pub(crate) dormancy: Dormancy,
     pub(crate) campaigns: Mutex<Campaigns>,
     pub(crate) past: Past,
     /// The founders of a new group that are known to have started.
@@ -109,6 +111,7 @@ impl Replica {
         metrics.get_or_init(|| raft.metrics());
         raft.runtime_config().elect(self.past.is_whole());
         self.parking.lock().wake();
+        self.dormancy.is_dormant.send_replace(false);
         self.raft.send_replace(Some(raft.clone()));
         Ok(raft)
     }

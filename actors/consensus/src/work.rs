@@ -34,7 +34,7 @@ impl Replica {
         let mut hops = 0;
         loop {
             let mut changes = self.status.subscribe();
-            let raft = self.raft();
+            let raft = self.roused().await;
             let target = hint.take().or_else(|| changes.borrow_and_update().leader.clone());
             let mut next = None;
             let outcome = match (&raft, target) {

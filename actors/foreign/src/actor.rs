@@ -21,6 +21,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use serde_json::{Value, json};
 
 use crate::cells::{Asked, Cells};
+use crate::gpus::Wanted;
 use crate::keeper::Services;
 use crate::process::{self, Event, Flow, Handle, Start};
 use crate::specs::installed;
@@ -235,7 +236,13 @@ impl State {
             own_env: spec.env.clone(),
             owner: nbos_python::Owner::of(spec, cwd.as_deref()),
             cwd,
-            gpus: (spec.gpus > 0).then(|| (host.gpus.clone(), request)),
+            gpus: (spec.gpus > 0).then(|| Wanted {
+                gpus: host.gpus.clone(),
+                meter: host.meter.clone(),
+                person: spec.person(),
+                kernel: identity.kernel,
+                request,
+            }),
             guard: host.guard.clone(),
             below: services.sockets.clone(),
         };
@@ -547,6 +554,9 @@ impl State {
             host,
             state: self.state(),
             last_activity_us: self.last_activity,
+            // What such a kernel has at work in the background is not known, so it never counts as idle.
+            idle_since_us: None,
+            asleep: false,
             connections: self.outbox.connections(),
             execution_count: self.execution_count,
             pinned: Vec::new(),

@@ -6,6 +6,7 @@
 
 mod actor;
 mod cells;
+mod gpus;
 mod keeper;
 mod place;
 mod process;

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nbos_gpu::{Gpus, Lease, LeaseRequest};
 use nbos_protocol::{Channel, InstalledKernel, JupyterMessage};
 use nbos_python::{Enclosure, Guard, Options, Owner, Process, Program, Remote, Signer};
 use serde_json::json;
@@ -16,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 use zeromq::{DealerSocket, Socket, SocketOptions, SocketRecv, SocketSend, SubSocket, ZmqMessage};
 
+use crate::gpus::{Held, Wanted};
 use crate::place::Place;
 
 /// Julia compiles for half a minute before it answers, on a machine with other work.
@@ -34,9 +34,6 @@ const FLOW_BYTES: usize = 32 << 20;
 /// Messages waiting to be written to one socket of the process.
 const MAX_WAITING: usize = 1_024;
 
-/// Three times within the ledger's term of ten seconds.
-const RENEW_EVERY: Duration = Duration::from_secs(3);
-
 /// From the end of a process's sockets to its own.
 const END_WITHIN: Duration = Duration::from_secs(2);
 
@@ -54,7 +51,7 @@ pub(crate) struct Start {
     pub(crate) own_env: BTreeMap<String, String>,
     pub(crate) cwd: Option<PathBuf>,
     /// GPUs that it has for as long as it lives.
-    pub(crate) gpus: Option<(Gpus, LeaseRequest)>,
+    pub(crate) gpus: Option<Wanted>,
     pub(crate) guard: Guard,
     /// Where its private directory is made.
     pub(crate) below: PathBuf,
@@ -178,31 +175,6 @@ impl Outlet {
     }
 }
 
-/// GPUs of this host, given back when the process has ended.
-struct Held {
-    gpus: Gpus,
-    lease: Lease,
-}
-
-impl Held {
-    /// Returns when the lease cannot be renewed any more.
-    async fn renew(&self) -> String {
-        loop {
-            tokio::time::sleep(RENEW_EVERY).await;
-            if let Err(error @ nbos_gpu::Error::Refused(_)) = self.gpus.renew(self.lease.id).await {
-                return format!("its GPUs were taken back: {}: {error}", error.code());
-            }
-        }
-    }
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        let (gpus, lease) = (self.gpus.clone(), self.lease.id);
-        tokio::spawn(async move { gpus.release(lease).await });
-    }
-}
-
 /// Runs the process to its end; says why it ended.
 async fn live(
     start: Start,
@@ -213,10 +185,10 @@ async fn live(
 ) -> String {
     let held = match &start.gpus {
         None => None,
-        Some((gpus, request)) => tokio::select! {
-            lease = gpus.lease(request.clone()) => match lease {
-                Ok(lease) => Some(Held { gpus: gpus.clone(), lease }),
-                Err(error) => return format!("it got no GPUs: {}: {error}", error.code()),
+        Some(wanted) => tokio::select! {
+            held = wanted.lease() => match held {
+                Ok(held) => Some(held),
+                Err(refusal) => return format!("it got no GPUs: {refusal}"),
             },
             () = killed.cancelled() => return ENDED_ON_PURPOSE.to_owned(),
         },

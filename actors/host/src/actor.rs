@@ -1,18 +1,20 @@
 //! The host actor: keeps the replicas that the control state wants here, and tells about them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use nbos_consensus::{GroupId, ReplicaId};
 use nbos_foreign::Keeper;
 use nbos_kernel::{HostServices, Identity, ReplicaHandle};
 use nbos_mesh::{Delivery, Responder, codec};
+use nbos_objects::SWEEP_GRACE;
 use nbos_protocol::{Code, GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, Refusal};
 use nbos_scheduler::ControlHandle;
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
+use crate::garbage::{Collection, collect};
 use crate::plan::{Change, Running, plan};
 
 /// A replica answers at once or is hung.
@@ -23,6 +25,9 @@ const REGISTER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Objects live ten minutes at least (the store's grace), so looking more often finds nothing.
 const COLLECT_EVERY: Duration = Duration::from_secs(600);
+
+/// The chunks of a kernel that is gone are swept when their grace is over, together with those of others that went in the same seconds.
+const SWEEP_TOGETHER: Duration = Duration::from_secs(3);
 
 /// What could not be started is tried again after this.
 const RETRY: Duration = Duration::from_millis(500);
@@ -53,6 +58,8 @@ pub struct State {
     arguments: Arguments,
     running: Running,
     foreign: Keeper,
+    /// When the last sweep was ordered.
+    sweep_ordered: Option<Instant>,
     background: Vec<tokio::task::JoinHandle<()>>,
 }
 
@@ -60,7 +67,7 @@ pub enum Message {
     Delivery(Delivery),
     /// The control state changed, or something is to be tried again.
     Reconcile,
-    CollectGarbage,
+    CollectGarbage(Collection),
 }
 
 impl ractor::Message for Message {}
@@ -77,7 +84,7 @@ impl TryFrom<Message> for Delivery {
     fn try_from(message: Message) -> Result<Self, ()> {
         match message {
             Message::Delivery(delivery) => Ok(delivery),
-            Message::Reconcile | Message::CollectGarbage => Err(()),
+            Message::Reconcile | Message::CollectGarbage(_) => Err(()),
         }
     }
 }
@@ -92,7 +99,7 @@ impl Actor for Host {
         // An actor that was restarted finds its replicas running: they live under a supervisor of their own. Which they are
         // and with which members is told to them anew.
         let running = Running::new();
-        myself.send_interval(COLLECT_EVERY, || Message::CollectGarbage);
+        myself.send_interval(COLLECT_EVERY, || Message::CollectGarbage(Collection::Old));
         let background = vec![
             watch_control(&arguments.control, myself),
             register(&arguments),
@@ -111,6 +118,7 @@ impl Actor for Host {
             foreign: Keeper::new(services, arguments.tree.clone(), supervisor),
             arguments,
             running,
+            sweep_ordered: None,
             background,
         })
     }
@@ -123,7 +131,7 @@ impl Actor for Host {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Reconcile => state.reconcile(&myself).await,
-            Message::CollectGarbage => state.collect_garbage(),
+            Message::CollectGarbage(collection) => state.collect_garbage(collection),
             Message::Delivery(delivery) => state.deliver(delivery),
         }
         Ok(())
@@ -147,7 +155,14 @@ impl State {
         }
         let mut failed = false;
         for change in plan(&view, self.arguments.services.mesh.local(), &self.running) {
+            let stops = matches!(change, Change::Stop { .. });
             failed |= self.carry_out(change).await.is_err();
+            if stops && self.sweep_ordered.is_none_or(|at| at.elapsed() >= SWEEP_TOGETHER) {
+                self.sweep_ordered = Some(Instant::now());
+                myself.send_after(SWEEP_GRACE + 2 * SWEEP_TOGETHER, || {
+                    Message::CollectGarbage(Collection::Sweep)
+                });
+            }
         }
         failed |= !self.foreign.reconcile(&view).await;
         if failed {
@@ -163,6 +178,7 @@ impl State {
                 if let Err(error) = self.arguments.replicas.remove(&kernel.to_string()).await {
                     tracing::warn!(%error, %kernel, "replica not stopped in time");
                 }
+                self.arguments.services.sleepers.forget(kernel, replica);
                 let dropped = match GroupId::new(kernel.to_string()) {
                     Ok(group) => self.arguments.services.groups.destroy(&group, ReplicaId(replica)).await,
                     Err(error) => Err(error),
@@ -221,33 +237,18 @@ impl State {
             .map(ReplicaHandle::from)
     }
 
-    /// Drops stored objects that no session's state on this host refers to. A replica that does not answer may refer to any of
-    /// them: then nothing is dropped this time.
-    fn collect_garbage(&self) {
-        let replicas: Vec<Option<ReplicaHandle>> = self.running.keys().map(|kernel| self.replica(*kernel)).collect();
-        let objects = self.arguments.services.objects.clone();
-        let files = self.arguments.services.files.clone();
-        tokio::spawn(async move {
-            let mut live = match files {
-                Some(files) => {
-                    files.keep().await;
-                    files.chunks()
-                }
-                None => BTreeSet::new(),
-            };
-            for replica in replicas {
-                let Some(replica) = replica else { return };
-                let Some(blobs) = replica.blobs(INFO_WITHIN).await else {
-                    return;
-                };
-                live.extend(blobs);
-            }
-            match objects.retain(&live).await {
-                Ok(0) => {}
-                Ok(dropped) => tracing::info!(dropped, kept = live.len(), "objects dropped"),
-                Err(error) => tracing::warn!(%error, "objects not dropped"),
-            }
-        });
+    fn collect_garbage(&self, collection: Collection) {
+        let services = self.arguments.services.clone();
+        let changes = plan(&self.arguments.control.view(), services.mesh.local(), &self.running);
+        let replicas: Option<Vec<_>> = self
+            .running
+            .keys()
+            .map(|kernel| Some((*kernel, self.replica(*kernel)?)))
+            .collect();
+        // The chunks of a replica that does not run are not known.
+        if let Some(replicas) = replicas.filter(|_| !changes.iter().any(|change| matches!(change, Change::Start(_)))) {
+            tokio::spawn(collect(services, replicas, collection));
+        }
     }
 
     fn deliver(&self, delivery: Delivery) {

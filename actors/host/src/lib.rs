@@ -4,6 +4,7 @@
 //! not what to do, so that a lost order does not exist. The node actor, on every node, answers for the supervision tree.
 
 mod actor;
+mod garbage;
 mod load;
 mod memory;
 mod node;

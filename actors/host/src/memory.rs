@@ -2,13 +2,13 @@
 //! for such a session starts a process that has it. Without this the kernel would kill a process of its own choice.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use nbos_gpu::memory::Memory;
 use nbos_kernel::ReplicaHandle;
 use nbos_mesh::NodeName;
-use nbos_protocol::{CellSeq, ExecutionState, KernelId, ReplicaInfo};
+use nbos_protocol::{KernelId, ReplicaInfo};
 use nbos_scheduler::{ControlHandle, KernelRecord};
 use nbos_supervision::SupervisorHandle;
 
@@ -27,47 +27,25 @@ const USED_LATELY: Duration = Duration::from_secs(60);
 /// A replica answers at once or is hung.
 const INFO_WITHIN: Duration = Duration::from_millis(400);
 
-/// What a look tells of a session.
-#[derive(Debug, Clone, Copy)]
-struct Session {
-    kernel: KernelId,
-    /// Changes with each use.
-    mark: (CellSeq, u64),
-    /// It has a process that runs nothing.
-    is_idle: bool,
+fn is_short(memory: Memory) -> bool {
+    memory.available < (memory.total / FREE_PART).min(FREE_ENOUGH)
 }
 
-/// When each session of this host was used last, as far as this node has seen.
-#[derive(Debug, Default)]
-struct Uses(BTreeMap<KernelId, ((CellSeq, u64), Instant)>);
-
-impl Uses {
-    /// The session whose process is to end, if the host needs its memory: of those that nobody uses, the one that was used least lately.
-    fn choose(&mut self, now: Instant, memory: Memory, sessions: &[Session]) -> Option<KernelId> {
-        self.0
-            .retain(|kernel, _| sessions.iter().any(|session| session.kernel == *kernel));
-        for session in sessions {
-            let (mark, at) = self.0.entry(session.kernel).or_insert((session.mark, now));
-            if *mark != session.mark || !session.is_idle {
-                (*mark, *at) = (session.mark, now);
-            }
-        }
-        if memory.available >= (memory.total / FREE_PART).min(FREE_ENOUGH) {
-            return None;
-        }
-        let unused = self
-            .0
-            .iter()
-            .filter(|(_, (_, at))| now.duration_since(*at) >= USED_LATELY);
-        unused.min_by_key(|(_, (_, at))| *at).map(|(kernel, _)| *kernel)
-    }
+/// Of sessions that are idle since these times, the one that was used least lately, unless that was a moment ago.
+fn choose(now: SystemTime, idle: impl Iterator<Item = (SystemTime, KernelId)>) -> Option<KernelId> {
+    idle.min()
+        .filter(|(since, _)| *since + USED_LATELY <= now)
+        .map(|(_, kernel)| kernel)
 }
 
 /// Looks at the host's memory now and then, and has one process end whenever there is too little.
 pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: SupervisorHandle) {
-    let mut uses = Uses::default();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
+        let memory = Memory::of_host();
+        if !is_short(memory) {
+            continue;
+        }
         let view = control.view();
         let is_here = |kernel: &&KernelRecord| kernel.placements().any(|placement| placement.host == host);
         let here: BTreeMap<KernelId, ReplicaHandle> = view
@@ -77,9 +55,8 @@ pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: Supe
             .filter_map(|kernel| Some((kernel.id, replicas.child(&kernel.id.to_string())?.into())))
             .collect();
         let asked = here.values().map(|replica| replica.info(INFO_WITHIN));
-        let sessions: Vec<Session> = join_all(asked).await.into_iter().flatten().map(Session::of).collect();
-        let memory = Memory::of_host();
-        if let Some(kernel) = uses.choose(Instant::now(), memory, &sessions) {
+        let idle = join_all(asked).await.into_iter().flatten().filter_map(can_end);
+        if let Some(kernel) = choose(SystemTime::now(), idle) {
             let available = memory.available >> 20;
             tracing::warn!(%kernel, available_mib = available, "memory is short, the python process of an idle session ends");
             if let Some(replica) = here.get(&kernel) {
@@ -89,14 +66,14 @@ pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: Supe
     }
 }
 
-impl Session {
-    fn of(info: ReplicaInfo) -> Self {
-        Self {
-            kernel: info.kernel,
-            mark: (info.cells, info.last_activity_us),
-            is_idle: info.pid.is_some() && info.state == ExecutionState::Idle,
-        }
-    }
+/// Since when the replica has a process that could end.
+fn can_end(info: ReplicaInfo) -> Option<(SystemTime, KernelId)> {
+    let has_pins = info
+        .pinned
+        .iter()
+        .any(|pinned| pinned.home == info.host.as_str() && !pinned.is_file());
+    let since = info.idle_since_us.filter(|_| info.pid.is_some() && !has_pins)?;
+    Some((UNIX_EPOCH + Duration::from_micros(since), info.kernel))
 }
 
 #[cfg(test)]
@@ -105,35 +82,15 @@ mod tests {
 
     #[test]
     fn the_session_that_was_used_least_lately_makes_room() {
-        let memory = |available| Memory { total: 100, available };
-        let began = Instant::now();
-        let at = |seconds| began + Duration::from_secs(seconds);
-        let ids = [KernelId::random(), KernelId::random(), KernelId::random()];
-        let sessions = |cells: [u64; 3], idle: [bool; 3]| {
-            let session = |n: usize| Session {
-                kernel: ids[n],
-                mark: (CellSeq(cells[n]), 0),
-                is_idle: idle[n],
-            };
-            [session(0), session(1), session(2)]
-        };
-        let mut uses = Uses::default();
         assert_eq!(
-            uses.choose(at(0), memory(1), &sessions([1; 3], [true; 3])),
-            None,
-            "nothing is known yet"
+            [1, 50].map(|available| is_short(Memory { total: 100, available })),
+            [true, false]
         );
-        assert_eq!(uses.choose(at(50), memory(1), &sessions([2, 1, 1], [true; 3])), None);
-        let seen = sessions([2, 1, 1], [true, true, false]);
-        assert_eq!(uses.choose(at(70), memory(50), &seen), None, "there is memory");
-        assert_eq!(
-            uses.choose(at(70), memory(1), &seen),
-            Some(ids[1]),
-            "the others ran lately, or run now"
-        );
-        // One whose process has ended has nothing to give.
-        let seen = sessions([2, 1, 1], [true, false, false]);
-        assert_eq!(uses.choose(at(100), memory(1), &seen), None);
-        assert_eq!(uses.choose(at(120), memory(1), &seen), Some(ids[0]));
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        let (later, earlier) = ((at(50), KernelId::random()), (at(0), KernelId::random()));
+        assert_eq!(choose(at(50), [later, earlier].into_iter()), None, "both ran lately");
+        assert_eq!(choose(at(120), [later, earlier].into_iter()), Some(earlier.1));
+        assert_eq!(choose(at(100), [later].into_iter()), None);
+        assert_eq!(choose(at(120), [later].into_iter()), Some(later.1));
     }
 }

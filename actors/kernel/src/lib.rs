@@ -11,4 +11,4 @@ mod replica;
 mod state;
 
 pub use outbox::Outbox;
-pub use replica::{HostServices, Identity, ReplicaHandle, spawn};
+pub use replica::{HostServices, Identity, ReplicaHandle, Sleepers, spawn};

@@ -1,10 +1,13 @@
-//! The mesh endpoint `objects`: tells peers the port for bulk bytes.
+//! The mesh endpoint `objects`: tells peers the port for bulk bytes, and which chunks they must not sweep.
+
+use std::sync::Weak;
 
 use nbos_mesh::{Delivery, Mesh, Post, codec};
 use nbos_protocol::Refusal;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use crate::wire::{PATH, Port, WhichPort};
+use crate::node::Node;
+use crate::wire::{PATH, Port, Question};
 
 pub(crate) struct ObjectsActor;
 
@@ -12,23 +15,24 @@ pub(crate) struct ObjectsActor;
 pub(crate) struct Arguments {
     pub(crate) mesh: Mesh,
     pub(crate) port: u16,
+    pub(crate) node: Weak<Node>,
 }
 
 impl Actor for ObjectsActor {
     type Msg = Post;
-    type State = Port;
+    type State = Arguments;
     type Arguments = Arguments;
 
     async fn pre_start(&self, myself: ActorRef<Post>, args: Arguments) -> Result<Self::State, ActorProcessingErr> {
         args.mesh.register(PATH, myself.get_derived());
-        Ok(Port(args.port))
+        Ok(args)
     }
 
     async fn handle(
         &self,
         _: ActorRef<Post>,
         Post(delivery): Post,
-        port: &mut Self::State,
+        args: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         let Delivery {
             from,
@@ -38,7 +42,16 @@ impl Actor for ObjectsActor {
         else {
             return Ok(());
         };
-        let answer = codec::decode::<WhichPort>(&body).and_then(|WhichPort| codec::encode(port));
+        let answer = codec::decode(&body).and_then(|question| match question {
+            Question::WhichPort => codec::encode(&Port(args.port)),
+            Question::WhichHeld => codec::encode(
+                &args
+                    .node
+                    .upgrade()
+                    .map(|node| node.held_at(&from.node))
+                    .unwrap_or_default(),
+            ),
+        });
         if let Err(error) = &answer {
             tracing::warn!(%from, %error, "unreadable question about chunks");
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use nbos_mesh::{Duplex, Mesh, NodeName, PeerState, codec};
 
-use crate::wire::{PATH, PURPOSE, Port, WhichPort};
+use crate::wire::{PATH, PURPOSE, Port, Question};
 
 /// Longest wait for a peer to tell its port. The peer has nothing to look up.
 const ASK_PORT: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ impl Dial for Mesh {
         Box::pin(async move {
             let mesh = |error: nbos_mesh::Error| format!("{}, {error}", error.code());
             let codec = |error: codec::Error| format!("{}, {error}", error.code());
-            let question = codec::encode(&WhichPort).map_err(codec)?;
+            let question = codec::encode(&Question::WhichPort).map_err(codec)?;
             let answer = self.call(to, PATH, question, ASK_PORT).await.map_err(mesh)?;
             let Port(port) = codec::decode(&answer).map_err(codec)?;
             let host = self.address_of(to).ok_or("it is no peer any more")?.ip();

@@ -12,8 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::acceptor::Acceptor;
 use crate::actor::{Arguments, ObjectsActor};
-use crate::node::Node;
+use crate::holds::{Hold, SWEEP_GRACE};
+use crate::node::{GRACE, Node};
 use crate::store::Store;
+use crate::wire::{PATH, Question};
 use crate::{BlobId, Error, Options, Stats};
 
 /// Largest chunk, 4 MiB. So much is sent when one element of an array changes, because the Python child cuts its buffers into chunks.
@@ -23,6 +25,17 @@ pub const MAX_CHUNK: u64 = 4 << 20;
 #[derive(Clone)]
 pub struct Objects {
     node: Arc<Node>,
+    /// A node that has found chunks at its start needs time to read all the logs that refer to them.
+    sweeps_from: Instant,
+}
+
+/// Nodes answer from memory.
+const HELD_WITHIN: Duration = Duration::from_secs(2);
+
+/// What all nodes held at one moment.
+pub struct Sweep {
+    asked: Instant,
+    held: BTreeSet<BlobId>,
 }
 
 fn child(arguments: Arguments) -> ChildSpec {
@@ -51,6 +64,7 @@ impl Objects {
     ) -> Result<Self, Error> {
         let path = dir.to_owned();
         let store = Arc::new(blocking(move || Store::open(&path, Instant::now())).await?);
+        let sweeps_from = Instant::now() + if store.totals().0 > 0 { GRACE } else { Duration::ZERO };
         let ended = CancellationToken::new();
         let port = |source| Error::Storage {
             what: "open its port",
@@ -58,16 +72,16 @@ impl Objects {
         };
         let acceptor = Acceptor::open(mesh, options.port, Arc::clone(&store), ended.clone()).await;
         let acceptor = Arc::new(acceptor.map_err(port)?);
+        let node = Arc::new(Node::new(store, Arc::new(mesh.clone()), options, ended)?);
         let args = Arguments {
+            node: Arc::downgrade(&node),
             mesh: mesh.clone(),
             port: acceptor.port().map_err(port)?,
         };
         tokio::spawn(acceptor.run());
         let added = supervisor.add(child(args)).await;
         added.map_err(|error| Error::Supervision(Arc::new(error)))?;
-        Ok(Self {
-            node: Arc::new(Node::new(store, Arc::new(mesh.clone()), options, ended)?),
-        })
+        Ok(Self { node, sweeps_from })
     }
 
     /// Stores a chunk under its name after verifying it, and starts pushing it to the peers at once.
@@ -154,6 +168,40 @@ impl Objects {
     /// [`Error::Storage`]; what was deleted until then stays deleted.
     pub async fn retain(&self, keep: &BTreeSet<BlobId>) -> Result<usize, Error> {
         self.node.retain(keep).await
+    }
+
+    /// Comes before chunks are ingested or settled for a log entry.
+    pub fn hold(&self, ids: &[BlobId]) -> Hold {
+        self.node.holds.hold(ids)
+    }
+
+    /// Asks every node which chunks it holds; none when one does not answer, or this one has just started. The caller looks at its logs after this.
+    pub async fn prepare_sweep(&self, mesh: &Mesh) -> Option<Sweep> {
+        let asked = Some(Instant::now()).filter(|now| *now >= self.sweeps_from)?;
+        let mut held = self.node.holds.held(asked);
+        let peers: Vec<NodeName> = mesh.subscribe().borrow().keys().cloned().collect();
+        for peer in &peers {
+            match mesh
+                .ask::<_, Vec<BlobId>>(peer, PATH, &Question::WhichHeld, HELD_WITHIN)
+                .await
+            {
+                Ok(there) => held.extend(there),
+                // That node stores no chunks.
+                Err(nbos_mesh::Error::NoSuchPath { .. }) => {}
+                Err(_) => return None,
+            }
+        }
+        Some(Sweep { asked, held })
+    }
+
+    /// As [`Self::retain`], after [`SWEEP_GRACE`] instead of ten minutes.
+    ///
+    /// # Errors
+    /// [`Error::Storage`]
+    pub async fn sweep(&self, Sweep { asked, mut held }: Sweep, keep: &BTreeSet<BlobId>) -> Result<usize, Error> {
+        held.extend(keep);
+        let store = Arc::clone(&self.node.store);
+        blocking(move || store.retain(&held, asked, SWEEP_GRACE)).await
     }
 }
 

@@ -20,6 +20,7 @@ mod error;
 mod fetch;
 mod fetch_plan;
 mod handle;
+mod holds;
 mod id;
 mod node;
 mod options;
@@ -35,7 +36,8 @@ mod wire;
 mod write_buffer;
 
 pub use error::Error;
-pub use handle::{MAX_CHUNK, Objects};
+pub use handle::{MAX_CHUNK, Objects, Sweep};
+pub use holds::{Hold, SWEEP_GRACE};
 pub use id::BlobId;
 pub use options::{Durability, Options, S3};
 pub use stats::Stats;

@@ -17,6 +17,7 @@ use crate::encoding::{Encoded, Encoding};
 use crate::fetch::Fetching;
 use crate::fetch_plan::{FetchPlan, Source};
 use crate::handle::blocking;
+use crate::holds::Holds;
 use crate::push::{EXPRESS_BYTES, Pushes};
 use crate::push_queue::Rank;
 use crate::receive::PIECE;
@@ -26,12 +27,13 @@ use crate::{BlobId, Durability, Error, Options, Stats};
 
 /// How long a chunk is kept that no session refers to. This is much longer than the way from `ingest` to the log entry that names the
 /// chunk, which ends with the deadlines of a settlement (minutes) and a proposal (seconds).
-const GRACE: Duration = Duration::from_secs(600);
+pub(crate) const GRACE: Duration = Duration::from_secs(600);
 /// Most `fetch` calls at once; others wait. Each call has a connection and a thread for each peer.
 const MAX_FETCHES: usize = 8;
 
 pub(crate) struct Node {
     pub(crate) store: Arc<Store>,
+    pub(crate) holds: Arc<Holds>,
     pool: BackgroundPool,
     pushes: Arc<Pushes>,
     dialer: Dialer,
@@ -62,6 +64,7 @@ impl Node {
         };
         Ok(Self {
             cold,
+            holds: Arc::default(),
             pool: BackgroundPool::start().map_err(no_thread)?,
             pushes: Pushes::new(Arc::clone(&store), Arc::clone(&dialer), ended.clone()),
             _flusher: Flusher::start(Arc::clone(&store))?,
@@ -198,6 +201,14 @@ impl Node {
         fetched.unwrap_or_else(|_elapsed| Err(fetching.complaint()))
     }
 
+    /// The chunks that a node has to keep when it sweeps now.
+    pub(crate) fn held_at(&self, sweeper: &NodeName) -> BTreeSet<BlobId> {
+        let held = self.holds.held(Instant::now());
+        self.pushes.expect_sweep(sweeper, &held);
+        // A settlement that began meanwhile may have counted an acknowledgement before it was forgotten.
+        &held | &self.holds.held(Instant::now())
+    }
+
     /// Deletes all other chunks, and makes sure that the kept ones have a cold copy.
     pub(crate) async fn retain(&self, keep: &BTreeSet<BlobId>) -> Result<usize, Error> {
         if let Some(cold) = &self.cold {
@@ -205,7 +216,7 @@ impl Node {
                 .filter(|id| self.store.contains(id))
                 .for_each(|id| cold.want(*id));
         }
-        let (store, keep) = (Arc::clone(&self.store), keep.clone());
+        let (store, keep) = (Arc::clone(&self.store), keep | &self.holds.held(Instant::now()));
         blocking(move || store.retain(&keep, Instant::now(), GRACE)).await
     }
 

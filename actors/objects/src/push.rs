@@ -1,6 +1,6 @@
 //! Which chunks peers are to get, and which they have: the state that calls and connections share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::dial::Dialer;
+use crate::holds::FRESH;
 use crate::push_queue::{Followers, Outcome, PushQueue, Rank};
 use crate::store::{Level, Store};
 use crate::write_buffer::WriteBuffer;
@@ -108,6 +109,15 @@ impl Pushes {
             tokio::spawn(run(&peer.bulk));
         }
         peer
+    }
+
+    /// Forgets the acknowledgements that a sweep of this peer may make untrue.
+    pub(crate) fn expect_sweep(&self, name: &NodeName, held: &BTreeSet<BlobId>) {
+        if let Some(peer) = self.peers.lock().get(name) {
+            peer.outcomes
+                .lock()
+                .retain(|id, (_, at)| held.contains(id) || at.elapsed() < FRESH);
+        }
     }
 
     /// Queues a chunk for the peer.

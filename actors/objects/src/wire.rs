@@ -28,9 +28,14 @@ const MAX_HEADER: u32 = 256 << 10;
 /// Longest silence within a frame. A sender that has begun a frame waits for its own disk at most.
 pub(crate) const WITHIN_FRAME: Duration = Duration::from_secs(15);
 
-/// Mesh call: asks for the port for bulk connections.
+/// Mesh calls.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct WhichPort;
+pub(crate) enum Question {
+    /// The port for bulk connections.
+    WhichPort,
+    /// The chunks that are on their way into a log; the caller is about to sweep.
+    WhichHeld,
+}
 
 /// The answer. The port is on the address of the mesh.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

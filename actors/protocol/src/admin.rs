@@ -162,6 +162,11 @@ pub struct Kernel {
     pub notebook: Option<Notebook>,
     #[serde(default)]
     pub execution_count: u64,
+    #[serde(default)]
+    pub owner: String,
+    /// No replica has a Python process; the next cell starts them.
+    #[serde(default)]
+    pub asleep: bool,
 }
 
 /// The notebook that a kernel runs.

@@ -318,6 +318,14 @@ codes! {
     DiskSilent = "NB0547",
     /// too many large files are opened and saved at once
     NoRoomForFile = "NB0548",
+    /// the user may not do this
+    Forbidden = "NB0550",
+    /// JupyterHub does not answer
+    HubSilent = "NB0551",
+    /// people's tokens would cross the network unencrypted
+    PlainHttp = "NB0552",
+    /// the gateway's certificate or key cannot be used
+    GatewayTls = "NB0553",
     /// No control node answered in time
     NoControlNode = "NB0601",
     /// No suitable hosts for a kernel
@@ -366,6 +374,14 @@ codes! {
     EnvironmentsFull = "NB0633",
     /// the kernel is not replicated and cannot move
     NotReplicated = "NB0634",
+    /// a limit of the user or their group is reached
+    LimitReached = "NB0640",
+    /// other cells hold the GPUs that a limit allows
+    LimitInUse = "NB0641",
+    /// a limit is nearly reached
+    LimitNear = "NB0642",
+    /// no such token
+    TokenUnknown = "NB0643",
     /// this host can never give that many GPUs
     GpusImpossible = "NB0701",
     /// no GPUs came free in time

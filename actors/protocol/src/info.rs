@@ -22,6 +22,10 @@ pub struct ReplicaInfo {
     pub state: ExecutionState,
     /// Unix time, microseconds.
     pub last_activity_us: u64,
+    /// Since when no cell, request or background work has used the session, in Unix microseconds; none while one does.
+    pub idle_since_us: Option<u64>,
+    /// The replica has given up its Python process until the session is used again.
+    pub asleep: bool,
     /// Open client connections over all subscribed gateways.
     pub connections: u32,
     pub execution_count: u64,

@@ -20,6 +20,8 @@ mod search;
 mod spec;
 pub mod time;
 mod tree;
+pub mod usage;
+pub mod users;
 
 pub use code::Code;
 pub use environment::{EnvironmentInfo, EnvironmentSpec, EnvironmentState, NAME_MAX, is_name, is_python_version};

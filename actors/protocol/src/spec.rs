@@ -5,6 +5,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::users::Person;
+
 /// Environment variables a client may give a kernel, and the resources it asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KernelSpec {
@@ -27,12 +29,26 @@ impl KernelSpec {
 
     // The gateway alone writes these into `env`: clients can set only `KERNEL_…`. Stored records thus keep their form.
     pub const OWNER: &str = "NBOS_OWNER";
+    pub const GROUPS: &str = "NBOS_GROUPS";
     pub const HOME: &str = "NBOS_HOME";
     pub const MEMORY_LIMIT: &str = "NBOS_MEMORY_LIMIT";
 
     /// The user who created the kernel, as a gateway has proven it.
     pub fn owner(&self) -> &str {
         self.env.get(Self::OWNER).map_or(Self::ADMIN, String::as_str)
+    }
+
+    /// The owner, with the groups that the Hub named when the kernel was created.
+    pub fn person(&self) -> Person {
+        let groups = self
+            .env
+            .get(Self::GROUPS)
+            .into_iter()
+            .flat_map(|groups| groups.split(','));
+        Person {
+            name: self.owner().to_owned(),
+            groups: groups.map(str::to_owned).collect(),
+        }
     }
 
     /// The directory of the owner's notebooks; the admin has none of their own.

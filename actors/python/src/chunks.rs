@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
-use nbos_objects::{BlobId, Error, Objects};
-use nbos_protocol::{Refusal, Replicating};
+use nbos_objects::{BlobId, Error, Hold, Objects};
+use nbos_protocol::users::Limit;
+use nbos_protocol::{Code, Refusal, Replicating};
 use nbos_supervision::spawn;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
@@ -51,6 +52,8 @@ pub struct Chunks {
     peers: Arc<RwLock<Peers>>,
     /// How long a full disk or a missing majority is waited for.
     within: Duration,
+    /// No single change may be larger.
+    limit: Option<Limit>,
     progress: Arc<Mutex<Progress>>,
     wanted: Arc<Mutex<BTreeSet<BlobId>>>,
 }
@@ -83,6 +86,7 @@ impl Peers {
 #[derive(Default)]
 struct Progress {
     chunks: Vec<BlobId>,
+    holds: Vec<Hold>,
     bytes: u64,
     /// The most that was said to be done: the sizes of chunks are taken for equal, and a small one more must not take anything back.
     done: u64,
@@ -94,9 +98,16 @@ impl Chunks {
             objects,
             peers: Arc::new(RwLock::new(peers)),
             within,
+            limit: None,
             progress: Arc::default(),
             wanted: Arc::default(),
         }
+    }
+
+    /// Refuses a change that alone is beyond its owner's limit as it comes, before it fills the disks of all users.
+    #[must_use]
+    pub fn limited(&self, limit: Option<Limit>) -> Self {
+        Self { limit, ..self.clone() }
     }
 
     /// The control state moved replicas.
@@ -108,6 +119,14 @@ impl Chunks {
     /// way as often as it is tried again.
     pub async fn take_in(&self, id: BlobId, raw: Bytes, waits: impl Fn(Refusal)) -> Result<(), Refusal> {
         let bytes = raw.len() as u64;
+        let total = self.progress.lock().bytes + bytes;
+        if let Some(limit) = self.limit.as_ref().filter(|limit| total > limit.most) {
+            return Err(Refusal::new(
+                Code::LimitReached,
+                format!("this would be at least {}", limit.share(total)),
+            ));
+        }
+        let hold = self.objects.hold(&[id]);
         let deadline = Instant::now() + self.within;
         loop {
             let peers = self.peers.read().all();
@@ -120,12 +139,14 @@ impl Chunks {
         }
         let mut progress = self.progress.lock();
         progress.chunks.push(id);
+        progress.holds.push(hold);
         progress.bytes += bytes;
         Ok(())
     }
 
     /// Returns once a majority of the replicas' hosts, this one included, has every chunk.
     pub async fn settle(&self, ids: &[BlobId], bytes: u64, waits: impl Fn(Refusal)) -> Result<(), Refusal> {
+        let _hold = self.objects.hold(ids);
         let chunks = ids.to_vec();
         {
             let mut progress = self.progress.lock();

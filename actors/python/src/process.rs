@@ -173,7 +173,10 @@ impl Process {
                     let _ = process.readable().await;
                 }
                 let had = child.id().and_then(peak_of_ended);
-                (child.wait().await.ok(), self.remote.shortage().map(|memory| OutOfMemory { had, ..memory }))
+                (
+                    child.wait().await.ok(),
+                    self.remote.shortage().map(|memory| OutOfMemory { had, ..memory }),
+                )
             }
             Hold::Forked(process) => {
                 if let Err(error) = process.readable().await {

@@ -20,8 +20,18 @@ pub(crate) fn peak_of_ended(child: u32) -> Option<u64> {
     // SAFETY: zeros are valid for both structures, and the call writes to them alone.
     let usage = unsafe {
         let (mut info, mut usage): (libc::siginfo_t, libc::rusage) = std::mem::zeroed();
-        libc::syscall(libc::SYS_waitid, libc::P_PID, child, &raw mut info, flags, &raw mut usage);
+        libc::syscall(
+            libc::SYS_waitid,
+            libc::P_PID,
+            child,
+            &raw mut info,
+            flags,
+            &raw mut usage,
+        );
         usage
     };
-    u64::try_from(usage.ru_maxrss).ok().filter(|kib| *kib > 0).map(|kib| kib << 10)
+    u64::try_from(usage.ru_maxrss)
+        .ok()
+        .filter(|kib| *kib > 0)
+        .map(|kib| kib << 10)
 }

@@ -11,6 +11,7 @@ use nbos_consensus::{Group, stored};
 use nbos_mesh::codec::{self, to_bytes};
 use nbos_mesh::{Mesh, NodeName, PeerState, Post, Responder};
 use nbos_policy::NotPlaced;
+use nbos_protocol::users::{Limit, Resource, Users};
 use nbos_protocol::{Code, KernelId, KernelSpec, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest};
 use nbos_supervision::{ChildSpec, Restart};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -18,6 +19,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use crate::choice::{Cluster, Need, When, Wish, choose};
+use crate::idle::{self, Idle};
 use crate::left::left;
 use crate::load::{HostLoad, Loads};
 use crate::machine::FORMAT;
@@ -28,6 +30,7 @@ use crate::protocol::{CONTROL_PATH, Reply, Request, WATCH_PATIENCE};
 use crate::rehome;
 use crate::relocator::Relocator;
 use crate::state::{Command, ControlState, Duty, Outcome};
+use crate::view::Extent;
 
 /// Below the client's own limit, so that it hears why.
 const PROPOSE_WITHIN: Duration = Duration::from_millis(2_000);
@@ -53,6 +56,8 @@ pub struct Arguments {
     pub replicas: usize,
     pub loads: Loads,
     pub planner: Planner,
+    pub users: Arc<Users>,
+    pub idle: Idle,
 }
 
 impl Scheduler {
@@ -82,6 +87,9 @@ impl Actor for Scheduler {
         background.spawn(mover::keep_moving(around.clone()));
         background.spawn(planner::keep(around.clone()));
         background.spawn(rehome::keep_rehoming(around.clone()));
+        if around.idle.delete_after > 0 {
+            background.spawn(idle::keep_deleting(around.clone()));
+        }
         Ok(State {
             around,
             slots: Arc::new(Semaphore::new(MAX_AT_ONCE)),
@@ -145,7 +153,7 @@ impl State {
                     why: "only the leader's policy is followed".to_owned(),
                 },
                 Request::Journal(request) => Reply::Journal(around.planner.journal(&request)),
-                Request::Watch { version } => around.watch(version).await,
+                Request::Watch { version, extent } => around.watch(version, extent).await,
             };
             responder.send(Ok(to_bytes(&reply)));
             drop(slot);
@@ -164,6 +172,10 @@ impl Arguments {
             return Reply::TryAgain {
                 why: "only the leader places kernels".to_owned(),
             };
+        }
+        // The log decides in the end; this keeps the policy from placing a kernel that will not come.
+        if let Some(refusal) = state.one_too_many(id, &self.kernel_limits(&spec)) {
+            return Reply::Outcome(Outcome::Refused(refusal));
         }
         let hosts = match self.planner.place(&self.sight(&state, &self.loads.newest()), id, &spec) {
             Ok(hosts) => hosts,
@@ -292,7 +304,27 @@ impl Arguments {
         host == self.mesh.local() || matches!(self.mesh.peer_state(host), PeerState::Up { .. })
     }
 
+    fn kernel_limits(&self, spec: &KernelSpec) -> Vec<Limit> {
+        self.users.limits_of(&spec.person(), Resource::Kernels)
+    }
+
+    /// A command that creates a kernel takes its owner's limits along.
+    fn limited(&self, command: Command) -> Command {
+        let (Command::CreateKernel { id, spec, .. } | Command::CreateForeign { id, spec, .. }) = &command else {
+            return command;
+        };
+        match (*id, self.kernel_limits(spec)) {
+            (_, limits) if limits.is_empty() => command,
+            (id, limits) => Command::CreateWithin {
+                id,
+                limits,
+                create: Box::new(command),
+            },
+        }
+    }
+
     pub(crate) async fn propose(&self, command: Command) -> Reply {
+        let command = self.limited(command);
         match self
             .group
             .propose(stored::encode(FORMAT, &command), PROPOSE_WITHIN)
@@ -303,11 +335,11 @@ impl Arguments {
         }
     }
 
-    async fn watch(&self, version: u64) -> Reply {
+    async fn watch(&self, version: u64, extent: Extent) -> Reply {
         let mut view = self.view.clone();
         let newer = view.wait_for(|state| state.version > version);
         match tokio::time::timeout(WATCH_PATIENCE, newer).await {
-            Ok(Ok(state)) => Reply::State(Arc::clone(&state)),
+            Ok(Ok(state)) => Reply::State(extent.of(&state)),
             Ok(Err(_)) | Err(_) => Reply::Same,
         }
     }

@@ -13,10 +13,12 @@ use crate::handle::ControlHandle;
 use crate::left::RemainingReplica;
 use crate::load::HostLoad;
 use crate::moves::Move;
+use crate::people::PeopleCommand;
 use crate::planner::{JournalPage, JournalRequest, ScalingInfo};
 use crate::protocol::{CONTROL_PATH, Reply, Request};
 use crate::sessions::SessionChange;
 use crate::state::{Command, ControlState, Duty, KernelRecord, Outcome, SessionRecord};
+use crate::view::Extent;
 
 /// One control node's time to answer: longer than an election, so that a write under way is seldom asked for twice.
 const ASK_WITHIN: Duration = Duration::from_millis(2_500);
@@ -90,18 +92,11 @@ impl ControlHandle {
         self.seen(deadline, |state| !state.kernels.contains_key(&id)).await
     }
 
-    pub async fn put_session(&self, session: SessionRecord, within: Duration) -> Result<(), Error> {
+    /// On return this node's view shows the change.
+    pub async fn change_people(&self, command: PeopleCommand, within: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + within;
-        let id = session.id.clone();
-        self.change(
-            Command::PutSession {
-                session: session.clone(),
-            },
-            deadline,
-        )
-        .await?;
-        self.seen(deadline, |state| state.sessions.get(&id) == Some(&session))
-            .await
+        self.change(Command::People(command.clone()), deadline).await?;
+        self.seen(deadline, |state| command.is_in(state)).await
     }
 
     /// `NB0605` when there is none. Gives it as this node sees it afterwards.
@@ -254,8 +249,8 @@ impl ControlHandle {
     }
 
     /// A newer state than `version`, from any control node; `None` when there is none at the moment.
-    pub(crate) async fn newer(&self, version: u64) -> Result<Option<Arc<ControlState>>, Error> {
-        match self.ask_once(&Request::Watch { version }).await? {
+    pub(crate) async fn newer(&self, version: u64, extent: Extent) -> Result<Option<Arc<ControlState>>, Error> {
+        match self.ask_once(&Request::Watch { version, extent }).await? {
             Reply::State(state) => Ok(Some(state)),
             Reply::Same | Reply::TryAgain { .. } => Ok(None),
             Reply::Outcome(outcome) => Err(unexpected(outcome)),

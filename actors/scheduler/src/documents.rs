@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nbos_protocol::Code;
+use nbos_protocol::{Code, KernelSpec};
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ControlState, Outcome, refused};
@@ -30,6 +30,18 @@ pub struct Document {
 }
 
 impl Documents {
+    /// The name of a user's own shelf of a kind. The admin's has the name of the kind.
+    pub fn shelf_of(user: &str, kind: &str) -> String {
+        match user {
+            KernelSpec::ADMIN => kind.to_owned(),
+            user => format!("~{user}:{kind}"),
+        }
+    }
+
+    pub(crate) fn forget_users(&mut self) {
+        self.0.retain(|name, _| !name.starts_with('~'));
+    }
+
     pub fn get(&self, name: &str) -> Option<&Document> {
         self.0.get(name)
     }

@@ -6,6 +6,7 @@ use nbos_mesh::{Mesh, NodeName};
 use tokio::sync::watch;
 
 use crate::state::ControlState;
+use crate::view::Extent;
 
 /// Cheap clone. Reads are local and at most a heartbeat old; writes go to the control group's leader, wherever it is: see `client`.
 #[derive(Clone)]
@@ -29,10 +30,10 @@ impl ControlHandle {
     }
 
     /// On any other node: follows the control nodes.
-    pub fn remote(mesh: Mesh, control_nodes: Vec<NodeName>) -> Self {
+    pub fn remote(mesh: Mesh, control_nodes: Vec<NodeName>, extent: Extent) -> Self {
         let (publish, view) = watch::channel(Arc::default());
         let handle = Self::local(mesh, control_nodes, view);
-        tokio::spawn(crate::view::follow(handle.clone(), publish));
+        tokio::spawn(crate::view::follow(handle.clone(), extent, publish));
         handle
     }
 

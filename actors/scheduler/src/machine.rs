@@ -10,13 +10,14 @@ use nbos_protocol::{Code, KernelId};
 use tokio::sync::watch;
 
 use crate::documents::Documents;
+use crate::people::People;
 use crate::state::{Command, ControlState, refused};
 
 /// Of the control group's commands. A change of their structures needs a new number, and code that reads the old one.
 pub(crate) const FORMAT: u8 = 1;
 
 /// Of its snapshots.
-const SNAPSHOT_FORMAT: u8 = 3;
+const SNAPSHOT_FORMAT: u8 = 4;
 
 pub struct ControlMachine {
     state: ControlState,
@@ -70,12 +71,14 @@ impl nbos_consensus::StateMachine for ControlMachine {
     }
 }
 
-/// Format 1 ends before the documents, and format 2 before the foreign kernels, which come after them.
+/// Format 1 ends before the documents, format 2 before the foreign kernels, and format 3 before the people.
 fn read(snapshot: &[u8]) -> Result<ControlState, stored::Unreadable> {
     let (documents, foreign) = (to_bytes(&Documents::default()), to_bytes(&BTreeSet::<KernelId>::new()));
+    let people = to_bytes(&People::default());
     match stored::split(snapshot) {
-        (1, value) => Ok(codec::decode(&[value, &documents, &foreign].concat())?),
-        (2, value) => Ok(codec::decode(&[value, &foreign].concat())?),
+        (1, value) => Ok(codec::decode(&[value, &documents, &foreign, &people].concat())?),
+        (2, value) => Ok(codec::decode(&[value, &foreign, &people].concat())?),
+        (3, value) => Ok(codec::decode(&[value, &people].concat())?),
         _ => stored::decode(SNAPSHOT_FORMAT, snapshot),
     }
 }
@@ -94,12 +97,14 @@ mod tests {
         });
         let newest = stored::encode(SNAPSHOT_FORMAT, &state);
         assert_eq!(read(&newest), Ok(state.clone()));
-        // Each is empty, and thus one byte.
+        // Each map is empty, and thus one byte; the people have three.
         let whole = to_bytes(&state);
+        let whole = &whole[..whole.len() - 3];
+        assert_eq!(read(&[&[0xff_u8, 3][..], whole].concat()), Ok(state.clone()));
         let (first, second) = (&whole[..whole.len() - 2], &whole[..whole.len() - 1]);
         assert_eq!(read(first), Ok(state.clone()));
         assert_eq!(read(&[&[0xff_u8, 1][..], first].concat()), Ok(state.clone()));
         assert_eq!(read(&[&[0xff_u8, 2][..], second].concat()), Ok(state));
-        assert!(read(&[0xff, 4]).is_err());
+        assert!(read(&[0xff, 5]).is_err());
     }
 }

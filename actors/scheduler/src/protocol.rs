@@ -12,6 +12,7 @@ use crate::left::RemainingReplica;
 use crate::load::HostLoad;
 use crate::planner::{JournalPage, JournalRequest, ScalingInfo};
 use crate::state::{Command, ControlState, Duty, Outcome};
+use crate::view::Extent;
 
 /// Mesh path of the scheduler on a control node.
 pub(crate) const CONTROL_PATH: &str = "control";
@@ -42,7 +43,7 @@ pub(crate) enum Request {
     /// What the policy on the leader hears and orders.
     Journal(JournalRequest),
     /// Answered with `State` as soon as there is a newer version, or with `Same`.
-    Watch { version: u64 },
+    Watch { version: u64, extent: Extent },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

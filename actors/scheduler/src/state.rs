@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nbos_mesh::NodeName;
+use nbos_protocol::users::Limit;
 use nbos_protocol::{Code, KernelId, KernelSpec, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::documents::Documents;
 use crate::learned::Learned;
 use crate::moves::{Move, Step, Undone, Why};
+use crate::people::{People, PeopleCommand};
 use crate::scaled::{ScaleCommand, ScaledHosts};
 use crate::sessions::SessionChange;
 
@@ -34,6 +36,8 @@ pub struct ControlState {
     pub documents: Documents,
     /// Kernels that are one process on one host. Format 2 of the snapshots ends before it.
     pub foreign: BTreeSet<KernelId>,
+    /// Format 3 of the snapshots ends before it.
+    pub people: Arc<People>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,6 +171,14 @@ pub enum Command {
         from: u64,
         to: NodeName,
     },
+    /// Tokens, shares, and sessions that have an owner.
+    People(PeopleCommand),
+    /// Creates the kernel `id` unless it would be one too many.
+    CreateWithin {
+        id: KernelId,
+        limits: Vec<Limit>,
+        create: Box<Command>,
+    },
 }
 
 /// What a command did. A repeated command answers as the first one did.
@@ -210,6 +222,11 @@ impl ControlState {
             Command::RemoveEnvironment { name } => self.remove_environment(&name),
             Command::CreateForeign { id, spec, host, at_us } => self.create_foreign(id, spec, host, at_us),
             Command::Rehome { kernel, from, to } => self.rehome(kernel, from, to),
+            Command::People(command) => self.change_people(command),
+            Command::CreateWithin { id, limits, create } => match self.one_too_many(id, &limits) {
+                Some(refusal) => Outcome::Refused(refusal),
+                None => self.apply(*create),
+            },
         };
         if matches!(outcome, Outcome::Refused(_)) {
             self.version = before;
@@ -300,7 +317,10 @@ impl ControlState {
             learned.demands.remove(&id);
         }
         match self.kernels.remove(&id) {
-            Some(_) => Outcome::Done,
+            Some(_) => {
+                self.tidy_people();
+                Outcome::Done
+            }
             None => refused(Code::KernelUnknown, format!("kernel {id} does not exist")),
         }
     }
@@ -331,7 +351,10 @@ impl ControlState {
 
     fn delete_session(&mut self, id: &str) -> Outcome {
         match self.sessions.remove(id) {
-            Some(_) => Outcome::Done,
+            Some(_) => {
+                self.tidy_people();
+                Outcome::Done
+            }
             None => refused(Code::SessionUnknown, format!("session {id} does not exist")),
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -12,12 +13,32 @@ use crate::state::ControlState;
 /// Pause after a control node did not answer.
 const RETRY: Duration = Duration::from_millis(100);
 
+/// How much of the control state a node follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Extent {
+    Whole,
+    /// A node without a gateway needs neither tokens nor users' settings, which are megabytes for hundreds of people.
+    WithoutPeople,
+}
+
+impl Extent {
+    pub(crate) fn of(self, state: &Arc<ControlState>) -> Arc<ControlState> {
+        let mut state = Arc::clone(state);
+        if self == Self::WithoutPeople {
+            let less = Arc::make_mut(&mut state);
+            less.people = Arc::default();
+            less.documents.forget_users();
+        }
+        state
+    }
+}
+
 /// Follows the control nodes as long as the node runs: `control` itself reads what is published.
-pub(crate) async fn follow(control: ControlHandle, publish: watch::Sender<Arc<ControlState>>) {
+pub(crate) async fn follow(control: ControlHandle, extent: Extent, publish: watch::Sender<Arc<ControlState>>) {
     loop {
         let version = publish.borrow().version;
         let asked = Instant::now();
-        match control.newer(version).await {
+        match control.newer(version, extent).await {
             Ok(Some(state)) => {
                 publish.send_replace(state);
             }

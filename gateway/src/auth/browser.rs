@@ -5,6 +5,8 @@
 
 use actix_web::http::header::{ACCEPT, COOKIE, HOST, HeaderMap, ORIGIN, UPGRADE};
 use actix_web::http::{Method, Uri};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use subtle::ConstantTimeEq;
 
@@ -25,37 +27,44 @@ pub(crate) enum Entrance {
     /// As every other request.
     Usual,
     /// The address has the token: it gives a cookie, and leads to the same page without it.
-    Token { then: String },
+    Token { token: String, then: String },
     /// The login page, and afterwards the page that was asked for.
     LogIn { at: String },
     /// The user followed a link on another site, and browsers then leave the cookie out. They send it when the page asks for itself.
     Again,
 }
 
-impl Token {
-    pub(crate) fn entrance(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Entrance {
+impl Entrance {
+    /// `proven` is what the door has said of the request.
+    pub(crate) fn of<T>(proven: &Result<T, Error>, method: &Method, uri: &Uri, headers: &HeaderMap) -> Self {
         if method != Method::GET || !is_page(uri.path()) || !text(headers, ACCEPT.as_str()).contains("text/html") {
             return Entrance::Usual;
         }
-        if let Some(offered) = query_token(uri) {
+        if let Some(token) = query_token(uri) {
             let then = without_token(uri);
-            return if self.matches(&offered) {
-                Entrance::Token { then }
+            return if proven.is_ok() {
+                Entrance::Token { token, then }
             } else {
                 Entrance::LogIn { at: login(&then) }
             };
         }
         let at = uri.path_and_query().map_or("/", |at| at.as_str());
-        match self.check(method, uri, headers) {
-            Ok(()) => Entrance::Usual,
+        match proven {
+            Ok(_) | Err(Error::Forbidden(_) | Error::PlainHttp(_)) => Entrance::Usual,
             Err(_) if text(headers, "sec-fetch-site") == "cross-site" => Entrance::Again,
             Err(_) => Entrance::LogIn { at: login(at) },
         }
     }
+}
 
-    /// `Set-Cookie` for a browser whose user has shown the token.
-    pub(crate) fn cookie(&self, headers: &HeaderMap) -> String {
-        cookie(headers, &self.cookie_value(), KEPT_FOR)
+impl Token {
+    /// `Set-Cookie` for a browser whose user has shown a valid token. A user's cookie holds the token, and so ends with it.
+    pub(crate) fn cookie(&self, shown: &str, headers: &HeaderMap) -> String {
+        let value = match self.matches(shown) {
+            true => self.cookie_value(),
+            false => self.cookie_mark() + &URL_SAFE_NO_PAD.encode(shown),
+        };
+        cookie(headers, &value, KEPT_FOR)
     }
 
     /// `Set-Cookie` that ends a login.
@@ -69,29 +78,44 @@ impl Token {
         blake3::Hash::from_bytes(key).to_string()
     }
 
-    /// All gateways of a cluster take the cookies of each other.
-    pub(super) fn knows_browser(&self, headers: &HeaderMap) -> bool {
-        let own = self.cookie_value();
-        let mut cookies = headers
+    /// Tells this cluster's cookies from those of another one on the host. It is too short to test guesses of the token against.
+    fn cookie_mark(&self) -> String {
+        let key = blake3::derive_key("nbos 2026 mark of users' cookies", self.0.as_bytes());
+        format!("{:02x}{:02x}.", key[0], key[1])
+    }
+
+    /// The token that a browser's user has shown. All gateways of a cluster take the cookies of each other, their own first.
+    pub(super) fn of_browser(&self, headers: &HeaderMap) -> Option<String> {
+        let mut cookies: Vec<(&str, &str)> = headers
             .get_all(COOKIE)
             .filter_map(|line| line.to_str().ok())
             .flat_map(|line| line.split(';'))
-            .filter_map(|cookie| cookie.trim().split_once('='));
-        !self.0.is_empty()
-            && cookies.any(|(name, value)| {
-                name.starts_with(COOKIE_PREFIX) && bool::from(value.as_bytes().ct_eq(own.as_bytes()))
-            })
+            .filter_map(|cookie| cookie.trim().strip_prefix(COOKIE_PREFIX)?.split_once('='))
+            .collect();
+        cookies.sort_by_key(|(of, _)| *of != port(headers));
+        let (admin, mark) = (self.cookie_value(), self.cookie_mark());
+        let token = cookies
+            .into_iter()
+            .find_map(|(_, value)| match value.strip_prefix(&mark) {
+                Some(token) => String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok(),
+                None => bool::from(value.as_bytes().ct_eq(admin.as_bytes())).then(|| self.0.to_string()),
+            });
+        token.filter(|token| !token.is_empty())
+    }
+}
+
+fn port(headers: &HeaderMap) -> &str {
+    let host = text(headers, HOST.as_str());
+    let port = host.rsplit_once(':').map_or("", |(_, port)| port);
+    if port.bytes().all(|digit| digit.is_ascii_digit()) {
+        port
+    } else {
+        ""
     }
 }
 
 fn cookie(headers: &HeaderMap, value: &str, kept_for: u32) -> String {
-    let host = text(headers, HOST.as_str());
-    let port = host.rsplit_once(':').map_or("", |(_, port)| port);
-    let port = if port.bytes().all(|digit| digit.is_ascii_digit()) {
-        port
-    } else {
-        ""
-    };
+    let port = port(headers);
     format!("{COOKIE_PREFIX}{port}={value}; Path=/; HttpOnly; SameSite=Strict; Max-Age={kept_for}")
 }
 

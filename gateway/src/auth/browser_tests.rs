@@ -31,13 +31,14 @@ fn with_cookie(method: Method, headers: Headers<'_>) -> Result<(), Error> {
 
 fn entrance(uri: &str, headers: Headers<'_>) -> Entrance {
     let request = request(Method::GET, uri, headers);
-    token().entrance(request.method(), request.uri(), request.headers())
+    let proven = token().check(request.method(), request.uri(), request.headers());
+    Entrance::of(&proven, request.method(), request.uri(), request.headers())
 }
 
 #[test]
 fn the_cookie_is_no_token_and_ends_with_it() {
     let headers = request(Method::GET, "/", &[]).headers().clone();
-    let cookie = token().cookie(&headers);
+    let cookie = token().cookie("s3cret+/=", &headers);
     assert!(
         cookie.starts_with("nbos-8888=") && !cookie.contains("s3cret"),
         "{cookie}"
@@ -45,10 +46,10 @@ fn the_cookie_is_no_token_and_ends_with_it() {
     assert!(cookie.contains("HttpOnly; SameSite=Strict"), "{cookie}");
     let other = format!("nbos-8888={}", Token::new("another").cookie_value());
     let other = request(Method::GET, "/api", &[("cookie", other.as_str())]);
-    assert!(!token().knows_browser(other.headers()));
+    assert!(token().of_browser(other.headers()).is_none());
     let empty = format!("nbos-8888={}", Token::new("").cookie_value());
     let empty = request(Method::GET, "/api", &[("cookie", empty.as_str())]);
-    assert!(!Token::new("").knows_browser(empty.headers()));
+    assert!(Token::new("").of_browser(empty.headers()).is_none());
 }
 
 #[test]
@@ -86,7 +87,13 @@ fn with_the_cookie_alone_only_own_pages_change_anything() {
 fn a_page_is_asked_for_with_the_token_the_cookie_or_after_a_login() {
     let then = "/lab/tree/a%20b.ipynb?reset".to_owned();
     let with_token = "/lab/tree/a%20b.ipynb?token=s3cret%2B%2F%3D&reset";
-    assert_eq!(entrance(with_token, &[HTML]), Entrance::Token { then });
+    assert_eq!(
+        entrance(with_token, &[HTML]),
+        Entrance::Token {
+            token: "s3cret+/=".to_owned(),
+            then
+        }
+    );
     assert_eq!(
         entrance("//evil.example?token=s3cret%2B%2F%3D", &[HTML]),
         Entrance::Usual

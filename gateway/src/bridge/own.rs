@@ -35,6 +35,15 @@ pub(crate) fn failed_execute(
     ]
 }
 
+/// The same for a request that does not get as far as the bridge.
+pub(crate) fn refused_execute(
+    session: &str,
+    request: &JupyterMessage,
+    refusal: nbos_protocol::Refusal,
+) -> [(Channel, JupyterMessage); 3] {
+    failed_execute(session, request, &Failure::Refused(refusal))
+}
+
 /// A line on stderr, shown with the output of `parent`.
 pub(crate) fn notice(session: &str, parent: &Bytes, notice: Notice) -> JupyterMessage {
     let text = match notice {

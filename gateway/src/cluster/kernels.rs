@@ -14,7 +14,7 @@ use super::{ASK_HOST_WITHIN, CONTROL_WITHIN, Cluster};
 use crate::error::Error;
 
 /// A kernel created through another gateway shows up here within a heartbeat of the control group.
-const VIEW_WITHIN: Duration = Duration::from_millis(300);
+pub(super) const VIEW_WITHIN: Duration = Duration::from_millis(300);
 
 /// Clients give up on creating a kernel after 42 s (jupyter_server's gateway client): answer before.
 pub(super) const CREATE_WITHIN: Duration = Duration::from_secs(38);

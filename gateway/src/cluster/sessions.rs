@@ -7,10 +7,6 @@ use super::{CONTROL_WITHIN, Cluster};
 use crate::error::Error;
 
 impl Cluster {
-    pub(crate) async fn put_session(&self, session: SessionRecord) -> Result<(), Error> {
-        Ok(self.control.put_session(session, CONTROL_WITHIN).await?)
-    }
-
     pub(crate) async fn change_session(&self, id: &str, change: SessionChange) -> Result<SessionRecord, Error> {
         let missing = || Error::NoSuchSession(id.to_owned());
         match self.control.change_session(id, change, CONTROL_WITHIN).await {

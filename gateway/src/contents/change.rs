@@ -111,7 +111,11 @@ impl Contents {
         }
         self.refuse_state(path, &place)?;
         if self.trash {
-            trash::discard(&place).map_err(|error| Error::NotDiscarded {
+            let discarded = match self.is_home {
+                true => trash::discard_to(&self.place(&ApiPath::parse(".Trash")?)?, &place),
+                false => trash::discard(&place),
+            };
+            discarded.map_err(|error| Error::NotDiscarded {
                 path: path.to_string(),
                 source: error,
             })?;

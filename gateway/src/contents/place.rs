@@ -14,7 +14,9 @@ use crate::options::Options;
 pub(crate) struct Contents {
     pub(super) root: PathBuf,
     /// What no path leads to, also through links: the cluster's own state, with its secrets.
-    closed: Vec<PathBuf>,
+    pub(super) closed: Vec<PathBuf>,
+    /// It is one user's: no link leads out of it, and it has a trash of its own.
+    pub(super) is_home: bool,
     /// Largest file that is shown or taken in one piece, in bytes.
     pub(super) max_bytes: u64,
     /// Whether deleted files go to the account's trash.
@@ -33,6 +35,7 @@ impl Contents {
         Self {
             root,
             closed,
+            is_home: false,
             max_bytes: options.max_contents_bytes as u64,
             trash: options.trash,
             signer: Signer::new(token),
@@ -93,13 +96,14 @@ impl Contents {
     }
 
     fn is_closed(&self, place: &Path) -> bool {
-        let real = real(place);
-        self.closed.iter().any(|dir| real.starts_with(dir))
+        let found = real(place);
+        let leaves_home = self.is_home && !found.starts_with(real(&self.root));
+        leaves_home || self.closed.iter().any(|dir| found.starts_with(dir))
     }
 }
 
 /// The path without links, as far as it exists.
-fn real(path: &Path) -> PathBuf {
+pub(super) fn real(path: &Path) -> PathBuf {
     if let Ok(real) = fs::canonicalize(path) {
         return real;
     }

@@ -41,7 +41,7 @@ fn top(place: &Path) -> io::Result<&Path> {
 }
 
 /// The note that says where a thing was is written first, and takes the name.
-fn discard_to(trash: &Path, place: &Path) -> io::Result<()> {
+pub(super) fn discard_to(trash: &Path, place: &Path) -> io::Result<()> {
     let (notes, things) = (trash.join("info"), trash.join("files"));
     let mut private = DirBuilder::new();
     private.recursive(true).mode(0o700);

@@ -1,16 +1,16 @@
 //! How a browser's user comes in: with an address that has the token, or by typing it once.
 
-use actix_web::dev::ServiceRequest;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderMap, HeaderName, HeaderValue, LOCATION, REFERRER_POLICY, SET_COOKIE,
     X_CONTENT_TYPE_OPTIONS,
 };
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 use serde::Deserialize;
 
 use crate::app::App;
-use crate::auth::{Entrance, LOGIN, Token, local};
+use crate::auth::{Caller, Entrance, LOGIN, Token, local};
+use crate::error::Error;
 
 const PAGE: &str = include_str!("login.html");
 const WRONG: &str = "<p class=\"wrong\" role=\"alert\">This is not the token of this cluster.</p>";
@@ -33,15 +33,15 @@ pub(crate) struct Form {
 }
 
 /// The answer to a browser that has to do something before it gets its page; `None` for all other requests.
-pub(crate) fn enter(request: &ServiceRequest, app: &App) -> Option<HttpResponse> {
+pub(crate) fn enter(request: &HttpRequest, proven: &Result<Caller, Error>, app: &App) -> Option<HttpResponse> {
     if !app.lab.is_served() {
         return None;
     }
     let headers = request.headers();
-    let response = match app.token.entrance(request.method(), request.uri(), headers) {
+    let response = match Entrance::of(proven, request.method(), request.uri(), headers) {
         Entrance::Usual => return None,
-        Entrance::Token { then } => HttpResponse::Found()
-            .insert_header((SET_COOKIE, app.token.cookie(headers)))
+        Entrance::Token { token, then } => HttpResponse::Found()
+            .insert_header((SET_COOKIE, cookie(&token, request, app)))
             .insert_header((LOCATION, then))
             .insert_header((CACHE_CONTROL, "no-store"))
             .finish(),
@@ -68,14 +68,26 @@ pub(crate) async fn login(query: web::Query<Asked>) -> HttpResponse {
 }
 
 /// `POST /login`
-pub(crate) async fn log_in(request: HttpRequest, form: web::Form<Form>, app: web::Data<App>) -> HttpResponse {
-    if !app.token.matches(form.token.trim()) {
-        return page(StatusCode::UNAUTHORIZED, &form.next);
-    }
-    HttpResponse::SeeOther()
-        .insert_header((SET_COOKIE, app.token.cookie(request.headers())))
+pub(crate) async fn log_in(
+    request: HttpRequest,
+    form: web::Form<Form>,
+    app: web::Data<App>,
+) -> Result<HttpResponse, Error> {
+    let token = form.token.trim();
+    let caller = match app.door.holder(token, &request).await {
+        Err(Error::Unauthorized) => return Ok(page(StatusCode::UNAUTHORIZED, &form.next)),
+        proven => proven?,
+    };
+    request.extensions_mut().insert(caller);
+    Ok(HttpResponse::SeeOther()
+        .insert_header((SET_COOKIE, cookie(token, &request, &app)))
         .insert_header((LOCATION, local(&form.next)))
-        .finish()
+        .finish())
+}
+
+fn cookie(token: &str, request: &HttpRequest, app: &App) -> String {
+    let secure = if app.options.tls.is_some() { "; Secure" } else { "" };
+    app.door.token.cookie(token, request.headers()) + secure
 }
 
 /// `GET /logout`, where JupyterLab sends its users.

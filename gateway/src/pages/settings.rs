@@ -2,13 +2,14 @@
 
 use actix_web::{HttpResponse, web};
 use nbos_protocol::time::iso8601;
-use nbos_scheduler::{Document, MAX_DOCUMENT};
+use nbos_scheduler::{Document, Documents, MAX_DOCUMENT};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::lab::Schema;
 use crate::app::App;
+use crate::auth::Caller;
 use crate::error::Error;
 use crate::rest::text;
 
@@ -50,7 +51,8 @@ struct Written {
 }
 
 /// `GET /lab/api/settings`
-pub(crate) async fn list(query: web::Query<Query>, app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(crate) async fn list(query: web::Query<Query>, app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
+    let shelf = Documents::shelf_of(caller.name(), SHELF);
     let lab = app.lab.installed()?;
     // jupyterlab_server's order.
     let schemas = lab.schemas.iter().rev();
@@ -59,17 +61,18 @@ pub(crate) async fn list(query: web::Query<Query>, app: web::Data<App>) -> Resul
         return Ok(HttpResponse::Ok().json(Settings { settings }));
     }
     let view = app.cluster.current_view().await?;
-    let kept = |id: &str| view.documents.get(&format!("{SHELF}/{id}"));
+    let kept = |id: &str| view.documents.get(&format!("{shelf}/{id}"));
     let settings = schemas.map(|(id, schema)| setting(id, schema, kept(id))).collect();
     Ok(HttpResponse::Ok().json(Settings { settings }))
 }
 
 /// `GET /lab/api/settings/{id}`
-pub(crate) async fn get(id: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(crate) async fn get(id: web::Path<String>, app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
+    let shelf = Documents::shelf_of(caller.name(), SHELF);
     let lab = app.lab.installed()?;
     let schema = lab.schemas.get(id.as_str()).ok_or_else(|| missing(&id))?;
     let view = app.cluster.current_view().await?;
-    let kept = view.documents.get(&format!("{SHELF}/{id}"));
+    let kept = view.documents.get(&format!("{shelf}/{id}"));
     Ok(HttpResponse::Ok().json(setting(&id, schema, kept)))
 }
 
@@ -77,8 +80,10 @@ pub(crate) async fn get(id: web::Path<String>, app: web::Data<App>) -> Result<Ht
 pub(crate) async fn put(
     id: web::Path<String>,
     app: web::Data<App>,
+    caller: Caller,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
+    let shelf = Documents::shelf_of(caller.name(), SHELF);
     let lab = app.lab.installed()?;
     if !lab.schemas.contains_key(id.as_str()) {
         return Err(missing(&id));
@@ -87,7 +92,7 @@ pub(crate) async fn put(
     let bad = |why: String| Error::BadRequest(format!("settings must look like {{\"raw\": …}}: {why}"));
     let written: Written = serde_json::from_str(&body).map_err(|error| bad(error.to_string()))?;
     parse(&written.raw).map_err(bad)?;
-    app.cluster.put_document(format!("{SHELF}/{id}"), written.raw).await?;
+    app.cluster.put_document(format!("{shelf}/{id}"), written.raw).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 

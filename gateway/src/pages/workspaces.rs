@@ -2,11 +2,12 @@
 
 use actix_web::{HttpResponse, web};
 use nbos_protocol::time::iso8601;
-use nbos_scheduler::{Document, MAX_DOCUMENT};
+use nbos_scheduler::{Document, Documents, MAX_DOCUMENT};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::app::App;
+use crate::auth::Caller;
 use crate::error::Error;
 use crate::rest::text;
 
@@ -14,11 +15,12 @@ use crate::rest::text;
 const SHELF: &str = "workspaces";
 
 /// `GET /lab/api/workspaces`
-pub(crate) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
+    let shelf = Documents::shelf_of(caller.name(), SHELF);
     let view = app.cluster.current_view().await?;
     let values: Vec<Value> = view
         .documents
-        .shelf(SHELF)
+        .shelf(&shelf)
         .map(|(name, kept)| workspace(name, Some(kept)))
         .collect();
     let ids: Vec<&Value> = values.iter().map(|workspace| &workspace["metadata"]["id"]).collect();
@@ -26,9 +28,10 @@ pub(crate) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
 }
 
 /// `GET /lab/api/workspaces/{name}`; one that is not there is empty.
-pub(crate) async fn get(name: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(crate) async fn get(name: web::Path<String>, app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
+    let shelf = Documents::shelf_of(caller.name(), SHELF);
     let view = app.cluster.current_view().await?;
-    let kept = view.documents.get(&format!("{SHELF}/{name}"));
+    let kept = view.documents.get(&format!("{shelf}/{name}"));
     Ok(HttpResponse::Ok().json(workspace(&name, kept)))
 }
 
@@ -36,8 +39,10 @@ pub(crate) async fn get(name: web::Path<String>, app: web::Data<App>) -> Result<
 pub(crate) async fn put(
     name: web::Path<String>,
     app: web::Data<App>,
+    caller: Caller,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
+    let shelf = Documents::shelf_of(caller.name(), SHELF);
     let body = text(payload, MAX_DOCUMENT).await?;
     let value: Value =
         serde_json::from_str(&body).map_err(|error| Error::BadRequest(format!("not a workspace: {error}")))?;
@@ -47,7 +52,7 @@ pub(crate) async fn put(
         let why = format!("not the workspace `{name}`: it needs `data`, and its name as `metadata.id`");
         return Err(Error::BadRequest(why));
     }
-    let name = format!("{SHELF}/{name}");
+    let name = format!("{shelf}/{name}");
     // JupyterLab sends it every ten seconds, changed or not.
     let view = app.cluster.current_view().await?;
     if view.documents.get(&name).is_none_or(|kept| *kept.text != *body) {
@@ -57,8 +62,13 @@ pub(crate) async fn put(
 }
 
 /// `DELETE /lab/api/workspaces/{name}`
-pub(crate) async fn delete(name: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
-    let name = format!("{SHELF}/{name}");
+pub(crate) async fn delete(
+    name: web::Path<String>,
+    app: web::Data<App>,
+    caller: Caller,
+) -> Result<HttpResponse, Error> {
+    let shelf = Documents::shelf_of(caller.name(), SHELF);
+    let name = format!("{shelf}/{name}");
     if app.cluster.current_view().await?.documents.get(&name).is_none() {
         return Err(Error::NoSuchPage(name));
     }

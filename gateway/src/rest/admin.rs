@@ -6,14 +6,15 @@ use std::time::Duration;
 use actix_web::{HttpResponse, web};
 use futures_util::stream;
 use nbos_mesh::{NodeName, PeerState};
-use nbos_protocol::GpuFault;
+use nbos_protocol::{GpuFault, KernelId};
 use nbos_scheduler::Duty;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::{body, model, notebook};
+use super::{body, model, notebook, usage};
 use crate::app::App;
+use crate::auth::Caller;
 use crate::error::Error;
 use crate::events::ClusterEvent;
 use crate::metrics::Exposition;
@@ -70,8 +71,29 @@ pub(super) async fn tree(app: web::Data<App>) -> HttpResponse {
     HttpResponse::Ok().json(app.cluster.tree().await)
 }
 
-pub(super) async fn hosts(app: web::Data<App>) -> HttpResponse {
-    HttpResponse::Ok().json(app.cluster.hosts().await)
+/// Users see which GPUs are free, but neither processes nor the ids of others' kernels.
+pub(super) async fn hosts(app: web::Data<App>, caller: Caller) -> HttpResponse {
+    let (mut hosts, view) = (app.cluster.hosts().await, app.cluster.view());
+    for gpu in hosts
+        .iter_mut()
+        .flat_map(|host| &mut host.gpus)
+        .filter(|_| !caller.is_admin)
+    {
+        gpu.processes.clear();
+        gpu.strangers.clear();
+        for holder in gpu
+            .lease
+            .iter_mut()
+            .map(|lease| &mut lease.holder)
+            .chain(&mut gpu.kept_by)
+        {
+            let kernel = KernelId::parse(holder).and_then(|id| view.kernels.get(&id));
+            if kernel.is_none_or(|kernel| caller.access(&view, kernel).is_none()) {
+                "another".clone_into(holder);
+            }
+        }
+    }
+    HttpResponse::Ok().json(hosts)
 }
 
 pub(super) async fn scaling(app: web::Data<App>) -> Result<HttpResponse, Error> {
@@ -87,11 +109,15 @@ pub(super) async fn journal(app: web::Data<App>, query: web::Query<After>) -> Re
     Ok(HttpResponse::Ok().json(app.cluster.journal(query.after).await?))
 }
 
-pub(super) async fn kernels(app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(super) async fn kernels(app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
     let view = app.cluster.current_view().await?;
-    let infos = app.cluster.infos(view.kernels.values()).await;
-    let records = view.kernels.iter().map(|(id, record)| {
-        let infos = infos.get(id).map(Vec::as_slice).unwrap_or_default();
+    let seen = view
+        .kernels
+        .values()
+        .filter(|record| caller.access(&view, record).is_some());
+    let infos = app.cluster.infos(seen.clone()).await;
+    let records = seen.map(|record| {
+        let infos = infos.get(&record.id).map(Vec::as_slice).unwrap_or_default();
         model::kernel_record(record, notebook::of(record, &view), infos)
     });
     Ok(HttpResponse::Ok().json(records.collect::<Vec<_>>()))
@@ -200,6 +226,7 @@ pub(super) async fn metrics(app: web::Data<App>) -> HttpResponse {
         let up = u64::from(matches!(app.cluster.state_of(&node), PeerState::Up { .. }));
         text.sample("nbos_node_up", &[("node", node.as_str())], up);
     }
+    usage::expose(&app, &mut text).await;
     HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
         .body(text.finish())

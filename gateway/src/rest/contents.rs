@@ -12,8 +12,9 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::body;
-use super::disk::{on_disk, share, share_first};
+use super::disk::{Disk, on_disk, share, share_first};
 use crate::app::App;
+use crate::auth::Caller;
 use crate::contents::{ApiPath, Asked, Format, Kind, Model, Saved, Upload, media_type};
 use crate::error::Error;
 
@@ -53,6 +54,8 @@ pub(super) async fn get(
     request: HttpRequest,
     shown: web::Query<Shown>,
     app: web::Data<App>,
+    caller: Caller,
+    disk: Disk,
 ) -> Result<HttpResponse, Error> {
     let path = path_of(&request)?;
     let format = shown
@@ -66,18 +69,18 @@ pub(super) async fn get(
         hash: flag("Hash", shown.hash.as_deref(), false)?,
     };
     if asked.content && path.is_notebook() {
-        app.keeper.update(&path).await;
+        app.keeper.update(caller.name(), &path).await;
     }
     let shown = path.clone();
     let size = match asked.content {
-        true => on_disk(&app, move |contents| Ok(contents.size(&shown))).await?,
+        true => on_disk(&disk, move |contents| Ok(contents.size(&shown))).await?,
         false => 0,
     };
     let _room = app.room.take(size).await?;
     let shown = path.clone();
-    let model = on_disk(&app, move |contents| json(&contents.get(&path, asked)?)).await?;
+    let model = on_disk(&disk, move |contents| json(&contents.get(&path, asked)?)).await?;
     if asked.content && shown.is_notebook() {
-        share_first(&app, &shown);
+        share_first(&disk, &shown);
     }
     Ok(HttpResponse::Ok().content_type("application/json").body(model))
 }
@@ -86,11 +89,12 @@ pub(super) async fn get(
 pub(super) async fn create(
     request: HttpRequest,
     app: web::Data<App>,
+    disk: Disk,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
     let path = path_of(&request)?;
     let wanted: Wanted = body::json(payload, &app).await?;
-    let made = on_disk(&app, move |contents| {
+    let made = on_disk(&disk, move |contents| {
         if contents.is_file(&path) {
             return Err(Error::BadRequest("Cannot POST to files, use PUT instead.".to_owned()));
         }
@@ -104,13 +108,14 @@ pub(super) async fn create(
         }
     });
     let made = made.await?;
-    share(&app, &[&made.path]).await;
+    share(&disk, &[&made.path]).await;
     described(StatusCode::CREATED, &made)
 }
 
 pub(super) async fn put(
     request: HttpRequest,
     app: web::Data<App>,
+    disk: Disk,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
     let path = path_of(&request)?;
@@ -120,7 +125,7 @@ pub(super) async fn put(
         .and_then(|length| length.to_str().ok()?.parse().ok());
     let _room = app.room.take(length.unwrap_or(u64::MAX)).await?;
     let body = body::read(payload, app.options.max_contents_bytes).await?;
-    let saved = on_disk(&app, move |contents| {
+    let saved = on_disk(&disk, move |contents| {
         let body = match body.trim_ascii() {
             b"" => Value::Null,
             // As Python reads it: notebooks have numbers that are none.
@@ -132,7 +137,7 @@ pub(super) async fn put(
         }
     });
     let (model, saved) = saved.await?;
-    share(&app, &[&model.path]).await;
+    share(&disk, &[&model.path]).await;
     let status = match saved {
         Saved::New => StatusCode::CREATED,
         Saved::Changed => StatusCode::OK,
@@ -144,6 +149,7 @@ pub(super) async fn put(
 pub(super) async fn patch(
     request: HttpRequest,
     app: web::Data<App>,
+    disk: Disk,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
     let path = path_of(&request)?;
@@ -153,36 +159,37 @@ pub(super) async fn patch(
         None => path.clone(),
     };
     let before = path.clone();
-    let model = on_disk(&app, move |contents| contents.rename(&path, &to)).await?;
-    share(&app, &[&before, &model.path]).await;
+    let model = on_disk(&disk, move |contents| contents.rename(&path, &to)).await?;
+    share(&disk, &[&before, &model.path]).await;
     described(StatusCode::OK, &model)
 }
 
-pub(super) async fn delete(request: HttpRequest, app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(super) async fn delete(request: HttpRequest, disk: Disk) -> Result<HttpResponse, Error> {
     let path = path_of(&request)?;
     let before = path.clone();
-    on_disk(&app, move |contents| contents.delete(&path)).await?;
-    share(&app, &[&before]).await;
+    on_disk(&disk, move |contents| contents.delete(&path)).await?;
+    share(&disk, &[&before]).await;
     Ok(HttpResponse::NoContent().finish())
 }
 
-pub(super) async fn checkpoints(request: HttpRequest, app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(super) async fn checkpoints(request: HttpRequest, disk: Disk) -> Result<HttpResponse, Error> {
     let path = path_of(&request)?;
-    let checkpoints = on_disk(&app, move |contents| contents.checkpoints(&path)).await?;
+    let checkpoints = on_disk(&disk, move |contents| contents.checkpoints(&path)).await?;
     Ok(HttpResponse::Ok().json(checkpoints))
 }
 
 pub(super) async fn create_checkpoint(
     request: HttpRequest,
     app: web::Data<App>,
+    disk: Disk,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
     body::ignore(payload, &app).await?;
     let path = path_of(&request)?;
     let location = format!("{}/checkpoints/", location(&path));
     let kept = path.clone();
-    let made = on_disk(&app, move |contents| contents.create_checkpoint(&path)).await?;
-    share(&app, &[&kept]).await;
+    let made = on_disk(&disk, move |contents| contents.create_checkpoint(&path)).await?;
+    share(&disk, &[&kept]).await;
     Ok(HttpResponse::Created()
         .insert_header((LOCATION, location + made.id))
         .json(made))
@@ -191,34 +198,36 @@ pub(super) async fn create_checkpoint(
 pub(super) async fn restore_checkpoint(
     request: HttpRequest,
     app: web::Data<App>,
+    disk: Disk,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
     body::ignore(payload, &app).await?;
     let (path, id) = (path_of(&request)?, checkpoint_of(&request));
     let restored = path.clone();
-    on_disk(&app, move |contents| contents.restore_checkpoint(&path, &id)).await?;
-    share(&app, &[&restored]).await;
+    on_disk(&disk, move |contents| contents.restore_checkpoint(&path, &id)).await?;
+    share(&disk, &[&restored]).await;
     Ok(HttpResponse::NoContent().finish())
 }
 
-pub(super) async fn delete_checkpoint(request: HttpRequest, app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(super) async fn delete_checkpoint(request: HttpRequest, disk: Disk) -> Result<HttpResponse, Error> {
     let (path, id) = (path_of(&request)?, checkpoint_of(&request));
     let kept = path.clone();
-    on_disk(&app, move |contents| contents.delete_checkpoint(&path, &id)).await?;
-    share(&app, &[&kept]).await;
+    on_disk(&disk, move |contents| contents.delete_checkpoint(&path, &id)).await?;
+    share(&disk, &[&kept]).await;
     Ok(HttpResponse::NoContent().finish())
 }
 
 pub(super) async fn trust(
     request: HttpRequest,
     app: web::Data<App>,
+    disk: Disk,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
     body::ignore(payload, &app).await?;
     let path = path_of(&request)?;
     let trusted = path.clone();
-    on_disk(&app, move |contents| contents.trust(&path)).await?;
-    share(&app, &[&trusted]).await;
+    on_disk(&disk, move |contents| contents.trust(&path)).await?;
+    share(&disk, &[&trusted]).await;
     Ok(HttpResponse::Created().finish())
 }
 
@@ -227,13 +236,15 @@ pub(super) async fn download(
     request: HttpRequest,
     query: web::Query<Download>,
     app: web::Data<App>,
+    caller: Caller,
+    disk: Disk,
 ) -> Result<HttpResponse, Error> {
     let path = path_of(&request)?;
     if path.is_notebook() {
-        app.keeper.update(&path).await;
+        app.keeper.update(caller.name(), &path).await;
     }
     let known = media_type(&path).map(|kind| kind.parse().expect("invariant: a media type"));
-    let file = on_disk(&app, move |contents| {
+    let file = on_disk(&disk, move |contents| {
         let file = contents.open(&path)?;
         NamedFile::from_file(file, path.as_str()).map_err(|source| Error::FileFailed {
             path: path.to_string(),

@@ -4,14 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix_web::http::header::LOCATION;
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_protocol::users::Person;
 use nbos_protocol::{KernelId, KernelSpec, ReplicaRequest};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::disk::on_disk;
-use super::{body, kernelspecs, model, notebook};
+use super::disk::{Disk, on_disk};
+use super::{body, kernelspecs, model, notebook, owner};
 use crate::app::App;
+use crate::audit;
+use crate::auth::Caller;
 use crate::contents::ApiPath;
 use crate::error::Error;
 
@@ -47,17 +50,28 @@ struct Resources {
     memory: Option<u64>,
 }
 
-pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
+/// The caller's own and those shared with them, for admins too: JupyterLab's "Shut Down All" ends what is listed here.
+pub(super) async fn list(app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
     let view = app.cluster.current_view().await?;
-    let infos = app.cluster.infos(view.kernels.values()).await;
-    let models = view.kernels.iter().map(|(id, record)| {
-        let infos = infos.get(id).map(Vec::as_slice).unwrap_or_default();
+    let own = view
+        .kernels
+        .values()
+        .filter(|record| view.access(record, caller.name()).is_some());
+    let infos = app.cluster.infos(own.clone()).await;
+    let models = own.map(|record| {
+        let infos = infos.get(&record.id).map(Vec::as_slice).unwrap_or_default();
         model::kernel(record, infos)
     });
     Ok(HttpResponse::Ok().json(models.collect::<Vec<Value>>()))
 }
 
-pub(super) async fn create(app: web::Data<App>, payload: web::Payload) -> Result<HttpResponse, Error> {
+pub(super) async fn create(
+    request: HttpRequest,
+    app: web::Data<App>,
+    caller: Caller,
+    disk: Disk,
+    payload: web::Payload,
+) -> Result<HttpResponse, Error> {
     let create: Create = body::json(payload, &app).await?;
     if let Some(name) = &create.name {
         kernelspecs::find(&app, name).await?;
@@ -70,21 +84,22 @@ pub(super) async fn create(app: web::Data<App>, payload: web::Payload) -> Result
     };
     let mut spec = spec(create)?;
     if let Some(path) = spec.path.take() {
-        spec.path = Some(working_directory(&app, path).await);
+        spec.path = Some(working_directory(&disk, path).await);
     }
-    let model = start(&app, id, spec).await?;
+    let model = start(&app, &caller.person, id, spec).await?;
+    audit::concerns(&request, id);
     Ok(HttpResponse::Created()
         .insert_header((LOCATION, format!("/api/kernels/{id}")))
         .json(model))
 }
 
 /// A path that counts from the directory of the notebooks, as Jupyter's clients name it, becomes that on the disk.
-async fn working_directory(app: &web::Data<App>, path: String) -> String {
+async fn working_directory(disk: &Disk, path: String) -> String {
     if path.starts_with('/') {
         return path;
     }
     let asked = path.clone();
-    let found = on_disk(app, move |contents| {
+    let found = on_disk(disk, move |contents| {
         Ok(contents.working_directory(&ApiPath::parse(&asked)?))
     });
     let found = found
@@ -96,16 +111,25 @@ async fn working_directory(app: &web::Data<App>, path: String) -> String {
 }
 
 /// Creates a kernel; its model says `starting`.
-pub(super) async fn start(app: &App, id: KernelId, spec: KernelSpec) -> Result<Value, Error> {
+pub(super) async fn start(app: &App, person: &Person, id: KernelId, mut spec: KernelSpec) -> Result<Value, Error> {
     let (limit, view) = (app.options.max_kernels, app.cluster.view());
     if limit > 0 && view.kernels.len() >= limit && !view.kernels.contains_key(&id) {
         return Err(Error::TooManyKernels { limit });
+    }
+    let disk = Disk::of(app, &person.name);
+    owner::assign(&mut spec, person, disk.contents.root(), &app.users);
+    if spec.home().is_some() {
+        // The first work in a home makes it.
+        on_disk(&disk, |_| Ok(())).await?;
     }
     let record = match kernelspecs::is_own(app, &spec.name) {
         true => app.cluster.create_kernel(id, spec).await?,
         false => app.cluster.create_foreign(id, spec).await?,
     };
-    tracing::info!(kernel = %id, "kernel created");
+    if record.spec.owner() != person.name {
+        return Err(Error::BadRequest(format!("kernel_id {id} is taken")));
+    }
+    tracing::info!(kernel = %id, owner = person.name, "kernel created");
     Ok(model::kernel(&record, &[]))
 }
 

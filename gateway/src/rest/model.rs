@@ -49,6 +49,8 @@ pub(super) fn kernel_record(
     admin::Kernel {
         id: record.id.to_string(),
         notebook,
+        owner: record.spec.owner().to_owned(),
+        asleep: infos.iter().any(|info| info.asleep) && infos.iter().all(|info| info.pid.is_none()),
         state: state(leading).name().to_owned(),
         executor: leading.and_then(|info| info.executor.as_ref()).map(NodeName::to_string),
         epoch: leading.map_or(0, |info| info.epoch.0),
@@ -208,6 +210,8 @@ mod tests {
             gpus: 1,
             awaited: None,
             replicating: None,
+            idle_since_us: None,
+            asleep: false,
             retired: false,
             log: 0,
             lacks: 0,

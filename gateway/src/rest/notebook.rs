@@ -9,7 +9,10 @@ pub(super) const SESSION_NAME: &str = "JPY_SESSION_NAME";
 
 /// The kernel's session here says it best: it changes when the notebook is renamed.
 pub(super) fn of(record: &KernelRecord, state: &ControlState) -> Option<Notebook> {
-    let session = state.sessions.values().find(|session| session.kernel == record.id);
+    let session = state
+        .sessions
+        .values()
+        .find(|session| session.kernel == record.id && state.owner_of(session) == record.spec.owner());
     let (path, name) = match session {
         Some(session) => (&session.path, session.name.as_str()),
         None => (record.spec.env.get(SESSION_NAME)?, ""),

@@ -3,18 +3,24 @@
 use std::collections::BTreeMap;
 
 use actix_web::http::header::LOCATION;
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_protocol::users::{Access, Person};
 use nbos_protocol::{KernelId, KernelSpec};
-use nbos_scheduler::{KernelRecord, SessionChange, SessionRecord};
+use nbos_scheduler::{KernelRecord, PeopleCommand, SessionChange, SessionRecord};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::disk::on_disk;
+use super::disk::{Disk, on_disk};
 use super::{body, kernels, kernelspecs, model, notebook};
 use crate::app::App;
+use crate::audit;
+use crate::auth::Caller;
 use crate::contents::ApiPath;
 use crate::error::Error;
+
+/// Bytes of a session's path, name or type: every node keeps them.
+const MAX_TEXT: usize = 4_096;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -42,14 +48,33 @@ struct WantedNotebook {
     name: Option<String>,
 }
 
-pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
+impl Wanted {
+    async fn read(payload: web::Payload, app: &App) -> Result<Self, Error> {
+        let wanted: Self = body::json(payload, app).await?;
+        let texts = [
+            &wanted.path,
+            &wanted.name,
+            &wanted.kind,
+            &wanted.notebook.path,
+            &wanted.notebook.name,
+        ];
+        if texts.into_iter().flatten().any(|text| text.len() > MAX_TEXT) {
+            return Err(Error::BadRequest(format!(
+                "a session's path, name and type have at most {MAX_TEXT} bytes"
+            )));
+        }
+        Ok(wanted)
+    }
+}
+
+/// The caller's own, for admins too: front ends find a notebook's session by its path alone.
+pub(super) async fn list(app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
     let view = app.cluster.current_view().await?;
     let records = view
-        .sessions
-        .values()
+        .sessions_of(caller.name())
         .filter_map(|session| view.kernels.get(&session.kernel));
     let infos = app.cluster.infos(records).await;
-    let models = view.sessions.values().filter_map(|session| {
+    let models = view.sessions_of(caller.name()).filter_map(|session| {
         let record = view.kernels.get(&session.kernel)?;
         let infos = infos.get(&session.kernel).map(Vec::as_slice).unwrap_or_default();
         Some(describe(session, model::kernel(record, infos)))
@@ -57,8 +82,13 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
     Ok(HttpResponse::Ok().json(models.collect::<Vec<Value>>()))
 }
 
-pub(super) async fn create(app: web::Data<App>, payload: web::Payload) -> Result<HttpResponse, Error> {
-    let wanted: Wanted = body::json(payload, &app).await?;
+pub(super) async fn create(
+    request: HttpRequest,
+    app: web::Data<App>,
+    caller: Caller,
+    payload: web::Payload,
+) -> Result<HttpResponse, Error> {
+    let wanted = Wanted::read(payload, &app).await?;
     let Some(path) = wanted.path.or(wanted.notebook.path) else {
         return Err(Error::BadRequest("a session needs a path".to_owned()));
     };
@@ -67,14 +97,13 @@ pub(super) async fn create(app: web::Data<App>, payload: web::Payload) -> Result
         .cluster
         .current_view()
         .await?
-        .sessions
-        .values()
+        .sessions_of(caller.name())
         .find(|session| session.path == path && session.kind == kind)
         .cloned();
     let session = match existing {
         Some(session) => session,
         None => {
-            let Some(kernel) = kernel_for(&app, &wanted.kernel, &path).await? else {
+            let Some(kernel) = kernel_for(&app, &caller, &wanted.kernel, &path).await? else {
                 return Ok(no_such_spec(wanted.kernel.name.as_deref().unwrap_or_default()));
             };
             let name = wanted.name.or(wanted.notebook.name).unwrap_or_default();
@@ -85,10 +114,15 @@ pub(super) async fn create(app: web::Data<App>, payload: web::Payload) -> Result
                 kind,
                 kernel,
             };
-            app.cluster.put_session(session.clone()).await?;
+            let put = PeopleCommand::PutSession {
+                owner: caller.person.name,
+                session: session.clone(),
+            };
+            app.cluster.change_people(put).await?;
             session
         }
     };
+    audit::concerns(&request, session.kernel);
     let model = session_model(&app, &session).await?;
     Ok(HttpResponse::Created()
         .insert_header((LOCATION, format!("/api/sessions/{}", session.id)))
@@ -103,10 +137,22 @@ pub(super) async fn get(path: web::Path<String>, app: web::Data<App>) -> Result<
 pub(super) async fn patch(
     path: web::Path<String>,
     app: web::Data<App>,
+    mut caller: Caller,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
-    let wanted: Wanted = body::json(payload, &app).await?;
+    let wanted = Wanted::read(payload, &app).await?;
     let before = find(&app, &path).await?;
+    let owner = app.cluster.view().owner_of(&before).to_owned();
+    if owner != caller.name() {
+        // An admin changes another user's session in that user's name, and with their rights.
+        (caller.person, caller.is_admin) = (
+            Person {
+                name: owner,
+                groups: Vec::new(),
+            },
+            false,
+        );
+    }
     let mut change = SessionChange {
         path: wanted.path.or(wanted.notebook.path),
         name: wanted.name.or(wanted.notebook.name),
@@ -115,13 +161,13 @@ pub(super) async fn patch(
     };
     if wanted.kernel.id.is_some() || wanted.kernel.name.is_some() {
         let path = change.path.as_deref().unwrap_or(&before.path);
-        let Some(kernel) = kernel_for(&app, &wanted.kernel, path).await? else {
+        let Some(kernel) = kernel_for(&app, &caller, &wanted.kernel, path).await? else {
             return Ok(no_such_spec(wanted.kernel.name.as_deref().unwrap_or_default()));
         };
         change.kernel = Some(kernel);
     }
     let session = app.cluster.change_session(&before.id, change).await?;
-    if session.kernel != before.kernel {
+    if session.kernel != before.kernel && !is_guest(&app, &before) {
         match app.cluster.delete_kernel(before.kernel).await {
             Ok(()) | Err(Error::NoSuchKernel(_)) => {}
             Err(error) => return Err(error),
@@ -130,9 +176,13 @@ pub(super) async fn patch(
     Ok(HttpResponse::Ok().json(session_model(&app, &session).await?))
 }
 
-/// Ends the session and its kernel.
+/// Ends the session, and its kernel unless that is another user's.
 pub(super) async fn delete(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let session = find(&app, &path).await?;
+    if is_guest(&app, &session) {
+        app.cluster.delete_session(&session.id).await?;
+        return Ok(HttpResponse::NoContent().finish());
+    }
     match app.cluster.delete_kernel(session.kernel).await {
         // Its sessions go with the kernel.
         Ok(()) => Ok(HttpResponse::NoContent().finish()),
@@ -147,6 +197,14 @@ pub(super) async fn delete(path: web::Path<String>, app: web::Data<App>) -> Resu
     }
 }
 
+/// Whether the session's kernel belongs to another user. A session that has gone meanwhile counts so too, since its owner is not known.
+fn is_guest(app: &App, session: &SessionRecord) -> bool {
+    let view = app.cluster.view();
+    let kernel = view.kernels.get(&session.kernel);
+    kernel
+        .is_some_and(|kernel| !view.sessions.contains_key(&session.id) || kernel.spec.owner() != view.owner_of(session))
+}
+
 async fn find(app: &App, id: &str) -> Result<SessionRecord, Error> {
     app.cluster
         .current_view()
@@ -158,9 +216,16 @@ async fn find(app: &App, id: &str) -> Result<SessionRecord, Error> {
 }
 
 /// The kernel asked for: an existing one by its id, else a new one that works beside the notebook; `None` when there is no such kernelspec.
-async fn kernel_for(app: &web::Data<App>, wanted: &WantedKernel, notebook: &str) -> Result<Option<KernelId>, Error> {
+async fn kernel_for(
+    app: &web::Data<App>,
+    caller: &Caller,
+    wanted: &WantedKernel,
+    notebook: &str,
+) -> Result<Option<KernelId>, Error> {
     if let Some(id) = &wanted.id {
-        return Ok(Some(app.cluster.kernel(id).await?.id));
+        let kernel = app.cluster.kernel(id).await?;
+        caller.require(Access::Read, &app.cluster.view(), &kernel)?;
+        return Ok(Some(kernel.id));
     }
     let name = wanted
         .name
@@ -170,7 +235,7 @@ async fn kernel_for(app: &web::Data<App>, wanted: &WantedKernel, notebook: &str)
     if kernelspecs::find(app, &name).await.is_err() {
         return Ok(None);
     }
-    let (path, env) = beside(app, notebook).await;
+    let (path, env) = beside(&Disk::of(app, caller.name()), notebook).await;
     let spec = KernelSpec {
         name,
         path,
@@ -178,14 +243,14 @@ async fn kernel_for(app: &web::Data<App>, wanted: &WantedKernel, notebook: &str)
         ..KernelSpec::default()
     };
     let id = KernelId::random();
-    kernels::start(app, id, spec).await?;
+    kernels::start(app, &caller.person, id, spec).await?;
     Ok(Some(id))
 }
 
 /// The directory of a notebook, and the variable by which jupyter_server tells a kernel its file.
-async fn beside(app: &web::Data<App>, notebook: &str) -> (Option<String>, BTreeMap<String, String>) {
+async fn beside(disk: &Disk, notebook: &str) -> (Option<String>, BTreeMap<String, String>) {
     let notebook = notebook.to_owned();
-    let found = on_disk(app, move |contents| {
+    let found = on_disk(disk, move |contents| {
         let path = ApiPath::parse(&notebook)?;
         let directory = contents.working_directory(&path);
         Ok(directory.map(|directory| (directory.join(path.name()), directory)))

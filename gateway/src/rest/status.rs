@@ -1,11 +1,13 @@
 //! `/api`, `/api/status`, `/api/me`, and what is not there.
 
 use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_protocol::KernelSpec;
 use nbos_protocol::time::iso8601;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::app::App;
+use crate::auth::Caller;
 use crate::error::Error;
 
 pub(super) async fn api() -> HttpResponse {
@@ -13,16 +15,20 @@ pub(super) async fn api() -> HttpResponse {
     HttpResponse::Ok().json(json!({"version": version, "gateway_version": version}))
 }
 
-pub(super) async fn status(app: web::Data<App>) -> HttpResponse {
+pub(super) async fn status(app: web::Data<App>, caller: Caller) -> HttpResponse {
     let view = app.cluster.view();
-    let infos = app.cluster.infos(view.kernels.values()).await;
-    let created = view.kernels.values().map(|record| record.created_us);
+    let seen = view
+        .kernels
+        .values()
+        .filter(|record| caller.access(&view, record).is_some());
+    let infos = app.cluster.infos(seen.clone()).await;
+    let created = seen.clone().map(|record| record.created_us);
     let active = infos.values().flatten().map(|info| info.last_activity_us);
     let activity = created.chain(active).fold(app.started_us, u64::max);
     HttpResponse::Ok().json(json!({
         "started": iso8601(app.started_us),
         "last_activity": iso8601(activity),
-        "kernels": view.kernels.len(),
+        "kernels": seen.count(),
         "connections": app.metrics.connections.get(),
     }))
 }
@@ -33,8 +39,13 @@ pub(super) struct MeQuery {
     permissions: Option<String>,
 }
 
-/// A client with the token may do everything.
-pub(super) async fn me(query: web::Query<MeQuery>) -> Result<HttpResponse, Error> {
+/// Users may do everything with what is theirs. Clients with the cluster's own token know themselves as `nbos`.
+pub(super) async fn me(query: web::Query<MeQuery>, caller: Caller) -> Result<HttpResponse, Error> {
+    let name = if caller.name() == KernelSpec::ADMIN {
+        "nbos"
+    } else {
+        caller.name()
+    };
     let asked = query.permissions.as_deref().unwrap_or("{}");
     let permissions: Value = serde_json::from_str(asked)
         .ok()
@@ -42,7 +53,7 @@ pub(super) async fn me(query: web::Query<MeQuery>) -> Result<HttpResponse, Error
         .ok_or_else(|| Error::BadRequest("permissions should be a JSON dict of {resource: [action]}".to_owned()))?;
     Ok(HttpResponse::Ok().json(json!({
         "identity": {
-            "username": "nbos", "name": "nbos", "display_name": "nbos", "initials": "N",
+            "username": name, "name": name, "display_name": name, "initials": name[..1].to_uppercase(),
             "avatar_url": null, "color": null,
         },
         "permissions": permissions,

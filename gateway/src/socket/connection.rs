@@ -11,13 +11,16 @@ use actix_web::http::header::{SEC_WEBSOCKET_PROTOCOL, UPGRADE, USER_AGENT};
 use actix_web::{FromRequest, HttpRequest, HttpResponse, dev, web};
 use actix_ws::{AggregatedMessage, CloseCode, CloseReason, ProtocolError, Session};
 use nbos_protocol::KernelId;
+use nbos_protocol::users::Access;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
 use super::guard::Guarded;
+use super::guest;
 use super::queue::{ClientQueue, End, Next};
 use super::reader::Reader;
 use crate::app::App;
+use crate::auth::Caller;
 use crate::bridge::{Attached, BridgeRef, ClientId, SocketId};
 use crate::error::Error;
 use crate::framing::{Framing, Inbound, Payload, V1_PROTOCOL};
@@ -40,9 +43,11 @@ pub(crate) async fn channels(
     path: web::Path<String>,
     query: web::Query<ChannelsQuery>,
     app: web::Data<App>,
+    caller: Caller,
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
     let record = app.cluster.kernel(&path).await?;
+    let access = caller.require(Access::Read, &app.cluster.view(), &record)?;
     if !request.headers().contains_key(UPGRADE) {
         return Err(Error::NotWebSocket(request.path().to_owned()));
     }
@@ -67,7 +72,11 @@ pub(crate) async fn channels(
         socket,
         bridge,
         queue,
-    } = app.bridges.attach(record.id, &query.session_id).await?;
+    } = app
+        .bridges
+        .attach(record.id, &guest::session(&caller, &record, &query.session_id))
+        .await?;
+    let withdrawn = guest::withdrawn(app.cluster.watch(), caller.clone(), record.id, access);
     let stream = stream
         .max_frame_size(limit)
         .aggregate_continuations()
@@ -76,6 +85,8 @@ pub(crate) async fn channels(
     let writer = write(session.clone(), reader, Arc::clone(&queue), socket);
     let connection = Connection {
         kernel: record.id,
+        caller,
+        access,
         app,
         session,
         framing,
@@ -90,6 +101,9 @@ pub(crate) async fn channels(
     Connection::create(|context| {
         context.add_stream(stream);
         context.spawn(writer.into_actor(&connection).map(|(), _, context| context.stop()));
+        context.spawn(withdrawn.into_actor(&connection).map(|error, connection, context| {
+            connection.close(Some(reason(CloseCode::Policy, &error)), context);
+        }));
         connection
     });
     Ok(response)
@@ -97,6 +111,8 @@ pub(crate) async fn channels(
 
 struct Connection {
     kernel: KernelId,
+    caller: Caller,
+    access: Access,
     app: web::Data<App>,
     session: Session,
     framing: Framing,
@@ -177,6 +193,12 @@ impl Connection {
     /// Hands a message to the bridge; while too many are on their way the socket is not read.
     fn forward(&mut self, inbound: Inbound, context: &mut Context<Self>) {
         self.app.metrics.messages_in.count();
+        if self.access == Access::Read && !guest::only_reads(&inbound) {
+            return guest::refuse(&inbound, self.kernel, &self.queue);
+        }
+        if inbound.fields.msg_type == "execute_request" {
+            self.app.audit.cell(&self.caller, self.kernel, &inbound.message);
+        }
         let kib = u32::try_from(inbound.message.size() / 1024 + 1)
             .unwrap_or(INTAKE_KIB)
             .min(INTAKE_KIB);

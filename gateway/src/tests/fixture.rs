@@ -90,6 +90,11 @@ impl Fixture {
                 },
                 closed: vec![fs::canonicalize(notebooks.path()).unwrap().join("state")],
                 files: None,
+                users: Arc::default(),
+                accounts: nbos_accounts::Accounts::new(mesh.clone(), Vec::new()),
+                prices: crate::Prices::default(),
+                audit: crate::AuditOptions::default(),
+                audit_file: lab.path().join("audit.log"),
             };
             let gateway = Gateway::start(options, mesh.clone(), handle, &tree, &root)
                 .await
@@ -125,9 +130,14 @@ impl Fixture {
 
     /// A kernel with one replica, on this node, that does what [`Replica`] does.
     pub(super) async fn kernel(&self) -> (KernelId, Arc<Mutex<Script>>) {
+        self.kernel_of(KernelSpec::ADMIN).await
+    }
+
+    pub(super) async fn kernel_of(&self, owner: &str) -> (KernelId, Arc<Mutex<Script>>) {
         let id = KernelId::random();
         let spec = KernelSpec {
             name: "python3".to_owned(),
+            env: [(KernelSpec::OWNER.to_owned(), owner.to_owned())].into(),
             ..KernelSpec::default()
         };
         self.commit(Command::CreateKernel {

@@ -50,7 +50,7 @@ pub(super) async fn with_token(fixture: &Fixture, method: &str, path: &str, body
     .await
 }
 
-fn filled(path: &str) -> String {
+pub(super) fn filled(path: &str) -> String {
     let mut path = path
         .replace("{id}", &KernelId::random().to_string())
         .replace("{name}", "python3")

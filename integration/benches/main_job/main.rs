@@ -1,7 +1,8 @@
 //! The main job, measured beside jupyter_server on the same machine in the same run: `just bench`.
 //!
-//! Runs of the two alternate, so that both see the same noise. The client is an ordinary one: no TCP_QUICKACK.
+//! Runs of the two alternate, so that both see the same noise. The client is an ordinary one: no TCP_QUICKACK, except in `cost`.
 
+mod cost;
 mod jupyter;
 mod report;
 mod server;
@@ -92,6 +93,9 @@ async fn run() {
         rates.push(work::at_once(server, AT_ONCE, &idle[rates.len()]).await);
     }
     report.at_once(AT_ONCE, &rates);
+
+    step(began, "what a cell costs");
+    cost::measure(&cluster, &jupyter, &servers, &mut report).await;
     drop(jupyter);
 
     step(began, "fail-over");

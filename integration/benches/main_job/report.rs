@@ -21,7 +21,7 @@ impl Report {
             "# The main job, measured\n\n\
              A cluster of three nodes on one machine (every cell replicated to three Python processes and committed to three \
              logs on disk before its reply) beside one jupyter_server (neither), by the same client in turns. The client is an \
-             ordinary WebSocket client: no TCP_QUICKACK. jupyter_server leaves Nagle's algorithm on, which costs such a client a \
+             ordinary WebSocket client: no TCP_QUICKACK, unless a row calls it acknowledging. jupyter_server leaves Nagle's algorithm on, which costs such a client a \
              delayed acknowledgement, about 40 ms, on most cells.\n\n",
         );
         text.push_str(&facts("just bench"));
@@ -141,7 +141,7 @@ impl Report {
         written.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
 
-    fn line(&mut self, line: &str) {
+    pub(crate) fn line(&mut self, line: &str) {
         eprintln!("{line}");
         let _ = writeln!(self.text, "{line}");
     }

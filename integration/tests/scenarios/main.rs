@@ -42,5 +42,8 @@ mod t56_leases;
 mod t57_drivers;
 mod t58_gpu_turns;
 mod t60_bad_input;
+mod t65_people;
+mod t66_limits;
+mod t67_sleep;
 mod t70_corpus;
 mod t90_issue_02;

@@ -9,7 +9,7 @@ use std::fs;
 use super::t00_tidy::{files, root};
 
 /// The enums that the page must list. Several enums may have one name, so each comes with a variant that only this one has.
-const LISTED: [(&str, &str); 19] = [
+const LISTED: [(&str, &str); 20] = [
     ("Kind", "Ping"),
     ("NodeRequest", "Tree"),
     ("NodeReply", "Tree"),
@@ -18,6 +18,7 @@ const LISTED: [(&str, &str); 19] = [
     ("Request", "Watch"),
     ("Reply", "TryAgain"),
     ("Command", "RegisterHost"),
+    ("AccountsRequest", "Book"),
     ("FilesRequest", "Put"),
     ("FilesReply", "Taken"),
     ("Ask", "Recall"),

@@ -7,7 +7,6 @@ use futures_util::{SinkExt, StreamExt};
 use hyper::header::HeaderValue;
 use nbos_notebook::Outputs;
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
@@ -18,6 +17,7 @@ use super::error::Error;
 use super::execute::{Execute, ExecuteOutcome};
 use super::http::Client;
 use super::message::{Channel, Message, fresh_id, text};
+use super::tls::Stream;
 use super::wire::{self, Frame};
 
 /// Gateways accept a WebSocket at once, even while the kernel starts.
@@ -45,7 +45,7 @@ pub enum Framing {
 /// One open connection. Dropping it closes it; the kernel and its cells go on.
 #[derive(Debug)]
 pub struct KernelConnection {
-    socket: WebSocketStream<TcpStream>,
+    socket: WebSocketStream<Stream>,
     framing: Framing,
     session: String,
     url: String,

@@ -1,6 +1,7 @@
 //! A gateway's address.
 
 use hyper::Uri;
+use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::error::Error;
 
@@ -11,6 +12,8 @@ pub(super) struct Endpoint {
     pub(super) authority: String,
     /// Path in front of every route, without a slash at its end; mostly empty.
     pub(super) base: String,
+    /// With `https`: the name that the certificate has to have.
+    pub(super) tls_name: Option<ServerName<'static>>,
 }
 
 impl Endpoint {
@@ -20,25 +23,27 @@ impl Endpoint {
             why,
         };
         let uri: Uri = url.trim().parse().map_err(|_| refuse("expected http://HOST:PORT"))?;
-        match uri.scheme_str() {
-            Some("http") => {}
-            Some("https") => {
-                return Err(refuse(
-                    "TLS ends at a proxy in front of the gateways; use the address behind it",
-                ));
-            }
-            _ => return Err(refuse("expected http://HOST:PORT")),
-        }
         let authority = uri.authority().ok_or_else(|| refuse("expected http://HOST:PORT"))?;
-        let port = authority.port_u16().unwrap_or(80);
+        let name = ServerName::try_from(authority.host().trim_matches(['[', ']']).to_owned());
+        let (tls_name, port) = match uri.scheme_str() {
+            Some("http") => (None, 80),
+            Some("https") => (
+                Some(name.map_err(|_| refuse("no certificate can have this host's name"))?),
+                443,
+            ),
+            _ => return Err(refuse("expected http://HOST:PORT or https://HOST:PORT")),
+        };
+        let port = authority.port_u16().unwrap_or(port);
         Ok(Self {
+            tls_name,
             authority: format!("{}:{port}", authority.host()),
             base: uri.path().trim_end_matches('/').to_owned(),
         })
     }
 
     pub(super) fn url(&self) -> String {
-        format!("http://{}{}", self.authority, self.base)
+        let scheme = if self.tls_name.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}{}", self.authority, self.base)
     }
 }
 
@@ -53,7 +58,8 @@ mod tests {
         let deep = Endpoint::parse("http://gate/hub/x/?token=1").unwrap();
         assert_eq!(deep.url(), "http://gate:80/hub/x");
         assert_eq!(Endpoint::parse("http://[::1]:1").unwrap().authority, "[::1]:1");
-        for bad in ["", "127.0.0.1:8888", "https://a:1", "ftp://a:1", "http://"] {
+        assert_eq!(Endpoint::parse("https://[::1]").unwrap().url(), "https://[::1]:443");
+        for bad in ["", "127.0.0.1:8888", "ftp://a:1", "http://"] {
             assert_eq!(Endpoint::parse(bad).unwrap_err().code(), "NB0131", "{bad}");
         }
     }

@@ -11,11 +11,11 @@ use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::endpoint::Endpoint;
 use super::error::Error;
+use super::tls::{self, Stream};
 
 /// A gateway on a reachable machine accepts within a round trip; one that does not is passed over for the next.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
@@ -33,6 +33,7 @@ const MAX_BODY: usize = 64 * 1024 * 1024;
 pub struct Client {
     endpoints: Arc<[Endpoint]>,
     token: Arc<str>,
+    certificate: Option<Arc<[u8]>>,
     preferred: Arc<AtomicUsize>,
 }
 
@@ -57,6 +58,7 @@ impl Client {
         Ok(Self {
             endpoints,
             token: token.into(),
+            certificate: None,
             preferred: Arc::default(),
         })
     }
@@ -64,6 +66,15 @@ impl Client {
     /// A client of one gateway.
     pub fn at(url: &str, token: &str) -> Result<Self, Error> {
         Self::new([url], token)
+    }
+
+    /// Believes a gateway that shows this very certificate, given in DER, whatever names it has. Others need an authority of the system.
+    #[must_use]
+    pub fn trusting(self, certificate: &[u8]) -> Self {
+        Self {
+            certificate: Some(certificate.into()),
+            ..self
+        }
     }
 
     /// `GET`s JSON. Like every call here it fails rather than wait longer than `within` for an answer.
@@ -90,18 +101,21 @@ impl Client {
         self.request(Method::DELETE, path, None, within).await.map(drop)
     }
 
-    /// Opens a TCP connection to the preferred gateway, or the next one that accepts.
-    pub(super) async fn dial(&self) -> Result<(TcpStream, Endpoint), Error> {
+    /// Opens a connection to the preferred gateway, or the next one that accepts.
+    pub(super) async fn dial(&self) -> Result<(Stream, Endpoint), Error> {
         let count = self.endpoints.len();
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failure = None;
         for index in (first..first + count).map(|index| index % count) {
             let endpoint = &self.endpoints[index];
-            let why = match timeout(CONNECT_WITHIN, TcpStream::connect(&endpoint.authority)).await {
+            let why = match timeout(
+                CONNECT_WITHIN,
+                Box::pin(tls::connect(endpoint, self.certificate.clone())),
+            )
+            .await
+            {
                 Ok(Ok(stream)) => {
                     self.preferred.store(index, Ordering::Relaxed);
-                    // Requests are small and waited for.
-                    let _ = stream.set_nodelay(true);
                     return Ok((stream, endpoint.clone()));
                 }
                 Ok(Err(error)) => error.to_string(),
@@ -165,7 +179,7 @@ impl Client {
 
     async fn exchange(
         &self,
-        stream: TcpStream,
+        stream: Stream,
         endpoint: &Endpoint,
         method: Method,
         path: &str,

@@ -23,7 +23,9 @@ mod files;
 mod http;
 mod kernels;
 mod message;
+mod people;
 mod session;
+mod tls;
 mod wire;
 
 pub use self::admin::{
@@ -37,6 +39,9 @@ pub use self::files::{Download, FileModel};
 pub use self::http::Client;
 pub use self::kernels::{KernelModel, StartOptions};
 pub use self::message::{Channel, Message};
+pub use self::people::UsageQuery;
 pub use self::session::KernelSession;
 pub use nbos_notebook::{DisplayUpdate, Outputs};
 pub use nbos_protocol::Health;
+pub use nbos_protocol::usage::{LimitInUse, NamedToken, Usage, UsageRecord, UsageRow};
+pub use nbos_protocol::users::{Access, Resource, UserRole};

@@ -25,7 +25,7 @@ pub(super) async fn resolve(client: &Client, begin: &str) -> anyhow::Result<Stri
     if begin.len() == FULL {
         return Ok(begin.to_owned());
     }
-    let ids = client.kernels().await?.into_iter().map(|kernel| kernel.id);
+    let ids = client.cluster_kernels().await?.into_iter().map(|kernel| kernel.id);
     Ok(choose(begin, ids)?)
 }
 

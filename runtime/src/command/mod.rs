@@ -11,17 +11,21 @@ mod kernel;
 mod kernel_id;
 mod kernels;
 mod kernelspec;
+mod limits;
 mod load;
 mod migrate;
 mod node;
 mod restart;
 mod run;
+mod share;
 mod sim;
 mod start;
 mod target;
+mod token;
 mod trace;
 mod tree;
 mod up;
+mod usage;
 
 use std::process::ExitCode;
 
@@ -55,6 +59,10 @@ enum Command {
     Restart(restart::Restart),
     Files(files::Files),
     Kernelspec(kernelspec::Kernelspec),
+    Token(token::Token),
+    Share(share::Share),
+    Usage(usage::Usage),
+    Limits(limits::Limits),
     Load(load::Load),
     Trace(trace::Trace),
     Sim(sim::Sim),
@@ -106,6 +114,10 @@ impl Command {
             Self::Restart(restart) => Box::pin(restart.run()).await,
             Self::Files(files) => Box::pin(files.run()).await,
             Self::Kernelspec(kernelspec) => Box::pin(kernelspec.run()).await,
+            Self::Token(token) => Box::pin(token.run()).await,
+            Self::Share(share) => Box::pin(share.run()).await,
+            Self::Usage(usage) => Box::pin(usage.run()).await,
+            Self::Limits(limits) => Box::pin(limits.run()).await,
             Self::Load(load) => Box::pin(load.run()).await,
             Self::Trace(trace) => trace.run(),
             Self::Sim(sim) => sim.run(),
@@ -150,6 +162,11 @@ fn code(error: &anyhow::Error) -> Option<&'static str> {
             .or_else(|| cause.downcast_ref::<simulation::Error>().map(simulation::Error::code))
             .or_else(|| helper::code(cause))
             // What keeps a node from starting.
+            .or_else(|| {
+                cause
+                    .downcast_ref::<nbos_gateway::Error>()
+                    .map(|error| error.code().as_str())
+            })
             .or_else(|| {
                 cause
                     .downcast_ref::<nbos_mesh::StartError>()

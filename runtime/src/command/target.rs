@@ -52,8 +52,9 @@ impl Target {
         if !self.state_dir.is_dir() {
             return Err(no_cluster().into());
         }
-        let connection = Connection::read(&StateDir::open(&self.state_dir)?)?.ok_or_else(no_cluster)?;
-        let token = self.token.as_ref().unwrap_or(&connection.token);
-        Ok(Client::new(connection.urls.iter().map(String::as_str), token)?)
+        let state = StateDir::open(&self.state_dir)?;
+        let mut connection = Connection::read(&state)?.ok_or_else(no_cluster)?;
+        connection.token = self.token.clone().unwrap_or(connection.token);
+        Ok(connection.client(&state)?)
     }
 }

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use nbos_protocol::{Code, NAME_MAX, is_name};
 use nbos_scheduler::{NAME_PREFIX, Provider, is_command};
 
-use super::environment;
 use super::error::Problem;
 use super::table::{ClusterConfig, NodeTable, Role, no_address};
+use super::{environment, users};
 
 /// Every problem of a configuration that parsed.
 pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
@@ -32,6 +32,7 @@ pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
     check_counts(config, &mut problems);
     check_scaling(config, &mut problems);
     check_isolation(config, &mut problems);
+    problems.extend(users::check(config));
     problems.extend(environment::check(config));
     problems
 }

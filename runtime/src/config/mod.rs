@@ -9,6 +9,7 @@ mod error;
 mod load;
 mod ports;
 mod table;
+mod users;
 
 pub use self::environment::EnvironmentTable;
 pub use self::error::{Error, Problem};

@@ -36,6 +36,14 @@ pub struct ClusterConfig {
     pub mesh: nbos_mesh::Options,
     #[serde(default)]
     pub gateway: nbos_gateway::Options,
+    #[serde(default)]
+    pub users: nbos_protocol::users::Users,
+    #[serde(default)]
+    pub prices: nbos_gateway::Prices,
+    #[serde(default)]
+    pub audit: nbos_gateway::AuditOptions,
+    #[serde(default)]
+    pub idle: nbos_scheduler::Idle,
 }
 
 impl ClusterConfig {

@@ -116,7 +116,11 @@ pub(crate) fn kernels(kernels: &[NamedKernel]) -> String {
         let notebook = listed.notebook();
         [
             kernel.id.clone(),
-            kernel.state.clone(),
+            if kernel.asleep {
+                "asleep".into()
+            } else {
+                kernel.state.clone()
+            },
             kernel.executor.clone().unwrap_or_else(|| "-".into()),
             kernel.cells.to_string(),
             kernel.replicas.iter().map(replica).collect::<Vec<_>>().join(" "),
@@ -124,8 +128,25 @@ pub(crate) fn kernels(kernels: &[NamedKernel]) -> String {
             notebook.map_or_else(|| "-".into(), |notebook| notebook.label_among(notebooks.clone())),
         ]
     });
+    let owners = kernels.iter().map(|listed| listed.kernel().owner.as_str());
+    if owners
+        .clone()
+        .all(|owner| matches!(owner, "" | nbos_protocol::KernelSpec::ADMIN))
+    {
+        return table(
+            ["KERNEL", "STATE", "EXECUTOR", "CELLS", "REPLICAS", "PINNED", "NOTEBOOK"],
+            &rows.collect::<Vec<_>>(),
+        );
+    }
+    let rows = rows
+        .zip(owners)
+        .map(|([id, state, executor, cells, replicas, pinned, notebook], owner)| {
+            [id, state, executor, cells, replicas, pinned, owner.to_owned(), notebook]
+        });
     table(
-        ["KERNEL", "STATE", "EXECUTOR", "CELLS", "REPLICAS", "PINNED", "NOTEBOOK"],
+        [
+            "KERNEL", "STATE", "EXECUTOR", "CELLS", "REPLICAS", "PINNED", "OWNER", "NOTEBOOK",
+        ],
         &rows.collect::<Vec<_>>(),
     )
 }

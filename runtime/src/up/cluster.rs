@@ -61,6 +61,13 @@ impl Cluster {
             program,
         } = plan;
         last_run_ended(&state, &loaded.config)?;
+        let certificate = loaded
+            .config
+            .gateway
+            .tls
+            .as_ref()
+            .map(nbos_gateway::Tls::certificate)
+            .transpose()?;
         ports::check(&loaded.config)?;
         // One that a killed run left would name processes that are gone.
         Connection::remove(&state);
@@ -88,10 +95,13 @@ impl Cluster {
                 stop.clone(),
             ));
         }
+        if let Some(certificate) = certificate {
+            write_private(&state.certificate_file(), &certificate)?;
+        }
         if loaded.config.scheduler.hosts.provider == Provider::Process {
             let template = scaled::Template {
                 state: state.clone(),
-                client: client(&connection),
+                client: client(&connection, &state),
                 pids,
                 program,
             };
@@ -115,7 +125,7 @@ impl Cluster {
 
     /// A client of its gateways.
     pub fn client(&self) -> Client {
-        client(&self.connection)
+        client(&self.connection, &self.state)
     }
 
     /// Returns when a kernel can start: as many hosts are up as it has replicas.
@@ -192,9 +202,10 @@ impl Pids {
     }
 }
 
-fn client(connection: &Connection) -> Client {
-    let urls = connection.urls.iter().map(String::as_str);
-    Client::new(urls, &connection.token).expect("invariant: the addresses come from parsed ones")
+fn client(connection: &Connection, state: &StateDir) -> Client {
+    connection
+        .client(state)
+        .expect("invariant: the addresses come from parsed ones")
 }
 
 pub(super) fn arguments(node: &str, state: &StateDir) -> Vec<OsString> {

@@ -25,6 +25,8 @@ pub enum Error {
         log: String,
     },
     #[error(transparent)]
+    Gateway(#[from] nbos_gateway::Error),
+    #[error(transparent)]
     State(#[from] crate::state_dir::Error),
 }
 
@@ -33,6 +35,7 @@ impl Error {
         match self {
             Self::PortUnusable { .. } => Code::PortUnusable.as_str(),
             Self::NotReady { .. } => Code::ClusterNotReady.as_str(),
+            Self::Gateway(error) => error.code().as_str(),
             Self::State(error) => error.code(),
         }
     }

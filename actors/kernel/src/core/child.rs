@@ -17,6 +17,7 @@ impl Core {
     pub(super) fn start_child(&mut self) {
         if self.process.start(&mut self.step) {
             self.passes.begin_process();
+            self.idleness.wake(self.step.now);
         }
     }
 
@@ -270,7 +271,7 @@ impl Core {
         }
     }
 
-    /// The host is short of memory: the process of a session that nobody uses ends, and its state stays in the log.
+    /// The session has been idle for long, or the host is short of memory: the process ends, and its state stays in the log.
     pub(super) fn unload(&mut self) {
         if self.turn.is_idle() && !self.members.is_joining() && !self.process_is_kept() {
             self.residue.unload(&self.process);
@@ -306,7 +307,7 @@ impl Core {
         if self.pins_here() {
             self.tell_lost_pins();
         }
-        if self.residue.replaced() == After::Rest && self.turn.is_idle() {
+        if self.residue.replaced() == After::Rest && self.turn.is_idle() && !self.clients.has_kept() {
             return self.process.rest(&mut self.step);
         }
         self.kill_child();

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::process::complete_pinned;
 use super::turn::{Cell, Finished, Phase};
-use super::{Action, Clients, Core};
+use super::{Action, Arrival, Clients, Core};
 use crate::state::{AbortReason, CellAborted, CellFinished, Command, Delta, NumberedOutput};
 
 /// How a cell is cut.
@@ -141,6 +141,20 @@ impl Core {
         if let Some(change) = cell.arrival() {
             cell.enter(Phase::Storing { seq }, self.step.now);
             self.step.push(Action::Store { change, chunks, bytes });
+        }
+    }
+
+    /// Bytes in chunks that the session has once this change is committed.
+    pub(crate) fn stored_after(&self, change: Arrival) -> u64 {
+        let of_cell = self
+            .turn
+            .cell()
+            .filter(|cell| cell.arrival() == Some(change))
+            .and_then(Cell::delta);
+        let manifest = self.log.state().manifest();
+        match of_cell.or_else(|| self.passes.find(change)) {
+            Some(delta) => manifest.stored_bytes_after(&delta.groups, &delta.deleted),
+            None => manifest.stored_bytes_after(&[], &[]),
         }
     }
 

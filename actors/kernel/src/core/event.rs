@@ -76,6 +76,13 @@ pub(crate) enum Event {
     Aside(Aside),
     /// The host is short of memory, and this session has not been used for longer than the others there.
     Unload,
+    /// The session was asleep when this replica last ran: idle since then, after so many cells.
+    Slept {
+        since: super::Micros,
+        cells: nbos_protocol::CellSeq,
+    },
+    /// A limit is near; the user of the cell at hand is to read this.
+    Warning(String),
     /// Answer to a lease request, or why there is no lease.
     Leased {
         msg_id: String,

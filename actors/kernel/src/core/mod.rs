@@ -24,6 +24,7 @@ mod clients;
 mod ending;
 mod event;
 mod gpus;
+mod idle;
 mod log;
 mod messages;
 mod patience;
@@ -45,6 +46,7 @@ use nbos_protocol::{KernelId, KernelSpec, Membership, Refusal};
 use crate::state::{Applied, Command, Executor, KernelState};
 use clients::Clients;
 use gpus::Gpus;
+use idle::Idleness;
 use log::{Change, Log};
 use process::{Passes, Process, Residue, Subshells};
 use role::{Handovers, Leadership, Members, Restarts};
@@ -89,6 +91,7 @@ pub(crate) struct Core {
     gpus: Gpus,
     turn: Turn,
     clients: Clients,
+    idleness: Idleness,
     /// The executor in whose process something was at work when the session moved on, unless that ended the process.
     predecessor: Option<Executor>,
     /// A host whose process has ended, with variables of the cell at hand.
@@ -123,6 +126,7 @@ impl Core {
             subshells: Subshells::default(),
             turn: Turn::default(),
             clients: Clients::new(kernel, me.replica),
+            idleness: Idleness::default(),
             predecessor: None,
             lost_home: None,
             asked_at: 0,
@@ -134,6 +138,7 @@ impl Core {
     /// Takes one event and says what to do about it.
     pub(crate) fn step(&mut self, now: Micros, event: Event) -> Vec<Action> {
         self.step.begin(now);
+        self.note_use();
         match event {
             Event::Restored(state) => self.restored(*state),
             Event::Applied(command) => self.applied(&command),
@@ -155,6 +160,8 @@ impl Core {
             Event::GpusWanted => self.gpus_wanted(),
             Event::Aside(aside) => self.set_aside(aside),
             Event::Unload => self.unload(),
+            Event::Slept { since, cells } => self.slept(since, cells),
+            Event::Warning(text) => self.tell(&text),
             Event::LeaseLost { lease, why } => self.lease_lost(lease, why),
             Event::Reserved { election, host, result } => self.reservation_answered(election, host, result),
             Event::Place { election, host, place } => self.gpus.placed(election, host, place),
@@ -267,7 +274,7 @@ impl Core {
                 self.lost_executor_role();
             }
         }
-        if self.process.is_off() && !matches!(**command, Command::Restarted(_)) {
+        if self.process.is_off() && !self.still_sleeps() && !matches!(**command, Command::Restarted(_)) {
             // Something happens in this session: be ready to take it over.
             self.start_child();
         }

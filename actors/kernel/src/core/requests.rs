@@ -119,7 +119,7 @@ impl Core {
             ExecutionState::Busy
         } else if self.process.failure().is_some() {
             ExecutionState::Dead
-        } else if self.child_is_current() {
+        } else if self.child_is_current() || self.is_asleep() {
             ExecutionState::Idle
         } else {
             ExecutionState::Starting
@@ -205,6 +205,8 @@ impl Core {
             executor: self.members.executor_host(self.log.state()).cloned(),
             state: self.execution_state(),
             last_activity_us: self.clients.last_activity(),
+            idle_since_us: self.idle_since(),
+            asleep: self.is_asleep(),
             // The shell counts connections.
             connections: 0,
             execution_count: self.log.state().execution_count(),

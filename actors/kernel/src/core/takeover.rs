@@ -40,7 +40,9 @@ impl Core {
         let state = self.log.state();
         // An earlier life of this replica left a cell: it must end even if no client asks.
         let me = self.members.me().replica;
-        let orphan = state.running().is_some() && state.executor().is_some_and(|executor| executor.replica == me);
+        let orphan = !self.still_sleeps()
+            && state.running().is_some()
+            && state.executor().is_some_and(|executor| executor.replica == me);
         let wanted = orphan || self.turn.has_queue() || self.clients.has_kept() || self.restarts.are_waiting();
         match self.acting() {
             Acting::Vacant if wanted => {

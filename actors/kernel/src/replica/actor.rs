@@ -19,7 +19,9 @@ use super::gpus::Leases;
 use super::log::LogMachine;
 use super::members::reshape;
 use super::message::Message;
+use super::sleep::Bedtime;
 use super::span::CellSpan;
+use super::storage::Storage;
 use super::usage::GpuUsage;
 use super::{HostServices, Identity};
 use crate::core::{Core, Event, GpuResiduePolicy, Liveness, Micros, Settings, Ticket};
@@ -61,6 +63,8 @@ pub(super) struct State {
     pub(super) leases: Leases,
     pub(super) cuda: Option<Cuda>,
     pub(super) usage: GpuUsage,
+    pub(super) bedtime: Bedtime,
+    pub(super) storage: Storage,
     pub(super) workplace: Workplace,
     pub(super) tree: Tree,
     pub(super) path: String,
@@ -158,6 +162,8 @@ impl Actor for Replica {
         let span = CellSpan::new(identity.kernel);
         let background = vec![watch_peers(&services, myself.clone())];
         let mut state = State {
+            storage: Storage::new(services.meter.storage_limit(&identity.spec.person())),
+            bedtime: Bedtime::default(),
             core,
             identity,
             services,
@@ -184,6 +190,7 @@ impl Actor for Replica {
             background,
         };
         let entered = state.span.current(&state.core).entered();
+        state.go_on_sleeping();
         state.step(Event::Peers(state.liveness()));
         drop(entered);
         Ok(state)
@@ -219,6 +226,7 @@ impl Actor for Replica {
                 state.step(Event::Peers(state.liveness()));
             }
             Message::Tick => state.tick(),
+            Message::Bedtime => state.bedtime(),
             Message::Leased { asked, msg_id, lease } => state.leased(asked, msg_id, lease),
             Message::FilesHere(process) => state.files_are_here(process),
             Message::GpusWanted(process) => state.gpus_wanted(process),
@@ -260,6 +268,8 @@ impl State {
         self.update_guard();
         self.flush_outbox();
         self.schedule_tick();
+        self.watch_idleness();
+        self.count_stored();
     }
 
     pub(super) fn info(&self) -> nbos_protocol::ReplicaInfo {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use nbos_accounts::Metered;
 use nbos_gpu::{Device, Lease, LeaseId, LeaseRequest, Terms};
 use nbos_mesh::codec::to_bytes;
 use nbos_protocol::{JupyterMessage, Place, RELOCATE_PATH, Refusal, Relocate};
@@ -11,7 +12,7 @@ use nbos_supervision::spawn;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::actor::State;
+use super::actor::{State, now};
 use super::cuda::Place as ProcessPlace;
 use super::message::Message;
 use crate::core::{Event, Micros};
@@ -29,9 +30,18 @@ pub(super) struct Leases {
     waiting: Option<(u64, JoinHandle<()>)>,
     /// Requests so far.
     asked: u64,
+    /// The cell that asked last, and since when it waits.
+    cell: Option<(String, Micros)>,
+}
+
+/// A lease with its entry in the accounts.
+pub(super) struct Granted {
+    lease: Lease,
+    metered: Metered,
 }
 
 struct Held {
+    metered: Metered,
     devices: Vec<Device>,
     /// When the lease was granted or last renewed.
     renewed: Instant,
@@ -55,9 +65,37 @@ impl State {
         self.usage.asked();
         self.leases.asked += 1;
         let asked = self.leases.asked;
+        let again = self.leases.cell.take().filter(|(before, _)| *before == msg_id);
+        let is_first = again.is_none();
+        let since = self
+            .leases
+            .cell
+            .insert(again.unwrap_or_else(|| (msg_id.clone(), now())))
+            .1;
+        let waited = Duration::from_micros(now() - since);
+        let (meter, person, kernel) = (
+            self.services.meter.clone(),
+            self.identity.spec.person(),
+            self.identity.kernel,
+        );
         let waiting = spawn(async move {
-            let lease = gpus.lease(request).await;
-            let granted = lease.as_ref().ok().map(|lease| lease.id);
+            let lease = async {
+                let (mut metered, warning) = meter.ask(person, kernel, count, waited).await?;
+                if let Some(warning) = warning.filter(|_| is_first) {
+                    let _ = myself.cast(Message::Event(Event::Warning(warning)));
+                }
+                let lease = gpus
+                    .lease(request)
+                    .await
+                    .map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+                // A conditional lease counts once the cell has come to it.
+                if !on_condition {
+                    metered.lent(lease.devices.iter().map(|device| device.index));
+                }
+                Ok(Granted { lease, metered })
+            };
+            let lease = lease.await;
+            let granted = lease.as_ref().ok().map(|granted| granted.lease.id);
             let told = myself.cast(Message::Leased { asked, msg_id, lease });
             if let (Some(id), Err(_)) = (granted, told) {
                 // The replica has ended, so that this task alone knows of the lease.
@@ -70,22 +108,23 @@ impl State {
     }
 
     /// The ledger has answered a request.
-    pub(super) fn leased(&mut self, asked: u64, msg_id: String, lease: Result<Lease, nbos_gpu::Error>) {
+    pub(super) fn leased(&mut self, asked: u64, msg_id: String, lease: Result<Granted, Refusal>) {
         if self.leases.waiting.take_if(|(current, _)| *current == asked).is_none() {
             // The request was withdrawn while its answer was on the way.
-            if let Ok(lease) = lease {
+            if let Ok(Granted { lease, .. }) = lease {
                 self.release(lease.id);
             }
             return;
         }
         let result = match lease {
-            Ok(lease) => {
+            Ok(Granted { lease, metered }) => {
                 self.usage.lent(lease.devices.len());
                 let is_elsewhere = self.cuda().is_some_and(|cuda| cuda.place != ProcessPlace::There);
                 if !is_elsewhere && !self.can_use(&lease.devices) {
                     self.step(Event::ForeignGpus);
                 }
                 let held = Held {
+                    metered,
                     devices: lease.devices,
                     renewed: Instant::now(),
                 };
@@ -96,7 +135,7 @@ impl State {
                 }
                 Ok(lease.id)
             }
-            Err(error) => Err(Refusal::new(error.code(), error.to_string())),
+            Err(refusal) => Err(refusal),
         };
         self.step(Event::Leased { msg_id, result });
     }
@@ -117,6 +156,7 @@ impl State {
     /// The first renewal makes a conditional lease firm.
     pub(super) fn confirm_lease(&mut self, lease: LeaseId) {
         if let Some(held) = self.leases.held.get_mut(&lease) {
+            held.metered.lent(held.devices.iter().map(|device| device.index));
             held.renewed = Instant::now();
             self.renew(lease);
         }

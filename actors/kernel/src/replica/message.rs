@@ -22,11 +22,13 @@ pub(super) enum Message {
     /// The failure detector's view changed.
     PeersChanged,
     Tick,
+    /// The session may have been idle long enough to sleep.
+    Bedtime,
     /// What a request for GPUs came to.
     Leased {
         asked: u64,
         msg_id: String,
-        lease: Result<nbos_gpu::Lease, nbos_gpu::Error>,
+        lease: Result<super::gpus::Granted, nbos_protocol::Refusal>,
     },
     /// The directory of this process has what other hosts have.
     FilesHere(ChildId),
@@ -69,6 +71,7 @@ impl TryFrom<Message> for Delivery {
             | Message::Members(_)
             | Message::PeersChanged
             | Message::Tick
+            | Message::Bedtime
             | Message::Leased { .. }
             | Message::FilesHere(_)
             | Message::GpusWanted(_)

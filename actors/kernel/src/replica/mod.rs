@@ -13,9 +13,12 @@ mod message;
 mod peers;
 mod perform;
 mod process;
+mod sleep;
 mod span;
+mod storage;
 mod usage;
 
+use nbos_accounts::Meter;
 use nbos_consensus::Groups;
 use nbos_files::Files;
 use nbos_gpu::Gpus;
@@ -28,6 +31,7 @@ use crate::state::ReplicaNumber;
 
 pub use actor::spawn;
 pub use handle::ReplicaHandle;
+pub use sleep::Sleepers;
 
 /// What every replica of a host shares.
 #[derive(Clone)]
@@ -38,6 +42,8 @@ pub struct HostServices {
     /// Where hosts have disks of their own.
     pub files: Option<Files>,
     pub gpus: Gpus,
+    pub meter: Meter,
+    pub sleepers: Sleepers,
     /// Nodes that can have a replica moved to another host.
     pub control: Vec<NodeName>,
     pub guard: Guard,

@@ -24,6 +24,7 @@ impl State {
             ChildCommand::Kill => {
                 if let Some(child) = self.child.take() {
                     child.kill();
+                    self.chunks.forget_progress();
                     self.lose_process();
                     self.note_python(
                         Status::Restarting,
@@ -124,7 +125,7 @@ impl State {
             pythons: self.services.pythons.clone(),
             kernelspec: self.identity.spec.name.clone(),
             given: KernelEnv { env, cwd, owner },
-            chunks: self.chunks.clone(),
+            chunks: self.chunks.limited(self.storage.limit.clone()),
         };
         let myself = self.myself.clone();
         let sink: Sink = Arc::new(move |flow| {
@@ -179,11 +180,15 @@ impl State {
     /// Waits until the chunks of a change are on a quorum, in place of an earlier wait.
     pub(super) fn store(&mut self, change: Arrival, ids: Vec<BlobId>, bytes: u64) {
         let (here, myself) = (self.chunks.clone(), self.myself.clone());
+        let allowed = self.may_store(change);
         let storing = spawn(async move {
             let waits = |failure| {
                 let _ = myself.cast(Message::Event(Event::StoreWaits { change, failure }));
             };
-            let result = here.settle(&ids, bytes, waits).await;
+            let result = match allowed.await {
+                Ok(()) => here.settle(&ids, bytes, waits).await,
+                refused => refused,
+            };
             let _ = myself.cast(Message::Event(Event::Stored { change, result }));
         });
         if let Some(before) = self.storing.replace(storing) {

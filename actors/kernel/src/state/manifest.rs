@@ -74,6 +74,20 @@ impl Manifest {
         self.groups.values().map(|entry| entry.group.bytes()).sum()
     }
 
+    /// Bytes in chunks that the session would have with these groups and without these names.
+    pub(crate) fn stored_bytes_after(&self, groups: &[Group], deleted: &[String]) -> u64 {
+        fn names(group: &Group) -> impl Iterator<Item = &String> {
+            group.names.iter().chain([&group.key])
+        }
+        let gone: BTreeSet<&String> = deleted.iter().chain(groups.iter().flat_map(names)).collect();
+        let before = self.groups.values().map(|entry| &entry.group);
+        before
+            .filter(|group| !names(group).any(|name| gone.contains(name)))
+            .chain(groups)
+            .map(Group::stored_bytes)
+            .sum()
+    }
+
     /// Blobs that must be kept.
     pub(crate) fn blobs(&self) -> BTreeSet<BlobId> {
         self.groups

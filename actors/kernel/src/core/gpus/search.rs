@@ -5,6 +5,8 @@
 //! seconds, until the cell is handed to it or not. Replicas come and go meanwhile: a new one is asked like the others. When no host
 //! has room, the control nodes are told, which may move a replica to a host that has.
 //!
+//! A cell whose user has reached a limit stands in no line: it asks its own host again until the limit has room, or fails if no wait helps.
+//!
 //! The cell's client reads where the cell stands in the line that is nearest to its end.
 
 use std::collections::BTreeMap;
@@ -56,6 +58,9 @@ pub(super) struct Search {
     since: Micros,
     /// None while this host alone was asked.
     lines: Option<Lines>,
+    /// The limit that stands in the way, and whether the client has read of it.
+    limit: Option<Refusal>,
+    has_told_limit: bool,
 }
 
 /// The lines that the cell stands in.
@@ -99,6 +104,8 @@ impl Search {
             gpus,
             since: step.now,
             lines: None,
+            limit: None,
+            has_told_limit: false,
         };
         step.push(request(msg_id, gpus, within));
         search
@@ -118,6 +125,7 @@ impl Search {
 
     /// This host has no room. The first time, that sends the cell into the lines of all hosts.
     pub(super) fn refused_here(&mut self, now: Micros, patience: Micros, why: Refusal) {
+        self.limit = matches!(why.code, Code::LimitReached | Code::LimitInUse).then(|| why.clone());
         match &mut self.lines {
             Some(lines) => lines.here = Line::out(why, now + ASK_AGAIN_US),
             None => {
@@ -166,6 +174,16 @@ impl Search {
         if left == 0 {
             return Some(too_late(gpus, patience, &lines.here));
         }
+        if let Some(limit) = &self.limit {
+            if limit.code == Code::LimitReached {
+                return Some(limit.to_string());
+            }
+            if lines.here.is_due(now) {
+                lines.here = Line::Waiting;
+                step.push(request(&self.msg_id, gpus, 0));
+            }
+            return None;
+        }
         if lines.here.is_due(now) {
             lines.here = Line::Waiting;
             step.push(request(&self.msg_id, gpus, left));
@@ -202,6 +220,10 @@ impl Search {
     }
 
     pub(super) fn words(&mut self, now: Micros) -> Option<String> {
+        if let Some(Refusal { code, message }) = &self.limit {
+            let is_due = now >= self.since + TELL_AFTER_US && !std::mem::replace(&mut self.has_told_limit, true);
+            return is_due.then(|| format!("[{code}] waiting for GPUs: {message}\n"));
+        }
         self.lines.as_mut()?.standing.words(self.gpus, self.since, now)
     }
 

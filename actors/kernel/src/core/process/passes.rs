@@ -98,6 +98,13 @@ impl Passes {
         }
     }
 
+    pub(in crate::core) fn find(&self, arrival: Arrival) -> Option<&RawDelta> {
+        self.finds
+            .iter()
+            .find(|find| find.arrival == arrival)
+            .map(|find| &find.delta)
+    }
+
     /// Numbers a change that the child reports.
     pub(in crate::core) fn next_arrival(&mut self) -> Arrival {
         self.arrivals.0 += 1;

@@ -314,6 +314,10 @@ impl Cell {
         self.end.delta.as_ref().map_or(&[], |delta| &delta.groups)
     }
 
+    pub(in crate::core) fn delta(&self) -> Option<&RawDelta> {
+        self.end.delta.as_ref()
+    }
+
     /// Takes the cell's result, which goes to the log. None when a part of it is missing.
     pub(in crate::core) fn finish(&mut self, seq: CellSeq, now: Micros) -> Option<Finished> {
         let (Some(reply), Some(idle)) = (&self.end.reply, &self.end.idle) else {

@@ -1,0 +1,23 @@
+//! Who has used which GPUs, and whether a user may have more GPUs or store more.
+//!
+//! `book` is the state of a Raft group of the control nodes, which `accountant` serves and `sums` reads. Each host's [`Meter`] reports its
+//! leases there in the background; only a cell whose owner has a limit waits for the group. [`Accounts`] is every node's way to it.
+
+mod accountant;
+mod book;
+mod handle;
+mod machine;
+mod meter;
+mod sums;
+
+pub use accountant::{Accountant, Arguments};
+pub use handle::Accounts;
+pub use machine::Machine;
+pub use meter::{Meter, Metered};
+pub use sums::{Detail, Selection, Sum, SumKey};
+
+/// Unix time, microseconds.
+fn unix_us() -> u64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    u64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
+}

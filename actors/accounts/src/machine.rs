@@ -1,0 +1,40 @@
+//! The book as consensus sees it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nbos_consensus::{StateMachine, stored};
+use nbos_mesh::codec::to_bytes;
+use nbos_protocol::{Code, Refusal};
+use parking_lot::RwLock;
+
+use crate::book::{Book, Entry};
+
+/// Of the group's entries and snapshots. A change of their structures needs a new number, and code that reads the old one.
+pub(crate) const FORMAT: u8 = 1;
+
+/// A control node's copy of the book. Clones share it: the group writes, the accountant reads.
+#[derive(Clone, Default)]
+pub struct Machine(pub(crate) Arc<RwLock<Book>>);
+
+impl StateMachine for Machine {
+    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
+        to_bytes(&match stored::decode::<Entry>(FORMAT, command) {
+            Ok(entry) => self.0.write().apply(entry),
+            Err(error) => {
+                // Every replica skips it alike.
+                tracing::error!(%error, index, "an entry of the accounts' log is not readable");
+                Err(Refusal::new(Code::ControlRequestUnreadable, error.to_string()))
+            }
+        })
+    }
+
+    fn snapshot(&self) -> Bytes {
+        stored::encode(FORMAT, &*self.0.read())
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
+        *self.0.write() = stored::decode(FORMAT, snapshot).map_err(|error| error.to_string())?;
+        Ok(())
+    }
+}

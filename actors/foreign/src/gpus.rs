@@ -1,0 +1,72 @@
+//! The GPUs of a foreign kernel, which it has for as long as its process lives.
+
+use std::time::Duration;
+
+use nbos_accounts::{Meter, Metered};
+use nbos_gpu::{Gpus, Lease, LeaseRequest};
+use nbos_protocol::users::Person;
+use nbos_protocol::{Code, KernelId, Refusal};
+
+/// Three times within the ledger's term of ten seconds.
+const RENEW_EVERY: Duration = Duration::from_secs(3);
+
+pub(crate) struct Wanted {
+    pub(crate) gpus: Gpus,
+    pub(crate) meter: Meter,
+    pub(crate) person: Person,
+    pub(crate) kernel: KernelId,
+    pub(crate) request: LeaseRequest,
+}
+
+impl Wanted {
+    /// Waits for room in the owner's limit as it does for the devices.
+    pub(crate) async fn lease(&self) -> Result<Held, Refusal> {
+        let began = tokio::time::Instant::now();
+        let (mut metered, _) = loop {
+            match self
+                .meter
+                .ask(self.person.clone(), self.kernel, self.request.count, began.elapsed())
+                .await
+            {
+                Err(why) if why.code != Code::LimitReached && began.elapsed() < self.request.within => {
+                    tokio::time::sleep(RENEW_EVERY).await
+                }
+                answer => break answer?,
+            }
+        };
+        let lease = self.gpus.lease(self.request.clone()).await;
+        let lease = lease.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+        metered.lent(lease.devices.iter().map(|device| device.index));
+        Ok(Held {
+            gpus: self.gpus.clone(),
+            lease,
+            _metered: metered,
+        })
+    }
+}
+
+/// GPUs of this host, given back when the process has ended.
+pub(crate) struct Held {
+    gpus: Gpus,
+    pub(crate) lease: Lease,
+    _metered: Metered,
+}
+
+impl Held {
+    /// Returns when the lease cannot be renewed any more.
+    pub(crate) async fn renew(&self) -> String {
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            if let Err(error @ nbos_gpu::Error::Refused(_)) = self.gpus.renew(self.lease.id).await {
+                return format!("its GPUs were taken back: {}: {error}", error.code());
+            }
+        }
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        let (gpus, lease) = (self.gpus.clone(), self.lease.id);
+        tokio::spawn(async move { gpus.release(lease).await });
+    }
+}

@@ -1,0 +1,63 @@
+//! Drops the chunks that no session and no file on this host refers to.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use nbos_consensus::GroupId;
+use nbos_kernel::{HostServices, ReplicaHandle};
+use nbos_protocol::KernelId;
+
+/// A replica answers, and applies what its log has, at once or is hung.
+const WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Collection {
+    /// Chunks that have not been used for ten minutes.
+    Old,
+    /// Also younger ones, when all nodes say that they are on no way into a log.
+    Sweep,
+}
+
+/// A replica that does not answer may refer to any chunk: then nothing is dropped this time.
+pub(crate) async fn collect(services: HostServices, replicas: Vec<(KernelId, ReplicaHandle)>, collection: Collection) {
+    let mut sweep = match collection {
+        Collection::Sweep => services.objects.prepare_sweep(&services.mesh).await,
+        Collection::Old => None,
+    };
+    let mut live = BTreeSet::new();
+    if let Some(files) = &services.files {
+        files.keep().await;
+        live = files.chunks();
+    }
+    for (kernel, replica) in replicas {
+        if sweep.is_some() && !applies_its_log(&services, kernel).await {
+            sweep = None;
+        }
+        let Some(blobs) = replica.blobs(WITHIN).await else {
+            return;
+        };
+        live.extend(blobs);
+    }
+    let dropped = match sweep {
+        Some(sweep) => services.objects.sweep(sweep, &live).await,
+        None => services.objects.retain(&live).await,
+    };
+    match dropped {
+        Ok(0) => {}
+        Ok(dropped) => tracing::info!(dropped, kept = live.len(), "objects dropped"),
+        Err(error) => tracing::warn!(%error, "objects not dropped"),
+    }
+}
+
+/// Waits until the replica has been given all that its log has now; one that was just started knows only a part of its chunks.
+async fn applies_its_log(services: &HostServices, kernel: KernelId) -> bool {
+    let Some(group) = GroupId::new(kernel.to_string())
+        .ok()
+        .and_then(|id| services.groups.get(&id))
+    else {
+        return false;
+    };
+    let (last, mut status) = (group.status().last_log, group.watch());
+    let applied = status.wait_for(|status| last.is_some() && status.applied >= last);
+    matches!(tokio::time::timeout(WITHIN, applied).await, Ok(Ok(_)))
+}

@@ -1,0 +1,58 @@
+//! What a session stores, where its owner has a limit for that.
+
+use nbos_protocol::users::Limit;
+use nbos_protocol::{Refusal, Version};
+
+use super::actor::State;
+use super::message::Message;
+use crate::core::{Arrival, Event};
+
+#[derive(Default)]
+pub(super) struct Storage {
+    pub(super) limit: Option<Limit>,
+    /// The state that was counted last, by its version and its cells, and the bytes that the accounts know.
+    counted: Option<(Version, u64)>,
+    told: u64,
+}
+
+impl Storage {
+    pub(super) fn new(limit: Option<Limit>) -> Self {
+        Self {
+            limit,
+            ..Self::default()
+        }
+    }
+}
+
+impl State {
+    /// Asks the accounts before a change with chunks is committed.
+    pub(super) fn may_store(&mut self, change: Arrival) -> impl Future<Output = Result<(), Refusal>> + use<> {
+        let bytes = self.storage.limit.as_ref().map(|_| self.core.stored_after(change));
+        self.storage.told = bytes.unwrap_or_default();
+        let (meter, myself) = (self.services.meter.clone(), self.myself.clone());
+        let (person, kernel) = (self.identity.spec.person(), self.identity.kernel);
+        async move {
+            if let Some(bytes) = bytes
+                && let Some(warning) = meter.may_store(person, kernel, bytes).await?
+            {
+                let _ = myself.cast(Message::Event(Event::Warning(warning)));
+            }
+            Ok(())
+        }
+    }
+
+    /// Comes after each step: tells the accounts what the log says, so that deleted variables and changes that failed count no more.
+    pub(super) fn count_stored(&mut self) {
+        let state = self.core.state();
+        let now = (state.version(), state.cells().0);
+        if self.storage.limit.is_none() || self.storage.counted.replace(now) == Some(now) {
+            return;
+        }
+        let bytes = state.manifest().stored_bytes_after(&[], &[]);
+        if std::mem::replace(&mut self.storage.told, bytes) != bytes {
+            self.services
+                .meter
+                .stores(self.identity.spec.person(), self.identity.kernel, bytes);
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Chunks that are on their way into a log, so that a node can delete all others without waiting ten minutes.
+//!
+//! A node that wants to sweep asks every node for them. The asked node forgets what the asker has acknowledged of other chunks, except in
+//! the last moments; the asker spares what was named, and what was touched lately.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::BlobId;
+
+/// A sweep spares chunks that were touched or held within this time: the way from a settlement to every replica's state takes seconds.
+pub const SWEEP_GRACE: Duration = Duration::from_secs(30);
+
+/// An acknowledgement younger than this stays good through a sweep. It may have taken 15 s to come, which leaves a margin to the grace.
+pub(crate) const FRESH: Duration = Duration::from_secs(10);
+
+/// By chunk: how many holds it has, and when one last ended.
+#[derive(Default)]
+pub(crate) struct Holds(Mutex<BTreeMap<BlobId, (usize, Instant)>>);
+
+/// Keeps chunks from being swept on any node, until a while after it is dropped.
+pub struct Hold {
+    holds: Arc<Holds>,
+    ids: Vec<BlobId>,
+}
+
+impl Holds {
+    pub(crate) fn hold(self: &Arc<Self>, ids: &[BlobId]) -> Hold {
+        let (mut held, now) = (self.0.lock(), Instant::now());
+        for id in ids {
+            held.entry(*id).or_insert((0, now)).0 += 1;
+        }
+        Hold {
+            holds: Arc::clone(self),
+            ids: ids.to_vec(),
+        }
+    }
+
+    /// Forgets the holds that are over, and gives the chunks of the others.
+    pub(crate) fn held(&self, now: Instant) -> BTreeSet<BlobId> {
+        let mut held = self.0.lock();
+        held.retain(|_, (count, ended)| *count > 0 || now.saturating_duration_since(*ended) < SWEEP_GRACE);
+        held.keys().copied().collect()
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        let (mut held, now) = (self.holds.0.lock(), Instant::now());
+        for id in &self.ids {
+            held.entry(*id).and_modify(|entry| *entry = (entry.0 - 1, now));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chunk_is_held_until_a_while_after_its_last_hold() {
+        let (holds, one, other) = (Arc::<Holds>::default(), BlobId::of(b"1"), BlobId::of(b"2"));
+        let (_long, short) = (holds.hold(&[one]), holds.hold(&[one, other]));
+        drop(short);
+        assert_eq!(holds.held(Instant::now()), [one, other].into());
+        assert_eq!(holds.held(Instant::now() + SWEEP_GRACE), [one].into());
+    }
+}

@@ -1,0 +1,76 @@
+//! The `[idle]` table, and its rule that deletes kernels. Replicas fall asleep by themselves.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nbos_protocol::{HOST_PATH, HostReply, HostRequest, ReplicaInfo};
+use serde::Deserialize;
+
+use crate::actor::{Arguments, unix_us};
+use crate::state::{Command, KernelRecord};
+
+/// Longest time between two looks.
+const LOOK_EVERY: Duration = Duration::from_secs(600);
+
+/// Hosts answer from memory.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// What hosts have said counts this long: a user may have come back since.
+const FRESH_US: u64 = 3_000_000;
+
+/// Seconds without use; 0 means never.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Idle {
+    /// The session gives up its Python processes. The default outlasts a lunch or a meeting.
+    pub sleep_after: u64,
+    /// The kernel is deleted with its variables.
+    pub delete_after: u64,
+}
+
+impl Default for Idle {
+    fn default() -> Self {
+        Self {
+            sleep_after: 7_200,
+            delete_after: 0,
+        }
+    }
+}
+
+/// Runs on every control node until it is aborted; the leader alone deletes.
+pub(crate) async fn keep_deleting(around: Arguments) {
+    let after = around.idle.delete_after;
+    loop {
+        tokio::time::sleep((Duration::from_secs(after) / 4).min(LOOK_EVERY)).await;
+        if !around.leads() {
+            continue;
+        }
+        let (state, asked_us) = (Arc::clone(&around.view.borrow()), unix_us());
+        let ask = |host| around.mesh.ask(host, HOST_PATH, &HostRequest::Infos, ANSWER_WITHIN);
+        let mut idle = BTreeMap::new();
+        for answer in join_all(state.hosts.keys().map(ask)).await {
+            if let Ok(HostReply::Infos(infos)) = answer {
+                idle.extend(
+                    infos
+                        .iter()
+                        .filter_map(|info: &ReplicaInfo| Some((info.replica, info.idle_since_us?))),
+                );
+            }
+        }
+        let before_us = asked_us.saturating_sub(after.saturating_mul(1_000_000));
+        for kernel in state.kernels.values() {
+            if is_unused(kernel, &idle, before_us) && unix_us() < asked_us + FRESH_US {
+                tracing::warn!(kernel = %kernel.id, owner = kernel.spec.owner(), after, "idle kernel is deleted");
+                around.propose(Command::DeleteKernel { id: kernel.id }).await;
+            }
+        }
+    }
+}
+
+/// Every replica has to say so, by its id in `idle`: a silent one may be running a cell.
+fn is_unused(kernel: &KernelRecord, idle: &BTreeMap<u64, u64>, before_us: u64) -> bool {
+    let mut replicas = kernel.placements().map(|placement| idle.get(&placement.replica));
+    kernel.created_us < before_us && replicas.all(|since| since.is_some_and(|since| *since < before_us))
+}

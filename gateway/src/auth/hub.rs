@@ -1,0 +1,100 @@
+//! Asks JupyterHub whose a token is, and keeps the answer for a while.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use nbos_client::Client;
+use nbos_protocol::users::{Person, is_user_name};
+use nbos_scheduler::TokenHash;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::error::Error;
+
+/// A token that the Hub has withdrawn counts this much longer.
+const KEPT_FOR: Duration = Duration::from_secs(60);
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// Answers that are kept, and questions at once: a client that tries tokens fills neither this node nor the Hub.
+const MAX_KEPT: usize = 8_192;
+const AT_ONCE: usize = 8;
+
+pub(super) struct Hub {
+    api: String,
+    /// Without a person where the Hub has said no.
+    answers: Mutex<HashMap<TokenHash, (Instant, Option<Person>)>>,
+    turns: Semaphore,
+}
+
+impl Hub {
+    pub(super) fn new(api: String) -> Self {
+        Self {
+            api,
+            answers: Mutex::default(),
+            turns: Semaphore::new(AT_ONCE),
+        }
+    }
+
+    pub(super) async fn person(&self, token: &str) -> Result<Person, Error> {
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(Error::Unauthorized);
+        }
+        let hash = super::door::hash(token);
+        let kept = self.answers.lock().get(&hash).cloned();
+        if let Some((_, person)) = kept.filter(|(at, _)| at.elapsed() < KEPT_FOR) {
+            return person.ok_or(Error::Unauthorized);
+        }
+        let asked = tokio::time::timeout(ANSWER_WITHIN, self.ask(token)).await;
+        let person = asked.unwrap_or_else(|late| Err(late.to_string())).map_err(|why| {
+            tracing::warn!(why, "the hub does not say whose a token is");
+            Error::HubSilent
+        })?;
+        let mut answers = self.answers.lock();
+        if answers.len() >= MAX_KEPT {
+            answers.retain(|_, (at, person)| at.elapsed() < KEPT_FOR && person.is_some());
+        }
+        if answers.len() < MAX_KEPT {
+            answers.insert(hash, (Instant::now(), person.clone()));
+        }
+        person.ok_or(Error::Unauthorized)
+    }
+
+    async fn ask(&self, token: &str) -> Result<Option<Person>, String> {
+        let _turn = self.turns.acquire().await;
+        let client = Client::at(&self.api, token).map_err(|error| error.to_string())?;
+        let user = match client.get("/user", ANSWER_WITHIN).await {
+            Ok(user) => user,
+            Err(nbos_client::Error::Refused { status: 401 | 403, .. }) => return Ok(None),
+            Err(error) => return Err(error.to_string()),
+        };
+        let texts = |key: &str| {
+            user[key]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|text| text.as_str())
+        };
+        // The Hub's services have tokens and names too.
+        let Some(name) = user["name"].as_str().filter(|_| user["kind"] == "user") else {
+            return Ok(None);
+        };
+        // A token that its user gave to another service only to log in there must not run code in their name.
+        let opens_own_server = |scope: &str| match scope.strip_prefix("access:servers") {
+            Some(filter) => {
+                filter.is_empty()
+                    || filter == format!("!user={name}")
+                    || filter.starts_with(&format!("!server={name}/"))
+            }
+            None => false,
+        };
+        let groups = texts("groups")
+            .filter(|group| is_user_name(group))
+            .map(str::to_owned)
+            .collect();
+        Ok(texts("scopes").any(opens_own_server).then(|| Person {
+            name: name.to_owned(),
+            groups,
+        }))
+    }
+}

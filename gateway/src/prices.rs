@@ -1,0 +1,22 @@
+//! The `[prices]` table of `cluster.toml`.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Prices {
+    /// Of one GPU for an hour.
+    pub gpu_hour: f64,
+    /// The same for hosts whose GPUs have another price.
+    pub hosts: BTreeMap<String, f64>,
+    /// Shown beside costs.
+    pub currency: String,
+}
+
+impl Prices {
+    pub(crate) fn cost(&self, host: &str, gpu_seconds: f64) -> f64 {
+        self.hosts.get(host).unwrap_or(&self.gpu_hour) * gpu_seconds / 3_600.0
+    }
+}

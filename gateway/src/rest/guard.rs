@@ -1,0 +1,102 @@
+//! What every request passes on its way to a handler, and every answer on its way back.
+
+use actix_web::body::{BoxBody, MessageBody};
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::http::Method;
+use actix_web::http::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, HOST, HeaderMap, HeaderValue,
+};
+use actix_web::middleware::Next;
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, ResponseError, web};
+
+use crate::app::App;
+use crate::auth::Need;
+use crate::error::Error;
+use crate::pages::{enter, is_open, protect};
+
+/// Stands before every route, the unknown ones too: answers `OPTIONS`, refuses all other requests without a valid token, and adds
+/// the CORS headers.
+pub(crate) async fn guard(
+    request: ServiceRequest,
+    next: Next<impl MessageBody + 'static>,
+) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
+    let app = app(request.request());
+    app.metrics.requests.count();
+    let mut response = if request.method() == Method::OPTIONS {
+        request.into_response(HttpResponse::Ok().finish()).map_into_boxed_body()
+    } else {
+        admit(request, &app, next).await?
+    };
+    if response.status().as_u16() >= 400 {
+        app.metrics.refused_requests.count();
+    }
+    app.audit.request(response.request(), response.status());
+    cors(response.headers_mut(), &app.options.allow_origin);
+    protect(response.headers_mut());
+    Ok(response)
+}
+
+async fn admit(
+    mut request: ServiceRequest,
+    app: &App,
+    next: Next<impl MessageBody + 'static>,
+) -> Result<ServiceResponse<BoxBody>, actix_web::Error> {
+    // HTTP/2 has the host in the address.
+    if let Some(host) = request.uri().authority().and_then(|host| host.as_str().parse().ok()) {
+        request.headers_mut().insert(HOST, host);
+    }
+    if !is_open(request.path()) {
+        let proven = app.door.caller(request.request()).await;
+        if let Some(response) = enter(request.request(), &proven, app) {
+            return Ok(request.into_response(response));
+        }
+        match proven {
+            Ok(caller) => request.extensions_mut().insert(caller),
+            Err(error) => return Ok(request.into_response(error.error_response())),
+        };
+    }
+    Ok(next.call(request).await?.map_into_boxed_body())
+}
+
+/// Stands before one route's handler.
+pub(super) async fn permit(
+    need: Need,
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> Result<ServiceResponse<BoxBody>, actix_web::Error> {
+    match need.check(request.request(), &app(request.request())).await {
+        Ok(()) => next.call(request).await,
+        Err(error) => Ok(request.into_response(error.error_response())),
+    }
+}
+
+pub(super) fn app(request: &HttpRequest) -> web::Data<App> {
+    request
+        .app_data::<web::Data<App>>()
+        .cloned()
+        .expect("invariant: the server is built with its app data")
+}
+
+fn cors(headers: &mut HeaderMap, allow_origin: &str) {
+    if let Ok(origin) = HeaderValue::from_str(allow_origin)
+        && !origin.is_empty()
+    {
+        headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    }
+    headers.insert(
+        ACCESS_CONTROL_ALLOW_METHODS,
+        HeaderValue::from_static("GET, POST, PATCH, PUT, DELETE, OPTIONS"),
+    );
+    headers.insert(
+        ACCESS_CONTROL_ALLOW_HEADERS,
+        HeaderValue::from_static("Authorization, Content-Type, Accept, X-XSRFToken"),
+    );
+    headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Location"));
+    headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
+}
+
+/// A query or path that does not parse gets the same shape of answer as everything else.
+pub(crate) fn unreadable(error: impl std::fmt::Display) -> actix_web::Error {
+    Error::BadRequest(format!("the request cannot be read: {error}")).into()
+}

@@ -1,0 +1,101 @@
+//! `/api/cluster/tokens`
+
+use actix_web::http::header::CACHE_CONTROL;
+use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_protocol::time::iso8601;
+use nbos_protocol::usage::NamedToken;
+use nbos_protocol::users::{NAME_RULE, UserRole, is_user_name};
+use nbos_protocol::{Code, KernelSpec, Refusal};
+use nbos_scheduler::{PeopleCommand, TokenHash, TokenRecord};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::body;
+use crate::app::App;
+use crate::audit;
+use crate::auth::{new_token, token_id};
+use crate::clock::unix_micros;
+use crate::error::Error;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wanted {
+    user: String,
+    #[serde(default)]
+    role: UserRole,
+}
+
+pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
+    let view = app.cluster.current_view().await?;
+    let mut tokens: Vec<NamedToken> = view.people.tokens.iter().map(describe).collect();
+    tokens.sort_by(|one, other| (&one.user, &one.created).cmp(&(&other.user, &other.created)));
+    Ok(HttpResponse::Ok().json(tokens))
+}
+
+pub(super) async fn add(
+    request: HttpRequest,
+    app: web::Data<App>,
+    payload: web::Payload,
+) -> Result<HttpResponse, Error> {
+    let Wanted { user, role } = body::json(payload, &app).await?;
+    check_name(&user)?;
+    if user == KernelSpec::ADMIN && role != UserRole::Admin {
+        return Err(Error::BadRequest(
+            "the user admin sees all files, and needs the role admin".to_owned(),
+        ));
+    }
+    let (secret, hash) = new_token()?;
+    let record = TokenRecord {
+        user,
+        role,
+        created_us: unix_micros(),
+    };
+    let described = describe((&hash, &record));
+    audit::detail(&request, json!(described));
+    app.cluster
+        .change_people(PeopleCommand::AddToken { hash, record })
+        .await?;
+    let answer = NamedToken {
+        token: Some(secret),
+        ..described
+    };
+    Ok(HttpResponse::Created()
+        .insert_header((CACHE_CONTROL, "no-store"))
+        .json(answer))
+}
+
+/// One token by its id, or all of a user.
+pub(super) async fn remove(name: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
+    let view = app.cluster.current_view().await?;
+    let meant = view
+        .people
+        .tokens
+        .iter()
+        .filter(|(hash, record)| record.user == *name || token_id(hash) == *name);
+    let hashes: Vec<TokenHash> = meant.map(|(hash, _)| *hash).collect();
+    if hashes.is_empty() {
+        return Err(Error::Refused(Refusal::new(
+            Code::TokenUnknown,
+            "no token has this id or user",
+        )));
+    }
+    app.cluster.change_people(PeopleCommand::RemoveTokens(hashes)).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+pub(super) fn check_name(user: &str) -> Result<(), Error> {
+    match is_user_name(user) {
+        true => Ok(()),
+        false => Err(Error::BadRequest(format!("this is not a user's name: {NAME_RULE}"))),
+    }
+}
+
+fn describe((hash, record): (&TokenHash, &TokenRecord)) -> NamedToken {
+    NamedToken {
+        id: token_id(hash),
+        user: record.user.clone(),
+        role: record.role,
+        created: iso8601(record.created_us),
+        token: None,
+    }
+}

@@ -1,0 +1,220 @@
+//! `/api/cluster/usage` and `/api/cluster/limits`. Admins see all users, users themselves.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use actix_web::{HttpResponse, web};
+use nbos_accounts::{Detail, Selection};
+use nbos_protocol::time::iso8601;
+use nbos_protocol::usage::{LimitInUse, Usage, UsageRow};
+use nbos_protocol::users::{Person, Resource};
+use serde::Deserialize;
+
+use crate::app::App;
+use crate::auth::Caller;
+use crate::clock::unix_micros;
+use crate::error::Error;
+use crate::metrics::Exposition;
+
+/// The other series matter most when the control nodes are away.
+const EXPOSE_WITHIN: Duration = Duration::from_secs(1);
+
+/// Stands for a user without a group, and for the kernel or GPU of leases of which only a sum is left.
+const UNNAMED: &str = "-";
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum By {
+    #[default]
+    User,
+    Group,
+    Host,
+    Gpu,
+    Kernel,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Asked {
+    by: By,
+    since: Option<String>,
+    until: Option<String>,
+    user: Option<String>,
+    after: u64,
+}
+
+impl Asked {
+    fn user(&self, caller: &Caller) -> Result<Option<String>, Error> {
+        match &self.user {
+            user if caller.is_admin => Ok(user.clone()),
+            Some(user) if user != caller.name() => {
+                Err(Error::Forbidden("others' figures need the role admin".to_owned()))
+            }
+            _ => Ok(Some(caller.name().to_owned())),
+        }
+    }
+
+    fn selection(&self, caller: &Caller) -> Result<Selection, Error> {
+        let now_us = unix_micros();
+        let read =
+            |text: &Option<String>, otherwise| text.as_deref().map_or(Ok(otherwise), |text| moment(text, now_us));
+        let (since_us, until_us) = (read(&self.since, 0)?, read(&self.until, now_us)?);
+        if since_us > until_us {
+            return Err(Error::BadRequest("`since` is later than `until`".to_owned()));
+        }
+        Ok(Selection {
+            since_us,
+            until_us,
+            user: self.user(caller)?,
+        })
+    }
+}
+
+pub(super) async fn sums(asked: web::Query<Asked>, app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
+    let selection = asked.selection(&caller)?;
+    Ok(HttpResponse::Ok().json(Usage {
+        by: format!("{:?}", asked.by).to_lowercase(),
+        since: iso8601(selection.since_us),
+        until: iso8601(selection.until_us),
+        currency: app.prices.currency.clone(),
+        rows: rows(&app, selection, asked.by).await?,
+    }))
+}
+
+pub(super) async fn records(
+    asked: web::Query<Asked>,
+    app: web::Data<App>,
+    caller: Caller,
+) -> Result<HttpResponse, Error> {
+    let records = app.accounts.records(asked.selection(&caller)?, asked.after).await;
+    Ok(HttpResponse::Ok().json(records.map_err(Error::Refused)?))
+}
+
+pub(super) async fn limits(
+    asked: web::Query<Asked>,
+    app: web::Data<App>,
+    caller: Caller,
+) -> Result<HttpResponse, Error> {
+    let person = match asked.user(&caller)? {
+        Some(name) if name != caller.name() => Person {
+            name,
+            groups: Vec::new(),
+        },
+        _ => caller.person,
+    };
+    let limits = Resource::ALL
+        .map(|resource| app.users.limits_of(&person, resource))
+        .concat();
+    let used = app.accounts.used(limits.clone()).await.map_err(Error::Refused)?;
+    let view = app.cluster.current_view().await?;
+    let rows = limits.iter().zip(used).map(|(limit, used)| LimitInUse {
+        whose: limit.whose(),
+        resource: limit.resource,
+        most: limit.most,
+        used: used.or_else(|| (limit.resource == Resource::Kernels).then(|| view.kernels_under(limit))),
+    });
+    Ok(HttpResponse::Ok().json(rows.collect::<Vec<_>>()))
+}
+
+/// Each user's sums of all time, as Prometheus' counters.
+pub(super) async fn expose(app: &App, text: &mut Exposition) {
+    let all = Selection {
+        since_us: 0,
+        until_us: u64::MAX,
+        user: None,
+    };
+    let Ok(Ok(rows)) = tokio::time::timeout(EXPOSE_WITHIN, rows(app, all, By::User)).await else {
+        return;
+    };
+    let mut counter = |name, help, value: fn(&UsageRow) -> f64| {
+        text.head(name, help, "counter");
+        rows.iter()
+            .for_each(|row| text.sample(name, &[("user", &row.name)], value(row)));
+    };
+    counter("nbos_gpu_leases_total", "Leases of GPUs.", |row| row.leases as f64);
+    counter("nbos_gpu_seconds_total", "Seconds of leases times their GPUs.", |row| {
+        row.gpu_seconds
+    });
+    counter(
+        "nbos_gpu_wait_seconds_total",
+        "Seconds that cells waited for their leases.",
+        |row| row.waited_seconds,
+    );
+    counter("nbos_gpu_cost_total", "What the leases cost by [prices].", |row| {
+        row.cost
+    });
+}
+
+/// The largest first.
+async fn rows(app: &App, selection: Selection, by: By) -> Result<Vec<UsageRow>, Error> {
+    let detail = match by {
+        By::User | By::Group | By::Host => Detail::Nothing,
+        By::Gpu => Detail::Device,
+        By::Kernel => Detail::Kernel,
+    };
+    let mut rows: BTreeMap<String, UsageRow> = BTreeMap::new();
+    for (key, sum) in app.accounts.sums(selection, detail).await.map_err(Error::Refused)? {
+        let detail = key.detail.as_deref().unwrap_or(UNNAMED);
+        let mut names = match by {
+            By::User => vec![key.person.name],
+            By::Group => app.users.groups_of(&key.person),
+            By::Host => vec![key.host.to_string()],
+            By::Gpu => vec![format!("{}/{detail}", key.host)],
+            By::Kernel => vec![detail.to_owned()],
+        };
+        if names.is_empty() {
+            names.push(UNNAMED.to_owned());
+        }
+        for name in names {
+            let (row, gpu_seconds) = (rows.entry(name).or_default(), sum.gpu_us as f64 / 1e6);
+            row.leases += sum.leases;
+            row.gpu_seconds += gpu_seconds;
+            row.waited_seconds += sum.waited_us as f64 / 1e6;
+            row.cost += app.prices.cost(key.host.as_str(), gpu_seconds);
+        }
+    }
+    let mut rows: Vec<UsageRow> = rows.into_iter().map(|(name, row)| UsageRow { name, ..row }).collect();
+    rows.sort_by(|one, other| other.gpu_seconds.total_cmp(&one.gpu_seconds));
+    Ok(rows)
+}
+
+/// A time ago, or a day or a time in UTC, as Unix microseconds.
+fn moment(text: &str, now_us: u64) -> Result<u64, Error> {
+    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    if let Ok(ago) = humantime::parse_duration(text) {
+        return Ok(now_us.saturating_sub(micros(ago)));
+    }
+    let time = ["", ":00", " 00:00:00"]
+        .iter()
+        .find_map(|rest| humantime::parse_rfc3339_weak(&format!("{text}{rest}")).ok());
+    let time = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    time.map(micros).ok_or_else(|| {
+        Error::BadRequest(format!(
+            "`{text}` is no time: write 7d, 12h, 2026-12-01 or 2026-12-01T08:00:00Z"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        let read = |text| moment(text, 10 * 86_400_000_000).ok().map(|micros| micros / 60_000_000);
+        for (text, minutes) in [
+            ("7d", 4_320),
+            ("1w", 4_320),
+            ("90m", 14_310),
+            ("99y", 0),
+            ("1970-01-02", 1_440),
+            ("1970-01-01 08:30", 510),
+            ("1970-01-01T01:00:00Z", 60),
+        ] {
+            assert_eq!(read(text), Some(minutes), "{text}");
+        }
+        for text in ["", "7", "soon", "2026-13-01", "-1d"] {
+            assert_eq!(read(text), None, "{text}");
+        }
+    }
+}

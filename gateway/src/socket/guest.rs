@@ -1,0 +1,61 @@
+//! What holds on the connection of a user who does not own the kernel, or whose right to it ends.
+
+use std::sync::Arc;
+
+use nbos_protocol::users::Access;
+use nbos_protocol::{Channel, Code, KernelId, Refusal};
+use nbos_scheduler::{ControlState, KernelRecord};
+use tokio::sync::watch;
+
+use super::{ClientQueue, Importance};
+use crate::auth::Caller;
+use crate::bridge::refused_execute;
+use crate::error::Error;
+use crate::framing::Inbound;
+
+/// A connection replaces an earlier one of its session, and guests can read the owner's session id in outputs. So theirs are kept apart.
+pub(super) fn session(caller: &Caller, kernel: &KernelRecord, asked: &str) -> String {
+    match asked.is_empty() || kernel.spec.owner() == caller.name() {
+        true => asked.to_owned(),
+        false => format!("{}/{asked}", caller.name()),
+    }
+}
+
+/// Completions, inspections and widgets' messages run user code too, so a reader may ask only what a front end needs to connect.
+pub(super) fn only_reads(inbound: &Inbound) -> bool {
+    inbound.channel != Channel::Stdin
+        && matches!(
+            inbound.fields.msg_type.as_str(),
+            "kernel_info_request" | "comm_info_request"
+        )
+}
+
+/// A reader's cell ends with the reason; other messages have no place to show one.
+pub(super) fn refuse(inbound: &Inbound, kernel: KernelId, queue: &ClientQueue) {
+    if inbound.fields.msg_type == "execute_request" {
+        let refusal = Refusal::new(Code::Forbidden, "this kernel is shared with you to read only");
+        for (channel, message) in refused_execute(&kernel.to_string(), &inbound.message, refusal) {
+            queue.push(channel, message, Importance::Needed);
+        }
+    }
+}
+
+/// Returns when the caller's token is removed or their share is another one. The bridge closes the connections of a deleted kernel.
+pub(super) async fn withdrawn(
+    mut states: watch::Receiver<Arc<ControlState>>,
+    caller: Caller,
+    kernel: KernelId,
+    had: Access,
+) -> Error {
+    let differs = |state: &Arc<ControlState>| {
+        state
+            .kernels
+            .get(&kernel)
+            .is_some_and(|kernel| caller.access(state, kernel) != Some(had))
+    };
+    if states.wait_for(differs).await.is_err() {
+        // The node is ending, and tells its clients so itself.
+        std::future::pending::<()>().await;
+    }
+    Error::Forbidden("your right to this kernel has changed".to_owned())
+}

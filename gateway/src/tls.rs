@@ -1,0 +1,64 @@
+//! TLS for clients, from the PEM files of `[gateway] tls`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::Deserialize;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::crypto::aws_lc_rs;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use crate::error::Error;
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Tls {
+    /// The chain, the gateway's own certificate first.
+    pub cert: PathBuf,
+    pub key: PathBuf,
+}
+
+impl Tls {
+    /// The gateway's own certificate in DER, once both files are known to be usable.
+    ///
+    /// # Errors
+    /// [`Error::Tls`]
+    pub fn certificate(&self) -> Result<Vec<u8>, Error> {
+        self.server()?;
+        Ok(self.chain()?[0].to_vec())
+    }
+
+    pub(crate) fn server(&self) -> Result<ServerConfig, Error> {
+        let chain = self.chain()?;
+        // The parser's own words may quote a line of the key.
+        let key = PrivateKeyDer::from_pem_slice(&read(&self.key)?)
+            .map_err(|_| bad(&self.key, &"it holds no key in PEM without a passphrase"))?;
+        ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
+            .map_err(|error| bad(&self.key, &error))
+    }
+
+    /// Not empty.
+    fn chain(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(&self.cert)?).collect();
+        chain
+            .ok()
+            .filter(|chain| !chain.is_empty())
+            .ok_or_else(|| bad(&self.cert, &"it holds no certificate in PEM"))
+    }
+}
+
+/// Editors on Windows put a byte-order mark in front.
+fn read(path: &Path) -> Result<Vec<u8>, Error> {
+    let bytes = std::fs::read(path).map_err(|error| bad(path, &error))?;
+    Ok(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).to_vec())
+}
+
+fn bad(path: &Path, why: &dyn ToString) -> Error {
+    Error::Tls {
+        path: path.display().to_string(),
+        why: why.to_string(),
+    }
+}

@@ -1,0 +1,112 @@
+//! What sleeping sessions cost, and how fast one wakes: `just bench-idle`.
+
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, stream};
+use nbos::client::{Framing, StartOptions};
+use nbos_integration::{Cluster, Effort, Kernel, LONG, Sample, Shape, facts, holds, millis, private_kib, root};
+
+/// Groups are parked after 30 s without work.
+const SETTLES: Duration = Duration::from_secs(35);
+const WATCHED: Duration = Duration::from_secs(15);
+
+/// Sessions that are woken, with time between them for the hosts to start the next Python ahead.
+const WOKEN: usize = 10;
+const BETWEEN: Duration = Duration::from_secs(1);
+
+#[tokio::main]
+async fn main() {
+    let most: usize = std::env::var("NBTEST_SESSIONS").map_or(1_000, |count| count.parse().expect("a number"));
+    let mut text = format!(
+        "# Sleeping sessions, measured\n\nThree nodes on one machine. Each session has run one cell and has fallen asleep; no page is open. \
+         Processor time and private memory are those of the three nodes together. A first cell is timed from before its WebSocket opens.\n\n{}\n\
+         | sessions | % of a core | memory, MiB | KB for each session since the row above | first cell, median / longest ms |\n|---|---|---|---|---|\n",
+        facts("just bench-idle")
+    );
+    let mut cluster = Cluster::shaped(Shape {
+        extra: "[idle]\nsleep_after = 1\n".to_owned(),
+        ..Shape::default()
+    })
+    .await;
+    let (mut kernels, mut before) = (Vec::new(), 0);
+    for count in [0, most / 10, most] {
+        let more = count - kernels.len();
+        kernels.extend(
+            stream::iter(0..more)
+                .map(|_| session(&cluster))
+                .buffered(2)
+                .collect::<Vec<_>>()
+                .await,
+        );
+        let (share, kib) = at_rest(&cluster).await;
+        let each = (kib.saturating_sub(before) * 1_024)
+            .checked_div(more as u64 * 1_000)
+            .map(|each| each.to_string());
+        let row = format!(
+            "| {count} | {share:.2} | {} | {} | {} |\n",
+            kib >> 10,
+            each.unwrap_or_default(),
+            wake(&kernels).await
+        );
+        eprint!("{row}");
+        (text, before) = (text + &row, kib);
+    }
+    cluster.kill_9_everything().await;
+    cluster.up().await;
+    let (share, kib) = at_rest(&cluster).await;
+    text += &format!(
+        "| {most}, after `kill -9` of everything | {share:.2} | {} | | {} |\n",
+        kib >> 10,
+        wake(&kernels).await
+    );
+    print!("{text}");
+    std::fs::write(root().join("docs/results/idle.md"), text).expect("the results are written");
+}
+
+async fn session(cluster: &Cluster) -> Kernel {
+    let started = cluster.client().start_kernel(&StartOptions::default()).await;
+    let kernel = Kernel::new(cluster.client(), started.expect("a kernel").id);
+    // Without a session id the gateway keeps nothing for the client's return, as two minutes after a page was closed.
+    let connection = cluster
+        .client()
+        .connect_as(&kernel.id, Framing::V1, "")
+        .await
+        .expect("a connection");
+    nbos_integration::Cells { connection }.ok("x = 42").await;
+    kernel
+}
+
+/// The nodes' share of a core in percent, and their memory.
+async fn at_rest(cluster: &Cluster) -> (f64, u64) {
+    holds("all sessions sleep", 4 * LONG, async || {
+        tokio::time::sleep(BETWEEN).await;
+        cluster
+            .client()
+            .cluster_kernels()
+            .await
+            .is_ok_and(|kernels| kernels.iter().all(|kernel| kernel.asleep))
+    })
+    .await;
+    tokio::time::sleep(SETTLES).await;
+    let nodes: Vec<u32> = cluster.nodes().map(|node| node.pid()).collect();
+    let before = Effort::of(&nodes);
+    tokio::time::sleep(WATCHED).await;
+    (
+        (Effort::of(&nodes) - before).processor.div_duration_f64(WATCHED) * 100.0,
+        private_kib(&nodes),
+    )
+}
+
+async fn wake(kernels: &[Kernel]) -> String {
+    let mut times = Sample::default();
+    for kernel in kernels.iter().take(WOKEN) {
+        let began = Instant::now();
+        kernel.open(Framing::V1).await.ok("assert x == 42").await;
+        times.add(began.elapsed());
+        tokio::time::sleep(BETWEEN).await;
+    }
+    match times.count() {
+        0 => String::new(),
+        _ => format!("{} / {}", millis(times.median()), millis(times.longest())),
+    }
+}

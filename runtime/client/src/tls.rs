@@ -1,0 +1,106 @@
+//! TLS to a gateway: which certificates are believed.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, aws_lc_rs};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::{self, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio_util::either::Either;
+
+use super::endpoint::Endpoint;
+
+pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
+/// `known` is a certificate in DER that counts whatever names it has.
+pub(super) async fn connect(endpoint: &Endpoint, known: Option<Arc<[u8]>>) -> io::Result<Stream> {
+    let stream = TcpStream::connect(&endpoint.authority).await?;
+    // Requests are small and waited for.
+    let _ = stream.set_nodelay(true);
+    let Some(name) = endpoint.tls_name.clone() else {
+        return Ok(Either::Left(stream));
+    };
+    let provider = aws_lc_rs::default_provider();
+    let verifier = Verifier {
+        known,
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let config = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
+    Ok(Either::Right(Box::new(stream)))
+}
+
+/// The system's authorities, or those of `SSL_CERT_FILE`, as they are and as anchors.
+fn authorities() -> &'static (Vec<CertificateDer<'static>>, RootCertStore) {
+    static LOADED: OnceLock<(Vec<CertificateDer<'static>>, RootCertStore)> = OnceLock::new();
+    LOADED.get_or_init(|| {
+        let (certificates, mut anchors) = (rustls_native_certs::load_native_certs().certs, RootCertStore::empty());
+        anchors.add_parsable_certificates(certificates.iter().cloned());
+        (certificates, anchors)
+    })
+}
+
+#[derive(Debug)]
+struct Verifier {
+    known: Option<Arc<[u8]>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.known.as_deref() != Some(shown) {
+            let (parsed, (certificates, anchors)) = (ParsedCertificate::try_from(shown)?, authorities());
+            // `openssl req -x509` marks a self-signed certificate as an authority, and rustls takes none of those for a server's.
+            if !certificates.iter().any(|trusted| trusted == shown) {
+                rustls::client::verify_server_cert_signed_by_trust_anchor(
+                    &parsed,
+                    anchors,
+                    between,
+                    now,
+                    self.algorithms.all,
+                )?;
+            }
+            rustls::client::verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls12_signature(message, shown, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls13_signature(message, shown, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

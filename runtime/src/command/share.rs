@@ -1,0 +1,43 @@
+//! `nbos share`.
+
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::kernel_id;
+use super::target::Target;
+use crate::client::Access;
+use crate::show;
+
+/// Let another user see a kernel's outputs, or run cells in it
+///
+/// Prints with whom the kernel is shared.
+#[derive(Debug, clap::Args)]
+pub(super) struct Share {
+    /// The kernel's id, or the beginning of it
+    id: String,
+    /// The other user
+    user: Option<String>,
+    /// Also run cells, which can do all that your own can
+    #[arg(long, requires = "user")]
+    run: bool,
+    /// Share it no longer
+    #[arg(long, requires = "user", conflicts_with = "run")]
+    undo: bool,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    output: show::Output,
+}
+
+impl Share {
+    pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
+        let client = self.target.client()?;
+        let id = kernel_id::resolve(&client, &self.id).await?;
+        if let Some(user) = &self.user {
+            let access = if self.run { Access::Run } else { Access::Read };
+            client.share(&id, user, (!self.undo).then_some(access)).await?;
+        }
+        self.output.print(json!(client.shares(&id).await?), show::shares)
+    }
+}

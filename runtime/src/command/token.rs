@@ -1,0 +1,72 @@
+//! `nbos token`.
+
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::target::Target;
+use crate::client::{NamedToken, UserRole};
+use crate::show;
+
+/// Give people tokens of their own
+#[derive(Debug, clap::Args)]
+pub(super) struct Token {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Make a token for a user and print it; it cannot be shown again
+    Add {
+        /// The user's name
+        user: String,
+        /// A proxy has logged its users in and names them in X-Forwarded-User
+        #[arg(long, default_value = "user", value_parser = ["user", "admin", "proxy"])]
+        role: String,
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        output: show::Output,
+    },
+    /// List the tokens, without their secrets
+    List {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        output: show::Output,
+    },
+    /// Remove a token and close its connections; kernels and files stay
+    Remove {
+        /// A token's id, or a user's name for all of theirs
+        name: String,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+impl Token {
+    pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
+        match self.action {
+            Action::Add {
+                user,
+                role,
+                target,
+                output,
+            } => {
+                let role: UserRole = serde_json::from_value(json!(role))?;
+                let made = target.client()?.add_token(&user, role).await?;
+                output.print(json!(made), |made: &NamedToken| {
+                    format!("{}\n", made.token.as_deref().unwrap_or_default())
+                })
+            }
+            Action::List { target, output } => output.print(json!(target.client()?.tokens().await?), |all: &Vec<_>| {
+                show::tokens(all)
+            }),
+            Action::Remove { name, target } => {
+                target.client()?.remove_token(&name).await?;
+                Ok(ExitCode::SUCCESS)
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! `nbos usage`.
+
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::target::Target;
+use crate::client::UsageQuery;
+use crate::show;
+
+/// Show who has used GPUs, how long they waited, and what it cost
+///
+/// Admins see all users, users themselves.
+#[derive(Debug, clap::Args)]
+pub(super) struct Usage {
+    /// What a row stands for
+    #[arg(long, default_value = "user", value_parser = ["user", "group", "host", "gpu", "kernel"])]
+    by: String,
+    /// So long ago (7d, 12h), or a day or time in UTC (2026-12-01); from the cluster's first day otherwise
+    #[arg(long, value_name = "WHEN")]
+    since: Option<String>,
+    /// Likewise; until now otherwise
+    #[arg(long, value_name = "WHEN")]
+    until: Option<String>,
+    /// Only this user's
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Print each lease as a line of CSV, which `nbos sim --trace` reads
+    #[arg(long, conflicts_with = "by")]
+    records: bool,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    output: show::Output,
+}
+
+impl Usage {
+    pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
+        let client = self.target.client()?;
+        let query = UsageQuery {
+            since: self.since,
+            until: self.until,
+            user: self.user,
+        };
+        match self.records {
+            true => self
+                .output
+                .print(json!(client.usage_records(&query).await?), |all: &Vec<_>| {
+                    show::records(all)
+                }),
+            false => self
+                .output
+                .print(json!(client.usage(&self.by, &query).await?), show::usage),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! What serde cannot see in `[users]` and `[prices]`.
+
+use nbos_protocol::Code;
+use nbos_protocol::users::{NAME_RULE, Users, is_user_name};
+
+use super::error::Problem;
+use super::table::ClusterConfig;
+use crate::client::Client;
+
+pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
+    let (users, mut problems) = (&config.users, Vec::new());
+    let mut bad = |place: &str, message: String| problems.push(Problem::new(Code::ConfigBadValue, place, message));
+    if let Some(Err(error)) = users.hub.as_ref().map(|hub| Client::at(hub, "")) {
+        bad("[users], key `hub`", error.to_string());
+    }
+    let is_amount = |amount: &f64| amount.is_finite() && *amount >= 0.0;
+    for (position, table) in users.limits.iter().enumerate() {
+        let place = format!("[[users.limits]] number {}", position + 1);
+        match (&table.user, &table.group) {
+            (Some(_), Some(_)) => bad(&place, "it is for a `user` or for a `group`, not for both".to_owned()),
+            (None, Some(group)) if users.hub.is_none() && !users.groups.contains_key(group) => {
+                bad(&place, format!("[users] groups has no `{group}`"));
+            }
+            whose
+                if users.limits[..position]
+                    .iter()
+                    .any(|earlier| (&earlier.user, &earlier.group) == whose) =>
+            {
+                bad(&place, "an earlier table is for the same users".to_owned());
+            }
+            _ => {}
+        }
+        if !table.gpu_hours.iter().all(is_amount) {
+            bad(&place, "`gpu_hours` is a number from 0 on".to_owned());
+        }
+    }
+    if !config
+        .prices
+        .hosts
+        .values()
+        .chain([&config.prices.gpu_hour])
+        .all(is_amount)
+    {
+        bad("[prices]", "a price is a number from 0 on".to_owned());
+    }
+    let limited = users
+        .limits
+        .iter()
+        .flat_map(|table| table.user.iter().chain(&table.group));
+    let names = users
+        .admins
+        .iter()
+        .chain(users.groups.keys())
+        .chain(users.groups.values().flatten())
+        .chain(limited);
+    for name in names.filter(|name| !is_user_name(name)) {
+        problems.push(Problem::new(
+            Code::ConfigBadName,
+            "[users]",
+            format!("`{name}` is not a name: {NAME_RULE}"),
+        ));
+    }
+    // Released configurations have no `[users]` and have to keep working; their gateways warn, and take the cluster's own token alone.
+    let open = config
+        .nodes
+        .iter()
+        .filter_map(|node| node.gateway)
+        .find(|address| !address.ip().is_loopback());
+    if let Some(address) = open.filter(|_| *users != Users::default() && !config.gateway.is_protected()) {
+        let error = nbos_gateway::Error::PlainHttp(address);
+        problems.push(Problem::new(error.code(), "[gateway]", error.to_string()));
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mistakes_about_people_are_found() {
+        let node = "[[node]]\nname = 'g'\nroles = ['gateway']\ngateway = '0.0.0.0:8888'\n";
+        for (text, count) in [
+            (node.to_owned(), 0),
+            (format!("users.admins = ['ada']\n{node}"), 1),
+            (format!("users.admins = ['ada']\ngateway.plain_http = true\n{node}"), 0),
+            (
+                "users.limits = [{gpu_hours = 40}, {user = 'a.b@c', gpus = 1}]".to_owned(),
+                0,
+            ),
+            (
+                "users.limits = [{gpus = 1}, {gpu_hours = -1}, {group = 'none'}, {user = 'a/b'}]".to_owned(),
+                4,
+            ),
+            ("users.hub = 'hub:8081'\nprices.gpu_hour = nan".to_owned(), 2),
+        ] {
+            assert_eq!(check(&toml::from_str(&text).unwrap()).len(), count, "{text}");
+        }
+    }
+}

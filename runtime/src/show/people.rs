@@ -1,0 +1,87 @@
+//! Tokens, shares, usage and limits.
+
+use std::collections::BTreeMap;
+
+use super::table::table;
+use crate::client::{Access, LimitInUse, NamedToken, Resource, Usage, UsageRecord};
+
+pub(crate) fn tokens(tokens: &[NamedToken]) -> String {
+    let rows = tokens.iter().map(|token| {
+        let day = token.created.split('T').next().unwrap_or_default();
+        [&token.id, &token.user, token.role.name(), day].map(str::to_owned)
+    });
+    table_or("no named tokens", ["ID", "USER", "ROLE", "CREATED"], rows)
+}
+
+pub(crate) fn shares(shares: &BTreeMap<String, Access>) -> String {
+    let rows = shares
+        .iter()
+        .map(|(user, access)| [user.clone(), format!("{access:?}").to_lowercase()]);
+    table_or("the kernel is not shared", ["USER", "MAY"], rows)
+}
+
+pub(crate) fn usage(usage: &Usage) -> String {
+    let hours = |seconds: f64| Resource::GpuSeconds.amount(seconds.round() as u64);
+    let rows = usage.rows.iter().map(|row| {
+        let cost = format!("{:.2} {}", row.cost, usage.currency);
+        [
+            row.name.clone(),
+            row.leases.to_string(),
+            hours(row.gpu_seconds),
+            hours(row.waited_seconds),
+            cost,
+        ]
+    });
+    table_or(
+        "no GPU was lent in this time",
+        [&usage.by.to_uppercase(), "LEASES", "GPU-HOURS", "WAITED", "COST"],
+        rows,
+    )
+}
+
+/// CSV. No name of a user or host needs quotes.
+pub(crate) fn records(records: &[UsageRecord]) -> String {
+    let lines = records.iter().map(
+        |UsageRecord {
+             user,
+             kernel,
+             host,
+             devices,
+             asked,
+             began,
+             ended,
+             ..
+         }| {
+            let (gpus, devices) = (
+                devices.len(),
+                devices.iter().map(u32::to_string).collect::<Vec<_>>().join(" "),
+            );
+            format!("{user},{kernel},{host},{gpus},{devices},{asked:.6},{began:.6},{ended:.6}\n")
+        },
+    );
+    "user,kernel,host,gpus,devices,asked,began,ended\n".to_owned() + &lines.collect::<String>()
+}
+
+pub(crate) fn limits(limits: &[LimitInUse]) -> String {
+    let rows = limits.iter().map(
+        |LimitInUse {
+             whose,
+             resource,
+             most,
+             used,
+         }| {
+            let used = used.map_or_else(|| "-".to_owned(), |used| resource.amount(used));
+            [whose.clone(), used, resource.amount(*most), resource.unit().to_owned()]
+        },
+    );
+    table_or("no limits", ["WHOSE", "USED", "LIMIT", "OF"], rows)
+}
+
+fn table_or<const N: usize>(none: &str, header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows: Vec<_> = rows.collect();
+    if rows.is_empty() {
+        format!("{none}\n")
+    } else {
+        table(header, &rows)
+    }
+}
