@@ -315,6 +315,7 @@ impl Boot<'_> {
             groups: groups.clone(),
             objects,
             files: files.clone(),
+            holders: nbos_host::holders(control.clone()),
             gpus: Gpus::start(
                 self.table.gpus.unwrap_or(GpuOptions::Simulated(0)),
                 &self.config.gpu,

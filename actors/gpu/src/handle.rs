@@ -287,6 +287,23 @@ impl Gpus {
         Ok(inventory)
     }
 
+    /// The lease of each device that is lent. The devices themselves are not asked.
+    ///
+    /// # Errors
+    /// [`Error::Silent`].
+    pub async fn leases(&self) -> Result<Vec<LeaseInfo>, Error> {
+        let views = self.ask(ASK_DEADLINE, |reply| message::Ledger::View { reply }).await?;
+        let leases = views.into_iter().filter_map(|seen| {
+            let lease = seen.view.lease?;
+            Some(LeaseInfo {
+                holder: lease.holder,
+                epoch: lease.epoch,
+                since: seen.since_ms,
+            })
+        });
+        Ok(leases.collect())
+    }
+
     /// How many wait here.
     ///
     /// # Errors

@@ -5,10 +5,12 @@
 
 mod actor;
 mod garbage;
+mod holders;
 mod load;
 mod memory;
 mod node;
 mod plan;
 
 pub use actor::{Arguments, Host};
+pub use holders::holders;
 pub use node::NodeActor;

@@ -352,6 +352,13 @@ impl Core {
             EventBody::Iopub { cell, message } => {
                 if let Some(output) = &cell {
                     self.pending.begun(&output.msg_id);
+                } else {
+                    self.pending.may_have_run(|request| {
+                        message.parent_fields().msg_id == request.fields.msg_id
+                            && message
+                                .header_fields()
+                                .is_some_and(|header| header.msg_type == "execute_input")
+                    });
                 }
                 for client in self.clients.wanting(cell.as_ref()) {
                     actions.push(Action::Deliver {
@@ -438,6 +445,8 @@ impl Core {
 
     /// A host's process is silent, gone or another one.
     fn host_lost(&mut self, host: &NodeName) {
+        self.pending
+            .may_have_run(|request| matches!(&request.phase, Phase::Accepted { by, .. } if by == host));
         self.at_work.take_if(|at_work| at_work == host);
         self.pending.requeue(|by, _| by == host);
         self.subscription.at.take_if(|at| at == host);

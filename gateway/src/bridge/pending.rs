@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use nbos_mesh::NodeName;
 use nbos_protocol::{Channel, Epoch, HeaderFields, JupyterMessage};
+use serde_json::{Value, json};
 
 use super::event::{ClientId, Millis};
 use crate::framing::Inbound;
@@ -87,6 +88,8 @@ pub(crate) struct Request {
     pub(crate) begun: bool,
     /// State of the cluster, by the core's count, in which it was last sent.
     pub(crate) sent_in: Option<u64>,
+    /// It is a subshell's cell, and no executor is suspected yet of having run it.
+    may_pass_the_log: bool,
 }
 
 #[derive(Debug)]
@@ -133,7 +136,10 @@ impl Pending {
         } = inbound;
         self.next_seq += 1;
         self.bytes += size;
+        let names_subshell = |header: Value| header["subshell_id"].is_string();
         self.list.push_back(Request {
+            may_pass_the_log: kind == Kind::Execute
+                && serde_json::from_slice(&message.header).is_ok_and(names_subshell),
             seq: self.next_seq,
             client,
             channel,
@@ -213,6 +219,21 @@ impl Pending {
         }
     }
 
+    /// An executor may have run these requests. A subshell's cell runs beside another without a trace in the log, so its metadata tell
+    /// the next executor not to run it again.
+    pub(crate) fn may_have_run(&mut self, which: impl Fn(&Request) -> bool) {
+        for request in self
+            .list
+            .iter_mut()
+            .filter(|request| request.may_pass_the_log && which(request))
+        {
+            request.may_pass_the_log = false;
+            self.bytes -= request.message.size();
+            request.message.metadata = json!({"nbos": {"may_have_run": true}}).to_string().into();
+            self.bytes += request.message.size();
+        }
+    }
+
     /// `executor` is at work: the patience of clients that wait for what it took begins anew, if `excused` agrees.
     pub(crate) fn at_work(&mut self, now: Millis, executor: &NodeName, excused: impl Fn(&Request) -> bool) {
         for request in &mut self.list {
@@ -236,6 +257,7 @@ impl Pending {
 
     /// The request may have been carried out: one that must not be repeated is given up.
     pub(crate) fn remove_once(&mut self, seq: u64) {
+        self.may_have_run(|request| request.seq == seq);
         self.retain(|request| request.seq != seq || request.kind != Kind::Once);
     }
 

@@ -155,11 +155,16 @@ async fn a_cell_waits_for_its_turn_and_can_be_interrupted() {
         Some((awaited.gpus, awaited.position?, awaited.reason?))
     })
     .await;
-    assert_eq!(place, (1, 1, "its only GPU is lent".to_owned()));
+    let names_holder = |text: &str| {
+        let words = |holder: &Kernel| format!("its only GPU is lent; held by kernel {:.8} (1 GPU for ", holder.id);
+        holders.iter().any(|(holder, ..)| text.contains(&words(holder)))
+    };
+    assert_eq!((place.0, place.1), (1, 1));
+    assert!(names_holder(&place.2), "{place:?}");
     let (told, busy) = within("its user is told", SHORT, first_output(&mut second_window)).await;
     assert!(busy, "front ends show a waiting cell as busy");
     assert!(
-        told.starts_with("[nbos] waiting for 1 GPU: 1st in line on h") && told.ends_with("; its only GPU is lent\n"),
+        told.starts_with("[nbos] waiting for 1 GPU: 1st in line on h") && names_holder(&told),
         "{told}"
     );
     // By now the other hosts have forgotten the gateway, which asks its executor for outputs.

@@ -5,6 +5,7 @@ use nbos_python::{Captured, RawDelta, Released};
 
 use super::event::Arrival;
 use super::gpus::{Needs, for_python, with_lost_homes};
+use super::process::Subshells;
 use super::turn::{Cell, Missing, Phase};
 use super::{Action, ChildCommand, Clients, Core, Micros};
 use crate::state::{Applied, CellStarted, Command};
@@ -257,9 +258,8 @@ impl Core {
             if lease.is_some() {
                 self.residue.uses_gpus();
             }
-            let message = self
-                .subshells
-                .address(self.process.number(), for_python(cell.message()));
+            // Only on the main thread a cell can be interrupted, and gets its tensors back on their GPUs.
+            let message = Subshells::for_main_shell(for_python(cell.message()));
             let message = with_lost_homes(message, &self.take_lost_homes());
             self.tell_work_left();
             self.step.push(Action::Child(ChildCommand::Run { message, lease }));

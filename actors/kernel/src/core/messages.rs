@@ -50,6 +50,9 @@ impl Core {
         let parent = message.parent_fields();
         let is_its = |cell: &&mut Cell| channel == Channel::Shell && cell.msg_id() == parent.msg_id;
         let Some(cell) = self.turn.cell_mut().filter(is_its) else {
+            if channel == Channel::Shell {
+                self.beside.hear(&parent.msg_id, &message);
+            }
             return self.clients.route(channel, message, &mut self.step);
         };
         if cell.needs().gpus() > 0 || self.spec.gpus > 0 {

@@ -10,7 +10,7 @@
 //! - [`Process`], [`Passes`], [`Residue`], [`Subshells`]: the Python child, what full passes find in it, what it leaves on GPUs, and where it
 //!   answers beside its cells;
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
-//! - [`Turn`]: the cell at hand and the queue behind it;
+//! - [`Turn`]: the cell at hand and the queue behind it; [`Beside`]: the cells of subshell consoles that pass this queue;
 //! - [`Clients`]: who asked what, and what clients are told.
 //!
 //! What concerns several of them is decided in the `impl Core` blocks beside them, one subject a file. [`Core::advance`] says in which
@@ -18,6 +18,7 @@
 
 mod action;
 mod background;
+mod beside;
 mod cell;
 mod child;
 mod clients;
@@ -44,6 +45,7 @@ use nbos_objects::BlobId;
 use nbos_protocol::{KernelId, KernelSpec, Membership, Refusal};
 
 use crate::state::{Applied, Command, Executor, KernelState};
+use beside::Beside;
 use clients::Clients;
 use gpus::Gpus;
 use idle::Idleness;
@@ -90,6 +92,7 @@ pub(crate) struct Core {
     subshells: Subshells,
     gpus: Gpus,
     turn: Turn,
+    beside: Beside,
     clients: Clients,
     idleness: Idleness,
     /// The executor in whose process something was at work when the session moved on, unless that ended the process.
@@ -125,6 +128,7 @@ impl Core {
             residue: Residue::new(settings.residue),
             subshells: Subshells::default(),
             turn: Turn::default(),
+            beside: Beside::default(),
             clients: Clients::new(kernel, me.replica),
             idleness: Idleness::default(),
             predecessor: None,
@@ -214,7 +218,10 @@ impl Core {
         self.sync_child();
         // What a full pass found before a cell ended reaches the log before that cell's result.
         self.advance_passes();
+        // A console's cell follows its console's running cell before it could get a turn, and passes a cell that has just begun.
+        self.advance_beside();
         self.advance_cell();
+        self.advance_beside();
         // The process gets what was left for later only when no cell needs it.
         self.advance_deferred();
         // Another replica that waits for a pass hears of it when all that the pass found is in the log.

@@ -115,7 +115,7 @@ impl Core {
     pub(crate) fn execution_state(&self) -> ExecutionState {
         if self.restarts.are_waiting() {
             ExecutionState::Restarting
-        } else if self.log.state().running().is_some() || self.turn.cell().is_some() {
+        } else if self.log.state().running().is_some() || self.turn.cell().is_some() || self.beside.runs() {
             ExecutionState::Busy
         } else if self.process.failure().is_some() {
             ExecutionState::Dead
@@ -152,8 +152,10 @@ impl Core {
         }
         let is_cell = channel == Channel::Shell && fields.msg_type == "execute_request";
         let is_taken = if is_cell {
-            self.turn
-                .submit(fields.msg_id, with_cell_id(message), origin, self.step.now)
+            !self.admit_cell(&fields.msg_id, &message)
+                || self
+                    .turn
+                    .submit(fields.msg_id, with_cell_id(message), origin, self.step.now)
         } else if channel == Channel::Stdin {
             self.clients.keep_answer(fields.msg_id, message)
         } else {

@@ -2,7 +2,7 @@
 //! their lease.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use nbos_accounts::Metered;
 use nbos_gpu::{Device, Lease, LeaseId, LeaseRequest, Terms};
@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::actor::{State, now};
 use super::cuda::Place as ProcessPlace;
+use super::holders::describe;
 use super::message::Message;
 use crate::core::{Event, Micros};
 
@@ -245,12 +246,19 @@ impl State {
     /// Where a cell of this kernel stands in this host's line.
     pub(super) fn place(&self) -> impl Future<Output = Option<Place>> + use<> {
         let (gpus, holder) = (self.services.gpus.clone(), self.identity.kernel.to_string());
+        let (holders, user) = (self.services.holders.clone(), self.identity.spec.user().to_owned());
         async move {
             let place = gpus.place(&holder).await.ok()??;
+            let mut reason = reason(&place);
+            let leases = gpus.leases().await.unwrap_or_default();
+            if !leases.is_empty() {
+                let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+                reason = format!("{reason}; held by {}", describe(&leases, &holders, &user, now_ms));
+            }
             Some(Place {
                 position: place.position,
                 waiting: place.waiting,
-                reason: reason(&place),
+                reason,
             })
         }
     }

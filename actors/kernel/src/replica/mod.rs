@@ -7,6 +7,7 @@ mod cuda;
 mod files;
 mod gpus;
 mod handle;
+mod holders;
 mod log;
 mod members;
 mod message;
@@ -32,6 +33,7 @@ use crate::state::ReplicaNumber;
 pub use actor::spawn;
 pub use handle::ReplicaHandle;
 pub use sleep::Sleepers;
+pub use holders::{Holder, Holders};
 
 /// What every replica of a host shares.
 #[derive(Clone)]
@@ -44,6 +46,8 @@ pub struct HostServices {
     pub gpus: Gpus,
     pub meter: Meter,
     pub sleepers: Sleepers,
+    /// Names the kernels that hold them.
+    pub holders: Holders,
     /// Nodes that can have a replica moved to another host.
     pub control: Vec<NodeName>,
     pub guard: Guard,

@@ -165,7 +165,8 @@ def test_subshell_cells_are_captured(child: Child) -> None:
                                                      "user_expressions": {}, "allow_stdin": False, "stop_on_error": True})
     message["header"]["subshell_id"] = reply["content"]["subshell_id"]
     client.shell_channel.send(message)
-    assert "from_subshell" in names(child.result(message["header"]["msg_id"]).delta)
+    child.result(message["header"]["msg_id"], delta=False)
+    assert any("from_subshell" in names(header) for header, _ in child.execute("pass").deltas)
 
 
 def test_comm_handlers_are_covered_by_the_next_cell(child: Child) -> None:

@@ -152,6 +152,20 @@ impl Turn {
         self.queue.iter().map(|queued| &queued.message)
     }
 
+    /// The request of a cell that waits.
+    pub(super) fn queued(&self, msg_id: &str) -> Option<&JupyterMessage> {
+        let queued = self.queue.iter().find(|queued| queued.msg_id == msg_id)?;
+        Some(&queued.message)
+    }
+
+    /// A cell leaves the queue out of turn.
+    pub(super) fn take_queued(&mut self, msg_id: &str) -> Option<Queued> {
+        let index = self.queue.iter().position(|queued| queued.msg_id == msg_id)?;
+        let queued = self.queue.remove(index)?;
+        self.queue_bytes -= queued.message.size();
+        Some(queued)
+    }
+
     /// The next cell in the queue.
     pub(super) fn take_next(&mut self) -> Option<Queued> {
         self.next_if(|_| true)

@@ -17,6 +17,9 @@ _KERNEL_PARTS = ("ipykernel", "IPython", "tornado", "zmq", "nbos_kernel", "jupyt
 
 _OF_EVERY_THREAD = frozenset(vars(threading.Thread()))
 
+# The threads of subshells that run a cell at this moment.
+SUBSHELLS: set[int] = set()
+
 
 class Background:
     """Made while nothing of the notebook runs: the threads of that moment are the kernel's."""
@@ -26,7 +29,7 @@ class Background:
 
     def runs(self) -> bool:
         """Whether a thread or a task of the notebook may change variables at any moment."""
-        return any(True for _ in self.threads()) or any(True for _ in self.tasks())
+        return bool(SUBSHELLS) or any(True for _ in self.threads()) or any(True for _ in self.tasks())
 
     def threads(self) -> Iterator[threading.Thread]:
         for thread in threading.enumerate():

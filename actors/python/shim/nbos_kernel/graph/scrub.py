@@ -57,6 +57,11 @@ class Scrub:
         self._left, self._took, self._stands_by = None, 0.0, False
         self._later(IDLE)
 
+    def again(self) -> None:
+        """Begin a new pass, because the session has changed outside a cell of the main shell."""
+        self._left, self._took = None, 0.0
+        self._later(IDLE)
+
     def _later(self, seconds: float) -> None:
         if self._stands_by:
             return

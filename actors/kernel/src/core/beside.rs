@@ -1,0 +1,161 @@
+//! Cells of a subshell console, which run beside the notebook's cell.
+//!
+//! The log has one cell at a time. So while the notebook's cell runs or waits for GPUs, a console's cell is treated like a thread of the
+//! notebook: it goes straight to the Python process, without a number and without a lease, its reply waits for no commit, and what it changes
+//! is committed with the notebook's cell or with the next full pass. At all other times it is an ordinary cell.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use nbos_protocol::{Channel, Code, ExecutionState, JupyterMessage};
+use serde_json::Value;
+
+use super::gpus::{Needs, for_python};
+use super::process::{Process, Subshells};
+use super::turn::Phase;
+use super::{Clients, Core};
+
+/// Cells that the process has at once. More stay in the queue.
+const MAX_OPEN: usize = 64;
+
+/// Replies that are kept for gateways which send a cell again.
+const MAX_REPLIES: usize = 64;
+
+#[derive(Default)]
+pub(super) struct Beside {
+    /// Cells in the queue that name a subshell, in their order.
+    queued: Vec<Named>,
+    /// Cells that `process` has yet to answer, with their headers.
+    open: Vec<(Named, bytes::Bytes)>,
+    process: u64,
+    replies: VecDeque<(String, JupyterMessage)>,
+}
+
+struct Named {
+    msg_id: String,
+    subshell: String,
+}
+
+impl Beside {
+    /// The process runs a console's cell.
+    pub(super) fn runs(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// A reply leaves for its client; it may end a console's cell.
+    pub(super) fn hear(&mut self, msg_id: &str, reply: &JupyterMessage) {
+        if let Some(index) = self.open.iter().position(|(cell, _)| cell.msg_id == msg_id) {
+            self.open.remove(index);
+            self.replies.push_back((msg_id.to_owned(), reply.clone()));
+            if self.replies.len() > MAX_REPLIES {
+                self.replies.pop_front();
+            }
+        }
+    }
+}
+
+impl Core {
+    /// Looks at a cell before it joins the queue. False for a console's cell that has run, or may have, and must not run again.
+    pub(super) fn admit_cell(&mut self, msg_id: &str, request: &JupyterMessage) -> bool {
+        let Some(subshell) = Subshells::named(request) else {
+            return true;
+        };
+        if self.beside.open.iter().any(|(cell, _)| cell.msg_id == msg_id) {
+            return false;
+        }
+        if let Some((_, reply)) = self.beside.replies.iter().find(|(asked, _)| asked == msg_id) {
+            self.clients.route(Channel::Shell, reply.clone(), &mut self.step);
+            return false;
+        }
+        let state = self.log.state();
+        let is_ordinary = self.cell() == Some(msg_id)
+            || self.turn.queued(msg_id).is_some()
+            || state.running().is_some_and(|running| running.msg_id == msg_id)
+            || state.outcomes().seq_of(msg_id).is_some();
+        if is_ordinary {
+            return true;
+        }
+        // The log knows nothing of cells that ran beside another, so the gateway says when an earlier executor may have had this one.
+        let metadata: Value = serde_json::from_slice(&request.metadata).unwrap_or_default();
+        if metadata["nbos"]["may_have_run"] == true {
+            self.cut_beside(msg_id, request.header.clone());
+            return false;
+        }
+        let msg_id = msg_id.to_owned();
+        self.beside.queued.push(Named { msg_id, subshell });
+        true
+    }
+
+    /// Ends the consoles' cells whose process is gone, and takes those out of the queue that need not wait.
+    pub(super) fn advance_beside(&mut self) {
+        self.end_lost_beside();
+        // The cells of one subshell keep their order.
+        let mut blocked = BTreeSet::new();
+        for cell in std::mem::take(&mut self.beside.queued) {
+            let Some(request) = self.turn.queued(&cell.msg_id) else {
+                continue;
+            };
+            let starts = !blocked.contains(&cell.subshell)
+                && self.may_run_beside(&cell.subshell)
+                && Needs::of(request, 0).is_ok_and(|needs| needs.gpus() == 0)
+                && self
+                    .subshells
+                    .provide(self.process.number(), &cell.subshell, &mut self.step);
+            if starts && let Some(queued) = self.turn.take_queued(&cell.msg_id) {
+                self.beside.process = self.process.number();
+                let message = self.subshells.address(self.beside.process, for_python(&queued.message));
+                self.beside.open.push((cell, queued.message.header));
+                self.passes.outdate();
+                Process::send(Channel::Shell, message, &mut self.step);
+            } else {
+                blocked.insert(cell.subshell.clone());
+                self.beside.queued.push(cell);
+            }
+        }
+    }
+
+    fn may_run_beside(&self, subshell: &str) -> bool {
+        let at_hand = self.turn.cell().and_then(|cell| Subshells::named(cell.message()));
+        if !self.is_executor() || self.beside.open.len() >= MAX_OPEN || at_hand.as_deref() == Some(subshell) {
+            return false;
+        }
+        let waits_for_gpus = self.turn.phase() == Some(&Phase::AwaitingGpus) && !self.turn.yields(self.step.now);
+        self.turn.is_running()
+            || waits_for_gpus && self.child_is_current()
+            || self.beside.open.iter().any(|(cell, _)| cell.subshell == subshell)
+    }
+
+    fn end_lost_beside(&mut self) {
+        let lives = self.process.is_live() && self.process.number() == self.beside.process;
+        if !self.beside.runs() || lives && self.is_executor() {
+            return;
+        }
+        // The session has moved. In a process that stays for other reasons the cells go on, as threads of the notebook do.
+        if lives && !self.process_is_kept() {
+            self.kill_child();
+            self.start_child();
+        }
+        if !self.acting_here() {
+            // Their gateways ask the next executor.
+            return self.beside.open.clear();
+        }
+        while let Some((cell, header)) = self.beside.open.first() {
+            let (msg_id, header) = (cell.msg_id.clone(), header.clone());
+            self.cut_beside(&msg_id, header);
+        }
+    }
+
+    fn cut_beside(&mut self, msg_id: &str, header: bytes::Bytes) {
+        let (ename, now) = ("SubshellLost", self.step.now);
+        let evalue = format!(
+            "{}: the session went on in another Python process before this cell had ended; it may have run, and is not run again",
+            Code::SubshellCellCut
+        );
+        let error = self.clients.error_output(header.clone(), ename, &evalue, now);
+        Clients::publish(None, error, &mut self.step);
+        let reply = self.clients.error_reply(header.clone(), ename, &evalue, now);
+        self.beside.hear(msg_id, &reply);
+        self.clients.route(Channel::Shell, reply, &mut self.step);
+        self.clients
+            .publish_status(ExecutionState::Idle, header, &mut self.step);
+    }
+}
