@@ -123,6 +123,7 @@ async fn serve(
             .app_data(web::PathConfig::default().error_handler(|error, _| rest::unreadable(error)))
             .configure(rest::configure)
             .wrap(from_fn(rest::guard))
+            .wrap(from_fn(crate::socket::reorder))
     })
     .workers(workers)
     // Nagle's algorithm costs an ordinary WebSocket client 40 ms a cell.

@@ -19,7 +19,7 @@ pub(crate) use self::login::{enter, is_open, protect};
 /// What the table of routes names.
 pub(crate) mod handlers {
     pub(crate) use super::events::subscribe;
-    pub(crate) use super::files::{extension, of_lab, theme};
+    pub(crate) use super::files::{extension, of_lab, of_notebook, theme};
     pub(crate) use super::login::{log_in, log_out, login};
     pub(crate) use super::page::{document, first};
     pub(crate) use super::small::{language_servers, listings, nbconvert, no_terminals, translation, translations};

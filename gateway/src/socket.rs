@@ -1,5 +1,6 @@
 //! One client's WebSocket.
 
+mod address;
 mod connection;
 mod guard;
 mod guest;
@@ -7,6 +8,7 @@ mod outbox;
 mod queue;
 mod reader;
 
+pub(crate) use address::reorder;
 pub(crate) use connection::channels;
 pub(crate) use outbox::{Importance, Pushed};
 pub(crate) use queue::{ClientQueue, End};

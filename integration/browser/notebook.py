@@ -1,7 +1,7 @@
 """JupyterLab in a real browser, used as people do: `notebook.py STEP ADDRESS TOKEN DIRECTORY`.
 
-`first` logs in and fills a new notebook; `again` finds it as it was, with its living session; `loses` loses what is behind the page. Pictures
-of the page, and what the browser complained about, are left in the directory.
+`first` logs in and fills a new notebook; `again` finds it as it was, with its living session; `loses` loses what is behind the page; `simple`
+opens it in Jupyter Notebook. Pictures of the page, and what the browser complained about, are left in the directory.
 """
 
 from __future__ import annotations
@@ -45,7 +45,10 @@ class Notebook:
         panel = page.locator(".jp-NotebookPanel:not(.lm-mod-hidden)")
         self.cells = panel.locator(".jp-Notebook .jp-CodeCell")
         # JupyterLab forgets cells that are run before.
-        expect(page.locator("#jp-main-statusbar")).to_contain_text("| Idle")
+        if "/notebooks/" in page.url:
+            expect(panel.locator(".jp-Notebook-ExecutionIndicator")).to_have_attribute("data-status", "idle")
+        else:
+            expect(page.locator("#jp-main-statusbar")).to_contain_text("| Idle")
         # The page adds cells while it loads a notebook; the last one is empty.
         expect(self.cells.last.locator(".cm-content")).to_have_text("")
 
@@ -107,6 +110,16 @@ def again(page: Page, address: str, token: str) -> None:
     page.goto(f"{address}/lab/tree/{quote(NAME)}?token={token}")
     expect(page).to_have_url(re.compile("^[^?]*$"))
     check(page)
+
+
+def simple(page: Page, address: str, token: str) -> None:
+    page.goto(f"{address}/tree?token={token}")
+    with page.expect_popup() as opened:
+        page.locator(".jp-DirListing-item", has_text=NAME).dblclick()
+    expect(opened.value).to_have_url(f"{address}/notebooks/{quote(NAME)}")
+    check(opened.value)
+    expect(opened.value.locator(".noUi-handle")).to_have_attribute("aria-valuenow", "5.0")
+    opened.value.screenshot(path="simple.png")
 
 
 def loses(page: Page, address: str, token: str) -> None:
@@ -193,7 +206,7 @@ def main(step: str, address: str, token: str, directory: str) -> None:
         page.on("response", lambda answer: print(answer.status, answer.request.method, answer.url, file=log))
         page.on("requestfailed", lambda request: print("failed", request.method, request.url, request.failure, file=log))
         try:
-            {"first": first, "again": again, "loses": loses}[step](page, address, token)
+            {"first": first, "again": again, "loses": loses, "simple": simple}[step](page, address, token)
         finally:
             page.screenshot(path=f"{step}-end.png")
             browser.close()

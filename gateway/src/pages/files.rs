@@ -24,6 +24,16 @@ pub(crate) async fn of_lab(
     send(&request, lab.root.join("static"), &path, FOR_EVER).await
 }
 
+/// `GET /static/notebook/{path}`
+pub(crate) async fn of_notebook(
+    request: HttpRequest,
+    path: web::Path<String>,
+    app: web::Data<App>,
+) -> Result<HttpResponse, Error> {
+    let lab = app.lab.installed()?;
+    send(&request, lab.root.join("notebook/static"), &path, FOR_EVER).await
+}
+
 /// `GET /lab/api/themes/{path}`: those of JupyterLab; extensions bring theirs in a directory of their own.
 pub(crate) async fn theme(
     request: HttpRequest,

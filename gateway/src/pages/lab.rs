@@ -37,6 +37,8 @@ pub(crate) struct Installed {
     pub(crate) version: String,
     /// The first script, below `/static/lab`.
     pub(crate) script: String,
+    /// The same for Jupyter Notebook, below `/static/notebook`, where its files are there.
+    pub(crate) notebook_script: Option<String>,
     pub(crate) extensions: Vec<Extension>,
     /// By the name of the plugin that has the settings.
     pub(crate) schemas: BTreeMap<String, Schema>,
@@ -97,8 +99,7 @@ impl Lab {
 }
 
 fn read(root: &Path, extension_dirs: &[PathBuf]) -> Option<Installed> {
-    let template = fs::read_to_string(root.join("static/index.html")).ok()?;
-    let (_, script) = template.split_once(SCRIPT)?;
+    let script = first_script(&root.join("static/index.html"))?;
     let package: Package = package(&root.join("static/package.json"))?;
     let version = package.jupyterlab["version"]
         .as_str()
@@ -107,7 +108,8 @@ fn read(root: &Path, extension_dirs: &[PathBuf]) -> Option<Installed> {
     let mut schemas = BTreeMap::new();
     add_schemas(&root.join("schemas"), &mut schemas);
     let mut extensions: Vec<Extension> = Vec::new();
-    for dir in extension_dirs.iter().flat_map(|dir| packages(dir)) {
+    let own = root.join("labextensions");
+    for dir in [&own].into_iter().chain(extension_dirs).flat_map(|dir| packages(dir)) {
         if let Some(extension) = extension(&dir)
             && extensions.iter().all(|known| known.name != extension.name)
         {
@@ -118,10 +120,17 @@ fn read(root: &Path, extension_dirs: &[PathBuf]) -> Option<Installed> {
     Some(Installed {
         root: root.to_owned(),
         version,
-        script: script.split('"').next()?.to_owned(),
+        script,
+        notebook_script: first_script(&root.join("notebook/templates/tree.html")),
         extensions,
         schemas,
     })
+}
+
+fn first_script(template: &Path) -> Option<String> {
+    let template = fs::read_to_string(template).ok()?;
+    let (_, script) = template.split_once(SCRIPT)?;
+    script.split('"').next().map(str::to_owned)
 }
 
 /// Directories of packages: `NAME` and `@SCOPE/NAME`, in order.

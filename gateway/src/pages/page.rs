@@ -1,4 +1,4 @@
-//! The document that loads JupyterLab, and what it is told about this gateway.
+//! The document that loads JupyterLab or Jupyter Notebook, and what it is told about this gateway.
 
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use actix_web::{HttpRequest, HttpResponse, web};
@@ -18,6 +18,8 @@ const DISABLED: [&str; 3] = [
     "@jupyterlab/pluginmanager-extension",
 ];
 
+const NOTEBOOK_PAGES: [&str; 4] = ["tree", "notebooks", "edit", "consoles"];
+
 /// Shown while the pages are being fetched; it asks again by itself.
 const LATER: &str = include_str!("later.html");
 
@@ -29,10 +31,16 @@ pub(crate) async fn first(app: web::Data<App>) -> Result<HttpResponse, Error> {
     Ok(HttpResponse::Found().insert_header((LOCATION, "/lab")).finish())
 }
 
-/// `GET /lab…` and `/doc…`
+/// `GET /lab…` and `/doc…`; Jupyter Notebook's `/tree…`, `/notebooks/…`, `/edit/…` and `/consoles/…`
 pub(crate) async fn document(request: HttpRequest, app: web::Data<App>) -> Result<HttpResponse, Error> {
+    let asked = Asked::of(&request);
+    // Jupyter Notebook's links to notebooks lead to its list of files.
+    if asked.notebook_page == Some("tree") && asked.tree.ends_with(".ipynb") {
+        let notebook = request.path().replacen("/tree", "/notebooks", 1);
+        return Ok(HttpResponse::Found().insert_header((LOCATION, notebook)).finish());
+    }
     let (mut response, text) = match app.lab.installed() {
-        Ok(lab) => (HttpResponse::Ok(), write(&lab, &Asked::of(&request))),
+        Ok(lab) => (HttpResponse::Ok(), write(&lab, &asked)?),
         Err(Error::NoLab) => (HttpResponse::ServiceUnavailable(), LATER.to_owned()),
         Err(error) => return Err(error),
     };
@@ -44,6 +52,8 @@ pub(crate) async fn document(request: HttpRequest, app: web::Data<App>) -> Resul
 
 /// What the address says.
 struct Asked {
+    /// Which page of Jupyter Notebook; none for JupyterLab.
+    notebook_page: Option<&'static str>,
     one_document: bool,
     workspace: String,
     tree: String,
@@ -58,6 +68,7 @@ impl Asked {
         };
         let workspace = part("workspace");
         Self {
+            notebook_page: NOTEBOOK_PAGES.into_iter().find(|page| *page == part("page")),
             one_document: request.path().starts_with("/doc"),
             workspace: if workspace.is_empty() {
                 "default".to_owned()
@@ -69,10 +80,46 @@ impl Asked {
     }
 }
 
-fn write(lab: &Installed, asked: &Asked) -> String {
+fn write(lab: &Installed, asked: &Asked) -> Result<String, Error> {
+    let mut config = config(lab, asked);
+    let (name, script, marks) = match (asked.notebook_page, &lab.notebook_script) {
+        (None, _) => ("JupyterLab", format!("/static/lab/{}", lab.script), String::new()),
+        (Some(page), Some(script)) => {
+            for_notebook(&mut config, lab, page);
+            (
+                "Jupyter Notebook",
+                format!("/static/notebook/{script}"),
+                format!(" data-notebook=\"{page}\""),
+            )
+        }
+        (Some(_), None) => {
+            return Err(Error::NoSuchPage(
+                "Jupyter Notebook, which this gateway does not serve".to_owned(),
+            ));
+        }
+    };
     // Nothing in the data can end the element that it stands in.
-    let config = config(lab, asked).to_string().replace('<', "\\u003c");
-    DOCUMENT.replace("{script}", &lab.script).replace("{config}", &config)
+    let config = config.to_string().replace('<', "\\u003c");
+    let document = DOCUMENT
+        .replace("{name}", name)
+        .replace("{script}", &script)
+        .replace("{marks}", &marks);
+    Ok(document.replace("{config}", &config))
+}
+
+/// What Jupyter Notebook's server says otherwise than JupyterLab's.
+fn for_notebook(config: &mut Value, lab: &Installed, page: &str) {
+    let mut schemas = lab.schemas.iter();
+    let own = schemas.find(|(id, _)| id.starts_with("@jupyter-notebook/"));
+    config["appVersion"] = json!(own.map_or("", |(_, schema)| &schema.version));
+    config["appName"] = json!("Jupyter Notebook");
+    config["appNamespace"] = json!("notebook");
+    config["notebookPage"] = json!(page);
+    config["frontendUrl"] = json!("/");
+    config["fullStaticUrl"] = json!("/static/notebook");
+    if page != "tree" {
+        config["treePath"] = json!("");
+    }
 }
 
 /// What jupyterlab_server puts into its page, as far as JupyterLab reads it. There is no token in it: the cookie is enough.

@@ -31,9 +31,25 @@ async fn browse(driver: &Path, cluster: &Cluster, step: &str, node: &str) {
         .kill_on_drop(true);
     let ended = within(&format!("the browser's step `{step}`"), STEP_WITHIN, command.output()).await;
     let ended = ended.expect("the driver starts");
+    keep_pictures(cluster);
+    print!("{}", String::from_utf8_lossy(&ended.stdout));
     let log = std::fs::read_to_string(cluster.path(&format!("{step}.log"))).unwrap_or_default();
     let said = String::from_utf8_lossy(&ended.stderr);
     assert!(ended.status.success(), "{said}\n{log}");
+}
+
+/// The pictures of the page outlast the cluster's directory, in `target/screenshots`.
+fn keep_pictures(cluster: &Cluster) {
+    let kept = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../target/screenshots");
+    std::fs::create_dir_all(&kept).expect("a directory for pictures");
+    for file in std::fs::read_dir(cluster.path(""))
+        .expect("the cluster's directory")
+        .flatten()
+    {
+        if file.path().extension().is_some_and(|end| end == "png") {
+            std::fs::copy(file.path(), kept.join(file.file_name())).expect("a copy");
+        }
+    }
 }
 
 /// A cluster that serves pages, with what the notebook uses; none where there is no browser.
@@ -65,7 +81,8 @@ async fn a_page_shows_everything_whatever_is_lost_behind_it() {
     cluster.stop().await;
 }
 
-/// One notebook: filled, reloaded, opened at another gateway from another browser, and after a restart of everything.
+/// One notebook: filled, reloaded, opened at another gateway from another browser, and after a restart of everything; at last in
+/// Jupyter Notebook's simple view.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_finds_its_notebook_and_its_session_everywhere() {
     let Some((driver, mut cluster)) = with_pages().await else {
@@ -76,5 +93,6 @@ async fn a_browser_finds_its_notebook_and_its_session_everywhere() {
     cluster.kill_9_everything().await;
     cluster.up().await;
     browse(&driver, &cluster, "again", "h3").await;
+    browse(&driver, &cluster, "simple", "h1").await;
     cluster.stop().await;
 }

@@ -1,4 +1,4 @@
-"""Takes JupyterLab's pages out of its wheel. Text gets a compressed copy beside it, which browsers load in a fraction of the time."""
+"""Takes the pages of JupyterLab and Notebook out of their wheels. Text gets a compressed copy beside it, which browsers load faster."""
 
 import gzip
 import shutil
@@ -15,8 +15,12 @@ def unpack(wheel: Path, target: Path) -> None:
             parts = PurePosixPath(name).parts
             if parts[1:5] == ("data", "share", "jupyter", "lab") and parts[0].endswith(".data"):
                 file = target.joinpath(*parts[5:])
+            elif parts[1:5] == ("data", "share", "jupyter", "labextensions") and parts[0].endswith(".data"):
+                file = target.joinpath(*parts[4:])
+            elif parts[:2] in (("notebook", "static"), ("notebook", "templates")):
+                file = target.joinpath(*parts)
             elif parts[0].endswith(".dist-info") and parts[-1].startswith("LICENSE"):
-                file = target / parts[-1]
+                file = target / parts[0] / parts[-1]
             else:
                 continue
             file.parent.mkdir(parents=True, exist_ok=True)
@@ -26,4 +30,5 @@ def unpack(wheel: Path, target: Path) -> None:
                 file.with_name(file.name + ".gz").write_bytes(gzip.compress(file.read_bytes(), 6, mtime=0))
 
 
-unpack(next(Path(sys.argv[1]).glob("*.whl")), Path(sys.argv[2]))
+for each in Path(sys.argv[1]).glob("*.whl"):
+    unpack(each, Path(sys.argv[2]))

@@ -1,4 +1,4 @@
-//! JupyterLab's pages, which the gateways serve: one wheel, fetched once for all clusters of the user, and used by no Python.
+//! The pages of JupyterLab and of Jupyter Notebook, which the gateways serve: two wheels, fetched once for all clusters of the user, and used by no Python.
 
 use std::fmt::Write;
 use std::fs;
@@ -15,9 +15,11 @@ use crate::state_dir::StateDir;
 
 /// The newest release that `t23` has tried in a browser.
 const VERSION: &str = "4.7.0";
+/// The release of Jupyter Notebook that is built on it.
+const NOTEBOOK_VERSION: &str = "7.7.0";
 /// Lists every file with its size. Written last.
 const MARKER: &str = "nbos-complete";
-/// 17 MB over a slow line.
+/// 23 MB over a slow line.
 const FETCH_WITHIN: Duration = Duration::from_secs(10 * 60);
 
 const UNPACK: &str = include_str!("lab.py");
@@ -89,6 +91,7 @@ pub(crate) fn fetch(state: &StateDir, python: &PythonEnv, begins: &mut dyn FnMut
             "15",
         ])
         .arg(format!("jupyterlab=={VERSION}"))
+        .arg(format!("notebook=={NOTEBOOK_VERSION}"))
         .arg("--dest")
         .arg(&wheel);
     venv::follow(pip, &dir, deadline, &mut |_| {})?;
@@ -111,7 +114,7 @@ pub(crate) fn fetch(state: &StateDir, python: &PythonEnv, begins: &mut dyn FnMut
 }
 
 fn name() -> String {
-    format!("jupyterlab-{VERSION}")
+    format!("jupyterlab-{VERSION}-notebook-{NOTEBOOK_VERSION}")
 }
 
 /// One line a file: its size, a space, its path.
