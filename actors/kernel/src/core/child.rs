@@ -273,7 +273,7 @@ impl Core {
 
     /// The session has been idle for long, or the host is short of memory: the process ends, and its state stays in the log.
     pub(super) fn unload(&mut self) {
-        if self.turn.is_idle() && !self.members.is_joining() && !self.process_is_kept() {
+        if self.turn.is_idle() && !self.beside.runs() && !self.members.is_joining() && !self.process_is_kept() {
             self.residue.unload(&self.process);
         }
     }

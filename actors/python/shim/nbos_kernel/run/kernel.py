@@ -1,8 +1,9 @@
 """ipykernel's request handling, with the capture of every cell hooked in.
 
-The rule of the side channel: exactly one delta for each ``execute_request`` that is handled, silent,
+The rule of the side channel: exactly one delta for each ``execute_request`` of the main shell, silent,
 failing and interrupted ones too, and before its reply leaves. `Kernel.do_execute` is the one place
 through which all of them pass; requests that ipykernel aborts never get there and have no delta.
+Cells of subshells have none either: like threads of the notebook, they leave their changes to the next capture.
 """
 
 from __future__ import annotations
@@ -32,11 +33,13 @@ from nbos_kernel.gpu.offload import Failed, Offload
 from nbos_kernel.gpu.residents import Residents
 from nbos_kernel.graph import static
 from nbos_kernel.graph.apply import Apply
+from nbos_kernel.graph.background import SUBSHELLS
 from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.scrub import Scrub
 from nbos_kernel.graph.session import Session
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
+from nbos_kernel.run.debugger import Debugger
 from nbos_kernel.run.late_env import move
 from nbos_kernel.run.shell import ZMQInteractiveShell
 from nbos_kernel.run.shield import Shield
@@ -145,9 +148,11 @@ class Kernel(TurnKernel):
 
     def about_to_run(self, nodes: Any, file_name: str) -> None:
         """Called by the shell with the statements it is going to run."""
-        self._provide()
+        on_main = threading.current_thread() is threading.main_thread()
+        if on_main:
+            self._provide()
         plan = self._main_plan
-        if plan is None or threading.current_thread() is not threading.main_thread():
+        if plan is None or not on_main:
             self._capture.look_at_everything = True
             return
         try:
@@ -261,20 +266,23 @@ class Kernel(TurnKernel):
         cell_meta: Any = None,
         cell_id: Any = None,
     ) -> dict[str, Any]:
+        if threading.current_thread() is not threading.main_thread():
+            with self._beside():  # outside the history, where the running cell has the newest number
+                return dict(await super().do_execute(code, silent, False, user_expressions, allow_stdin, cell_id=cell_id))
         header = self.get_parent()["header"]
         # ipykernel's debugger sends itself a cell when it starts; no client and no replica knows of it.
         request = header["msg_id"] if header.get("session") != self.session.session else None
-        on_main = threading.current_thread() is threading.main_thread()
+        if request is not None and isinstance(getattr(self, "debugger", None), Debugger):
+            self.debugger.before_cell(self.control_thread)
         self._asking = code if script.BEGINS in code else ""
         with self._count_lock:
             self._running += 1
-        if on_main:
-            BOOK.ended = _ended_homes(self.get_parent().get("metadata"))
-            self._main_plan = self._capture.begin()
-            self._capture.hear(_news_of_files(self.get_parent().get("metadata")))
-            self._numbered = store_history and not silent
-            for expression in (user_expressions or {}).values():
-                static.add_source(str(expression), self.shell.transform_cell, self._main_plan)
+        BOOK.ended = frozenset(_told(self.get_parent().get("metadata"), "ended"))
+        self._main_plan = self._capture.begin()
+        self._capture.hear(_told(self.get_parent().get("metadata"), "files"))
+        self._numbered = store_history and not silent
+        for expression in (user_expressions or {}).values():
+            static.add_source(str(expression), self.shell.transform_cell, self._main_plan)
         try:
             self._shield.arm()
             with self._gpus(request, [code, *map(str, (user_expressions or {}).values())]) as errors:
@@ -288,23 +296,43 @@ class Kernel(TurnKernel):
             self._capture.look_at_everything = True
             reply = self._error_reply(error)
         finally:
-            if on_main:
-                self._main_plan = None
+            self._main_plan = None
             with self._count_lock:
                 self._running -= 1
-                alone = self._running == 0
             if request is not None:
-                self._send_delta(request, alone or on_main)
+                self._send_delta(request)
             else:
                 self._state.pass_over_new_names()
             self._tidy()
         return reply
 
     @contextmanager
+    def _beside(self) -> Iterator[None]:
+        """A cell of a subshell runs."""
+        with self._count_lock:
+            self._running += 1
+            SUBSHELLS.add(threading.get_ident())
+        self._offload.suspect()
+        try:
+            yield
+        finally:
+            self._offload.suspect()  # a cell with GPUs may have ended beside this one
+            self._capture.look_at_everything = True
+            with self._count_lock:
+                self._running -= 1
+                SUBSHELLS.discard(threading.get_ident())
+            self._enqueue({"t": "changed"}, [])
+
+    async def do_debug_request(self, msg: Any) -> Any:
+        reply = await super().do_debug_request(msg)
+        if not self._is_first:  # a replica takes changes only from a process that has run a cell
+            self._enqueue({"t": "changed"}, [])
+        return reply
+
+    @contextmanager
     def _gpus(self, request: str | None, sources: list[str]) -> Iterator[list[str]]:
         """The GPUs of a cell, with what the session keeps on them. Between cells it is in host memory. The list that the cell gets is for
         the message of its error."""
-        on_main = threading.current_thread() is threading.main_thread()
         errors: list[str] = []
         self._sources = sources
         with devices.lent(self.get_parent().get("metadata")) as lent:
@@ -312,7 +340,7 @@ class Kernel(TurnKernel):
             if lent:
                 self._look_for_cuda((), "")  # a message from the page may have started it
             # Of a cell with GPUs only what runs unasked finds the tensors in host memory, as they are before its own code begins.
-            if self._offload.trusts() and self._may_reach_tensors([""] if lent and on_main else sources):
+            if self._offload.trusts() and self._may_reach_tensors([""] if lent else sources):
                 self._offload.suspect()
             try:
                 yield errors
@@ -322,8 +350,6 @@ class Kernel(TurnKernel):
                 self._look_for_cuda(lent, "".join(errors))
                 if lent:
                     self._give_back(request, lent)
-                if not on_main:
-                    self._offload.suspect()  # a cell with GPUs may have ended beside this one
 
     def _may_reach_tensors(self, sources: list[str]) -> bool:
         """Whether this code, or anything beside it, may change tensors of a GPU that are in host memory."""
@@ -378,7 +404,7 @@ class Kernel(TurnKernel):
         if self._capture_lock.acquire(timeout=_GIVES_WAY_WITHIN):
             try:
                 cells = [self._capture.gpu(source) for source in self._sources] if self._running else []
-                against = "several cells run" if self._running > 1 else next(filter(None, cells), None) or aside.against()
+                against = "a cell of a subshell runs" if SUBSHELLS else next(filter(None, cells), None) or aside.against()
                 if against is None:
                     self._on_gpus.clear()
                     self._scrub.stand_by()
@@ -415,19 +441,14 @@ class Kernel(TurnKernel):
             "payload": [],
         }
 
-    def _send_delta(self, request: str, capture: bool) -> None:
+    def _send_delta(self, request: str) -> None:
         start = time.perf_counter()
         with self._capture_lock:
-            if capture:
-                delta = self._capture.finish(self._stop_sending)
-                if self._audit is not None:
-                    delta = self._audit.checked(delta)
-            else:
-                # Another cell is changing the namespace at this moment; the delta of that cell will hold both.
-                self._capture.look_at_everything = True
-                delta = self._capture.nothing()
+            delta = self._capture.finish(self._stop_sending)
+            if self._audit is not None:
+                delta = self._audit.checked(delta)
             self._side_send({"kind": "cell", "msg_id": request, "scrub": None}, delta, start)
-        if threading.current_thread() is threading.main_thread() and self._on_gpus.is_set():
+        if self._on_gpus.is_set():
             self._scrub.cell_ended()
 
     def _stop_sending(self) -> None:
@@ -489,7 +510,12 @@ class Kernel(TurnKernel):
             return
         if header["t"] not in ("apply", "scrub", "begin", "standby", "filed"):
             self._side.die(EXIT_PROTOCOL, f"NB0903: a frame of unknown type {header['t']!r:.80}")
+        self._enqueue(header, bodies)
+
+    def _enqueue(self, header: dict[str, Any], bodies: list[Body]) -> None:
         with self._arrived:
+            if header["t"] == "changed" and (header, bodies) in self._frames:
+                return
             self._frames.append((header, bodies))
             self._arrived.notify_all()
         self.take_turn()
@@ -511,6 +537,8 @@ class Kernel(TurnKernel):
             self._side_send({"kind": "scrub", "msg_id": None, "scrub": header.get("id")}, delta, start)
         elif header["t"] == "begin":
             self._begin(header)
+        elif header["t"] == "changed":
+            self._scrub.again()
         elif header["t"] == "filed":
             pass  # the cell that waited for it was interrupted
         elif header["t"] == "standby":
@@ -552,18 +580,11 @@ def _are_gpus_hidden() -> bool:
     return os.environ.get("CUDA_VISIBLE_DEVICES") == ""
 
 
-def _ended_homes(metadata: Any) -> frozenset[str]:
-    """Hosts whose processes have ended with variables of the session, as the replica says with a cell."""
+def _told(metadata: Any, key: str) -> list[str]:
+    """What the replica says with a cell: `ended`, hosts whose processes have ended with variables of the session; news of `files`."""
     nbos = metadata.get("nbos") if isinstance(metadata, dict) else None
-    ended = nbos.get("ended") if isinstance(nbos, dict) else None
-    return frozenset(it for it in ended if isinstance(it, str)) if isinstance(ended, list) else frozenset()
-
-
-def _news_of_files(metadata: Any) -> list[str]:
-    """As the replica tells them with a cell."""
-    nbos = metadata.get("nbos") if isinstance(metadata, dict) else None
-    news = nbos.get("files") if isinstance(nbos, dict) else None
-    return [it for it in news if isinstance(it, str)] if isinstance(news, list) else []
+    told = nbos.get(key) if isinstance(nbos, dict) else None
+    return [it for it in told if isinstance(it, str)] if isinstance(told, list) else []
 
 
 def _question(header: dict[str, Any]) -> tuple[str, list[str]]:
