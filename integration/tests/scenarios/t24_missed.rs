@@ -205,3 +205,21 @@ async fn a_page_that_is_loaded_anew_has_the_outputs_of_a_running_cell_and_follow
     assert_eq!(outputs.list()[0]["text"], all_lines());
     assert_eq!(client.get(&path, SHORT).await.expect("the cells"), json!([]));
 }
+
+#[tokio::test]
+async fn the_end_of_a_cell_that_shows_much_is_there_in_the_morning() {
+    let night = Night::falls(
+        "for line in range(3000): print(line, flush=True)\n\
+         for line in range(300): print('x' * 10_000, flush=True)\n\
+         print('the result')",
+    )
+    .await;
+    let text = eventually("the notebook has the cell's number", LONG, async || {
+        let notebook = night.http.send("GET", NIGHT, b"").await.body["content"].take();
+        (!notebook["cells"][0]["execution_count"].is_null()).then(|| text_of(&notebook))
+    })
+    .await;
+    let lines: String = (0..3000).map(|line| format!("{line}\n")).collect();
+    assert!(text.starts_with(&lines) && text.ends_with("x\nthe result\n"));
+    assert_eq!(text.matches("NB0515").count(), 1);
+}

@@ -16,8 +16,16 @@ use crate::state::{NumberedOutput, Outcome};
 /// hosts' clocks differ a little.
 const ARRIVES_WITHIN_US: Micros = 2_000_000;
 
-const MAY_BE_MISSING: &str =
-    "[NB0515] output lost: not all that this cell has shown is kept, so some of it may be missing here\n";
+pub(super) const MAY_BE_MISSING: &str = "[NB0515] output lost: not all that this cell has shown is kept, so some of it may be missing here, or stand twice\n";
+
+/// What a client has of a cell's outputs. That matters where not all of them are kept: it may have more than the kernel.
+#[derive(Clone, Copy)]
+pub(super) enum Has<'a> {
+    Nothing,
+    /// Those before this time.
+    Until(&'a str),
+    Unknown,
+}
 
 impl Core {
     /// A gateway says who is connected there.
@@ -53,7 +61,8 @@ impl Core {
             return;
         };
         for client in self.clients.take_awaiting() {
-            self.clients.tell_outcome(&client, outcome, &mut self.step);
+            self.clients
+                .tell_outcome(&client, outcome, Has::Nothing, &mut self.step);
         }
         self.clients.owe(outcome.reply.parent_fields().session, seq);
     }
@@ -62,7 +71,7 @@ impl Core {
     pub(super) fn follow_cell(&mut self, client: &Origin, msg_id: &str) {
         if self.turn.add_origin(msg_id, client) {
             if let Some(cell) = self.turn.cell().filter(|cell| cell.msg_id() == msg_id) {
-                self.clients.tell_progress(client, cell, &mut self.step);
+                self.clients.tell_progress(client, cell, Has::Nothing, &mut self.step);
             }
             return;
         }
@@ -72,7 +81,7 @@ impl Core {
         }
         let outcomes = self.log.state().outcomes();
         match outcomes.seq_of(msg_id).and_then(|seq| outcomes.get(seq)) {
-            Some(outcome) => self.clients.tell_outcome(client, outcome, &mut self.step),
+            Some(outcome) => self.clients.tell_outcome(client, outcome, Has::Nothing, &mut self.step),
             None => self.clients.replay(None, msg_id, client, &mut self.step),
         }
     }
@@ -87,17 +96,14 @@ impl Core {
         let ended = recent.map(|outcome| ShownCell {
             header: outcome.reply.parent_header.clone(),
             outputs: messages(&outcome.outputs),
-            is_whole: outcome.is_whole(),
+            is_whole: outcome.is_whole() || NumberedOutput::are_condensed(&outcome.outputs),
             reply: Some(outcome.reply.clone()),
         });
-        let at_hand = self.turn.cell().map(|cell| {
-            let (outputs, is_whole) = cell.outputs();
-            ShownCell {
-                header: cell.header().clone(),
-                outputs: messages(outputs),
-                is_whole,
-                reply: None,
-            }
+        let at_hand = self.turn.cell().map(|cell| ShownCell {
+            header: cell.header().clone(),
+            outputs: messages(&cell.outputs()),
+            is_whole: true,
+            reply: None,
         });
         let waiting = self.turn.waiting().map(|message| ShownCell {
             header: message.header.clone(),
@@ -110,6 +116,7 @@ impl Core {
 
     /// Tells a client again how the cells of its session have ended since this time, and what the running one has shown.
     fn tell_missed(&mut self, client: &Origin, session: &str, since: Option<&str>) {
+        let has = since.map_or(Has::Unknown, Has::Until);
         let mut outcomes = self.log.state().outcomes().of_session(session).peekable();
         while let Some(outcome) = outcomes.next() {
             let may_be_missed = match since {
@@ -118,34 +125,26 @@ impl Core {
                 None => outcome.is_whole() || outcomes.peek().is_none(),
             };
             if may_be_missed {
-                self.clients.tell_outcome(client, outcome, &mut self.step);
+                self.clients.tell_outcome(client, outcome, has, &mut self.step);
             }
         }
         let is_its = |cell: &&Cell| cell.message().header_fields().unwrap_or_default().session == session;
         if let Some(cell) = self.turn.cell().filter(is_its) {
-            self.clients.tell_progress(client, cell, &mut self.step);
+            self.clients.tell_progress(client, cell, has, &mut self.step);
         }
     }
 }
 
 impl Clients {
     /// Tells one client what the cell at hand has shown so far.
-    fn tell_progress(&mut self, client: &Origin, cell: &Cell, step: &mut Step) {
-        let (outputs, are_all) = cell.outputs();
-        let outputs = if are_all { outputs } else { &[] };
-        self.tell_outputs(client, (cell.msg_id(), cell.header()), outputs, are_all, step);
+    fn tell_progress(&mut self, client: &Origin, cell: &Cell, has: Has<'_>, step: &mut Step) {
+        self.tell_outputs(client, (cell.msg_id(), cell.header()), &cell.outputs(), has, step);
     }
 
     /// Tells one client how a cell has ended.
-    fn tell_outcome(&mut self, client: &Origin, outcome: &Outcome, step: &mut Step) {
-        let is_whole = outcome.is_whole();
-        // Where some are missing, the client may have had more of them than there are here.
-        let outputs = match is_whole {
-            true => &outcome.outputs[..],
-            false => after_gap(&outcome.outputs),
-        };
+    pub(super) fn tell_outcome(&mut self, client: &Origin, outcome: &Outcome, has: Has<'_>, step: &mut Step) {
         let header = &outcome.reply.parent_header;
-        self.tell_outputs(client, (&outcome.msg_id, header), outputs, is_whole, step);
+        self.tell_outputs(client, (&outcome.msg_id, header), &outcome.outputs, has, step);
         let mut reply = outcome.reply.clone();
         self.name_session(&mut reply);
         Self::reply(client, Channel::Shell, reply, step);
@@ -157,10 +156,22 @@ impl Clients {
         client: &Origin,
         (msg_id, header): (&str, &Bytes),
         outputs: &[NumberedOutput],
-        are_all: bool,
+        has: Has<'_>,
         step: &mut Step,
     ) {
         let now = step.now;
+        let is_condensed = NumberedOutput::are_condensed(outputs);
+        let (outputs, are_all) = match has {
+            _ if NumberedOutput::are_whole(outputs) => (outputs, true),
+            Has::Nothing if is_condensed => (outputs, true),
+            Has::Until(since) if is_condensed => {
+                let had = outputs
+                    .iter()
+                    .rposition(|output| output.date().is_some_and(|date| date.as_str() < since));
+                (&outputs[had.map_or(0, |had| had + 1)..], false)
+            }
+            Has::Nothing | Has::Until(_) | Has::Unknown => (after_gap(outputs), false),
+        };
         let mut tell = |cell, message| {
             step.push(Action::Publish {
                 to: Recipients::One(client.gateway.clone()),

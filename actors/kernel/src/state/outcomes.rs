@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, VecDeque};
 
 use nbos_protocol::{CellSeq, JupyterMessage};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 /// Replies and outputs kept in full, over all cells. A front end asks again within seconds, so a few megabytes last.
 const KEPT_BYTES: usize = 4 << 20;
 
 /// Cells whose `msg_id` is remembered: beyond this a request from the distant past would be run as new.
 const REMEMBERED_IDS: usize = 4_096;
+
+/// The metadata of the notice that stands in the place of outputs which are not kept.
+const GAP: &str = r#"{"nbos":{"gap":true}}"#;
 
 /// An iopub message of a cell and its number, from 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,21 +30,60 @@ pub(crate) struct Outcome {
     pub outputs: Vec<NumberedOutput>,
 }
 
+impl NumberedOutput {
+    /// The number of an output that stands for several, and of the first of a cell whose outputs were condensed.
+    pub(crate) const CONDENSED: u64 = 0;
+
+    /// A notice in the place of this message and those behind it.
+    pub(crate) fn gap(first: &JupyterMessage, text: &str) -> Self {
+        let mut header: serde_json::Map<String, Value> = serde_json::from_slice(&first.header).unwrap_or_default();
+        header.insert("msg_type".to_owned(), json!("stream"));
+        let content = json!({"name": "stderr", "text": text});
+        let mut message = JupyterMessage::build(&Value::Object(header), first.parent_header.clone(), &content);
+        message.metadata = GAP.into();
+        Self {
+            number: Self::CONDENSED,
+            message,
+        }
+    }
+
+    /// When it was shown, as Jupyter writes times.
+    pub(crate) fn date(&self) -> Option<String> {
+        date(&self.message)
+    }
+
+    /// Condensed outputs say themselves where some are missing.
+    pub(crate) fn are_condensed(outputs: &[Self]) -> bool {
+        outputs.first().is_some_and(|first| first.number == Self::CONDENSED)
+    }
+
+    /// Whether a page that gets these outputs shows all that the cell has shown.
+    pub(crate) fn are_whole(outputs: &[Self]) -> bool {
+        if Self::are_condensed(outputs) {
+            return outputs.iter().all(|output| output.message.metadata != GAP);
+        }
+        u64::try_from(outputs.len()) == Ok(outputs.last().map_or(0, |last| last.number))
+    }
+}
+
+fn date(message: &JupyterMessage) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Dated {
+        date: String,
+    }
+    let header: Dated = serde_json::from_slice(&message.header).ok()?;
+    Some(header.date)
+}
+
 impl Outcome {
     /// When it ended, as Jupyter writes times.
     pub(crate) fn ended(&self) -> Option<String> {
-        #[derive(Deserialize)]
-        struct Dated {
-            date: String,
-        }
-        let header: Dated = serde_json::from_slice(&self.reply.header).ok()?;
-        Some(header.date)
+        date(&self.reply)
     }
 
     /// Whether its outputs are all that the cell has shown.
     pub(crate) fn is_whole(&self) -> bool {
-        let shown = self.outputs.last().map_or(0, |last| last.number);
-        u64::try_from(self.outputs.len()) == Ok(shown)
+        NumberedOutput::are_whole(&self.outputs)
     }
 
     fn size(&self) -> usize {

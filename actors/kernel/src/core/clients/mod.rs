@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use nbos_protocol::{CellOutput, CellSeq, Channel, EventBody, JupyterMessage, KernelId, Origin};
 
+use super::returning::{Has, MAY_BE_MISSING};
 use super::turn::follow;
 use super::{Action, Micros, Recipients, Step};
 use crate::state::{NumberedOutput, Outcome, ReplicaNumber};
@@ -244,7 +245,26 @@ impl Clients {
             let reply = self.forgotten(msg_id, step.now);
             return Self::reply(origin, Channel::Shell, reply, step);
         };
-        for output in &outcome.outputs {
+        if NumberedOutput::are_condensed(&outcome.outputs) {
+            // A gateway cannot tell by its number which part of a joined text its client has.
+            if outcome.is_whole() {
+                return self.tell_outcome(origin, outcome, Has::Unknown, step);
+            }
+            let message = self.stderr(Some(outcome.reply.parent_header.clone()), MAY_BE_MISSING, step.now);
+            step.push(Action::Publish {
+                to: Recipients::One(origin.gateway.clone()),
+                body: EventBody::Missed {
+                    origin: origin.clone(),
+                    cell: None,
+                    message,
+                },
+            });
+        }
+        for output in outcome
+            .outputs
+            .iter()
+            .filter(|output| output.number != NumberedOutput::CONDENSED)
+        {
             let mut message = output.message.clone();
             self.name_session(&mut message);
             let place = CellOutput {

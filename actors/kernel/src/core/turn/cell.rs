@@ -6,13 +6,11 @@ use nbos_protocol::{CellOutput, CellSeq, JupyterMessage, Origin, Refusal};
 use nbos_python::{Group, RawDelta};
 
 use super::Queued;
+use super::outputs::Outputs;
 use crate::core::Micros;
 use crate::core::event::Arrival;
 use crate::core::gpus::Needs;
 use crate::state::NumberedOutput;
-
-/// Outputs of one cell that are committed with it; later ones reach live clients only.
-const KEPT_OUTPUT_BYTES: usize = 1 << 20;
 
 /// The shim reports the change of state before it replies; a reply without it for this long, and no chunk of it either, means
 /// that the shim is broken.
@@ -88,15 +86,6 @@ pub(in crate::core) struct Cell {
     fenced: bool,
     /// Which process ran it: a later one does not hold its effect.
     ran_in: u64,
-}
-
-/// What the cell has shown.
-#[derive(Default)]
-struct Outputs {
-    kept: Vec<NumberedOutput>,
-    bytes: usize,
-    /// The number of the last one.
-    last: u64,
 }
 
 /// What the process says at the end of a cell. Its parts come on ways of their own, in any order.
@@ -221,27 +210,21 @@ impl Cell {
 
     /// Numbers an output and keeps it for the commit while there is room.
     pub(in crate::core) fn add_output(&mut self, message: &JupyterMessage) -> CellOutput {
-        self.outputs.last += 1;
-        self.outputs.bytes += message.size();
-        let number = self.outputs.last;
-        if self.outputs.bytes <= KEPT_OUTPUT_BYTES {
-            let message = message.clone();
-            self.outputs.kept.push(NumberedOutput { number, message });
-        }
+        let number = self.outputs.add(message.clone());
         CellOutput {
             msg_id: self.msg_id.clone(),
             number,
         }
     }
 
-    /// What it has shown so far, and whether that is all.
-    pub(in crate::core) fn outputs(&self) -> (&[NumberedOutput], bool) {
-        (&self.outputs.kept, self.outputs.bytes <= KEPT_OUTPUT_BYTES)
+    /// What is kept of all that it has shown so far.
+    pub(in crate::core) fn outputs(&self) -> Vec<NumberedOutput> {
+        self.outputs.kept()
     }
 
     /// The number of its last output.
     pub(in crate::core) fn last_output(&self) -> u64 {
-        self.outputs.last
+        self.outputs.last()
     }
 
     /// The shim works at the end of the cell.
@@ -326,13 +309,10 @@ impl Cell {
         let (reply, idle) = (reply.clone(), idle.clone());
         let delta = self.end.delta.take()?;
         // The final idle is the cell's last output.
-        self.outputs.last += 1;
+        let number = self.outputs.next_number();
         // A client may ask for them until the log has them.
-        let mut outputs = self.outputs.kept.clone();
-        outputs.push(NumberedOutput {
-            number: self.outputs.last,
-            message: idle,
-        });
+        let mut outputs = self.outputs.kept();
+        outputs.push(NumberedOutput { number, message: idle });
         self.enter(Phase::Committing { seq }, now);
         Some(Finished { reply, outputs, delta })
     }

@@ -1,6 +1,7 @@
 //! Whose turn it is: the cell at hand, and the cells that wait behind it.
 
 mod cell;
+mod outputs;
 #[cfg(test)]
 mod tests;
 
