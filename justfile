@@ -52,6 +52,23 @@ leases kills="200":
 model steps="14":
     NBOS_MODEL={{steps}} cargo test --release -p nbos-integration --test model -- --nocapture --test-threads=1
 
+# Jupyter's public suites and programs against a gateway, with all their cases: three minutes
+suites:
+    .ci/python --for-scenarios
+    cargo build -p nbos
+    SUITES_WHOLE=1 cargo test -p nbos-integration --test scenarios t26_suites:: -- --nocapture
+
+# the browser loses its host, its gateway and its page, so many times in a row; pictures in target/screenshots
+browser runs="10":
+    .ci/python --for-scenarios
+    cargo build -p nbos
+    for run in $(seq {{runs}}); do cargo test -p nbos-integration --test scenarios t23_pages::a_page_shows -- --nocapture || exit; done
+
+# a gigabyte of output towards a client that reads 10 kB/s: the nodes' memory, and the time of another kernel's cells
+flood:
+    cargo build -p nbos
+    NBOS_MB=1000 cargo test -p nbos-integration --test scenarios t28_slow_reader:: -- --nocapture
+
 # the Python shim's tests, in an environment of their own
 python:
     .ci/python

@@ -37,7 +37,7 @@ def jp_ws_fetch() -> Callable[..., Any]:
 @pytest.fixture
 def jp_serverapp() -> Any:
     """What the tests read of the server's configuration."""
-    return SimpleNamespace(root_dir=str(NOTEBOOKS), kernel_manager=SimpleNamespace(default_kernel_name="python3"))
+    return SimpleNamespace(root_dir=str(NOTEBOOKS), kernel_manager=SimpleNamespace(default_kernel_name="python3", get_kernel=lambda _: None))
 
 
 @pytest.fixture

@@ -23,7 +23,8 @@ class TestKernel(jupyter_kernel_test.KernelTests):
     code_execute_result = [{"code": "1+2+3", "result": "6"}, {"code": "[n*n for n in range(1, 4)]", "result": "[1, 4, 9]"}]
     code_display_data = [{"code": "from IPython.display import HTML; display(HTML('<b>test</b>'))", "mime": "text/html"}]
     code_history_pattern = "1?2*"
-    supported_history_operations = ("tail", "range", "search")
+    # The case `range` fails with ipykernel itself, which calls the current session 0 there.
+    supported_history_operations = ("tail", "search")
     code_inspect_sample = "zip"
     code_clear_output = "from IPython.display import clear_output; clear_output()"
 

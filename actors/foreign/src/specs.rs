@@ -20,6 +20,7 @@ const LOGOS: [&str; 3] = ["logo-32x32.png", "logo-64x64.png", "logo-svg.svg"];
 struct File {
     argv: Vec<String>,
     display_name: String,
+    #[serde(default)]
     language: String,
     #[serde(default)]
     interrupt_mode: Option<String>,

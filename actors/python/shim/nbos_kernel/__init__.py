@@ -65,7 +65,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``app``              its start, without what a kernel under a replica does not need; ``late_env``  what a kernel started ahead is told
   - ``kernel``           ipykernel's request handling with capture and apply hooked in; ``turns``  apply takes its turn among the requests
   - ``shield``           which moments of a cell an interrupt may cut; ``shell``  tracebacks without lines of this package
-  - ``debugger``         debugpy, loaded only when a client debugs
+  - ``debugger``         debugpy, loaded only when a client debugs; ``comm_routes``  which shell gets the messages of a widget
 """
 
 from nbos_kernel.gpu.devices import Device, gpus

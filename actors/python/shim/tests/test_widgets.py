@@ -130,3 +130,16 @@ def test_a_page_that_is_loaded_again_gets_its_widgets(session: Session) -> None:
     got = session.ask("comm_msg", {"comm_id": "page", "data": {"method": "request_states"}})
     states = [it["content"]["data"]["states"] for it in got if it["msg_type"] == "comm_msg"]
     assert 3 in [it["state"].get("value") for it in states[0].values()]
+
+
+def test_a_comm_that_spoke_from_a_subshell_is_heard_where_that_subshell_is_not(session: Session) -> None:
+    session.run("import comm\nc = comm.create_comm(comm_id='c')\nc.on_msg(lambda message: c.send({'echo': 1}))")
+    client = session.runner.client
+    client.control_channel.send(client.session.msg("create_subshell_request"))
+    message = client.session.msg("execute_request", {"code": "c.send({})", "silent": False})
+    message["header"]["subshell_id"] = client.get_control_msg(timeout=DEADLINE)["content"]["subshell_id"]
+    client.shell_channel.send(message)
+    session.runner.result(message["header"]["msg_id"], delta=False)
+    session.hand_over()
+    got = session.ask("comm_msg", {"comm_id": "c", "data": {}})
+    assert [it["content"]["data"] for it in got if it["msg_type"] == "comm_msg"] == [{"echo": 1}]

@@ -24,7 +24,7 @@ from traitlets.config import Config
 
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
-from nbos_kernel.run import debugger
+from nbos_kernel.run import comm_routes, debugger
 from nbos_kernel.run.kernel import Kernel
 from nbos_kernel.stored import stored
 from nbos_kernel.wire.side import Side
@@ -71,6 +71,7 @@ class KernelApp(IPKernelApp):
         # the descriptors by then, that output is lost and the cell never ends.
         outputs: Any = self.iopub_thread
         outputs.schedule(lambda: outputs.schedule(lambda: None))
+        comm_routes.install(self.kernel)
         self.kernel.serve_side(self.side)
         if self.audited:
             self.kernel.audit()
