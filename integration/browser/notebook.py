@@ -13,6 +13,7 @@ import shutil
 import signal
 import sys
 import tempfile
+import time
 from pathlib import Path
 from urllib.parse import quote
 
@@ -31,9 +32,9 @@ FLAGS = [
 NAME = "my plan.ipynb"
 PLOT = "import matplotlib.pyplot as plt\nplt.plot([1, 4, 2])\nplt.show()"
 SLIDER = "import ipywidgets\nslider = ipywidgets.IntSlider(3)\nslider"
-LINES = "import time\nfor line in range(100):\n    print('line', line, flush=True)\n    time.sleep(0.05)"
+LINES = "import time\nfor line in range(100):\n    print('line', line, flush=True)\n    time.sleep(0.025)"
 # It outlasts a reload on a busy machine.
-SLOW_LINES = LINES.replace("0.05", "0.3")
+SLOW_LINES = LINES.replace("0.025", "0.3")
 ALL_LINES = " ".join(f"line {line}" for line in range(100))
 
 
@@ -139,8 +140,10 @@ def loses(page: Page, address: str, token: str) -> None:
     output = cell.locator(".jp-OutputArea-output")
     expect(output).to_contain_text("line 9")
     kill("h1")
+    killed = time.monotonic()
     expect(output).to_have_text(ALL_LINES)
     ended(cell)
+    print(f"all lines and the reply {time.monotonic() - killed:.1f} s after the gateway was killed")
     handle = notebook.cells.nth(2).locator(".noUi-handle")
     handle.focus()
     page.keyboard.press("ArrowRight")

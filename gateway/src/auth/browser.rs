@@ -163,7 +163,8 @@ fn is_page(path: &str) -> bool {
         path.strip_prefix(root)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    path == "/" || below("/doc") || below("/lab") && !below("/lab/api") && !below("/lab/extensions")
+    let pages = ["/doc", "/tree", "/notebooks", "/edit", "/consoles"];
+    path == "/" || pages.into_iter().any(below) || below("/lab") && !below("/lab/api") && !below("/lab/extensions")
 }
 
 fn login(next: &str) -> String {

@@ -5,7 +5,7 @@ use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::Method;
 use actix_web::http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, HOST, HeaderMap, HeaderValue,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, CONTENT_SECURITY_POLICY, HOST, HeaderMap, HeaderValue,
 };
 use actix_web::middleware::Next;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, ResponseError, web};
@@ -14,6 +14,9 @@ use crate::app::App;
 use crate::auth::Need;
 use crate::error::Error;
 use crate::pages::{enter, is_open, protect};
+
+/// jupyter_server's policy for answers of the API: a browser that shows one loads and runs nothing.
+const API_POLICY: &str = "frame-ancestors 'self'; report-uri /api/security/csp-report; default-src 'none'";
 
 /// Stands before every route, the unknown ones too: answers `OPTIONS`, refuses all other requests without a valid token, and adds
 /// the CORS headers.
@@ -33,6 +36,11 @@ pub(crate) async fn guard(
     }
     app.audit.request(response.request(), response.status());
     cors(response.headers_mut(), &app.options.allow_origin);
+    if response.request().path().starts_with("/api/") {
+        response
+            .headers_mut()
+            .insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(API_POLICY));
+    }
     protect(response.headers_mut());
     Ok(response)
 }

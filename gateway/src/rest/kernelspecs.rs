@@ -117,7 +117,7 @@ fn own(app: &App, name: &str, shown: &str) -> Value {
             "language": "python",
             "interrupt_mode": "signal",
             "env": {},
-            "metadata": {"debugger": false},
+            "metadata": {"debugger": true},
         },
         "resources": resources(name, |_| app.options.logos.is_some()),
     })

@@ -15,6 +15,13 @@ pub(super) async fn api() -> HttpResponse {
     HttpResponse::Ok().json(json!({"version": version, "gateway_version": version}))
 }
 
+/// A browser has kept an answer of the API from loading something. Its report has addresses, perhaps with tokens, and is not logged.
+pub(super) async fn policy_report(app: web::Data<App>, payload: web::Payload) -> Result<HttpResponse, Error> {
+    super::body::ignore(payload, &app).await?;
+    tracing::debug!("a browser reports a violation of the content security policy");
+    Ok(HttpResponse::NoContent().finish())
+}
+
 pub(super) async fn status(app: web::Data<App>, caller: Caller) -> HttpResponse {
     let view = app.cluster.view();
     let seen = view

@@ -32,8 +32,8 @@ use crate::state::ReplicaNumber;
 
 pub use actor::spawn;
 pub use handle::ReplicaHandle;
-pub use sleep::Sleepers;
 pub use holders::{Holder, Holders};
+pub use sleep::Sleepers;
 
 /// What every replica of a host shares.
 #[derive(Clone)]
