@@ -33,8 +33,8 @@ NAME = "my plan.ipynb"
 PLOT = "import matplotlib.pyplot as plt\nplt.plot([1, 4, 2])\nplt.show()"
 SLIDER = "import ipywidgets\nslider = ipywidgets.IntSlider(3)\nslider"
 LINES = "import time\nfor line in range(100):\n    print('line', line, flush=True)\n    time.sleep(0.025)"
-# It outlasts a reload on a busy machine.
-SLOW_LINES = LINES.replace("0.025", "0.3")
+# It outlasts a reload on a busy machine, and hurries once the new page has shown it as running.
+SLOW_LINES = "import os\n" + LINES.replace("0.025", "0.02 if line < 10 or os.path.exists('seen') else 1")
 ALL_LINES = " ".join(f"line {line}" for line in range(100))
 
 
@@ -150,6 +150,7 @@ def loses(page: Page, address: str, token: str) -> None:
     notebook.says("print(slider.value)", "6")
     notebook.run("slider.value = 5")
 
+    Path("seen").unlink(missing_ok=True)
     cell = notebook.start(SLOW_LINES)
     expect(cell.locator(".jp-OutputArea-output")).to_contain_text("line 9")
     page.keyboard.press("Control+s")
@@ -160,6 +161,7 @@ def loses(page: Page, address: str, token: str) -> None:
     cell = notebook.cells.nth(number)
     expect(cell.locator(".jp-InputPrompt")).to_have_text("[*]:")
     page.screenshot(path="reloaded.png")
+    Path("seen").touch()
     expect(cell.locator(".jp-OutputArea-output")).to_have_text(ALL_LINES)
     ended(cell)
     page.keyboard.press("Control+s")

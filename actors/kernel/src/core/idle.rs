@@ -63,6 +63,7 @@ impl Core {
 
     fn is_in_use(&self) -> bool {
         let is_awaited = self.clients.has_kept() || self.handovers.are_waiting() || self.gpus.has_reservation();
-        is_awaited || !self.turn.is_idle() || self.log.state().running().is_some() || self.is_at_work()
+        let has_cells = !self.turn.is_idle() || self.beside.runs() || self.log.state().running().is_some();
+        is_awaited || has_cells || self.is_at_work()
     }
 }
