@@ -32,6 +32,11 @@ disks:
     cargo build -p nbos
     NBOS_DISKS=1 cargo nextest run -p nbos-integration -E 'test(t30_failover::) | test(t52_migration::)'
 
+# times of one user's cells beside another user's worst ones, on a cluster under a cap; needs root and cgroups
+worst-cell:
+    cargo build -p nbos
+    NBOS_ROUNDS=15 cargo test -p nbos-integration --test scenarios -- --nocapture one_users_worst_cell
+
 # the fault scenarios with ten runs of the main one, and its figures
 faults:
     cargo build -p nbos

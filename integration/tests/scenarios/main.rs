@@ -48,5 +48,7 @@ mod t60_bad_input;
 mod t65_people;
 mod t66_limits;
 mod t67_sleep;
+mod t62_isolation;
+mod t63_worst_cell;
 mod t70_corpus;
 mod t90_issue_02;

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use nix::unistd::{Group, User};
 
 use crate::cgroup::at;
@@ -26,8 +27,8 @@ impl Accounts {
         let wanted = first + u32::from_le_bytes([a, b, c, d]) % (last - first + 1);
         for uid in (wanted..=last).chain(first..wanted) {
             if self.reserved.contains(&uid)
-                || User::from_uid(uid.into())?.is_some()
-                || Group::from_gid(uid.into())?.is_some()
+                || is_listed(User::from_uid(uid.into()))?
+                || is_listed(Group::from_gid(uid.into()))?
             {
                 continue;
             }
@@ -42,6 +43,15 @@ impl Accounts {
             }
         }
         Err(io::Error::other("every uid of the helper's --uids is taken"))
+    }
+}
+
+/// Some name services tell a missing entry as an error: getpwuid(3).
+fn is_listed<T>(found: nix::Result<Option<T>>) -> io::Result<bool> {
+    match found {
+        Ok(entry) => Ok(entry.is_some()),
+        Err(Errno::ENOENT | Errno::ESRCH) => Ok(false),
+        Err(error) => Err(io::Error::other(format!("the machine's accounts cannot be read: {error}"))),
     }
 }
 

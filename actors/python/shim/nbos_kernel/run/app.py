@@ -67,8 +67,8 @@ class KernelApp(IPKernelApp):
         super().start()
 
     def _ready(self) -> None:
-        # ipykernel opens a socket for a thread when it first sends an output, also for the thread that sends them all. If a cell has used up
-        # the descriptors by then, that output is lost and the cell never ends.
+        # ipykernel opens a socket for a thread when it first sends an output, also for the thread that sends them all. If a cell has used
+        # up the descriptors by then, that output is lost and the cell never ends.
         outputs: Any = self.iopub_thread
         outputs.schedule(lambda: outputs.schedule(lambda: None))
         comm_routes.install(self.kernel)

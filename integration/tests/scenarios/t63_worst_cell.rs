@@ -1,0 +1,130 @@
+//! One user's worst cells beside another user's ordinary ones, on a cluster under a cap. `just worst-cell` measures the times.
+
+use std::time::{Duration, Instant};
+
+use nbos::client::Execute;
+use nbos_integration::{Cells, Walled};
+
+use super::t62_isolation::next;
+
+const LIMITS: &str = "max_processes = 150\n[[users.limits]]\nuser = 'ada'\nmemory = 419430400";
+
+/// Each says when it is at its worst, and goes on until its kernel is deleted.
+const WORST: [(&str, &str); 5] = [
+    (
+        "40 busy processes",
+        "for _ in range(40): subprocess.Popen(['sh', '-c', 'while :; do :; done'])\nworst(); time.sleep(600)",
+    ),
+    (
+        "fork loop",
+        "while True:\n    try: os.posix_spawnp('sleep', ['sleep', '600'], {})\n    except BlockingIOError: worst()",
+    ),
+    (
+        "memory",
+        "while True:\n    if subprocess.run([sys.executable, '-Sc', 'b\"x\" * (1 << 30)']).returncode == -9: worst()",
+    ),
+    ("endless output", "worst()\nwhile True: print('x' * 999)"),
+    (
+        "full disks",
+        "for name in ('/tmp/full', '.full'): assert 'No space' in subprocess.getoutput(f'LC_ALL=C head -c 1G /dev/zero > {name}')\n\
+         worst(); time.sleep(600)",
+    ),
+];
+
+/// The first needs a thread, a process and room for chunks; the second needs the processor alone.
+const ORDINARY: [&str; 2] = [
+    "threading.Thread(target=int).start(); subprocess.run('true', check=True); x = os.urandom(800_000)",
+    "x = sum(range(10_000_000))",
+];
+
+const IMPORTS: &str = "import functools, os, subprocess, sys, threading, time";
+
+/// The median time of each ordinary cell, all of which must succeed.
+async fn work(cells: &mut Cells) -> Vec<Duration> {
+    let rounds = std::env::var("NBOS_ROUNDS").map_or(1, |rounds| rounds.parse().expect("a number"));
+    let mut medians = Vec::new();
+    for code in ORDINARY {
+        let mut times = Vec::new();
+        for _ in 0..rounds {
+            let began = Instant::now();
+            cells.ok(code).await;
+            times.push(began.elapsed());
+        }
+        times.sort_unstable();
+        medians.push(times[rounds / 2]);
+    }
+    medians
+}
+
+#[tokio::test]
+async fn one_users_worst_cell_makes_no_cell_of_another_fail() {
+    let Some(walled) = Walled::start(
+        3,
+        "user",
+        &format!("pool = {{ policy = 'minimum', size = 0 }}\n{LIMITS}"),
+    )
+    .await
+    else {
+        return;
+    };
+    let (ada, bob) = (walled.user("ada").await, walled.user("bob").await);
+    let (his, mut cells) = walled.session(&bob, "python3").await;
+    cells.ok(IMPORTS).await;
+    his.settled().await;
+    let (host, process) = (his.executor().await, cells.value("os.getpid()").await);
+    for (what, code) in WORST {
+        let (hers, mut worst) = walled.session(&ada, "python3").await;
+        worst.ok(IMPORTS).await;
+        hers.settled().await;
+        hers.handover(Some(&host)).await;
+        let alone = work(&mut cells).await;
+        let cell = Execute::new(format!("worst = functools.cache(lambda: display('worst'))\n{code}"));
+        let request = cell.request(worst.connection.session());
+        worst.connection.send(&request).await.expect("sent");
+        next(&mut worst, "display_data").await;
+        let reader = tokio::spawn(async move { while worst.connection.recv().await.is_ok() {} });
+        let beside = work(&mut cells).await;
+        println!("{what}: alone {alone:.0?}, beside it {beside:.0?}");
+        let (new, mut first) = walled.session(&bob, "python3").await;
+        first.ok("pass").await;
+        new.delete().await;
+        hers.delete().await;
+        reader.abort();
+    }
+    assert_eq!(cells.value("os.getpid()").await, process);
+}
+
+/// Runs out of memory; gives the message.
+async fn runs_out(cells: &mut Cells) -> String {
+    cells.ok("x = 'kept'").await;
+    let told = cells.fails("x = [b'x' * (1 << 20) for _ in range(1_000)]").await.evalue;
+    let had = told
+        .split_once("NB0440: it ran out of memory at ")
+        .and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
+    assert!(had.is_some_and(|mib: u32| (150..500).contains(&mib)), "{told}");
+    assert_eq!(cells.value("x").await, "kept");
+    let killed = cells.fails("import os; os.kill(os.getpid(), 9)").await.evalue;
+    assert!(killed.ends_with("(SIGKILL))"), "{killed}");
+    told
+}
+
+#[tokio::test]
+async fn a_cell_beyond_its_users_memory_says_so_and_the_session_goes_on() {
+    let Some(walled) = Walled::start(1, "sandbox", &format!("zygote = false\n{LIMITS}")).await else {
+        return;
+    };
+    let told = runs_out(&mut walled.session(&walled.user("ada").await, "python3").await.1).await;
+    assert!(told.contains("may have 400 MiB"), "{told}");
+}
+
+#[tokio::test]
+async fn so_does_a_cell_beyond_its_hosts_memory_without_isolation() {
+    for keys in ["zygote = true", "zygote = false"] {
+        let Some(walled) = Walled::start(1, "none", keys).await else {
+            return;
+        };
+        walled.cap().limit_memory(Some(400 << 20)).expect("a small host");
+        let told = runs_out(&mut walled.session(&walled.admin(), "python3").await.1).await;
+        assert!(told.contains("its host had no more"), "{told}");
+    }
+}
