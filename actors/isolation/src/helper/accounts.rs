@@ -51,7 +51,9 @@ fn is_listed<T>(found: nix::Result<Option<T>>) -> io::Result<bool> {
     match found {
         Ok(entry) => Ok(entry.is_some()),
         Err(Errno::ENOENT | Errno::ESRCH) => Ok(false),
-        Err(error) => Err(io::Error::other(format!("the machine's accounts cannot be read: {error}"))),
+        Err(error) => Err(io::Error::other(format!(
+            "the machine's accounts cannot be read: {error}"
+        ))),
     }
 }
 
