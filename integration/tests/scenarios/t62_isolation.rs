@@ -67,6 +67,7 @@ pub(crate) async fn next(cells: &mut Cells, kind: &str) -> Value {
             if message.msg_type() == kind {
                 return message.content;
             }
+            assert_ne!(message.msg_type(), "execute_reply", "no {kind}: {}", message.content);
         }
     };
     nbos_integration::within(kind, LONG, found).await
@@ -122,9 +123,15 @@ async fn users_are_apart(walled: &Walled) -> Cells {
             assert_eq!(bob.value(&holds).await, true, "{kernelspec}: {holds}");
         }
         let left = daemon(&mut bob).await;
+        let status = format!("/proc/{left}/status");
+        let parent = format!("PPid:\t{}\n", walled.pid("helper-h1"));
+        assert!(fs::read_to_string(&status).expect("the daemon").contains(&parent));
         is_interrupted(&kernel, &mut bob).await;
         kernel.delete().await;
-        ends("what the kernel left behind", left).await;
+        holds("the daemon ends and is reaped", SHORT, async || {
+            fs::metadata(&status).is_err()
+        })
+        .await;
     }
     ada
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use nbos::client::Execute;
-use nbos_integration::{Cells, Walled};
+use nbos_integration::{Cells, SHORT, Walled, holds};
 
 use super::t62_isolation::next;
 
@@ -90,6 +90,8 @@ async fn one_users_worst_cell_makes_no_cell_of_another_fail() {
         new.delete().await;
         hers.delete().await;
         reader.abort();
+        let is_calm = async || walled.processes().iter().all(|it| it.command.contains("python"));
+        holds("her processes end with her kernel", SHORT, is_calm).await;
     }
     assert_eq!(cells.value("os.getpid()").await, process);
 }

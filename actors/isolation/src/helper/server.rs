@@ -9,9 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::errno::Errno;
+use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::sys::stat::{Mode, umask};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::accounts::Accounts;
@@ -84,8 +87,9 @@ pub fn serve(options: Options) -> Result<(), Error> {
             maximum,
         },
     );
-    let stop = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
-    stop.thread_block().expect("invariant: these signals can be blocked");
+    set_child_subreaper(true).expect("invariant: every process may adopt its orphans");
+    let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGCHLD]);
+    signals.thread_block().expect("invariant: these signals can be blocked");
     dir_of_root(&options.state_dir, 0o700).map_err(Error::Files)?;
     let (listener, _lock) = listen(&options).map_err(Error::Files)?;
     let users = cgroup_of_users(&options.socket).map_err(Error::Cgroups)?;
@@ -101,10 +105,22 @@ pub fn serve(options: Options) -> Result<(), Error> {
     let accepting = Arc::clone(&server);
     std::thread::spawn(move || accepting.accept(&listener));
     tracing::info!(socket = %server.options.socket.display(), uid = server.options.node_uid, "helper started");
-    let _ = stop.wait();
+    while signals.wait() == Ok(Signal::SIGCHLD) {
+        reap_orphans();
+    }
     let _ = fs::remove_file(&server.options.socket);
     server.jobs.close();
     Ok(())
+}
+
+/// A process counts against its user's limit until it is reaped, which the first process of a container may never do. Linux hands orphans to
+/// the main thread; the children of other threads are left to their jobs.
+fn reap_orphans() {
+    // nix reports an end by a real-time signal as an error, after it has reaped the process.
+    while !matches!(
+        waitpid(None, Some(WaitPidFlag::WNOHANG | WaitPidFlag::__WNOTHREAD)),
+        Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD)
+    ) {}
 }
 
 /// An account that could write there could stand in for the helper, or give one user the uid of another.
