@@ -16,7 +16,7 @@ use crate::sim::{Plan, Seeds, Wanted, replay, write};
 /// seed always has the same result. Costs and prices are printed with it; names and values can be taken from there.
 #[derive(Debug, clap::Args)]
 pub(super) struct Sim {
-    /// Trace of any known form, such as a task list or what `nbos trace synth` wrote; `nbos trace show` shows it
+    /// Trace of any known form, such as what `sacct --parsable2`, `nbos usage --records` or `nbos trace synth` wrote; `nbos trace show` shows it
     #[arg(long, value_name = "FILE", required_unless_present = "replay")]
     trace: Option<PathBuf>,
     /// Instead of a trace, a journal that `nbos load --journal` wrote: runs the live policy over what it heard, and compares what it orders.
@@ -38,6 +38,9 @@ pub(super) struct Sim {
         conflicts_with = "jitter"
     )]
     speed: f64,
+    /// For how much of its time each job of the trace computed on its GPUs: an assumption, for accounting such as Slurm's
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
+    busy: Option<u8>,
     /// Policies to try; all of them otherwise
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     policy: Vec<String>,
@@ -95,7 +98,7 @@ impl Sim {
     }
 
     fn simulate(&self, trace: &Path) -> anyhow::Result<ExitCode> {
-        let plan = Plan::new(&self.wanted(trace))?;
+        let plan = Plan::computing(&self.wanted(trace), f64::from(self.busy.unwrap_or(100)) / 100.0)?;
         let sweep = plan.sweep();
         let threads = available_parallelism().map_or(1, usize::from);
         let bar = show::runs(plan.runs());
@@ -105,6 +108,15 @@ impl Sim {
         let json = serde_json::to_value(&reports).context("the reports are no JSON")?;
         self.output
             .print(json, |_: &serde_json::Value| show::simulation(&reports, plan.limited))?;
+        match self.busy {
+            Some(percent) => {
+                eprintln!("assumed: jobs computed for {percent} % of their time, in cells and pauses that are made up")
+            }
+            None if !plan.has_pauses() => eprintln!(
+                "each session is a single job that holds its GPUs throughout, so none can be lent; --busy PERCENT says how much of that time they computed"
+            ),
+            None => {}
+        }
         if let Some(dir) = &self.out {
             write(dir, &outcomes, sweep.active())?;
             eprintln!("wrote {}", dir.display());

@@ -57,6 +57,14 @@ impl Plan {
     /// # Errors
     /// [`Error`], or the trace's own.
     pub fn new(wanted: &Wanted<'_>) -> anyhow::Result<Self> {
+        Self::computing(wanted, 1.0)
+    }
+
+    /// As [`Plan::new`], where the trace's GPUs computed only for this share (0 to 1) of the time for which they were held.
+    ///
+    /// # Errors
+    /// [`Error`], or the trace's own.
+    pub fn computing(wanted: &Wanted<'_>, share: f64) -> anyhow::Result<Self> {
         let start = time("start-min", "minutes", wanted.start_min, 60.0)?;
         let length = wanted
             .hours
@@ -84,6 +92,10 @@ impl Plan {
         let sessions = read(wanted.trace)?;
         let last_min = last_submission(&sessions).as_secs() / 60;
         let end = length.map_or(Duration::MAX, |length| start.saturating_add(length));
+        let sessions = sessions.into_iter().map(|mut session| {
+            session.compute_only(share);
+            session
+        });
         let mut workload = Workload::cut(sessions, Window { start, end });
         if workload.cells() == 0 {
             return Err(Error::NothingToDo { last_min }.into());
@@ -109,6 +121,11 @@ impl Plan {
             times: self.times,
             setting: self.setting,
         }
+    }
+
+    /// Whether any session has a second cell: only between two cells can its GPUs be lent to others.
+    pub fn has_pauses(&self) -> bool {
+        self.workload.cells() > self.workload.sessions()
     }
 
     pub fn runs(&self) -> usize {

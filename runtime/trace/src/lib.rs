@@ -5,6 +5,7 @@
 //! [`read`] takes traces of several forms; [`synth`] makes one that resembles a recorded one, from a seed. Both give [`Session`]s, of which
 //! [`excerpt`] and [`spread`] take a part.
 
+mod busy;
 mod distribution;
 mod error;
 mod event;

@@ -15,8 +15,13 @@ const MAX_BYTES: f64 = (1_u64 << 50) as f64;
 const MAX_CPUS: f64 = 1e6;
 
 pub(super) fn gpus(name: &str, text: &str) -> Result<u32, String> {
-    let gpus = text.parse().ok().filter(|gpus| *gpus <= MAX_GPUS);
+    let gpus = text.parse().ok().and_then(whole).filter(|gpus| *gpus <= MAX_GPUS);
     gpus.ok_or_else(|| format!("{name} is `{}`, not a number from 0 to {MAX_GPUS}", short(text)))
+}
+
+/// Spreadsheets and pandas write `1.0` for 1.
+pub(super) fn whole(number: f64) -> Option<u32> {
+    (f64::from(number as u32) == number).then_some(number as u32)
 }
 
 /// A time, given in units of so many seconds that are called `unit`.
@@ -92,7 +97,7 @@ fn shown(number: f64) -> String {
 }
 
 /// Enough of it to find it again.
-fn short(text: &str) -> String {
+pub(super) fn short(text: &str) -> String {
     match text.char_indices().nth(40) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

@@ -1,10 +1,16 @@
 //! Traces in files, whatever their form.
 
+mod decimals;
 mod events;
+mod fields;
 mod figure;
+mod grants;
+mod leases;
+mod moment;
 mod pods;
 mod rows;
 mod runtimes;
+mod slurm;
 mod source;
 mod tasks;
 mod workload;
@@ -27,6 +33,10 @@ pub use self::tasks::read_tasks;
 /// | a header with `submit_time` | AdobeTrace's task list | a submission earlier than the one before begins the next |
 /// | a header with `creation_time` | pods of Alibaba's GPU trace of 2023 | each pod is one, of a single cell |
 /// | a header with `runtime` | runtimes of Philly's jobs | made up, always the same way |
+/// | a header with `began` | leases, as `nbos usage --records` prints them | each kernel is one |
+/// | a header with `JobID` | Slurm's accounting | each job with GPUs is one on each of its nodes, of a single cell |
+///
+/// A table may have commas, semicolons, tabs or pipes between its columns, and a title above them. A file may be UTF-8 or UTF-16.
 ///
 /// # Errors
 /// [`Error`] names the file, the line where there is one to blame, and what is wrong with it. A line may have 1 MiB, a file 64 GiB, a
@@ -40,11 +50,24 @@ pub fn read(path: &Path) -> Result<Vec<Session>, Error> {
     if start.starts_with('{') {
         return workload::read(source);
     }
-    let rows = Rows::new(source)?;
+    let rows = Rows::new(
+        source,
+        &[
+            "submit_time",
+            "creation_time",
+            "runtime",
+            "began",
+            "JobID",
+            "JobIDRaw",
+            "AllocTRES",
+        ],
+    )?;
     match () {
         () if rows.has("submit_time") => tasks::read(rows),
         () if rows.has("creation_time") => pods::read(rows),
         () if rows.has("runtime") => runtimes::read(rows),
+        () if rows.has("began") => leases::read(rows),
+        () if rows.has("JobID") || rows.has("JobIDRaw") || rows.has("AllocTRES") => slurm::read(rows),
         () => Err(rows.unknown()),
     }
 }

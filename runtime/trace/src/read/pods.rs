@@ -19,7 +19,7 @@ pub(super) fn read(rows: Rows) -> Result<Vec<Session>, Error> {
     let [cpu, memory, share] = asked.map(|name| rows.columns([name]).ok().map(|[column]| (name, column)));
     let mut cells = Vec::new();
     let path = rows.read(|row| {
-        let time = |name: &str, column| figure::time(name, row.text(column), "seconds", 1.0);
+        let time = |name: &str, column| figure::time(name, &row.figure(column), "seconds", 1.0);
         let created = time("creation_time", created)?;
         if row.text(scheduled).is_empty() {
             return Ok(());
@@ -28,9 +28,9 @@ pub(super) fn read(rows: Rows) -> Result<Vec<Session>, Error> {
         let duration = ended
             .checked_sub(began)
             .ok_or_else(|| "deletion_time is before scheduled_time".to_owned())?;
-        let gpus = figure::gpus("num_gpu", row.text(gpus))?;
+        let gpus = figure::gpus("num_gpu", &row.figure(gpus))?;
         let number = |column: Option<(&str, usize)>| match column {
-            Some((name, column)) => figure::optional(name, row.text(column)),
+            Some((name, column)) => figure::optional(name, &row.figure(column)),
             None => Ok(None),
         };
         cells.push(Cell {

@@ -209,7 +209,127 @@ fn what_is_wrong_is_said_with_its_line() {
         let start: String = text.chars().take(200).collect();
         assert_eq!(trace(&text), Err(message.to_owned()), "{start}");
     }
-    assert_eq!(trace(b"runtime\n\xff\n"), Err("T, line 2: not UTF-8".to_owned()));
+    assert_eq!(
+        trace(b"runtime\n\xff\n"),
+        Err("T, line 2: runtime is `ÿ`, not a number of seconds".to_owned())
+    );
+}
+
+const SACCT: &str = "JobID|JobName|Submit|Eligible|Start|End|AllocTRES
+7|lab, \"new\"|2026-01-31T23:00:00|2026-01-31T23:00:00|2026-01-31T23:30:00|2026-02-01T00:30:00|cpu=8,gres/gpu:a100=2,gres/gpu=2,gres/gpumem=4G,node=1
+7.batch|batch|2026-01-31T23:30:00|2026-01-31T23:30:00|2026-01-31T23:30:00|2026-02-01T00:30:00|cpu=8,gres/gpu=2,node=1
+8_1|\"wide|2026-01-31T22:00:00|2026-01-31T23:01:00|2026-01-31T23:02:00|2026-01-31T23:02:10|gres/gpu:a100=8,gres/gpu:v100=7,node=2
+8_[2-9]|waits|2026-01-31T22:00:00|Unknown|Unknown|Unknown|
+9|cancelled|2026-01-31T22:00:00|Unknown|None|2026-01-31T22:10:00|
+10|no gpu|2026-01-31T21:00:00|2026-01-31T21:00:00|2026-01-31T21:00:00|2026-01-31T22:00:00|cpu=1,node=1
+11|runs|2026-02-01T00:00:00|2026-02-01T00:00:00|2026-02-01T00:20:00|Unknown|gres/gpu=1,node=1
+";
+
+const LEASES: &str = "user,kernel,host,gpus,devices,asked,began,ended
+ada,k1,h1,2,0 1,1790000100.5,1790000103.25,1790000113.25
+zoë,k2,h2,1,3,1790000001.5,1790000001.5,1790000061.5
+ada,k1,h3,1,0,1790000000.5,1790000000.75,1790000005.75
+";
+
+/// GPUs, submission and duration of each session's cells, in seconds.
+fn figures(text: impl AsRef<[u8]>) -> Vec<Vec<(u32, f64, f64)>> {
+    let cell = |cell: &Cell| (cell.gpus, cell.submit.as_secs_f64(), cell.duration.as_secs_f64());
+    trace(text)
+        .unwrap()
+        .iter()
+        .map(|session| session.cells.iter().map(cell).collect())
+        .collect()
+}
+
+#[test]
+fn jobs_of_slurm_with_gpus_are_sessions() {
+    let jobs = [
+        [(2, 0.0, 3_600.0)],
+        [(7, 60.0, 10.0)],
+        [(8, 60.0, 10.0)],
+        [(1, 3_600.0, 600.0)],
+    ];
+    assert_eq!(figures(SACCT), jobs);
+    assert_eq!(figures(SACCT.repeat(2)), jobs, "two periods that overlap");
+    assert_eq!(figures(SACCT.replace('\n', "|\n")), jobs, "--parsable");
+    assert_eq!(figures(SACCT.replace("7.batch", "7.0")), jobs);
+    let older = "JobIDRaw|Start|Elapsed|NNodes|AllocGRES\n1.0|1790000000|1-00:00:01|2|gpu:k80:4\n";
+    assert_eq!(figures(older), [[(2, 0.0, 86_401.0)]; 2]);
+    let autumn = "JobID,Start,End,AllocTRES\n1,25.10.2026 02:50,25.10.2026 02:10,\"cpu=1,gres/gpu=4\"\n";
+    assert_eq!(figures(autumn), [[(4, 0.0, 1_200.0)]]);
+}
+
+#[test]
+fn leases_of_a_kernel_are_the_cells_of_a_session() {
+    assert_eq!(
+        figures(LEASES),
+        [vec![(1, 0.0, 5.0), (2, 100.0, 10.0)], vec![(1, 1.0, 60.0)]]
+    );
+}
+
+#[test]
+fn a_table_means_the_same_however_it_was_saved() {
+    let expected = figures(LEASES);
+    for text in [
+        LEASES.replace(',', ";").replace('.', ","),
+        LEASES.replace(',', "\t"),
+        LEASES.replace(',', " | "),
+        LEASES.to_uppercase(),
+        LEASES.replace("1790000100.5", "1.7900001005E+09"),
+        format!("{LEASES}Total,,,4,,,,"),
+        LEASES.replace(",1,", ",1.0,"),
+        LEASES.replace('\n', "\r"),
+        LEASES.replace('\n', "\r\n\r\n,,,,,,,\r\n"),
+        LEASES.replace("ada", "\"Lovelace, \"\"Ada\"\"\nof London\""),
+        LEASES.replace("ada", "\"ada"),
+        format!("\u{feff}{LEASES}"),
+        format!("sep=,\nGPUs; June, 2026\n\n{LEASES}# the end"),
+    ] {
+        assert_eq!(figures(&text), expected, "{text}");
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            assert_eq!(
+                figures(text.encode_utf16().flat_map(order).collect::<Vec<u8>>()),
+                expected,
+                "UTF-16: {text}"
+            );
+        }
+    }
+    assert_eq!(figures(encoding_rs::WINDOWS_1252.encode(LEASES).0), expected);
+    assert_eq!(
+        figures("Num GPU;Submit Time;Duration\n1;1,500;0,5\n"),
+        [[(1, 90.0, 30.0)]]
+    );
+}
+
+#[test]
+fn what_is_ambiguous_or_missing_is_not_guessed() {
+    let tasks = |rows: &str| format!("June\r\n\r\nnum_gpu;submit_time;duration\r\n\r\n{rows}");
+    for (text, message) in [
+        (tasks("1;1,500;2"), "T, line 5: `1,500` may be a fraction or thousands"),
+        (
+            tasks("1;1.500;2,5"),
+            "T, line 5: `1.500` may be a fraction or thousands",
+        ),
+        (tasks("1;1.500;2").replace(';', "|"), "T, line 5: `1.500` may be"),
+        (tasks("1.5;1;2"), "T, line 5: num_gpu is `1.5`"),
+        (tasks("1;\"1\n2\n"), "T, line 5: a quote is not closed"),
+        (
+            LEASES.replace("1790000100.5", "1.79E+09"),
+            "T, line 2: asked is `1.79E+09`",
+        ),
+        (
+            LEASES.replace("1790000113", "1790000013"),
+            "T, line 2: ended is before began",
+        ),
+        (
+            SACCT.replace("2026-02-01T", "01/02/2026 "),
+            "T, line 2: End is `01/02/2026 00:30:00`",
+        ),
+        ("JobID|JobName|State\n1|a|FAILED\n".to_owned(), "--format JobID,Submit,"),
+    ] {
+        let error = trace(&text).unwrap_err();
+        assert!(error.contains(message), "{error}");
+    }
 }
 
 /// Files of every form, which the following test damages.
@@ -223,6 +343,8 @@ fn samples() -> Vec<Vec<u8>> {
     };
     synth(small).write(&mut events).unwrap();
     let others = [
+        SACCT,
+        LEASES,
         "job_id,num_gpu,submit_time,duration\n0,4,2,1\n1,1,1,1\n",
         "name,num_gpu,gpu_milli,creation_time,deletion_time,scheduled_time\na,1,500,7,9,8\nb,0,0,8,9,\n",
         "runtime\n1.0\n2.0\n70000\n",
@@ -237,9 +359,9 @@ proptest! {
 
     #[test]
     fn damaged_files_are_read_or_refused(
-        form in 0_usize..5,
+        form in 0_usize..7,
         changes in prop::collection::vec((any::<prop::sample::Index>(), prop_oneof![
-            prop::sample::select(b"0123456789-.,eE\"{}[]:\n ".to_vec()),
+            prop::sample::select(b"0123456789-.,eE\"{}[]:|;=\r\n ".to_vec()),
             any::<u8>(),
         ]), 1..6),
         length in prop::option::of(any::<prop::sample::Index>()),

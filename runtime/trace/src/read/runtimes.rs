@@ -23,7 +23,7 @@ pub(super) fn read(rows: Rows) -> Result<Vec<Session>, Error> {
     let [runtime] = rows.columns(["runtime"])?;
     let mut runtimes = Vec::new();
     let path = rows.read(|row| {
-        runtimes.push(figure::time("runtime", row.text(runtime), "seconds", 1.0)?);
+        runtimes.push(figure::time("runtime", &row.figure(runtime), "seconds", 1.0)?);
         Ok(())
     })?;
     match runtimes.is_empty() {

@@ -15,7 +15,7 @@ use crate::usage::Usage;
 /// # Errors
 /// [`Error`] names the file, and the line where there is one to blame.
 pub fn read_tasks(path: &Path) -> Result<Vec<Session>, Error> {
-    read(Rows::new(Source::open(path)?)?)
+    read(Rows::new(Source::open(path)?, &["submit_time"])?)
 }
 
 pub(super) fn read(rows: Rows) -> Result<Vec<Session>, Error> {
@@ -23,9 +23,9 @@ pub(super) fn read(rows: Rows) -> Result<Vec<Session>, Error> {
     let (mut sessions, mut cells) = (Vec::new(), Vec::<Cell>::new());
     let path = rows.read(|row| {
         let cell = Cell {
-            gpus: figure::gpus("num_gpu", row.text(gpus))?,
-            submit: figure::time("submit_time", row.text(submit), "minutes", 60.0)?,
-            duration: figure::time("duration", row.text(duration), "minutes", 60.0)?,
+            gpus: figure::gpus("num_gpu", &row.figure(gpus))?,
+            submit: figure::time("submit_time", &row.figure(submit), "minutes", 60.0)?,
+            duration: figure::time("duration", &row.figure(duration), "minutes", 60.0)?,
             usage: Usage::default(),
         };
         if cells.last().is_some_and(|last| cell.submit < last.submit) {
