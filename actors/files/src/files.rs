@@ -257,6 +257,7 @@ impl Files {
 
     /// Brings here what this host is to keep: every chunk is on three hosts, whichever hosts come and go.
     pub async fn keep(&self) {
+        self.clear_shelves().await;
         let (files, hosts) = (self.clone(), (self.0.hosts)());
         let missing = blocking(move || {
             let local = files.0.mesh.local();
@@ -306,6 +307,10 @@ impl Files {
                 tracing::warn!(%error, "objects not dropped");
             }
         }
+    }
+
+    pub(crate) fn register(&self) -> &Register {
+        &self.0.register
     }
 
     pub(crate) fn mesh(&self) -> &Mesh {
@@ -535,6 +540,17 @@ impl Files {
         let index = self.0.register.mirror.read();
         let below = index.below(&self.name(folder));
         below.map(|(name, _)| self.0.names.path(name)).collect()
+    }
+
+    /// The names of the folders that the index has directly in a directory.
+    pub fn folders_in(&self, folder: &Path) -> Vec<Vec<u8>> {
+        let index = self.0.register.mirror.read();
+        let below = index.below(&self.name(folder));
+        let folders = below.filter(|(_, known)| known.entry.kind == Kind::Folder);
+        let paths = folders.map(|(name, _)| self.0.names.path(name));
+        let top = paths.filter(|path| path.parent() == Some(folder));
+        top.filter_map(|path| Some(path.file_name()?.as_encoded_bytes().to_vec()))
+            .collect()
     }
 
     /// Whether the index has a file.

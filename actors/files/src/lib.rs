@@ -20,6 +20,7 @@ mod publish;
 mod register;
 mod registrar;
 mod share;
+mod shelf;
 mod workers;
 
 pub use files::{Files, Hosts};
@@ -28,3 +29,4 @@ pub use machine::Machine;
 pub use publish::{Published, Waits};
 pub use register::Register;
 pub use registrar::{Arguments, Registrar};
+pub use shelf::Shelf;

@@ -138,6 +138,7 @@ async fn connect(listener: &UnixListener, files: &ConnectionFile) -> Result<(Uni
         | Frame::Cuda { .. }
         | Frame::Vacated { .. }
         | Frame::Aside { .. }
+        | Frame::Ask { .. }
         | Frame::Files { .. }
         | Frame::Begun
         | Frame::Pong => return Err("it did not say hello first".to_owned()),

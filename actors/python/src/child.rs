@@ -375,6 +375,11 @@ async fn pump_side(read: tokio::net::unix::OwnedReadHalf, outlet: Outlet, chunks
             Ok(Frame::Cuda { shown }) => ChildEvent::Cuda { shown },
             Ok(Frame::Vacated { indices }) => ChildEvent::Vacated { indices },
             Ok(Frame::Aside { against }) => ChildEvent::Aside { against },
+            // A package's chunks have to be in the store before the question that names them.
+            Ok(Frame::Ask { id, question }) => match taking.finish().await {
+                Ok(()) => ChildEvent::Ask { id, question },
+                Err(why) => return why,
+            },
             Ok(Frame::Files { id, paths }) => ChildEvent::Files { id, paths },
             Ok(Frame::Hello | Frame::Begun | Frame::Pong) => continue,
             Err(error) => return format!("its side channel broke: {error}"),

@@ -7,6 +7,7 @@ use nbos_protocol::{Channel, JupyterMessage, Refusal};
 use serde::Deserialize;
 
 use crate::RawDelta;
+use crate::question::Question;
 
 /// What the Python child does.
 #[derive(Clone, Debug)]
@@ -58,6 +59,10 @@ pub enum ChildEvent {
         id: u64,
         /// Below the directory.
         paths: Vec<PathBuf>,
+    },
+    Ask {
+        id: u64,
+        question: Question,
     },
     /// Copies of the session's memory are off these devices of the host.
     Vacated {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use nbos_objects::BlobId;
 use nbos_protocol::Pinned;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -17,12 +17,16 @@ use crate::buffers::Buffers;
 use crate::change::{Apply, Buffer, CHUNK_BYTES, Captured, Group, RawDelta, RawPinned};
 use crate::chunks::Chunks;
 use crate::event::{GpuUse, Released};
+use crate::question::{Answer, Question};
 
 /// A header names variables and chunks, not their values: 67 bytes a chunk of 4 MiB.
 const MAX_HEADER: u32 = 64 << 20;
 
 /// What a change keeps outside chunks. The shim keeps to 512 KiB; the rest is room for its growth.
 const MAX_BODY: u64 = 64 << 20;
+
+/// What is quoted in the texts of an answer, besides all that is no ASCII.
+const QUOTED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Chunks read ahead of the child.
 const READ_AHEAD: usize = 4;
@@ -76,6 +80,10 @@ enum Header {
         gpu: GpuUse,
     },
     Begun {},
+    Ask {
+        id: u64,
+        question: Question,
+    },
     Files {
         id: u64,
         /// Quoted as in an address, for a path may have any bytes.
@@ -168,6 +176,11 @@ pub enum Order {
         news: Vec<String>,
         again: bool,
     },
+    /// To a question of the process; or why there is none.
+    Answer {
+        need: u64,
+        answer: Result<Answer, String>,
+    },
     /// Another process runs the session's cells. What passes found in these groups is to be reported again when this one does.
     StandBy {
         again: Vec<String>,
@@ -203,6 +216,11 @@ enum OrderHeader<'a> {
         indices: &'a [u32],
     },
     Aside {},
+    Answer {
+        need: u64,
+        why: Option<&'a String>,
+        texts: Vec<String>,
+    },
     Back {
         shown: &'a [String],
     },
@@ -229,6 +247,7 @@ pub(crate) enum Frame {
     Cuda { shown: Vec<String> },
     Vacated { indices: Vec<u32> },
     Aside { against: Option<String> },
+    Ask { id: u64, question: Question },
     Begun,
     Pong,
 }
@@ -309,6 +328,7 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
         Header::Cuda { shown } => Ok(Frame::Cuda { shown }),
         Header::Vacated { indices } => Ok(Frame::Vacated { indices }),
         Header::Aside { against } => Ok(Frame::Aside { against }),
+        Header::Ask { id, question } => Ok(Frame::Ask { id, question }),
         Header::Begun {} => Ok(Frame::Begun),
         Header::Pong {} => Ok(Frame::Pong),
     }
@@ -400,6 +420,14 @@ pub(crate) async fn write<W: AsyncWrite + Unpin>(to: &mut W, order: &Order, chun
         Order::Filed { need, news, again } => {
             let (need, again) = (*need, *again);
             write_header(to, &OrderHeader::Filed { need, news, again }, 0).await?;
+        }
+        Order::Answer { need, answer } => {
+            let texts = answer.iter().flat_map(|answer| &answer.texts);
+            let texts = texts.map(|text| percent_encode(text, QUOTED).to_string()).collect();
+            let (need, why) = (*need, answer.as_ref().err());
+            let body = answer.as_ref().map(|answer| &answer.chunk[..]).unwrap_or_default();
+            write_header(to, &OrderHeader::Answer { need, why, texts }, body.len() as u64).await?;
+            to.write_all(body).await?;
         }
         Order::Touches { id, code, of } => write_header(to, &OrderHeader::Touches { id: *id, code, of }, 0).await?,
         Order::Apply(apply) => {

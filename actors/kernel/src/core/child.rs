@@ -60,6 +60,7 @@ impl Core {
             ChildEvent::Cuda { .. }
             | ChildEvent::Vacated { .. }
             | ChildEvent::Aside { .. }
+            | ChildEvent::Ask { .. }
             | ChildEvent::Files { .. } => {}
             ChildEvent::Exited { why } => self.child_exited(why),
         }

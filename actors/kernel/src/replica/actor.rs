@@ -365,6 +365,9 @@ impl State {
             self.has_entered(*pid);
             self.note_python(Status::Running, None);
         }
+        if let ChildEvent::Ask { id, question } = &event {
+            self.answer_question(*id, question.clone());
+        }
         if let ChildEvent::Files { id, paths } = &event {
             self.publish(*id, paths);
         }

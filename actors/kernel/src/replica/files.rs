@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nbos_files::{Files, Waits};
+use nbos_files::{Files, Shelf, Waits};
 use nbos_protocol::{Channel, JupyterMessage, Pinned};
-use nbos_python::{Captured, ChildEvent, ChildId, Flow, Group, Order, RawDelta, RawPinned};
+use nbos_python::{Answer, Captured, ChildEvent, ChildId, Flow, Group, Order, Question, RawDelta, RawPinned};
 use nbos_supervision::spawn;
 use serde_json::{Value, json};
+use tokio::task::AbortHandle;
 
 use super::actor::State;
 use super::message::Message;
@@ -25,6 +26,10 @@ const MAX_HELD: usize = 1_024;
 pub(super) struct Workplace {
     /// Where the process works.
     folder: Option<PathBuf>,
+    /// The packages of its project.
+    shelf: Option<Shelf>,
+    /// The task that answers its last question.
+    answering: Option<AbortHandle>,
     /// What became of files up to this version of their index is known to the process.
     told: u64,
     /// The newest change of files that this process's cells have named in the log.
@@ -45,13 +50,24 @@ impl Workplace {
 }
 
 impl State {
-    /// A new process works there.
-    pub(super) fn enter(&mut self, folder: Option<&Path>) {
+    /// A new process works there, with the packages of this environment.
+    pub(super) fn enter(&mut self, folder: Option<&Path>, environment: Option<&Path>) {
         self.workplace = Workplace {
             folder: folder.map(Path::to_owned),
+            shelf: folder
+                .zip(environment)
+                .and_then(|(folder, environment)| self.shelf(folder, environment)),
             told: self.services.files.as_ref().map_or(0, Files::version),
             ..Workplace::default()
         };
+    }
+
+    /// A session in a directory of its own has none: no other kernel could use it.
+    fn shelf(&self, folder: &Path, environment: &Path) -> Option<Shelf> {
+        let (options, files) = (&self.services.options, self.services.files.as_ref()?);
+        let below = &options.environments.as_ref()?.below;
+        let is_own = folder.ends_with(self.identity.kernel.to_string());
+        (!is_own).then(|| files.shelf(environment.strip_prefix(below).unwrap_or(environment)))
     }
 
     /// The process is up.
@@ -107,7 +123,8 @@ impl State {
     fn begin(&mut self, files: &Files, folder: &Path, mut cell: JupyterMessage) {
         let news = files.news(folder, self.workplace.told);
         self.workplace.told = files.version();
-        if !news.is_empty() {
+        let packages = self.workplace.shelf.as_ref().and_then(Shelf::visit);
+        if !news.is_empty() || packages.is_some() {
             let mut metadata = serde_json::from_slice::<Value>(&cell.metadata).unwrap_or_default();
             if !metadata.is_object() {
                 metadata = json!({});
@@ -116,6 +133,7 @@ impl State {
                 metadata["nbos"] = json!({});
             }
             metadata["nbos"]["files"] = json!(news);
+            metadata["nbos"]["packages"] = json!(packages);
             cell.metadata = metadata.to_string().into();
         }
         files.writes(&self.identity.kernel.to_string(), true);
@@ -131,20 +149,61 @@ impl State {
             return self.order(answer(Vec::new(), false));
         };
         let paths = paths.iter().map(|path| folder.join(path)).collect();
-        let (chunks, myself) = (self.chunks.clone(), self.myself.clone());
-        let waits: Waits = Arc::new(move |failure| {
-            let flow = Flow {
-                id: number,
-                event: ChildEvent::ChunkWaits(failure),
-                permit: None,
-            };
-            let _ = myself.cast(Message::Child(flow));
-        });
+        let (chunks, waits) = (self.chunks.clone(), self.waits(number));
         spawn(async move {
             let published = files.publish(&folder, paths, &chunks, &waits).await;
             // A closed channel means that the process is gone.
             let _ = orders.send(answer(published.news, published.again)).await;
         });
+    }
+
+    /// A process waits for one answer at a time, so a question ends the work on the one before.
+    pub(super) fn answer_question(&mut self, need: u64, question: Question) {
+        let Some(child) = &self.child else { return };
+        let (orders, waits) = (child.orders(), self.waits(child.id));
+        let (files, shelf, chunks) = (self.files(), self.workplace.shelf.clone(), self.chunks.clone());
+        let answering = spawn(async move {
+            let texts = |texts| {
+                Ok(Answer {
+                    texts,
+                    ..Answer::default()
+                })
+            };
+            let answer = match (question, shelf) {
+                (Question::Folders, _) => texts(
+                    files
+                        .map(|(files, folder)| files.folders_in(&folder))
+                        .unwrap_or_default(),
+                ),
+                (_, None) => Ok(Answer::default()),
+                (Question::Labels, Some(shelf)) => texts(shelf.labels()),
+                (Question::Chunk { name }, Some(shelf)) => shelf.chunk(&name).await.map(|chunk| Answer {
+                    chunk,
+                    ..Answer::default()
+                }),
+                (Question::Shelving(package), Some(shelf)) => {
+                    shelf.put(package, &chunks, &waits).await.map(|()| Answer::default())
+                }
+            };
+            // A closed channel means that the process is gone.
+            let _ = orders.send(Order::Answer { need, answer }).await;
+        });
+        if let Some(before) = self.workplace.answering.replace(answering.abort_handle()) {
+            before.abort();
+        }
+    }
+
+    /// Tells the cell of this process what its chunks wait for.
+    fn waits(&self, id: ChildId) -> Waits {
+        let myself = self.myself.clone();
+        Arc::new(move |failure| {
+            let flow = Flow {
+                id,
+                event: ChildEvent::ChunkWaits(failure),
+                permit: None,
+            };
+            let _ = myself.cast(Message::Child(flow));
+        })
     }
 
     /// Completes a change by what the process does not know: the files that stay on a host, like variables that cannot leave their process; and

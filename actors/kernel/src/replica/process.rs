@@ -119,7 +119,7 @@ impl State {
         let cwd = self.working_dir();
         let owner = Owner::of(&self.identity.spec, cwd.as_deref());
         let env = self.variables(cwd.as_deref(), &owner);
-        self.enter(cwd.as_deref());
+        self.enter(cwd.as_deref(), env.get("NBOS_ENVIRONMENT").map(Path::new));
         let start = Start {
             id,
             pythons: self.services.pythons.clone(),

@@ -20,11 +20,11 @@ The folders. Each imports from those above it only; a test compares the imports 
 - ``project/``   the files that cells write, where hosts have disks of their own
   - ``directory``        what changed below the working directory, and what came from elsewhere
   - ``tree``             one look at all that is there; ``watch``  which files have changed, beside many
-  - ``record``           how a file travels; ``receive``  how it gets to its place; ``place``  whether two hosts see the same directory
 - ``packages/``  what notebooks install, which belongs to their project
   - ``environment``      the virtual environment over the cluster's, and how a process takes it on; ``installed``  what is in it
   - ``script``           what a notebook's first cell says that it needs; ``renewal``  the packages of a project after a change of Python
   - ``baggage``          takes them to other hosts; ``parcel``  how one travels; ``notes``  what the kernels of a host know of them
+  - ``shelf``            those that the cluster keeps for new kernels of the project
 - ``objects/``   what is known of a single object
   - ``kind``             the protocol for a kind of object: what hangs from it, how it travels, what the audit compares
   - ``digests``          helpers for the latter

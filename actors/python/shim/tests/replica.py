@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar
-from urllib.parse import unquote_to_bytes
+from urllib.parse import quote, unquote_to_bytes
 
 import zmq
 from blake3 import blake3
@@ -230,6 +230,9 @@ class Child:
         self.cuda: list[list[str]] = []
         # Files that the process has told of.
         self.files: list[str] = []
+        # What the cluster has of its project: folders, and packages by name.
+        self.folders: list[str] = []
+        self.shelf: dict[str, dict[str, Any]] = {}
 
     def ready(self) -> Child:
         if self.client is None:
@@ -272,10 +275,20 @@ class Child:
             elif header["t"] == "files":
                 self.files += [os.fsdecode(unquote_to_bytes(path)) for path in header["paths"]]
                 self.send({"t": "filed", "need": header["id"], "news": [], "again": False})
+            elif header["t"] == "ask":
+                self._answer(header["id"], header["question"])
             elif header["t"] == "cuda":
                 self.cuda.append(header["shown"])
             else:
                 return header, body
+
+    def _answer(self, need: int, question: dict[str, Any]) -> None:
+        if question["for"] == "shelving":
+            assert all(len(Store.chunks[name]) == size for name, size in question["chunks"])
+            self.shelf[question["name"]] = max(self.shelf.get(question["name"], question), question, key=lambda it: it["when"])
+        texts = {"folders": self.folders, "labels": [it["label"] for it in self.shelf.values()]}.get(question["for"], [])
+        chunk = Store.chunks[question["name"]] if question["for"] == "chunk" else b""
+        self.send({"t": "answer", "need": need, "why": None, "texts": [quote(text) for text in texts]}, chunk)
 
     def _send_packed(self, header: dict[str, Any]) -> None:
         (key,) = header["keys"]

@@ -48,7 +48,6 @@ STEPS = {
     "names": [("open(b'caf\\xe9 %\\n', 'wb').write(b'latin')", {"caf\udce9 %\n"})],
     "shell": [("!echo one > s.txt && mkdir d && touch d/e", {"s.txt", "d", "d/e"})],
     "hidden": [("!mkdir -p .git env __pycache__ sub/.ipynb_checkpoints && touch .git/x .env env/pyvenv.cfg env/lib __pycache__/m sub/.ipynb_checkpoints/n sub/file a.kept-1", {"sub", "sub/file"})],
-    "no_files": [("import os, socket\nos.mkfifo('pipe')\ns = socket.socket(socket.AF_UNIX)\ns.bind('sock')\nopen('f', 'w').write('x')\ns.close()", {"f"})],
 }
 
 
@@ -99,6 +98,22 @@ def test_a_home_directory_is_not_swept_up(tmp_path: Path) -> None:
     assert host.run(code) == {"a", "new", "new/b"}
     assert host.run("open('new/c', 'w').write('x')") == {"new/c"}
     host.child.end()
+
+
+def test_in_a_home_directory_folders_of_other_hosts_are_looked_at(tmp_path: Path) -> None:
+    for folder in ("photos", "runs/7"):
+        (tmp_path / folder).mkdir(parents=True)
+        (tmp_path / folder / "old").write_text("1")
+    host = Host(tmp_path, HOME=str(tmp_path))
+    host.child.folders = ["runs"]
+    assert host.run("!touch photos/new runs/7/new") == {"runs/7/new"}
+    host.child.end()
+
+
+def test_what_is_no_file_is_said_once(host: Host) -> None:
+    assert "f" in host.run("import os, socket\nos.mkfifo('pipe')\nsocket.socket(socket.AF_UNIX).bind('sock')\nopen('f', 'w').write('x')")
+    assert "'pipe' stays on this host: it is a pipe" in host.result.stderr and "'sock' stays on this host: it is a socket" in host.result.stderr
+    assert host.run("open('f', 'a').write('x')") == {"f"} and host.result.stderr == ""
 
 
 def test_all_is_found_beside_many_files(tmp_path: Path) -> None:

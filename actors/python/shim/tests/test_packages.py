@@ -66,6 +66,7 @@ class Hosts:
 
     def __init__(self, root: Path) -> None:
         self.root = root
+        self.shelf: dict[str, dict[str, object]] = {}
         self.manifests: dict[str, Manifest] = {}
         self.children: dict[tuple[str, str], Child] = {}
 
@@ -77,6 +78,7 @@ class Hosts:
         if (host, session) not in self.children:
             (self.root / host).mkdir(exist_ok=True)
             child = self.children[host, session] = start(self.environment(host), host, NBOS_ENVIRONMENT_TRAVELS="1")
+            child.shelf = self.shelf
             if manifest.groups:
                 assert manifest.restore(child) == []
                 manifest._followed[host] = len(manifest._frames)
@@ -194,6 +196,14 @@ def test_a_new_session_of_the_project_takes_along_what_it_finds(hosts: Hosts, tm
     assert hosts.run("h4", "print(hello.VERSION)", session="b").text == "1.0\n"
     # Nothing is left to be found.
     assert not any(delta["groups"] for delta, _ in hosts.manifests["b"].barrier(hosts.child("h4", "b")))
+
+
+def test_a_standby_has_what_another_session_installed_before_it_imports_it(hosts: Hosts, tmp_path: Path) -> None:
+    hosts.run("h1", f"{PIP} {hello(tmp_path, '1.0', **{'hello/large.bin': os.urandom(9_000_000)})}")
+    hosts.run("h1", "import hello\ng = hello.Greeting()", session="b")
+    assert not any("@package" in key for key in hosts.manifests["b"].groups)
+    assert hosts.run("h4", "print(g.text)", session="b").text == "hello 1.0\n"
+    assert installed(hosts.environment("h4")) == installed(hosts.environment("h1"))
 
 
 def test_the_later_installation_counts_for_the_whole_project(hosts: Hosts, tmp_path: Path) -> None:

@@ -106,6 +106,8 @@ class Apply:
         deferred, failures = self._session.deferred, list[Failure]()
         try:
             self._session.packages.take(parts, lambda key, error: failures.append(Failure(parts[key][0], error)))
+            if any(key.startswith(imports.KEY_PREFIX) for key in parts):
+                self._session.packages.restock()  # another session of the project may have installed what this one imports
         except Exception as error:  # noqa: BLE001 - a damaged environment must not cost the session
             failures += [Failure(group, error) for key, (group, _) in parts.items() if key.startswith(PACKAGE)]
         if header["need"] is None and not (parts and deferred.knows(parts)):

@@ -2,6 +2,7 @@
 
 Kernels of a project share its environment on each host, and each session takes along what it finds there. Of two sessions
 that install different versions the later one counts, on every host. A process that runs keeps the modules that it has imported.
+What a session takes along is on the project's shelf too, for kernels on other hosts and for later ones.
 
 Only clusters whose hosts are separate machines have this (`Environment.travels`). Elsewhere nothing is looked at.
 """
@@ -26,6 +27,8 @@ from nbos_kernel.packages.environment import Environment
 from nbos_kernel.packages.installed import Stamp, files, is_record, records, scan, version
 from nbos_kernel.packages.notes import Note, Notes
 from nbos_kernel.packages.parcel import KEY_PREFIX, Parcel, Unpacking
+from nbos_kernel.packages.renewal import requirement
+from nbos_kernel.packages.shelf import Shelf, Stock
 from nbos_kernel.wire.chunks import Chunks
 from nbos_kernel.wire.delta import Delta, pack
 from nbos_kernel.wire.streams import Body
@@ -60,6 +63,10 @@ class Baggage:
         self._chunks = chunks
         # Asks the replica for a group that is sent on request only.
         self.fetch: Callable[[str, float], Body]
+        self.shelf = Shelf()
+        # The version of the shelf, as the replica names it with each cell, and as it was when it was last read.
+        self.shelved: object = None
+        self._restocked: object = None
         self._environment: Environment | None = None
         self._notes: Notes
         self._python = f"{sys.implementation.cache_tag} {sysconfig.get_platform()}"
@@ -85,6 +92,10 @@ class Baggage:
         """A cell is about to run: what is there now is not its work."""
         if self._environment is None:
             return
+        if self.shelved != self._restocked:
+            with suppress(Exception):  # a damaged environment must not cost the session; the next cell tries again
+                self.restock()
+                self._restocked = self.shelved
         if self._lacking:
             self._try_again(self._environment)
         self._look(self._environment)
@@ -133,12 +144,17 @@ class Baggage:
                 self._unsent.discard(name)
                 continue
             self._unsent.add(name)  # until it is done: it may be interrupted
-            made = self._gone(name, known) if stamp is None else self._send(here, delta, name, stamp)
+            stock: Stock = []
+            made = self._gone(name, known) if stamp is None else self._send(here, delta, name, stamp, stock)
             if made is not None:
                 # Clocks of hosts differ: what a session does later is later.
                 earlier = max(known.when if known is not None else 0, note.when if note is not None else 0)
                 own = note is not None and note.stamp == stamp and note.digest == made.digest
                 made = replace(made, when=earlier if own else max(time.time_ns(), earlier + 1))
+                try:
+                    self.shelf.put(made, stock)
+                except OSError as error:
+                    news.append(f"NB0916: the change of package '{name}' stays on the hosts of this session: {error}")
                 self._add(delta, made)
                 with suppress(OSError), self._notes.lock():
                     self._notes.write({name: Note(stamp, made.when, made.digest)})
@@ -150,16 +166,16 @@ class Baggage:
     def _gone(self, name: str, known: Parcel | None) -> Parcel | None:
         return None if known is not None and known.kind == "gone" else Parcel(name, "gone")
 
-    def _send(self, here: Environment, delta: Delta, name: str, stamp: Stamp) -> Parcel:
-        made = Parcel(name, "here", version(stamp), python=self._python)
+    def _send(self, here: Environment, delta: Delta, name: str, stamp: Stamp, stock: Stock) -> Parcel:
+        made = Parcel(name, "here", version(stamp), python=self._python, requirement=requirement(here, name, stamp))
         try:
             paths = files(here, stamp)
             made = replace(made, size=parcel.size(here, paths))
-            return self._send_files(here, delta, made, stamp, paths)
+            return self._send_files(here, delta, made, stamp, paths, stock)
         except (OSError, csv.Error) as error:
             return replace(made, kind="stays", digest=repr(stamp), why=f"its files cannot be read: {error}")
 
-    def _send_files(self, here: Environment, delta: Delta, made: Parcel, stamp: Stamp, paths: list[str]) -> Parcel:
+    def _send_files(self, here: Environment, delta: Delta, made: Parcel, stamp: Stamp, paths: list[str], stock: Stock) -> Parcel:
         name = made.name
         others = sum(it.size for it in self._known.values() if it.name != name and it.kind == "here")
         if made.size > MAX_PACKAGE:
@@ -170,6 +186,7 @@ class Baggage:
             return replace(made, kind="stays", digest=repr(stamp), why=why)
         digest, parts = parcel.read(here, paths, self._chunks)
         made = replace(made, digest=digest, parts=len(parts))
+        stock += [[self._chunks.put(b"".join(payload.inline())), *layouts] for payload, layouts in parts]
         known = self._known.get(name)
         if known is None or known.digest != digest:
             for key, (payload, layouts) in zip(made.part_keys, parts):
@@ -193,6 +210,16 @@ class Baggage:
             return
         self._known.update({it.name: it for it in parcels})
         self._put_all(here, parcels, failed)
+
+    def restock(self) -> None:
+        """Install and uninstall what other sessions of the project have."""
+        if self._environment is not None and (news := self.shelf.news()):
+            self._put_all(self._environment, news, lambda _key, _error: None)
+
+    def of_other_pythons(self) -> dict[str, str]:
+        """Requirements of the packages that this host lacks because they were installed for another Python."""
+        lacking = [lack.parcel for lack in self._lacking.values() if lack.parcel.kind == "here"]
+        return {it.name: it.requirement or f"{it.name}=={it.version}" for it in lacking if it.python != self._python}
 
     def _put_all(self, here: Environment, parcels: Iterable[Parcel], failed: Callable[[str, Exception], None]) -> None:
         seen, notes = scan(here), self._notes.read()
@@ -218,7 +245,7 @@ class Baggage:
     def _is_wanted(self, it: Parcel, stamp: Stamp | None, note: Note | None) -> bool:
         """Whether this host is to be changed: not when it has the package already, and not when what it has is newer."""
         self._lacking.pop(it.name, None)
-        if it.kind == "stays":
+        if it.kind == "stays" or (it.kind == "here" and it.python != self._python):
             return stamp is None or version(stamp) != it.version
         if note is not None and note.stamp == stamp:
             return note.digest != it.digest and note.when <= it.when
@@ -234,10 +261,13 @@ class Baggage:
             raise OSError("its disk is full")
         with tempfile.TemporaryDirectory(prefix=_DRAFTS, dir=here.root) as folder:
             unpacking = Unpacking(here, folder)
-            for key in it.part_keys:
-                unpacking.add(self.fetch(key, end))
+            is_own = self._known.get(it.name) == it or not self.shelf.has(it)
+            for part in (self.fetch(key, end) for key in it.part_keys) if is_own else self.shelf.parts(it, end):
+                unpacking.add(part)
             with self._notes.lock():
-                self._exchange(here, it, unpacking)
+                # Kernels of a project that start together all bring it; a second exchange would disturb the first one's imports.
+                if self._is_wanted(it, scan(here).get(it.name), self._notes.read().get(it.name)):
+                    self._exchange(here, it, unpacking)
 
     def _exchange(self, here: Environment, it: Parcel, unpacking: Unpacking) -> None:
         """The old version's files for the new one's. Its record goes first and comes last: cut off between, it counts as not installed."""

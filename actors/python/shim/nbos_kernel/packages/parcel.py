@@ -45,6 +45,8 @@ class Parcel:
     # For which Python it was installed.
     python: str = ""
     why: str = ""
+    # What pip is given to install it for another Python.
+    requirement: str = ""
 
     @property
     def key(self) -> str:
@@ -59,7 +61,10 @@ class Parcel:
 
 
 def unpack(body: Body) -> Parcel:
-    given = pickle.loads(body.open()[0].read())
+    return described(pickle.loads(body.open()[0].read()))
+
+
+def described(given: dict[str, Any]) -> Parcel:
     known: dict[str, Any] = {field.name: given[field.name] for field in fields(Parcel) if field.name in given}
     return Parcel(**known)
 

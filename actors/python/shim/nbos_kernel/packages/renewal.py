@@ -21,18 +21,21 @@ from nbos_kernel.packages.notes import Notes
 _DONE = ".nbos-renewed"
 
 
-def take_over() -> bool:
-    """Before a process's first cell: install what is missing, with the cell's output as the place for progress. Whether anything was."""
+def take_over(elsewhere: dict[str, str]) -> bool:
+    """Before a process's first cell: install what is missing, with the cell's output as the place for progress. Whether anything was.
+    `elsewhere` has the requirement of each package that other hosts have for another Python."""
     here = environment.current()
     if here is None or os.path.exists(os.path.join(here.site, _DONE)):
         return False
     earlier = _earlier(here)
-    packages = [] if scan(here) else _packages(earlier) if earlier is not None else []
+    found = scan(here)
+    wanted = {**(_packages(earlier) if earlier is not None and not found else {}), **elsewhere}
+    packages = [wanted[name] for name in sorted(wanted) if name not in found]
     if packages:
         with Notes(here).lock():
-            if scan(here):
+            if scan(here) != found:
                 return True  # another kernel of the project was faster
-            before = os.path.basename(os.path.dirname(earlier.site if earlier is not None else ""))
+            before = os.path.basename(os.path.dirname(earlier.site)) if earlier is not None else "another Python"
             print(
                 f"this project's packages are for {before}; installing them for Python {sys.version_info[0]}.{sys.version_info[1]}",
                 flush=True,
@@ -50,11 +53,11 @@ def _earlier(here: Environment) -> Environment | None:
     return next((it for it in found if scan(it)), None)
 
 
-def _packages(earlier: Environment) -> list[str]:
-    return [_requirement(earlier, name, stamp) for name, stamp in sorted(scan(earlier).items())]
+def _packages(earlier: Environment) -> dict[str, str]:
+    return {name: requirement(earlier, name, stamp) for name, stamp in scan(earlier).items()}
 
 
-def _requirement(earlier: Environment, name: str, stamp: Stamp) -> str:
+def requirement(earlier: Environment, name: str, stamp: Stamp) -> str:
     """The same version, from where it came."""
     with (
         suppress(OSError, ValueError, KeyError),

@@ -16,8 +16,9 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from nbos_kernel.project.tree import FOLDER, MAX_FILES, Check, Stat, Tree, facts, look
+from nbos_kernel.project.tree import FOLDER, MAX_FILES, Check, Stat, Tree, facts, look, why_it_stays
 from nbos_kernel.project.watch import Watch
+from nbos_kernel.wire.questions import Ask, unanswered
 
 # A look at so many files takes 0.1 ms, and each cell takes two.
 FEW = 10
@@ -25,6 +26,8 @@ FEW = 10
 _FILE_CLOCK = 5
 # Longest tick of that clock (s); a server's clock may differ by more, and is not waited for.
 _TICK = 0.02
+# Sockets, devices and the like that one cell is told of.
+_MOST_NAMED = 5
 
 # Has other hosts take in the files at these paths. Returns what the user is to be told, and whether they have to be sent again.
 Publish = Callable[[list[str]], tuple[list[str], bool]]
@@ -33,10 +36,11 @@ Publish = Callable[[list[str]], tuple[list[str], bool]]
 class Project:
     def __init__(self) -> None:
         self.publish: Publish = lambda _paths: ([], False)
+        self.ask: Ask = unanswered
         self._root: int | None = None
         # Its device and inode, and the path by which it was opened.
         self._identity, self._path = (0, 0), ""
-        # In a home directory and above only what lies there directly, and what the session has made.
+        # In a home directory and above only what lies there directly, and the folders that cells have made, on any host.
         self._shallow = False
         self._made: set[str] = set()
         # What was below the directory at the last look; None when another host has run cells since.
@@ -92,6 +96,8 @@ class Project:
     def before(self) -> None:
         """A cell is about to run."""
         if self._seen is None and (root := self._held()) is not None:
+            if self._shallow:
+                self._made.update(map(os.fsdecode, self.ask({"for": "folders"}).texts))
             self._since, self._complete = time.clock_gettime_ns(_FILE_CLOCK), True
             self._seen = self._look(root, _go_on)
 
@@ -109,6 +115,9 @@ class Project:
             for path in changed:
                 if seen.get(path, ())[:3] == now[path][:3]:
                     self._tell_apart(root, now, path)
+            staying = [(path, why) for path in changed if (why := why_it_stays(root, path, now[path]))]
+            for path, why in staying[:_MOST_NAMED]:
+                self._tell(f"NB0914: {path!r} stays on this host: {why}")
             changed += [path for path in seen if path not in now and self._is_gone(root, path)]
         self._unsent = set(changed)
         if changed:
@@ -128,7 +137,7 @@ class Project:
             found = os.lstat(path, dir_fd=root)
             if stat.S_ISREG(found.st_mode):
                 os.utime(path, ns=(found.st_atime_ns, found.st_mtime_ns + 1), dir_fd=root, follow_symlinks=False)
-                now[path] = facts(os.lstat(path, dir_fd=root)) or now[path]
+                now[path] = facts(os.lstat(path, dir_fd=root))
 
     def _learn(self, seen: Tree, path: str, found: Stat | None) -> None:
         if found is None:
@@ -172,8 +181,7 @@ class Project:
         for path in paths:
             now.pop(path, None)
             with suppress(OSError):
-                if (found := facts(os.lstat(path, dir_fd=root))) is not None:
-                    now[path] = found
+                now[path] = facts(os.lstat(path, dir_fd=root))
         return now if len(now) <= MAX_FILES else self._look(root, _go_on)
 
     def _enter(self, opened: int, folder: str) -> None:
@@ -193,16 +201,17 @@ class Project:
         return self._complete or path in seen or found[3] > self._since
 
     def _enters(self, folder: str) -> bool:
-        return not self._shallow or folder in self._made or (self._seen is not None and folder not in self._seen)
+        return not self._shallow or folder.partition("/")[0] in self._made or (self._seen is not None and folder not in self._seen)
 
     def _is_gone(self, root: int, path: str) -> bool:
         """It may also be out of sight: behind more files than are looked at, or in a directory that cannot be read now."""
         try:
-            return facts(os.lstat(path, dir_fd=root)) is None
+            os.lstat(path, dir_fd=root)
         except (FileNotFoundError, NotADirectoryError):
             return True
         except OSError:
-            return False
+            pass
+        return False
 
     def _tell(self, text: str) -> None:
         if text not in self._told:

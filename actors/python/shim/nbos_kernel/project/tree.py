@@ -18,21 +18,27 @@ KEPT = ".kept-"
 ENVIRONMENT = "pyvenv.cfg"
 FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
-# Mode, size, times of the last change of the content and of anything (ns), and inode. Of directories only the mode and inode count.
+# Mode, size, times of the last change of the content and of anything (ns), and inode. Of all but files and links only the mode and inode count.
 Stat = tuple[int, int, int, int, int]
 Tree = dict[str, Stat]
 Check = Callable[[], None]
 _BETWEEN_CHECKS = 200
+_SPECIAL = {stat.S_IFSOCK: "it is a socket", stat.S_IFIFO: "it is a pipe", stat.S_IFCHR: "it is a device", stat.S_IFBLK: "it is a device"}
 
 
-def facts(found: os.stat_result) -> Stat | None:
-    """What tells a change of an entry; None for devices, sockets and pipes, which stay on their host."""
-    kind = stat.S_IFMT(found.st_mode)
-    if kind == stat.S_IFDIR:
-        return (found.st_mode, 0, 0, 0, found.st_ino)
-    if kind in (stat.S_IFREG, stat.S_IFLNK):
+def facts(found: os.stat_result) -> Stat:
+    """What tells a change of an entry."""
+    if stat.S_IFMT(found.st_mode) in (stat.S_IFREG, stat.S_IFLNK):
         return (found.st_mode, found.st_size, found.st_mtime_ns, found.st_ctime_ns, found.st_ino)
-    return None
+    return (found.st_mode, 0, 0, 0, found.st_ino)
+
+
+def why_it_stays(root: int, path: str, found: Stat) -> str | None:
+    """For what no other host can have, whatever its size."""
+    kind = stat.S_IFMT(found[0])
+    if kind == stat.S_IFDIR and not os.access(path, os.R_OK | os.X_OK, dir_fd=root) and os.access(path, os.F_OK, dir_fd=root):
+        return "what is in it cannot be read"
+    return _SPECIAL.get(kind)
 
 
 def is_left_out(name: str) -> bool:
@@ -79,9 +85,8 @@ def _read(root: int, folder: str, most: int, enter: Callable[[int, str], None], 
                     found = entry.stat(follow_symlinks=False)
                 except OSError:
                     continue
-                seen = facts(found)
-                if seen is not None and found.st_dev == device:
-                    inside[f"{folder}/{name}" if folder else name] = seen
+                if found.st_dev == device:
+                    inside[f"{folder}/{name}" if folder else name] = facts(found)
                     if len(inside) >= most:
                         break
                     if len(inside) % _BETWEEN_CHECKS == 0:

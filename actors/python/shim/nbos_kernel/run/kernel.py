@@ -45,6 +45,7 @@ from nbos_kernel.run.shell import ZMQInteractiveShell
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.run.turns import TurnKernel
 from nbos_kernel.stored import stored
+from nbos_kernel.wire import questions, told
 from nbos_kernel.wire.chunks import Interrupted
 from nbos_kernel.wire.delta import Delta
 from nbos_kernel.wire.side import EXIT_PROTOCOL, Side
@@ -113,6 +114,7 @@ class Kernel(TurnKernel):
         self._state.chunks.send = side.send_chunk
         self._state.packages.fetch = self._fetch
         self._state.project.publish = self._publish
+        self._state.project.ask = self._state.packages.shelf.ask = self._inquire
         self._capture.ready()
         side.listen(self._on_frame)
 
@@ -184,7 +186,7 @@ class Kernel(TurnKernel):
         installed = False
         if is_first:
             with suppress(OSError):  # another kernel of the project is still at it
-                installed = renewal.take_over()
+                installed = renewal.take_over(self._state.packages.of_other_pythons())
         if wanted is not None:
             installed |= script.provide(wanted)
         if installed:
@@ -218,13 +220,22 @@ class Kernel(TurnKernel):
 
     def _publish(self, paths: list[str]) -> tuple[list[str], bool]:
         """Have the replica bring files to other hosts. Returns what the user is to be told, and whether they have to be sent again."""
+        header, _ = self._call({"t": "files", "paths": [quote_from_bytes(os.fsencode(path)) for path in paths]})
+        return header["news"], header["again"]
+
+    def _inquire(self, question: dict[str, Any]) -> questions.Answer:
+        header, (body,) = self._call({"t": "ask", "question": question})
+        return questions.read(header, body.inline)
+
+    def _call(self, header: dict[str, Any]) -> tuple[dict[str, Any], list[Body]]:
+        """The replica has a deadline for each of these requests, and answers in any case."""
         assert self._side is not None
         self._needs += 1
         need = self._needs
-        self._side.send({"t": "files", "id": need, "paths": [quote_from_bytes(os.fsencode(path)) for path in paths]})
+        self._side.send({**header, "id": need})
         while (frame := self._answer(need, time.monotonic() + _LOOK_EVERY)) is None:
             self._state.chunks.check()
-        return frame[0]["news"], frame[0]["again"]
+        return frame
 
     def _ask(self, keys: list[str]) -> int:
         assert self._side is not None
@@ -277,9 +288,10 @@ class Kernel(TurnKernel):
         self._asking = code if script.BEGINS in code else ""
         with self._count_lock:
             self._running += 1
-        BOOK.ended = frozenset(_told(self.get_parent().get("metadata"), "ended"))
+        BOOK.ended = frozenset(told.texts(self.get_parent().get("metadata"), "ended"))
+        self._state.packages.shelved = told.value(self.get_parent().get("metadata"), "packages")
         self._main_plan = self._capture.begin()
-        self._capture.hear(_told(self.get_parent().get("metadata"), "files"))
+        self._capture.hear(told.texts(self.get_parent().get("metadata"), "files"))
         self._numbered = store_history and not silent
         for expression in (user_expressions or {}).values():
             static.add_source(str(expression), self.shell.transform_cell, self._main_plan)
@@ -487,7 +499,7 @@ class Kernel(TurnKernel):
         requests, in their order, and in their context (decimal's and numpy's settings live in one)."""
         assert self._side is not None
         if header["t"] == "touches":
-            code, names = _question(header)
+            code, names = told.question(header)
             self._arrivals += 1  # a pass over the session gives way
             why = "another cell runs" if self._running else self._capture.gpu(code)
             self._side.send(
@@ -508,7 +520,7 @@ class Kernel(TurnKernel):
         if header["t"] == "back":
             self._return_to_gpus(header)
             return
-        if header["t"] not in ("apply", "scrub", "begin", "standby", "filed"):
+        if header["t"] not in ("apply", "scrub", "begin", "standby", "filed", "answer"):
             self._side.die(EXIT_PROTOCOL, f"NB0903: a frame of unknown type {header['t']!r:.80}")
         self._enqueue(header, bodies)
 
@@ -539,7 +551,7 @@ class Kernel(TurnKernel):
             self._begin(header)
         elif header["t"] == "changed":
             self._scrub.again()
-        elif header["t"] == "filed":
+        elif header["t"] in ("filed", "answer"):
             pass  # the cell that waited for it was interrupted
         elif header["t"] == "standby":
             self._scrub.stand_by()
@@ -578,15 +590,3 @@ class Kernel(TurnKernel):
 
 def _are_gpus_hidden() -> bool:
     return os.environ.get("CUDA_VISIBLE_DEVICES") == ""
-
-
-def _told(metadata: Any, key: str) -> list[str]:
-    """What the replica says with a cell: `ended`, hosts whose processes have ended with variables of the session; news of `files`."""
-    nbos = metadata.get("nbos") if isinstance(metadata, dict) else None
-    told = nbos.get(key) if isinstance(nbos, dict) else None
-    return [it for it in told if isinstance(it, str)] if isinstance(told, list) else []
-
-
-def _question(header: dict[str, Any]) -> tuple[str, list[str]]:
-    of = header.get("of")
-    return str(header.get("code", "")), [str(name) for name in of] if isinstance(of, list) else []

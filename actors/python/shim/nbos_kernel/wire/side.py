@@ -17,7 +17,7 @@ from nbos_kernel.wire.streams import Body, memory
 EXIT_NODE_GONE = 75
 EXIT_PROTOCOL = 76
 
-# A frame's header and, for an apply, its groups.
+# A frame's header and, for an apply, its groups; else its body.
 OnFrame = Callable[[dict[str, Any], list[Body]], None]
 
 
@@ -76,11 +76,11 @@ class Side:
                 if header["t"] == "apply":
                     on_frame(header, _groups(self._socket, header, size))
                     continue
-                frames.read_body(self._socket, size)
+                body = frames.read_body(self._socket, size)
                 if header["t"] == "ping":
                     self.send({"t": "pong", "id": header.get("id")})
                 else:
-                    on_frame(header, [])
+                    on_frame(header, [Body(body, [])])
         except frames.ProtocolError as error:
             self.die(EXIT_PROTOCOL, f"NB0903: {error}")
         except OSError as error:
