@@ -27,6 +27,12 @@ scenarios filter="":
     cargo build -p nbos
     cargo nextest run -p nbos-integration {{filter}}
 
+# a checkpoint, a file of 1 GB and a million files on hosts with disks of their own; needs root
+files:
+    .ci/python --version
+    cargo build -p nbos
+    cargo test -p nbos-integration --test scenarios files_at_full_size -- --ignored --nocapture
+
 # scenarios of lost and moved sessions, on nodes that have disks of their own; needs root
 disks:
     cargo build -p nbos

@@ -14,6 +14,8 @@ use crate::wait::{LONG, SHORT, eventually, within};
 pub struct Kernel {
     pub id: String,
     client: Client,
+    /// Whether a process that a replica names runs.
+    pub(crate) is_alive: fn(u32) -> bool,
 }
 
 /// One connection to a kernel.
@@ -39,7 +41,7 @@ enum User {
 
 impl Kernel {
     pub fn new(client: Client, id: String) -> Self {
-        Self { id, client }
+        Self { id, client, is_alive }
     }
 
     /// Connects through the first gateway that answers.
@@ -91,7 +93,7 @@ impl Kernel {
         let settled = async || {
             let record = self.client.cluster_kernel(&self.id).await.ok()?;
             let ready = record.replicas.iter().all(|replica| {
-                let loaded = record.cells == 0 || replica.pid.is_some_and(is_alive);
+                let loaded = record.cells == 0 || replica.pid.is_some_and(self.is_alive);
                 replica.role != "joining" && json!(replica.applied) == json!(record.cells) && loaded
             });
             last = Some(record.clone());

@@ -15,7 +15,7 @@ use crate::cluster::{marked_dir, program};
 use crate::disk::with_small_disks;
 use crate::network::Network;
 use crate::oracle::whole;
-use crate::process::{MARK, kill_9, marked, signal};
+use crate::process::{MARK, is_alive_inside, kill_9, marked, signal};
 use crate::wait::{LONG, SHORT, eventually, holds, within};
 
 const NAMES: [&str; 3] = ["h1", "h2", "h3"];
@@ -28,6 +28,8 @@ pub struct Hosts {
     mark: String,
     /// MiB of the disk that each machine has of its own for [`Hosts::project`].
     disk: Option<u64>,
+    /// Nodes run like an ordinary account in its home directory: permissions of files count for them.
+    is_ordinary: bool,
     running: BTreeMap<String, Child>,
     /// Goes last: the nodes are in it.
     pub network: Network,
@@ -40,6 +42,7 @@ impl Hosts {
     }
 
     /// As [`Hosts::start`]; [`Hosts::project`] is another directory on each machine, on a disk of so many MiB that is new whenever its node starts.
+    /// Each machine has its own process ids, and all its processes end with its node.
     pub async fn with_disks(mib: u64) -> Self {
         Self::with("", Some(mib)).await
     }
@@ -49,12 +52,27 @@ impl Hosts {
         Self::with("[cluster]\nreplicas = 1\n", Some(mib)).await
     }
 
+    /// As [`Hosts::with_disks`]; the project is the home directory, and nodes and kernels cannot read what the mode of a file forbids.
+    pub async fn with_home_directories(mib: u64) -> Self {
+        let mut hosts = Self::prepared("", Some(mib));
+        hosts.is_ordinary = true;
+        hosts.boot_all().await;
+        hosts
+    }
+
     async fn with(extra: &str, disk: Option<u64>) -> Self {
+        let mut hosts = Self::prepared(extra, disk);
+        hosts.boot_all().await;
+        hosts
+    }
+
+    fn prepared(extra: &str, disk: Option<u64>) -> Self {
         let (dir, mark) = marked_dir();
-        let mut hosts = Self {
+        let hosts = Self {
             dir,
             mark,
             disk,
+            is_ordinary: false,
             running: BTreeMap::new(),
             network: Network::of(&NAMES),
         };
@@ -76,9 +94,29 @@ impl Hosts {
             }
         }
         fs::write(hosts.path("cluster.toml"), configuration).expect("cluster.toml is written");
-        NAMES.iter().for_each(|name| hosts.boot(name));
-        hosts.whole().await;
         hosts
+    }
+
+    async fn boot_all(&mut self) {
+        NAMES.iter().for_each(|name| self.boot(name));
+        self.whole().await;
+    }
+
+    /// Kills all nodes, and starts them with this Python in place of their own.
+    pub async fn change_python(&mut self, interpreter: &Path) {
+        NAMES.iter().for_each(|name| self.kill_9(name));
+        let file = self.path("cluster.toml");
+        let before = fs::read_to_string(&file).expect("cluster.toml is read");
+        let changed = before.replace("[python]\n", &format!("[python]\ninterpreter = {interpreter:?}\n"));
+        fs::write(file, changed).expect("cluster.toml is written");
+        self.boot_all().await;
+    }
+
+    /// The node's process: on a machine with its own process ids, the child of `unshare`.
+    fn pid(&self, node: &Child) -> u32 {
+        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", node.id())).ok();
+        let inner = self.disk.and(children).and_then(|pids| pids.trim().parse().ok());
+        inner.unwrap_or_else(|| node.id())
     }
 
     pub fn names(&self) -> [&'static str; 3] {
@@ -104,7 +142,20 @@ impl Hosts {
             Some(mib) => {
                 let disk = with_small_disks([(self.project(), mib)].into_iter());
                 let mut command = self.network.command(name, Path::new(disk.get_program()));
-                command.args(disk.get_args()).arg(program());
+                command
+                    .args(["--pid", "--fork", "--kill-child", "--mount-proc"])
+                    .args(disk.get_args());
+                if self.is_ordinary {
+                    let rights = "-dac_override,-dac_read_search";
+                    command.args(["setpriv", "--bounding-set", rights, "--inh-caps", rights]);
+                    let cache = std::env::var_os("XDG_CACHE_HOME")
+                        .map(PathBuf::from)
+                        .or_else(|| Some(std::env::home_dir()?.join(".cache")));
+                    command
+                        .env("HOME", self.project())
+                        .envs(cache.map(|cache| ("XDG_CACHE_HOME", cache)));
+                }
+                command.arg(program());
                 command
             }
         };
@@ -127,7 +178,7 @@ impl Hosts {
     /// `kill -9`.
     pub fn kill_9(&mut self, name: &str) {
         let mut node = self.running.remove(name).expect("it runs");
-        kill_9(node.id());
+        kill_9(self.pid(&node));
         let _ = node.wait();
     }
 
@@ -170,14 +221,17 @@ impl Hosts {
         let started = eventually("a kernel starts", LONG, async || {
             client.start_kernel(&options).await.ok()
         });
-        let kernel = Kernel::new(client.clone(), started.await.id);
+        let mut kernel = Kernel::new(client.clone(), started.await.id);
+        if self.disk.is_some() {
+            kernel.is_alive = is_alive_inside;
+        }
         kernel.settled().await;
         kernel
     }
 
     /// Part of one core that a node uses, its Python processes left out.
     pub async fn load(&self, name: &str) -> f64 {
-        let pid = self.running.get(name).expect("it runs").id();
+        let pid = self.pid(self.running.get(name).expect("it runs"));
         let (began, before) = (std::time::Instant::now(), cpu_seconds(pid));
         tokio::time::sleep(std::time::Duration::from_secs(2)).await;
         (cpu_seconds(pid) - before) / began.elapsed().as_secs_f64()
@@ -196,7 +250,7 @@ impl Hosts {
     /// SIGTERM to every node; returns when no process of the cluster is left.
     pub async fn end(mut self) {
         for node in self.running.values() {
-            signal(node.id(), Signal::SIGTERM);
+            signal(self.pid(node), Signal::SIGTERM);
         }
         for (name, mut node) in std::mem::take(&mut self.running) {
             let ends = format!("{name} ends after SIGTERM");

@@ -55,10 +55,19 @@ impl Isolation {
 
         let notes = dir.path().join("namespaces");
         let program = std::env::current_exe().expect("the path of this program");
-        let ended = unshare(program, &[scenario, "--exact", "--nocapture", "--test-threads=1"])
-            .env(INSIDE, &notes)
-            .status()
-            .expect("unshare has run");
+        let ended = unshare(
+            program,
+            &[
+                scenario,
+                "--exact",
+                "--include-ignored",
+                "--nocapture",
+                "--test-threads=1",
+            ],
+        )
+        .env(INSIDE, &notes)
+        .status()
+        .expect("unshare has run");
         assert!(
             ended.success(),
             "{scenario} failed in its own network: exit code {:?}, signal {:?}",

@@ -46,6 +46,25 @@ pub fn is_alive(pid: u32) -> bool {
         .is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
 }
 
+/// As [`is_alive`], for the id that a process has in a namespace below this one.
+pub(crate) fn is_alive_inside(pid: u32) -> bool {
+    let outer = |entry: fs::DirEntry| {
+        let status = fs::read_to_string(entry.path().join("status")).ok()?;
+        let mut ids = status
+            .lines()
+            .find_map(|line| line.strip_prefix("NSpid:"))?
+            .split_whitespace();
+        let outer = ids.next()?.parse().ok()?;
+        (ids.next()?.parse() == Ok(pid)).then_some(outer)
+    };
+    fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(outer)
+        .any(is_alive)
+}
+
 /// Resident memory.
 pub fn memory_kib(pid: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();

@@ -1,6 +1,8 @@
 //! Files that cells write, on hosts that have nothing but a network in common. Skipped without root, like the other networks.
 
 use std::fs;
+use std::path::Path;
+use std::time::Instant;
 
 use nbos::client::Execute;
 use nbos_integration::{Hosts, Isolation, Kernel, Notebook, serves_as_up};
@@ -96,7 +98,7 @@ async fn files_are_on_every_host_that_runs_the_next_cell() {
 }
 
 /// A notebook of the project on this host alone.
-async fn notebook_on(hosts: &Hosts, host: &str) -> (Kernel, Notebook) {
+pub(crate) async fn notebook_on(hosts: &Hosts, host: &str) -> (Kernel, Notebook) {
     let kernel = hosts.kernel().await;
     let client = hosts.client_of(&hosts.names());
     kernel.notebook(client.clone()).ok("pass").await;
@@ -173,5 +175,131 @@ async fn notebooks_of_a_project_see_each_others_files() {
     gateway("h1").delete_file("up.csv").await.expect("it is deleted");
     let shown = "sorted(name for name in os.listdir() if name[0] != '.')";
     assert_eq!(other.value(shown).await, json!(["both", "both.kept-1", "e"]));
+    hosts.end().await;
+}
+
+#[tokio::test]
+async fn a_home_directory_with_what_cannot_be_read_goes_from_host_to_host() {
+    if Isolation::of("t32_files::a_home_directory_with_what_cannot_be_read_goes_from_host_to_host") == Isolation::Done {
+        return;
+    }
+    let hosts = Hosts::with_home_directories(50).await;
+    let kernel = hosts.kernel().await;
+    let mut notebook = kernel.notebook(hosts.client_of(&hosts.names()));
+    notebook
+        .ok("import os; assert os.path.expanduser('~') == os.getcwd()")
+        .await;
+    let odd = "!mkdir -p runs/7 closed && echo x | tee secret closed/inner runs/7/log && chmod 0 secret closed && mknod null c 1 3";
+    let said = notebook.run(&Execute::new(odd)).await.stderr();
+    for (name, why) in [
+        ("secret", "Permission denied"),
+        ("closed", "what is in it cannot be read"),
+        ("null", "it is a device"),
+    ] {
+        assert!(
+            said.contains(&format!("NB0914: '{name}' stays on this host: {why}")),
+            "{said}"
+        );
+    }
+    let first = kernel.executor().await;
+    for host in hosts.others(&first) {
+        kernel.handover(Some(host)).await;
+        notebook.ok("open('runs/7/log', 'a').write('y')").await;
+    }
+    // The cell names a file that is on the first host alone, so it runs there.
+    notebook
+        .ok("os.chmod('secret', 0o600); os.chmod('closed', 0o700)")
+        .await;
+    assert_eq!(kernel.executor().await, first);
+    let other = kernel.handover(None).await;
+    let found = notebook
+        .value("[open(name).read() for name in ('runs/7/log', 'secret', 'closed/inner')]")
+        .await;
+    assert_eq!(
+        (found, kernel.executor().await),
+        (json!(["x\nyy", "x\n", "x\n"]), other)
+    );
+    hosts.end().await;
+}
+
+/// Median milliseconds of what the kernel's process does for files and packages around a cell that writes none.
+const COST: &str = "
+def cost():
+    import time, timeit
+    state = get_ipython().kernel._state
+    def once():
+        state.project.before(); state.packages.before(); state.project.changed(); state.packages.changed(None)
+    return round(sorted(timeit.repeat(once, number=1, repeat=101))[50] * 1000, 3)
+print(cost(), 'ms')";
+
+#[tokio::test]
+#[ignore = "minutes, and 8 GB of memory: `just files`"]
+async fn files_at_full_size() {
+    if Isolation::of("t32_files::files_at_full_size") == Isolation::Done {
+        return;
+    }
+    let mut hosts = Hosts::with_disks(2_500).await;
+    hosts
+        .change_python(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/python-tests/bin/python"))
+        .await;
+    let kernel = hosts.kernel().await;
+    let mut notebook = kernel.notebook(hosts.client_of(&hosts.names()));
+    let mut timed = async |what: &str, code: &str| {
+        let began = Instant::now();
+        let ran = notebook.run(&Execute::new(code)).await;
+        assert!(ran.is_ok(), "{what}: {:?}", ran.reply);
+        println!(
+            "{what}: {:.2?} {} {}",
+            began.elapsed(),
+            ran.stdout().trim(),
+            ran.stderr().trim()
+        );
+        ran
+    };
+    timed("no file", COST).await;
+    timed("imports", "import os, torch").await;
+    timed(
+        "a checkpoint of 200 MB",
+        "torch.manual_seed(1); torch.save(torch.rand(50_000_000), 'model.pt')",
+    )
+    .await;
+    kernel.handover(None).await;
+    let load =
+        "torch.manual_seed(1); assert torch.load('model.pt').equal(torch.rand(50_000_000)); os.remove('model.pt')";
+    timed("loaded on another host", load).await;
+
+    let append = |megabytes| format!("for _ in range({megabytes}): open('log', 'ab').write(os.urandom(1_000_000))");
+    timed("a file of 1 GB", &append(1_000)).await;
+    let host = kernel.executor().await;
+    let store = hosts.path(&format!("{host}/nodes/{host}/objects"));
+    let list = format!(
+        "!find {} -type f -size +100k -printf '%f\\n' | sort -u | wc -l",
+        store.display()
+    );
+    let count = |ran: nbos::client::ExecuteOutcome| ran.stdout().trim().parse::<u32>().expect("a number");
+    let before = count(timed("chunks", &list).await);
+    timed("1 MB more", &append(1)).await;
+    assert!((1..=2).contains(&(count(timed("chunks", &list).await) - before)));
+
+    timed(
+        "9 990 files",
+        "os.remove('log')\nfor n in range(9_990): os.mknod(f'f{n}')",
+    )
+    .await;
+    timed("beside them", COST).await;
+    let ran = timed("a million files", "for n in range(9_990, 1_000_000): os.mknod(f'f{n}')").await;
+    assert!(ran.stderr().contains("NB0914"));
+    for _ in 0..2 {
+        for code in [
+            "pass",
+            "x = len([])",
+            "open('new', 'a').write('x')",
+            "import wave, colorsys",
+            "pass",
+        ] {
+            timed(code, code).await;
+        }
+        kernel.handover(None).await;
+    }
     hosts.end().await;
 }

@@ -7,8 +7,10 @@ use nbos::client::StartOptions;
 use nbos_integration::{Cluster, Hosts, Isolation};
 use serde_json::json;
 
+use crate::t32_files::notebook_on;
+
 /// A packager without a network: a wheel with a class, data and a script, in the working directory.
-const WHEEL: &str = r#"
+pub(crate) const WHEEL: &str = r#"
 import zipfile
 def wheel(version, **more):
     info, path = f"hello-{version}.dist-info", f"hello-{version}-py3-none-any.whl"
@@ -145,6 +147,34 @@ async fn packages_are_on_every_host_that_runs_the_next_cell() {
             .value("get_ipython().getoutput('pip list 2>&1 | grep -c hello')")
             .await,
         json!(["0"])
+    );
+    hosts.end().await;
+}
+
+#[tokio::test]
+async fn packages_reach_hosts_where_no_session_of_the_project_has_been() {
+    if Isolation::of("t33_packages::packages_reach_hosts_where_no_session_of_the_project_has_been") == Isolation::Done {
+        return;
+    }
+    let hosts = Hosts::with_disks_and_single_replicas(100).await;
+    let (first, mut one) = notebook_on(&hosts, "h1").await;
+    one.ok(&format!(
+        "{WHEEL}import os; install('1.0', weights=os.urandom(9_000_000))"
+    ))
+    .await;
+    first.delete().await;
+    let (_, mut second) = notebook_on(&hosts, "h2").await;
+    second.ok("import hello; greeting = hello.Greeting()").await;
+    assert_eq!(second.value(FOUND).await, json!(["hello 1.0", "1.0", ["hello 1.0"]]));
+
+    // A notebook that runs has with its next cell what another one updates and uninstalls.
+    let (_, mut third) = notebook_on(&hosts, "h3").await;
+    third.ok(&format!("{WHEEL}install('2.0')")).await;
+    assert_eq!(second.value(FOUND).await, json!(["hello 1.0", "2.0", ["hello 2.0"]]));
+    second.ok("!pip uninstall -q -y hello").await;
+    assert_eq!(
+        third.value("__import__('shutil').which('hello-say')").await,
+        json!(null)
     );
     hosts.end().await;
 }

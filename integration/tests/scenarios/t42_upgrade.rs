@@ -3,8 +3,11 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use nbos_integration::{Cluster, Shape};
+use nbos::client::Execute;
+use nbos_integration::{Cluster, Hosts, Isolation, Shape};
 use serde_json::json;
+
+use crate::t33_packages::WHEEL;
 
 /// An interpreter of another minor version with the kernel's packages; `None` where there is none to be had, which is said.
 fn other_python() -> Option<PathBuf> {
@@ -48,4 +51,37 @@ async fn a_session_goes_on_after_an_upgrade_of_python_and_back() {
         kernel.handover(None).await;
         assert_eq!(notebook.value("total(accounts)").await, json!(total));
     }
+}
+
+#[tokio::test]
+async fn packages_are_on_every_separate_host_after_an_upgrade() {
+    let Some(other) = other_python() else { return };
+    if Isolation::of("t42_upgrade::packages_are_on_every_separate_host_after_an_upgrade") == Isolation::Done {
+        return;
+    }
+    let mut hosts = Hosts::with_disks(50).await;
+    let kernel = hosts.kernel().await;
+    let mut notebook = kernel.notebook(hosts.client_of(&hosts.names()));
+    notebook.ok(&format!("{WHEEL}install('1.0')")).await;
+    notebook
+        .ok("import hello, sys; greeting = hello.Greeting(); before = sys.version")
+        .await;
+    hosts.change_python(&other).await;
+    kernel.settled().await;
+    let mut notebook = kernel.notebook(hosts.client_of(&hosts.names()));
+    let shown = Execute::new(
+        "print(greeting.text, hello.VERSION, before == sys.version, *get_ipython().getoutput('hello-say'))",
+    );
+    let expected = "hello 1.0 1.0 False hello 1.0\n";
+    let ran = notebook.run(&shown).await;
+    assert!(
+        ran.stdout().contains("installing them") && ran.stdout().ends_with(expected),
+        "{ran:?}"
+    );
+    for host in hosts.others(&kernel.executor().await) {
+        kernel.handover(Some(host)).await;
+        let ran = notebook.run(&shown).await;
+        assert_eq!((&*ran.stdout(), &*ran.stderr()), (expected, ""), "{:?}", ran.reply);
+    }
+    hosts.end().await;
 }
