@@ -4,7 +4,9 @@
  */
 #include "machine.h"
 
+#include <fcntl.h>
 #include <pthread.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 
 typedef int CUresult;
@@ -270,8 +272,45 @@ CUresult cuMemAlloc_v2(CUdeviceptr *pointer, size_t bytes) {
     return SUCCESS;
 }
 
+/* Managed memory is a mapping of the device `nvidia-uvm`. NVML counts it for no process. */
+enum { MAX_MANAGED = 64, IS_MANAGED = 8 };
+static struct { CUdeviceptr start; size_t bytes; } managed[MAX_MANAGED];
+static int managed_count;
+
+CUresult cuMemAllocManaged(CUdeviceptr *pointer, size_t bytes, unsigned int flags) {
+    USE();
+    if (!current) return INVALID_CONTEXT;
+    if (!pointer || !bytes || (flags != 1 && flags != 2)) return INVALID_VALUE;
+    if (managed_count == MAX_MANAGED) return OUT_OF_MEMORY;
+    int device = open(AT("nvidia-uvm"), O_RDWR | O_CREAT | O_CLOEXEC, 0666);
+    void *memory = mmap(NULL, bytes, PROT_NONE, MAP_SHARED, device, 0);
+    close(device);
+    if (memory == MAP_FAILED) return OUT_OF_MEMORY;
+    managed[managed_count].start = *pointer = (CUdeviceptr)(uintptr_t)memory;
+    managed[managed_count++].bytes = bytes;
+    return write_number(AT("processes/%s/managed", own_name), 1) ? SUCCESS : UNKNOWN;
+}
+
+/* It knows managed memory only. */
+CUresult cuPointerGetAttribute(void *data, int attribute, CUdeviceptr pointer) {
+    USE();
+    for (int at = 0; data && attribute == IS_MANAGED && at < managed_count; at++) {
+        if (pointer - managed[at].start >= managed[at].bytes) continue;
+        *(unsigned int *)data = 1;
+        return SUCCESS;
+    }
+    return INVALID_VALUE;
+}
+
 CUresult cuMemFree_v2(CUdeviceptr pointer) {
     USE();
+    for (int nth = 0; nth < managed_count; nth++) {
+        if (pointer != managed[nth].start) continue;
+        munmap((void *)(uintptr_t)pointer, managed[nth].bytes);
+        managed[nth] = managed[--managed_count];
+        if (!managed_count) unlink(AT("processes/%s/managed", own_name));
+        return SUCCESS;
+    }
     struct allocation *made = (struct allocation *)(uintptr_t)pointer;
     if (!made) return SUCCESS;
     CUresult result = account(shown[made->number], -made->bytes);

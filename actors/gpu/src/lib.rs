@@ -35,4 +35,5 @@ pub use lease::{Device, Lease, LeaseId, LeaseRequest, Terms};
 pub use line_info::{Line, Place};
 pub use nbos_protocol::{DeviceState, GpuInfo, GpuProcess, Health, LeaseInfo, Vacated};
 pub use options::{GpuOptions, Options, ReleaseOption};
+pub use process::has_children;
 pub use release::Release;

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use nix::unistd::{Pid, getpgid};
+
 use crate::GpuProcess;
 
 /// Generations between a node and a cell's own processes: more than people start.
@@ -19,7 +21,21 @@ pub(crate) fn strangers(on_device: &[GpuProcess], is_used: bool, context: u64) -
 /// Whether a process is known to descend from another.
 pub(crate) fn is_child(pid: u32, of: u32) -> bool {
     let is_seen = std::path::Path::new("/proc").join(pid.to_string()).exists();
-    pid != of && is_seen && is_below(pid, of)
+    pid != of && is_seen && (is_below(pid, of) || is_in_group(pid, of))
+}
+
+/// Whether a process that this one has started is still there. Takes a system call for each process of the machine.
+pub fn has_children(pid: u32) -> bool {
+    let entries = |folder: &str| std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let has_started =
+        |thread: std::fs::DirEntry| std::fs::read(thread.path().join("children")).is_ok_and(|pids| !pids.is_empty());
+    let mut all = entries("/proc").filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    entries(&format!("/proc/{pid}/task")).any(has_started) || all.any(|other| other != pid && is_in_group(other, pid))
+}
+
+/// What a shell has started with `&` has lost its parent, and is still in the group that the kernel's process leads.
+fn is_in_group(pid: u32, leader: u32) -> bool {
+    getpgid(Some(Pid::from_raw(pid.cast_signed()))) == Ok(Pid::from_raw(leader.cast_signed()))
 }
 
 /// Whether a process descends from another. True where this node cannot see the process: a container counts processes in its own way.

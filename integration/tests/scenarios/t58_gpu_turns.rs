@@ -183,6 +183,47 @@ async fn a_session_that_the_driver_cannot_suspend_goes_on_in_another_process() {
     .await;
 }
 
+/// Starts a program that takes 9 GiB of the cell's GPU and stays; with `&` at the end of its command it loses its parent.
+const TRAIN: &str = r#"
+def train(ending=''):
+    import shlex, subprocess, sys
+    code = ("from ctypes import *; import time; c = CDLL('libcuda.so.1'); p = byref(c_void_p()); "
+            "print(c.cuInit(0), c.cuCtxCreate_v2(p, 0, 0), c.cuMemAlloc_v2(p, c_size_t(9 << 30)), flush=True); time.sleep(600)")
+    started = subprocess.Popen(shlex.join([sys.executable, '-c', code]) + ending, shell=True, stdout=subprocess.PIPE)
+    assert started.stdout.readline() == b'0 0 0\n'
+"#;
+
+/// Work in the background keeps its GPU for a minute after another session has asked for it.
+#[tokio::test]
+async fn child_processes_and_managed_memory_leave_a_gpu_without_the_driver() {
+    let test = "t58_gpu_turns::child_processes_and_managed_memory_leave_a_gpu_without_the_driver";
+    let Some(drivers) = Drivers::with_gpus(4, test) else {
+        return;
+    };
+    let mut cluster = drivers.cluster("[gpu]\nrelease = \"checkpoint\"");
+    cluster.up().await;
+    let managed = "work(keep=9_000); import ctypes as c\n\
+                   assert c.CDLL('libcuda.so.1').cuMemAllocManaged(c.byref(c.c_void_p()), c.c_size_t(1 << 20), 1) == 0";
+    let mut sessions = Vec::new();
+    for code in ["train()", "work(); train()", "train(' &')", managed] {
+        let (_, mut cells) = session(&cluster).await;
+        work(&mut cells, 1, &format!("{TRAIN}{code}\ndone.append(7)")).await;
+        sessions.push(cells);
+    }
+    let before = drivers.used_by();
+    assert_eq!(before.len(), 5, "all stay while no other session needs their GPUs");
+    let (_, mut others) = session(&cluster).await;
+    let (_, took) = work(&mut others, 4, "work()").await;
+    println!("another session had the GPUs after {took:?}");
+    assert!(drivers.used_by().iter().all(|pid| !before.contains(pid)));
+    assert_eq!(drivers.suspensions(), [""; 0], "the driver would have failed or hung");
+    for (number, cells) in sessions.iter_mut().enumerate() {
+        let ran = cells.run(&Execute::new("print(done)")).await;
+        assert_eq!(ran.stdout(), "[7]\n");
+        assert!(number > 1 || ran.stderr().contains("NB0421"), "{}", ran.stderr());
+    }
+}
+
 #[tokio::test]
 async fn a_session_finds_other_gpus_under_the_same_numbers() {
     let test = "t58_gpu_turns::a_session_finds_other_gpus_under_the_same_numbers";

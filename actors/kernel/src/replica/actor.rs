@@ -13,7 +13,7 @@ use nbos_python::{ChildEvent, ChildHandle, Chunks, FetchPriority, Peers};
 use nbos_supervision::{StartFuture, Status, Tree};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 
-use super::cuda::Cuda;
+use super::cuda::{Cuda, Offspring};
 use super::files::Workplace;
 use super::gpus::Leases;
 use super::log::LogMachine;
@@ -62,6 +62,7 @@ pub(super) struct State {
     next_ticket: u64,
     pub(super) leases: Leases,
     pub(super) cuda: Option<Cuda>,
+    pub(super) offspring: Option<Offspring>,
     pub(super) usage: GpuUsage,
     pub(super) bedtime: Bedtime,
     pub(super) storage: Storage,
@@ -179,6 +180,7 @@ impl Actor for Replica {
             next_ticket: 0,
             leases: Leases::default(),
             cuda: None,
+            offspring: None,
             usage: GpuUsage::default(),
             workplace: Workplace::default(),
             tree,

@@ -28,7 +28,7 @@ impl State {
                 return self.order(Order::Aside);
             }
             Some(true) => "the driver cannot do that on a slice of a GPU",
-            None => "it has not started CUDA",
+            None => "a process that it has started uses them",
         };
         // The core is in the middle of a step.
         let event = Event::Aside(Aside::Stays(against.to_owned()));
@@ -44,9 +44,10 @@ impl State {
             return self.suspended(process, Aside::Stays(against));
         }
         let devices = self.cuda().map(|cuda| cuda.devices.clone()).unwrap_or_default();
+        let lent = self.offspring.as_ref().map(|it| it.devices.clone()).unwrap_or_default();
         let (gpus, myself) = (self.services.gpus.clone(), self.myself.clone());
         spawn(async move {
-            let aside = suspend(&checkpointer, &gpus, pid, &devices).await;
+            let aside = suspend(&checkpointer, &gpus, pid, &devices, &lent).await;
             // A replica that has ended needs no answer.
             let _ = myself.cast(Message::Aside(process, aside));
         });
@@ -135,6 +136,7 @@ impl State {
     /// The process is gone, with what it had on GPUs: no cell waits for it.
     pub(super) fn lose_process(&mut self) {
         self.cuda = None;
+        self.offspring = None;
         if let Some((msg_id, lease)) = self.leases.held_back.take() {
             // The core may be in the middle of a step.
             let result = self.result_of(lease);
@@ -168,9 +170,16 @@ impl State {
     }
 }
 
-/// Some processes make the driver hang instead of fail, so what is known to do that is not tried.
-async fn suspend(checkpointer: &Checkpointer, gpus: &Gpus, pid: u32, devices: &BTreeSet<u32>) -> Aside {
-    if let Some(other) = gpus.child_on(pid, devices).await {
+/// Some processes make the driver hang instead of fail, so what is known to do that is not tried. The process is on `devices`; its
+/// children may be on all that were `lent` to it.
+async fn suspend(
+    checkpointer: &Checkpointer,
+    gpus: &Gpus,
+    pid: u32,
+    devices: &BTreeSet<u32>,
+    lent: &BTreeSet<u32>,
+) -> Aside {
+    if let Some(other) = gpus.child_on(pid, &(devices | lent)).await {
         return Aside::Stays(format!("process {other}, which it has started, uses them too"));
     }
     match checkpointer.suspend(pid, WITHIN).await {

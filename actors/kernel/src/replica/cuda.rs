@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nbos_gpu::{Device, Release};
-use nbos_python::{ChildId, Order};
+use futures_util::FutureExt;
+use nbos_gpu::{Device, LeaseId, Release, has_children};
+use nbos_python::{ChildHandle, ChildId, Order};
 use nbos_supervision::spawn;
 use tokio::task::JoinHandle;
 
@@ -41,7 +42,63 @@ impl Drop for Cuda {
     }
 }
 
+/// Processes that cells have started may be on any GPU that a cell had, also where the kernel's own process has never called CUDA.
+pub(super) struct Offspring {
+    pub(super) devices: BTreeSet<u32>,
+    watch: JoinHandle<()>,
+}
+
+impl Drop for Offspring {
+    fn drop(&mut self) {
+        self.watch.abort();
+    }
+}
+
 impl State {
+    /// A cell is about to run with this lease.
+    pub(super) fn watch_offspring(&mut self, lease: Option<LeaseId>) {
+        let Some(lent) = lease.and_then(|lease| self.lent(lease)) else {
+            return;
+        };
+        let lent = self.services.gpus.of_uuids(&lent);
+        let known = self.offspring.as_ref().map(|it| it.devices.clone()).unwrap_or_default();
+        if !lent.is_subset(&known) {
+            self.watch_offspring_on(&lent | &known);
+        }
+    }
+
+    /// The GPUs on which the process itself is have a watch of their own.
+    fn watch_offspring_on(&mut self, devices: BTreeSet<u32>) {
+        let Some((process, pid)) = self.child.as_ref().and_then(|child| Some((child.id, child.pid()?))) else {
+            return;
+        };
+        let others = self
+            .cuda()
+            .map_or_else(|| devices.clone(), |cuda| &devices - &cuda.devices);
+        let (gpus, holder, myself) = (
+            self.services.gpus.clone(),
+            self.identity.kernel.to_string(),
+            self.myself.clone(),
+        );
+        let watch = spawn(async move {
+            loop {
+                gpus.wanted(&holder, &others).await;
+                // Every device is cleared for a moment after a lease.
+                tokio::time::sleep(LEAVES_WITHIN).await;
+                let is_wanted = |device: &u32| {
+                    gpus.wanted(&holder, &BTreeSet::from([*device]))
+                        .now_or_never()
+                        .is_some()
+                };
+                let wanted = others.iter().copied().filter(is_wanted).collect();
+                if gpus.child_on(pid, &wanted).await.is_some() && myself.cast(Message::GpusWanted(process)).is_err() {
+                    return;
+                }
+            }
+        });
+        self.offspring = Some(Offspring { devices, watch });
+    }
+
     /// CUDA has started in the process, with these GPUs or none.
     pub(super) fn cuda_started(&mut self, shown: Vec<String>) {
         let Some(process) = self.child.as_ref().map(|child| child.id) else {
@@ -66,6 +123,9 @@ impl State {
             place: Place::There,
             watch,
         });
+        if let Some(offspring) = self.offspring.take() {
+            self.watch_offspring_on(offspring.devices.clone());
+        }
     }
 
     pub(super) fn gpus_wanted(&mut self, process: ChildId) {
@@ -96,7 +156,11 @@ impl State {
 
     /// Devices of a lease that the process does not leave before another session needs them.
     pub(super) fn stays_on(&self, devices: &[Device]) -> Vec<u32> {
-        let stays = self.cuda().is_some() && !matches!(self.services.gpus.release_by(), Release::Respawn);
+        // A child may come to the GPUs long after the cell that started it.
+        let is_real = devices.iter().all(|device| device.path.is_none());
+        let pid = self.child.as_ref().and_then(ChildHandle::pid).filter(|_| is_real);
+        let stays = (self.cuda().is_some() || pid.is_some_and(has_children))
+            && !matches!(self.services.gpus.release_by(), Release::Respawn);
         let indices = devices.iter().map(|device| device.index);
         indices.filter(|_| stays).collect()
     }

@@ -396,6 +396,48 @@ held = [ManagedMemory()]"""))
     assert hiding.frame()[0]["against"] == "numba has managed memory"
 
 
+def against(child: Child, code: str) -> str | None:
+    """Why the process cannot be suspended after this cell."""
+    ok(child.execute(code))
+    child.send({"t": "aside"})
+    why = child.frame()[0]["against"]
+    child.send({"t": "back", "shown": []})
+    return why
+
+
+def test_objects_that_the_collector_does_not_list_are_found(hiding: Child) -> None:
+    """Like cupy's classes, that of a compressor is compiled and takes no part in garbage collection."""
+    library = "import bz2, gc, sys, types\nsys.modules['cupy_backends.cuda.libs.nccl'] = types.SimpleNamespace(NcclCommunicator=bz2.BZ2Compressor)"
+    assert against(hiding, library) is None
+    held = "held = {'ranks': (bz2.BZ2Compressor(),)}\ngc.collect()\nassert not gc.is_tracked(held['ranks'])"
+    assert against(hiding, held) == "cupy has a communicator of NCCL"
+
+
+@needs_torch
+def test_a_group_of_torch_with_nccl_is_found_beside_a_default_one_without(hiding: Child) -> None:
+    """NCCL's own group needs a GPU, so torch's fake one stands under its name."""
+    start = """import torch.distributed as dist
+from torch.testing._internal.distributed import fake_pg
+dist.init_process_group('fake', store=dist.HashStore(), rank=0, world_size=1)
+dist.Backend.register_backend('nccl_standin', fake_pg._create_fake_pg, extended_api=True, devices=['cpu'])"""
+    assert against(hiding, start) is None
+    assert against(hiding, "group = dist.new_group(backend='nccl_standin')") == "torch has a communicator of NCCL"
+    assert against(hiding, "dist.destroy_process_group(group)") is None
+
+
+def test_managed_memory_of_any_library_is_found_by_asking_the_driver(tmp_path: Path) -> None:
+    subprocess.run([Path(__file__).parents[4] / "integration/drivers/make", tmp_path], check=True)
+    child = Child(more_env={"CUDA_VISIBLE_DEVICES": "0"}, cwd=str(tmp_path)).ready()
+    start = f"""import ctypes, mmap
+cuda, memory = ctypes.CDLL('{tmp_path}/libcuda.so.1'), ctypes.c_ulonglong()
+assert cuda.cuInit(0) == cuda.cuCtxCreate_v2(ctypes.byref(ctypes.c_void_p()), 0, 0) == 0
+with open('nvidia-uvm', 'w+b') as device: device.truncate(4096); drivers_own = mmap.mmap(device.fileno(), 0)"""
+    assert against(child, start) is None
+    assert against(child, "assert cuda.cuMemAllocManaged(ctypes.byref(memory), ctypes.c_size_t(100), 1) == 0") == "it has managed memory"
+    assert against(child, "assert cuda.cuMemFree_v2(memory) == 0") is None
+    child.end()
+
+
 def test_cuda_that_was_started_without_gpus_is_known(hiding: Child, gpus: dict[str, Any], load: str) -> None:
     ok(hiding.execute(load + START))
     assert hiding.cuda == [[]]

@@ -18,7 +18,7 @@ KEPT = ".kept-"
 ENVIRONMENT = "pyvenv.cfg"
 FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
-# Mode, size, times of the last change of the content and of anything (ns), and inode. Of all but files and links only the mode and inode count.
+# Mode, size, times of the last change of the content and of anything (ns), and inode. Only files and links have a size and times here.
 Stat = tuple[int, int, int, int, int]
 Tree = dict[str, Stat]
 Check = Callable[[], None]
