@@ -3,15 +3,17 @@
 Two kernel processes (the replica's end of their side channels is this script) take turns on device 0: one fills it with 1 to 64 GiB
 of tensors and runs another cell, for which nothing has to move. Then it gives way, the other takes all of the device, and the first
 goes on where it was. Beside the times stands what a plain copy of page-locked memory takes over the same bus. At the end a small training
-has to show the same losses whether the other kernel takes the device between its cells or not. Memory is read from nvidia-smi, outside
+has to show the same losses whether the other kernel takes the device between its cells or not; a cell runs two more processes; and
+the driver suspends a third kernel. Memory is read from nvidia-smi, outside
 the processes. Writes docs/results/gpu.md.
 
-Without a GPU it says so, measures nothing, and rehearses the same turns with a few MiB of host memory in the place of the device's,
+Without a GPU it says so, measures nothing, and rehearses the same turns with a few MiB of host memory in the place of the device's, and the driver's stand-ins,
 so that time on a machine that has one is not spent on mistakes in this file.
 """
 
 from __future__ import annotations
 
+import ctypes
 import datetime
 import importlib.util
 import os
@@ -19,6 +21,7 @@ import shutil
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -91,6 +94,15 @@ def epoch():
         optimizer.zero_grad(); loss.backward(); optimizer.step()
     return loss.item()
 """
+# The driver without torch: a context, memory, and a cell that starts two processes with memory of their own.
+BARE = """
+from ctypes import CDLL, byref, c_size_t, c_void_p
+driver, memory = CDLL(LIBRARY), c_void_p()
+assert driver.cuInit(0) == driver.cuCtxCreate_v2(byref(c_void_p()), 0, 0) == 0
+"""
+ALLOCATE = "assert driver.cuMemAlloc_v2(byref(memory), c_size_t({} << 20)) == 0"
+FREE = "assert driver.cuMemFree_v2(memory) == 0"
+WORKERS = "import subprocess, sys\nassert [it.wait(120) for it in [subprocess.Popen([sys.executable, '-c', {!r}]) for _ in range(2)]] == [0, 0]"
 
 
 def smi(query: str, kind: str = "gpu") -> list[list[str]]:
@@ -187,6 +199,10 @@ what nvidia-smi shows above the idle device; {contexts} MiB of it are the CUDA c
 | session | during the cell, MiB | after giving way, MiB | give back, GB/s | next cell, s | give way, s | GB/s | come back, s | GB/s | page-locked, GB/s | second kernel, MiB |
 |---|---|---|---|---|---|---|---|---|---|---|
 """ + "\n".join(rows) + "\n")
+    # Last, because a driver that hangs must not cost the other figures.
+    fitting = [gib * 1024 for gib in SIZES_GIB if gib * 1024 < int(total) - idle - CONTEXT_MIB and 1.5 * gib * GIB < available()]
+    with RESULT.open("a") as page:
+        page.write(by_the_driver("libcuda.so.1", device, fitting, used_mib))
     print(f"written: {RESULT.relative_to(ROOT)}")
     return 0
 
@@ -216,7 +232,65 @@ def rehearse() -> int:
     finally:
         first.end()
         second.end()
+    with tempfile.TemporaryDirectory() as machine:
+        subprocess.run([ROOT / "integration" / "drivers" / "make", machine], check=True)
+        device = [{"index": 0, "uuid": Path(machine, "gpus/0/uuid").read_text().strip()}]
+        print("rehearsed on stand-ins:", by_the_driver(f"{machine}/libcuda.so.1", device, list(REHEARSED_MIB), lambda: 0))
     return 0
+
+
+def by_the_driver(library: str, device: list[dict[str, Any]], sizes: list[int], used: Callable[[], int]) -> str:
+    """The part of the page about memory that torch does not know. `sizes` are in MiB."""
+    from replica import Child
+
+    child, start = Child(fork=False, deadline=1800).ready(), BARE.replace("LIBRARY", repr(library))
+
+    def against() -> str:
+        child.send({"t": "aside"})
+        why = child.frame()[0]["against"]
+        child.send({"t": "back", "shown": []})
+        return str(why or "nothing")
+
+    try:
+        ok(child.lend(start, device))
+        before = used()
+        ok(child.lend(WORKERS.format(start + ALLOCATE.format(256)), device))
+        left, plain = used() - before, against()
+        rows = "\n".join(suspension(ctypes.CDLL(library), child, device, mib) for mib in sizes)
+        ok(child.lend("assert driver.cuMemAllocManaged(byref(memory), c_size_t(1 << 20), 1) == 0", device))
+        managed = against()
+    finally:
+        child.end()
+    return f"""
+## Memory of other libraries
+
+- A cell with two more processes on the device leaves {left} MiB there.
+- Against suspending a process with a bare context: {plain}. With managed memory: {managed}.
+
+| MiB | the driver suspends, GB/s | it resumes, GB/s | then until a cell has reached the device, s |
+|---|---|---|---|
+{rows}
+"""
+
+
+def suspension(driver: ctypes.CDLL, child: Any, device: list[dict[str, Any]], mib: int) -> str:
+    """A row of the table: the calls that a node makes with `release = "checkpoint"`."""
+    if not hasattr(driver, "cuCheckpointProcessLock") or driver.cuInit(0) != 0:
+        return f"| {mib} | not run: it takes driver 570 | | |"
+    ok(child.lend(ALLOCATE.format(mib), device))
+    speeds = []
+    for steps in (("Lock", "Checkpoint"), ("Restore", "Unlock")):
+        began = time.perf_counter()
+        for step in steps:
+            # Each takes 64 bytes of arguments; those of the lock begin with its timeout in milliseconds.
+            if error := getattr(driver, f"cuCheckpointProcess{step}")(child.pid, (ctypes.c_uint64 * 8)(20_000 * (step == "Lock"))):
+                raise SystemExit(f"{mib} MiB: cuCheckpointProcess{step} returned {error}")
+        speeds.append(mib * 2**20 / (time.perf_counter() - began) / 1e9)
+    began = time.perf_counter()
+    ok(child.lend("assert driver.cuCtxSynchronize() == 0", device))
+    reached = time.perf_counter() - began
+    ok(child.lend(FREE, device))
+    return f"| {mib} | {speeds[0]:.1f} | {speeds[1]:.1f} | {reached:.3f} |"
 
 
 def first_lines(child: Any, device: list[dict[str, Any]]) -> tuple[float, float]:
