@@ -69,18 +69,20 @@ async fn packages_are_on_every_separate_host_after_an_upgrade() {
     hosts.change_python(&other).await;
     kernel.settled().await;
     let mut notebook = kernel.notebook(hosts.client_of(&hosts.names()));
-    let shown = Execute::new(
-        "print(greeting.text, hello.VERSION, before == sys.version, *get_ipython().getoutput('hello-say'))",
-    );
+    let shown = || {
+        Execute::new(
+            "print(greeting.text, hello.VERSION, before == sys.version, *get_ipython().getoutput('hello-say'))",
+        )
+    };
     let expected = "hello 1.0 1.0 False hello 1.0\n";
-    let ran = notebook.run(&shown).await;
+    let ran = notebook.run(&shown()).await;
     assert!(
         ran.stdout().contains("installing them") && ran.stdout().ends_with(expected),
         "{ran:?}"
     );
     for host in hosts.others(&kernel.executor().await) {
         kernel.handover(Some(host)).await;
-        let ran = notebook.run(&shown).await;
+        let ran = notebook.run(&shown()).await;
         assert_eq!((&*ran.stdout(), &*ran.stderr()), (expected, ""), "{:?}", ran.reply);
     }
     hosts.end().await;

@@ -209,6 +209,27 @@ def test_packages_of_the_project_are_installed_for_the_new_python(other: str, tm
         second.end()
 
 
+def test_hosts_that_never_had_the_packages_get_them_for_the_new_python(other: str, tmp_path: Path) -> None:
+    def on(host: str, python: str = sys.executable) -> Child:
+        env = {"NBOS_ENVIRONMENT": str(tmp_path / host), "NBOS_ENVIRONMENT_TRAVELS": "1", "PIP_REQUIRE_VIRTUALENV": "1", "PIP_NO_INDEX": "1"}
+        return Child(host, python=python, more_env=env).ready()
+    manifest, children = Manifest(), [on("h1", other), on("h2"), on("h3")]
+    old, executor, standby = children
+    try:
+        ran(old, manifest, f"{PIP} {hello(tmp_path, '1.0')}")
+        ran(old, manifest, "import hello\ngreeting = hello.Greeting()")
+        manifest.follow(executor), manifest.follow(standby)
+        assert "installing them" in ran(executor, manifest, "x = 1").text
+        # Another kernel of the project has run a cell on that host.
+        (next((tmp_path / "h3").glob("lib/*/site-packages")) / ".nbos-renewed").touch()
+        manifest.follow(standby)
+        result = ran(standby, manifest, "greeting.text, hello.VERSION")
+        assert (result.text, result.stderr) == ("('hello 1.0', '1.0')", "")
+    finally:
+        for child in children:
+            child.end()
+
+
 def test_objects_of_the_standard_library_work_without_any_code(other: str, begin: Begin) -> None:
     manifest = Manifest()
     first = begin("h1", sys.executable)

@@ -159,6 +159,8 @@ class Apply:
         """Load what can be loaded until nothing more can: a class may come after what derives from
         it, a constructor may call a function that is still to come."""
         codec, received = self._session.codec, {group["key"]: (group, body) for group, body in waiting}
+        if not (self._session.unread or self._session.unloaded):  # else this very change may have brought their packages
+            self._session.unread_since = environment.changed()
         waiting.sort(key=lambda it: it[0]["rank"])  # classes before what they are needed for
         failures = _until_stuck(waiting, lambda group, payload: codec.skeletons(payload))
         failed = {failure["key"] for failure in failures}
@@ -172,7 +174,6 @@ class Apply:
             group, body = received[failure["key"]]
             if group["size"] + sum(buffer["size"] for buffer in group["buffers"]) <= _KEPT:
                 self._session.unloaded[group["key"]] = group, body
-        self._session.unread_since = environment.changed()
         return failures
 
     def _salvage(self, group: dict[str, Any], payload: Body) -> None:
