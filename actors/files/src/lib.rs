@@ -8,6 +8,7 @@
 mod entry;
 mod files;
 mod index;
+mod listing;
 mod lookout;
 mod machine;
 mod mark;

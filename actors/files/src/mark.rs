@@ -23,6 +23,9 @@ pub(crate) const PREFIX: &str = ".nbos-";
 
 const DIGITS: usize = 32;
 
+/// Names among which a mark is looked for, while all projects of the host wait. A larger directory may get a second mark.
+const MOST_READ: usize = 20_000;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Mark {
     folder: Name,
@@ -114,7 +117,7 @@ impl Mark {
 /// A mark that another process has made there.
 fn existing(folder: &Path) -> io::Result<Option<String>> {
     let mut found: Vec<String> = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(folder)?.take(MOST_READ) {
         let entry = entry?;
         if let Ok(name) = entry.file_name().into_string()
             && is_mark(&name)

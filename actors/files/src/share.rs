@@ -22,6 +22,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const STORE_WITHIN: Duration = Duration::from_secs(60);
 const ATTEMPTS: usize = 10;
 
+/// As many files as the index has room for: no more of a directory are read.
+const MOST_FOUND: usize = 200_000;
+
 /// Made again by each host's tools. Other hidden names than this one stay on their host.
 const LEFT_OUT: [&str; 2] = ["__pycache__", "node_modules"];
 const CHECKPOINTS: &str = ".ipynb_checkpoints";
@@ -57,7 +60,7 @@ impl Files {
     /// These paths, what is in those that are directories, and what the index has there.
     pub(crate) fn with_contents(&self, paths: &[PathBuf]) -> Vec<PathBuf> {
         let mut all: BTreeSet<PathBuf> = paths.iter().cloned().collect();
-        let mut open = paths.to_vec();
+        let (mut open, mut found) = (paths.to_vec(), 0);
         while let Some(path) = open.pop() {
             all.extend(self.paths_below(&path));
             if !fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir()) {
@@ -65,6 +68,10 @@ impl Files {
             }
             let entries = self.links().existing(&path).and_then(|dir| fs::read_dir(&dir));
             for entry in entries.into_iter().flatten().flatten() {
+                if found == MOST_FOUND {
+                    break;
+                }
+                found += 1;
                 let name = entry.file_name();
                 let name = name.to_string_lossy();
                 if name == CHECKPOINTS || !name.starts_with('.') && !LEFT_OUT.contains(&&*name) {
@@ -72,6 +79,9 @@ impl Files {
                     all.insert(path.join(entry.file_name()));
                 }
             }
+        }
+        if found == MOST_FOUND {
+            tracing::warn!(?paths, "a directory has too many files, some stay on this host");
         }
         all.into_iter().collect()
     }

@@ -87,6 +87,7 @@ def test_many_files_are_said_once(host: Host) -> None:
     assert "top" in host.run(many) and host.result.stderr.count("NB0914") == 1
     assert host.run("os.remove('deep/0/1')\nopen('top', 'w').write('y')") >= {"top", "deep/0/1"}
     assert "NB0914" not in host.result.stderr
+    assert host.run("for d in range(11): os.mknod(f'deep/{d}/new')").issuperset(f"deep/{d}/new" for d in os.listdir(host.dir / "deep")[:10])
 
 
 def test_a_home_directory_is_not_swept_up(tmp_path: Path) -> None:

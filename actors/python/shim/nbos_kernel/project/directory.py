@@ -182,7 +182,8 @@ class Project:
             now.pop(path, None)
             with suppress(OSError):
                 now[path] = facts(os.lstat(path, dir_fd=root))
-        return now if len(now) <= MAX_FILES else self._look(root, _go_on)
+        # Beside more files than a look takes, those that cells write are the ones that matter.
+        return now if len(now) <= MAX_FILES * (1 if self._complete else 2) else self._look(root, _go_on)
 
     def _enter(self, opened: int, folder: str) -> None:
         if self._watch is not None:
