@@ -3,6 +3,8 @@
 (() => {
   // A reply that was on its way has come by then.
   const SETTLED_AFTER = 2000;
+  const ASKED_EVERY = 250;
+  const ASKED_TIMES = 120;
 
   const follow = (kernel, widget, msg_id, connection) => {
     const known = widget.outputArea.future;
@@ -46,11 +48,31 @@
     }
   };
 
+  // JupyterLab asks for a kernel's model before it connects again, and pauses for 10 to 30 s when the gateway is away. A gateway is back
+  // within a second, so the question is repeated first.
+  const ask_patiently = client => {
+    if (!client?.getModel || client.isPatient) return;
+    client.isPatient = true;
+    const ask = client.getModel.bind(client);
+    client.getModel = async id => {
+      for (let left = ASKED_TIMES; ; left -= 1) {
+        try {
+          return await ask(id);
+        } catch (error) {
+          const is_away = error instanceof TypeError || [502, 503].includes(error.response?.status);
+          if (!is_away || left === 1) throw error;
+          await new Promise(resolve => setTimeout(resolve, ASKED_EVERY));
+        }
+      }
+    };
+  };
+
   const watch = (panel, context) => {
     let connection = 0;
     let session = null;
     const look = async () => {
       const kernel = context.sessionContext.session?.kernel;
+      ask_patiently(kernel?._kernelAPIClient);
       if (kernel?.connectionStatus !== 'connected' || !panel.content.model) return;
       const answer = await fetch(`/api/kernels/${kernel.id}/cells`);
       const cells = answer.ok ? await answer.json() : [];

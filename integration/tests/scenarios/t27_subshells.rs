@@ -65,6 +65,11 @@ async fn a_console_runs_beside_the_notebook_on_every_host_and_never_twice() {
 
     for (number, next) in [(2, "h2"), (3, "h1"), (4, "h3")] {
         let cell = notebook.start(COMPUTES).await;
+        let info = console
+            .connection
+            .request(Channel::Shell, "kernel_info_request", json!({}));
+        let info = within("a new console's first question", LONG, info).await;
+        assert_eq!(info.expect("the kernel's info").channel, Channel::Shell);
         console.ok(&format!("seen.append({number})")).await;
         console.ok("go = True").await;
         assert_eq!(notebook.next(&cell, "execute_reply").await["execution_count"], number);

@@ -15,7 +15,7 @@ async fn a_slow_reader_costs_bounded_memory_and_holds_no_kernel_up() {
     let megabytes = std::env::var("NBOS_MB")
         .ok()
         .and_then(|size| size.parse().ok())
-        .unwrap_or(100_usize);
+        .unwrap_or(600_usize);
     let cluster = Cluster::start().await;
     let (kernel, other) = (cluster.kernel().await, cluster.kernel().await);
     kernel.handover(Some("h2")).await;

@@ -27,6 +27,8 @@ pub(super) struct Beside {
     /// Cells that `process` has yet to answer, with their headers.
     open: Vec<(Named, bytes::Bytes)>,
     process: u64,
+    /// The last `kernel_info_request`s that went to the control channel in place of the shell.
+    diverted: VecDeque<String>,
     replies: VecDeque<(String, JupyterMessage)>,
 }
 
@@ -39,6 +41,20 @@ impl Beside {
     /// The process runs a console's cell.
     pub(super) fn runs(&self) -> bool {
         !self.open.is_empty()
+    }
+
+    /// A console that is opened during a cell asks for its subshell only once it has the kernel's info. The main shell would give that after
+    /// the cell; the control channel gives it at once.
+    pub(super) fn divert(&mut self, msg_id: String) -> Channel {
+        self.diverted.push_back(msg_id);
+        if self.diverted.len() > MAX_REPLIES {
+            self.diverted.pop_front();
+        }
+        Channel::Control
+    }
+
+    pub(super) fn is_diverted(&self, msg_id: &str) -> bool {
+        self.diverted.iter().any(|diverted| diverted == msg_id)
     }
 
     /// A reply leaves for its client; it may end a console's cell.

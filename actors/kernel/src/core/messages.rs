@@ -27,6 +27,11 @@ impl Core {
             if !made_already {
                 Clients::publish(None, message, &mut self.step);
             }
+            // Front ends show the last status that they have heard, and the cell still runs.
+            if status.as_deref() == Some("idle") && self.beside.is_diverted(&parent.msg_id) && self.turn.is_running() {
+                self.clients
+                    .publish_status(ExecutionState::Busy, bytes::Bytes::new(), &mut self.step);
+            }
             return;
         };
         cell.hear(self.step.now);
@@ -53,6 +58,11 @@ impl Core {
             if channel == Channel::Shell {
                 self.beside.hear(&parent.msg_id, &message);
             }
+            let channel = if self.beside.is_diverted(&parent.msg_id) {
+                Channel::Shell
+            } else {
+                channel
+            };
             return self.clients.route(channel, message, &mut self.step);
         };
         if cell.needs().gpus() > 0 || self.spec.gpus > 0 {

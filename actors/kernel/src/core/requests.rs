@@ -156,6 +156,8 @@ impl Core {
                 || self
                     .turn
                     .submit(fields.msg_id, with_cell_id(message), origin, self.step.now)
+        } else if channel == Channel::Shell && fields.msg_type == "kernel_info_request" && self.turn.is_running() {
+            self.clients.keep(self.beside.divert(fields.msg_id), message)
         } else if channel == Channel::Stdin {
             self.clients.keep_answer(fields.msg_id, message)
         } else {
