@@ -111,7 +111,7 @@ impl Contents {
         }
         self.refuse_state(path, &place)?;
         if self.trash {
-            let discarded = match self.is_home {
+            let discarded = match self.home.is_some() {
                 true => trash::discard_to(&self.place(&ApiPath::parse(".Trash")?)?, &place),
                 false => trash::discard(&place),
             };
@@ -190,7 +190,7 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
             fs::copy(&source, &target)?;
         }
     }
-    fs::set_permissions(to, fs::metadata(from)?.permissions())
+    super::place::set_mode(to, fs::metadata(from)?.permissions())
 }
 
 /// Bytes of all files in it.

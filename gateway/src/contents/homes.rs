@@ -1,13 +1,16 @@
 //! The directory that each user sees. The user `admin` sees all notebooks; every other user sees a directory of their own and nothing else.
 
+use std::collections::HashMap;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use nbos_protocol::KernelSpec;
 use nbos_protocol::users::Users;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use super::Contents;
 use super::place::real;
@@ -15,7 +18,12 @@ use super::trust::Signer;
 use crate::error::Error;
 use crate::options::Options;
 
+/// Works of one user at once. A pipe in the place of a file holds a thread for ever, and the threads are all users'.
+const AT_ONCE: usize = 48;
+
 pub(crate) struct Homes {
+    /// The homes in which work goes on.
+    entered: Mutex<HashMap<String, Weak<Contents>>>,
     all: Arc<Contents>,
     below: PathBuf,
     token: String,
@@ -29,6 +37,7 @@ impl Homes {
                 .join(users.homes.as_deref().unwrap_or_else(|| Path::new("users"))),
         );
         Self {
+            entered: Mutex::default(),
             all,
             below,
             token: token.to_owned(),
@@ -39,14 +48,21 @@ impl Homes {
         if user == KernelSpec::ADMIN {
             return Arc::clone(&self.all);
         }
-        Arc::new(Contents {
+        let mut entered = self.entered.lock();
+        if let Some(home) = entered.get(user).and_then(Weak::upgrade) {
+            return home;
+        }
+        let home = Arc::new(Contents {
             root: self.below.join(user),
-            is_home: true,
+            home: Some(Semaphore::new(AT_ONCE)),
             closed: self.all.closed.clone(),
             // Scripts in a notebook that one user trusts must not run in another user's page.
             signer: Signer::new(&format!("{user}/{}", self.token)),
             ..*self.all
-        })
+        });
+        entered.retain(|_, home| home.strong_count() > 0);
+        entered.insert(user.to_owned(), Arc::downgrade(&home));
+        home
     }
 }
 
@@ -56,9 +72,8 @@ impl Contents {
     /// A user's cell can replace a directory by a link between the look at a path and its use. So work in a home has a thread of its own,
     /// which the system keeps inside that home.
     pub(crate) fn enter<T: Send>(&self, work: impl FnOnce(&Self) -> Result<T, Error> + Send) -> Result<T, Error> {
-        if !self.is_home {
-            return work(self);
-        }
+        let Some(turns) = &self.home else { return work(self) };
+        let _turn = turns.try_acquire().map_err(|_| Error::NoRoom)?;
         let unusable = |error: io::Error| Error::NoNotebooks(format!("{}: {error}", self.root.display()));
         DirBuilder::new()
             .recursive(true)

@@ -83,7 +83,7 @@ impl Contents {
 
     /// The hash of what a file's user has saved, where only outputs have been added since.
     pub(super) fn hash_for_clients(&self, path: &ApiPath, hash: String) -> String {
-        let noted = self.place_of_hashes(path).map(fs::read_to_string);
+        let noted = self.place_of_hashes(path).map(super::place::read_note);
         let noted = noted.ok().and_then(Result::ok).unwrap_or_default();
         match noted.split_once(' ') {
             Some((saved, since)) if since.split(' ').any(|known| known == hash) => saved.to_owned(),

@@ -1,8 +1,12 @@
 //! Where on the disk a client's path leads, and where it must not lead.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
+use std::os::unix::fs::OpenOptionsExt;
+
 use std::path::{Path, PathBuf};
+
+use tokio::sync::Semaphore;
 
 use super::ApiPath;
 use super::trust::Signer;
@@ -15,8 +19,8 @@ pub(crate) struct Contents {
     pub(super) root: PathBuf,
     /// What no path leads to, also through links: the cluster's own state, with its secrets.
     pub(super) closed: Vec<PathBuf>,
-    /// It is one user's: no link leads out of it, and it has a trash of its own.
-    pub(super) is_home: bool,
+    /// Where it is one user's, that user's turns at the disk. No link leads out of such a home, and it has a trash of its own.
+    pub(super) home: Option<Semaphore>,
     /// Largest file that is shown or taken in one piece, in bytes.
     pub(super) max_bytes: u64,
     /// Whether deleted files go to the account's trash.
@@ -35,7 +39,7 @@ impl Contents {
         Self {
             root,
             closed,
-            is_home: false,
+            home: None,
             max_bytes: options.max_contents_bytes as u64,
             trash: options.trash,
             signer: Signer::new(token),
@@ -97,7 +101,7 @@ impl Contents {
 
     fn is_closed(&self, place: &Path) -> bool {
         let found = real(place);
-        let leaves_home = self.is_home && !found.starts_with(real(&self.root));
+        let leaves_home = self.home.is_some() && !found.starts_with(real(&self.root));
         leaves_home || self.closed.iter().any(|dir| found.starts_with(dir))
     }
 }
@@ -123,6 +127,24 @@ fn real_parent(path: &Path) -> PathBuf {
         (Some(Ok(parent)), Some(name)) => parent.join(name),
         _ => path.to_path_buf(),
     }
+}
+
+/// Opens a file or directory that a cell may have replaced by a pipe, without waiting for a writer.
+pub(super) fn open(place: &Path) -> io::Result<fs::File> {
+    fs::File::options()
+        .read(true)
+        .custom_flags(nix::libc::O_NONBLOCK)
+        .open(place)
+}
+
+/// One of the gateway's small notes beside a notebook. A cell may have made it of any size.
+pub(super) fn read_note(place: PathBuf) -> io::Result<String> {
+    io::read_to_string(open(&place)?.take(1 << 20))
+}
+
+/// Through the open file: Landlock does not keep a change of modes by path from following a link out of a home.
+pub(super) fn set_mode(place: &Path, mode: fs::Permissions) -> io::Result<()> {
+    open(place)?.set_permissions(mode)
 }
 
 /// An error of the system at a path, in the words of the API.

@@ -207,7 +207,7 @@ impl Contents {
             ));
         }
         if let Ok(known) = fs::metadata(&target) {
-            fs::set_permissions(&partial, known.permissions()).map_err(failed(path))?;
+            super::place::set_mode(&partial, known.permissions()).map_err(failed(path))?;
         }
         fs::rename(&partial, &target).map_err(failed(path))?;
         self.get(path, of_kind(Kind::File))

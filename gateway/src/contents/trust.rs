@@ -42,7 +42,7 @@ impl Contents {
         let kept = self
             .place_of_signature(path)
             .ok()
-            .and_then(|place| fs::read_to_string(place).ok());
+            .and_then(|place| super::place::read_note(place).ok());
         let kept = kept.and_then(|kept| blake3::Hash::from_hex(kept).ok());
         kept.is_some_and(|kept| kept == self.signer.sign(text))
     }

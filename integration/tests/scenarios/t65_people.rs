@@ -85,6 +85,23 @@ async fn notebooks_kernels_and_files_are_their_owners_until_they_are_shared() {
     );
     assert!(cluster.path("users/ada/.Trash/files/notes.txt").is_file());
 
+    assert_eq!(
+        bob.http
+            .send("POST", "/api/contents", br#"{"type": "notebook"}"#)
+            .await
+            .status,
+        201
+    );
+    his.ok(
+        "!mkdir -p .ipynb_checkpoints && cd .ipynb_checkpoints && rm -f Untitled-trusted && mkfifo Untitled-trusted",
+    )
+    .await;
+    assert_eq!(
+        bob.http.send("GET", "/api/contents/Untitled.ipynb", b"").await.status,
+        200,
+        "a pipe holds no request"
+    );
+
     // Through the gateway that bob uses, which then knows of it.
     let sharer = Client::at(&cluster.node("h3").gateway(), &ada.token).expect("an address");
     sharer
@@ -152,7 +169,7 @@ async fn notebooks_kernels_and_files_are_their_owners_until_they_are_shared() {
     assert_eq!(bob.http.send("GET", "/api/kernels", b"").await.status, 401);
 }
 
-/// Answers `GET /hub/api/user` as JupyterHub 5 does, and counts the questions.
+/// Answers `GET /hub/api/user` as JupyterHub 6 does, and counts the questions.
 async fn hub(listener: tokio::net::TcpListener, asked: Arc<AtomicUsize>) {
     while let Ok((mut stream, _)) = listener.accept().await {
         let mut head = String::new();
