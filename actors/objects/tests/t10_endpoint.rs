@@ -63,7 +63,8 @@ async fn endpoint_answers_and_survives_a_restart() {
     let garbage = ask(Bytes::from_static(&[0xff; 40])).await.expect_err("unreadable");
     assert!(matches!(garbage, nbos_mesh::Error::Remote(_)), "{garbage}");
     tree.restart("objects").await.expect("restarts");
-    let port: u16 = codec::decode(&ask(Bytes::new()).await.expect("answers again")).expect("a port");
+    let which_port = Bytes::from_static(&[0]);
+    let port: u16 = codec::decode(&ask(which_port).await.expect("answers again")).expect("a port");
 
     // The port refuses strangers with a reason, whatever they say.
     for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 64], b"NBOS"] {
