@@ -138,7 +138,7 @@ class Memory(Backend):
 
 def _write(directory: Path, nbytes: int) -> None:
     """Replaced as a whole: a reader always sees a number. A process without memory on the device has no file."""
-    if not os.path.isdir(directory):
+    if not os.path.lexists(directory):
         return  # an isolated kernel does not see the node's directories
     if not nbytes:
         (directory / str(os.getpid())).unlink(missing_ok=True)
