@@ -49,7 +49,7 @@ pub(crate) async fn collect(services: HostServices, replicas: Vec<(KernelId, Rep
     }
 }
 
-/// Waits until the replica has been given all that its log has now; one that was just started knows only a part of its chunks.
+/// Waits until the replica has been given all that its log has now; a replica that has just started knows only a part of its chunks.
 async fn applies_its_log(services: &HostServices, kernel: KernelId) -> bool {
     let Some(group) = GroupId::new(kernel.to_string())
         .ok()

@@ -31,7 +31,7 @@ fn is_short(memory: Memory) -> bool {
     memory.available < (memory.total / FREE_PART).min(FREE_ENOUGH)
 }
 
-/// Of sessions that are idle since these times, the one that was used least lately, unless that was a moment ago.
+/// The host chooses the session that has been idle longest, unless even that session was used a moment ago.
 fn choose(now: SystemTime, idle: impl Iterator<Item = (SystemTime, KernelId)>) -> Option<KernelId> {
     idle.min()
         .filter(|(since, _)| *since + USED_LATELY <= now)

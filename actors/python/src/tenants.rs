@@ -12,7 +12,7 @@ use crate::keeper::calm;
 use crate::options::{Options, PoolPolicy};
 use crate::warm::WarmPool;
 
-/// A user who has started no kernel for so long loses the one that waits, and the zygote too once no kernel of it runs.
+/// A user who has started no kernel for so long loses their kernel started ahead, and the zygote too once no kernel of it runs.
 const ACTIVE_FOR: Duration = Duration::from_secs(600);
 
 type Pools = Mutex<BTreeMap<Owner, WarmPool>>;

@@ -101,7 +101,7 @@ impl Client {
         self.request(Method::DELETE, path, None, within).await.map(drop)
     }
 
-    /// Opens a connection to the preferred gateway, or the next one that accepts.
+    /// Opens a connection to the preferred gateway, or to the next gateway that accepts.
     pub(super) async fn dial(&self) -> Result<(Stream, Endpoint), Error> {
         let count = self.endpoints.len();
         let first = self.preferred.load(Ordering::Relaxed);

@@ -2,7 +2,7 @@
 //!
 //! They end with their process. A front end that does not notice that the session has moved goes on to address them: JupyterLab has one for the
 //! messages of widgets. Such a message goes to the main shell, for ipykernel answers none to a subshell that it does not know.
-//! For the cells of a subshell console the new process makes another subshell, which stands in for the one that the front end names.
+//! For the cells of a subshell console the new process makes another subshell, which stands in for the subshell that the front end names.
 
 use std::collections::BTreeMap;
 
