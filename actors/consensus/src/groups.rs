@@ -289,6 +289,16 @@ impl Groups {
         self.replace_leader(node, true);
     }
 
+    /// Tells the control group that a node is silent. While it is parked no missing heartbeat tells it, and its leader acts without being
+    /// asked. Other groups wait until the node is lost: a stall of a second must not wake thousands.
+    pub fn node_suspected(&self, node: &NodeName) {
+        let is_affected = |group: &Group| group.status().parked && group.leader().is_some_and(|(_, on)| on == *node);
+        if let Some(group) = self.get(&GroupId::control()).filter(is_affected) {
+            // Should this fail, the replica is awake and campaigns by its own clock.
+            tokio::spawn(async move { group.elect().await });
+        }
+    }
+
     fn replace_leader(&self, node: &NodeName, ended: bool) {
         let led = |replica: &&Arc<Replica>| {
             // A dormant replica looks for a leader when it has work.

@@ -138,6 +138,7 @@ async fn follow(groups: Groups, mesh: Mesh) {
             match lost {
                 true if status.ended => groups.node_ended(node),
                 true => groups.node_lost(node),
+                false if status.state == PeerState::Suspected => groups.node_suspected(node),
                 false => {}
             }
         }

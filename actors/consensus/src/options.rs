@@ -37,13 +37,14 @@ impl GroupOptions {
         }
     }
 
-    /// Timing of the scheduler's group. It is never parked, and slower to depose a leader that is only busy.
+    /// Timing of the scheduler's group. It is slower to depose a leader that is only busy, and parked soon: its heartbeats are most of
+    /// what an idle node would do.
     pub const fn control() -> Self {
         Self {
             heartbeat: Duration::from_millis(100),
             election_min: Duration::from_millis(500),
             election_max: Duration::from_millis(1000),
-            rest: Rest::Never,
+            rest: Rest::After(Duration::from_secs(10)),
         }
     }
 }

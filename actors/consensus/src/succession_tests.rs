@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::testing::{Cluster, LONG, leader, name, options};
-use crate::{Group, GroupOptions};
+use crate::testing::{Cluster, LONG, leader, name, options, until};
+use crate::{Group, GroupId, GroupOptions, Rest};
 
 async fn commit(group: &Group, command: &'static str) {
     group
@@ -48,4 +48,25 @@ async fn when_the_leaders_process_has_ended_no_survivor_waits_for_its_lease() {
             assert_eq!(journal.commands(), ["a", "b"]);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_parked_control_group_replaces_a_silent_leader_without_a_command() {
+    let cluster = Cluster::start(3).await;
+    let options = GroupOptions {
+        rest: Rest::After(Duration::from_millis(300)),
+        ..options()
+    };
+    let replicas = cluster.group(GroupId::control().as_str(), options).await;
+    for (group, _) in &replicas {
+        until(group, "was parked", |status| status.parked).await;
+    }
+    let at = leader(&replicas).await;
+    let (silent, other) = (name(at as u64 + 1), (at + 1) % 3);
+    cluster.net.silence(&silent);
+    cluster.groups(other as u64 + 1).node_suspected(&silent);
+    until(&replicas[other].0, "has another leader", |status| {
+        status.leader.as_ref().is_some_and(|(_, on)| *on != silent)
+    })
+    .await;
 }
