@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import os
+import socket
 from pathlib import Path
 from typing import Any
 
+import pytest
 from replica import DEADLINE, Child, Manifest
 
 FUNCTION = "def double(n):\n    twice = 2 * n\n    return twice"
@@ -67,3 +71,25 @@ def test_breakpoints_follow_the_session(pair: tuple[Child, Child]) -> None:
     move(manifest, first, second)
     assert second.execute(CELL).stderr == ""
     assert not ask(second, "debugInfo")["isStarted"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="another account needs root")
+def test_the_debugger_serves_no_other_account(child: Child) -> None:
+    ask(child, "initialize", adapterID="t")
+    ask(child, "attach")
+    port = int(child.execute("print(get_ipython().kernel.debugger.debugpy_client.get_host_port()[1])").text)
+
+    def answer(uid: int) -> bytes:
+        request = json.dumps({"seq": 1, "type": "request", "command": "initialize", "arguments": {"adapterID": "t"}})
+        with socket.socket() as client:
+            os.fchown(client.fileno(), uid, -1)
+            client.settimeout(DEADLINE)
+            client.connect(("127.0.0.1", port))
+            try:
+                client.sendall(f"Content-Length: {len(request)}\r\n\r\n{request}".encode())
+                return client.recv(14)
+            except ConnectionError:
+                return b""
+
+    assert answer(54321) == b""
+    assert answer(0) == b"Content-Length"

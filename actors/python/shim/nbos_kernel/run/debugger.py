@@ -21,6 +21,7 @@ from typing import Any
 
 from ipykernel import compiler
 
+from nbos_kernel.run import adapter
 from nbos_kernel.settings.debugging import DEBUGGING, Requests
 
 _NAME = "ipykernel.debugger"
@@ -106,6 +107,7 @@ class Debugger:
             if isinstance(sys.modules.get(_NAME), _StandIn):
                 del sys.modules[_NAME]
             self._real = importlib.import_module(_NAME).Debugger(*self._args)
+            adapter.install()
             if self._started is not None:
                 self._started.set()
         return self._real
