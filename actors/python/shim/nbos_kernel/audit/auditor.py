@@ -211,7 +211,7 @@ class Audit:
 
     def _names(self) -> set[str]:
         namespace = self._session.namespace
-        return {name for name in self._session.ids if name in namespace and not is_absent(namespace[name])}
+        return {name for name in self._session.bindings.ids if name in namespace and not is_absent(namespace[name])}
 
     def _walk(self, names: Iterable[str]) -> dict[str, str]:
         return Digest(self._session.namespace, *self._known()).variables(names, _until(WALK_WITHIN))

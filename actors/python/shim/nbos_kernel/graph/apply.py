@@ -130,7 +130,7 @@ class Apply:
             if item.startswith(CLASS_PREFIX):
                 rebuild.Context.classes.pop(item[len(CLASS_PREFIX) :], None)
             elif not item.startswith("@"):
-                session.ids.pop(item, None)
+                session.bindings.forget(item)
                 if history.OUTPUT_NAME.match(item):
                     session.history.drop_output(item)
 
@@ -235,7 +235,7 @@ class Apply:
             value = sys.intern(value)  # as constants of source are: equal ones are one object
         session.namespace[name] = value
         if not is_absent(value):
-            session.ids[name] = id(value)
+            session.bindings.note(name, id(value))
         if history.OUTPUT_NAME.match(name):
             session.history.install_output(name, value)
 
@@ -302,7 +302,7 @@ class Apply:
         group = self._session.groups.by_member.get(name)
         if group is not None:
             self._session.groups.remove(group)
-        self._session.ids.pop(name, None)
+        self._session.bindings.forget(name)
         self._place(name, placeholder)
 
     def _pinned(self, pinned: list[dict[str, Any]]) -> None:

@@ -21,6 +21,7 @@ from nbos_kernel.graph import reach, static
 from nbos_kernel.graph.background import Background
 from nbos_kernel.graph.groups import NOTHING, is_variable
 from nbos_kernel.graph.look import Look
+from nbos_kernel.graph.names import Names
 from nbos_kernel.graph.plain import Plain
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
@@ -31,9 +32,6 @@ from nbos_kernel.settings.places import CALLBACKS, Scope
 from nbos_kernel.wire.chunks import Interrupted
 from nbos_kernel.wire.delta import RANK_HISTORY, RANK_IMPORTS, Delta, pack
 from nbos_kernel.wire.streams import Payload
-
-# The notebook's names, those bound to other objects than at the last look, and those that are gone.
-Names = tuple[set[str], set[str], list[str]]
 
 # While a look at everything takes less (seconds), every cell ends with one. Else the cell's own delta has what its
 # code can touch, and the pass over the rest is left to the idle kernel, right after the reply (`scrub`): a cell is
@@ -62,6 +60,8 @@ class Capture:
         # There is time to look closely; as long as it takes.
         self._deep = self._whole = False
         self._plain = Plain(session)
+        # Of the cell that was captured last.
+        self.was_plain = False
         self._background = Background()
         # Threads or tasks of the notebook run, as of the last time it was asked.
         self._beside_cells = False
@@ -126,16 +126,21 @@ class Capture:
 
     # After a cell.
 
+    def is_plain(self) -> bool:
+        """Whether the cell has called no library, not even one that it has imported itself."""
+        return self._plain.so_far and not self._everything() and not any(name in sys.modules for name in self._plan.names)
+
     def finish(self, check: Callable[[], None]) -> Delta:
         """The delta of the cell. Never raises: what could not be looked at or sent is pinned. `check` may raise
         `Interrupted` before a chunk is sent."""
         with collector.held():
-            names = self._names()
+            names = self._session.bindings.look()
             plain = not self._everything() and self._plain.ended(self._plan.names | self._before_reads, names[1], names[2])
+            self.was_plain = plain
             delta = self._begin_look(check, plain)
             self._variables(delta, names, plain)
         if plain:
-            self._step(self._history, delta)
+            self._step(self._input, delta)
             if self._session.work.is_of_another():
                 self._step(self._work, delta)
         else:
@@ -150,7 +155,7 @@ class Capture:
         delta = self._begin_look(_no_check)
         self._plan = Plan(everything=True)
         self._deep = self._whole = True
-        self._variables(delta, self._names())
+        self._variables(delta, self._session.bindings.look())
         self._beside(delta)
         self._deep = self._whole = self.look_at_everything = False
         return self._end_look(delta)
@@ -163,7 +168,7 @@ class Capture:
         self._plan, self._deep = Plan(everything=True), True
         try:
             places = self._look_at_places()
-            current, rebound, gone = self._names()
+            current, rebound, gone = self._session.bindings.look()
             touched = {*rebound, *(self._unverified & current), *places}
             look = Look(session, delta, current, give_way=True)
             look.run(touched, gone)
@@ -184,7 +189,7 @@ class Capture:
         session.codec.refresh()
         session.codec.check = give_way
         try:
-            current, rebound, gone = self._names()
+            current, rebound, gone = self._session.bindings.look()
             members = [member for key in keys if key in by_key for member in by_key[key].members]
             Look(session, delta, current, give_way=True).run([*rebound, *members], gone)
         except Interrupted:
@@ -223,7 +228,7 @@ class Capture:
         why = reach.gpu(self._session, code)
         if why is None and self.narrow:
             # The look after the cell takes in what shares objects with its variables.
-            why = reach.gpu(self._session, "\n".join(filter(str.isidentifier, self.touches(code, list(self._session.ids)))))
+            why = reach.gpu(self._session, "\n".join(filter(str.isidentifier, self.touches(code, list(self._session.bindings.ids)))))
         return why
 
     def share(self, keys: list[str], seconds: float) -> int:
@@ -253,7 +258,7 @@ class Capture:
             elif key in groups.by_key:
                 groups.by_key[key].unsent()
             elif session.ambient_seen.pop(key, None) is None:
-                session.ids.setdefault(key, 0)  # it was deleted
+                session.bindings.note(key, session.bindings.ids.get(key, 0))  # it was deleted
         session.chunks.hold([], again)
         self.look_at_everything = True
 
@@ -292,13 +297,6 @@ class Capture:
     def _scope(self) -> Scope:
         plan = self._plan
         return Scope(plan.names | self._before_reads, plan.texts, plan.stores, self._everything(), self._deep, self._whole)
-
-    def _names(self) -> Names:
-        """The notebook's names, those bound to other objects than at the last look, and those that are gone."""
-        ids = self._session.ids
-        current, rebound = self._session.tracked()
-        gone = [name for name in ids if name not in current] if len(ids) > len(current) - len(rebound) else []
-        return current, rebound, gone
 
     def _touched(self, names: Names, plain: bool) -> set[str]:
         """Members to look at. A plain cell cannot have changed what it does not name."""
@@ -378,13 +376,17 @@ class Capture:
         for key, names in self._session.imports.changed(closely).items():
             self._add(delta, key, RANK_IMPORTS, Payload([pickle.dumps(names, 5)]))
 
-    def _history(self, delta: Delta) -> None:
+    def _input(self, delta: Delta) -> None:
+        """A plain cell adds to the history, and cannot reach what was there."""
+        self._history(delta, only_added=True)
+
+    def _history(self, delta: Delta, only_added: bool = False) -> None:
         session = self._session
-        changed, gone = session.history.changed()
+        changed, gone = session.history.changed(only_added)
         delta.deleted += gone
         for key, entries in changed.items():
             self._add(delta, key, RANK_HISTORY, Payload([pickle.dumps(entries, 5)]))
-        last = session.history.last()
+        last = session.history.last(only_added)
         if last is not None:
             self._add(delta, history.LAST_KEY, RANK_HISTORY, Payload([pickle.dumps(last, 5)]))
 

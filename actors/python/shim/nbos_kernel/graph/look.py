@@ -86,7 +86,7 @@ class Look:
         if self._failed_classes:
             self._pin_users_of_failed_classes()
         for name in gone:
-            self._session.ids.pop(name, None)
+            self._session.bindings.forget(name)
         self._delta.deleted += gone
         self._emit()
 
@@ -163,7 +163,7 @@ class Look:
             return False
         group.facts, group.fingerprint, group.layouts = facts, fingerprint, layouts
         for name in group.names:
-            session.ids[name] = id(values[name])
+            session.bindings.note(name, id(values[name]))
         if payload.pins or group.pins:
             self._pins(group, payload)
             session.groups.repin(group)
@@ -228,7 +228,7 @@ class Look:
             raise
         for member in walker.facts:
             if is_variable(member):
-                self._session.ids[member] = id(self._session.namespace[member])
+                self._session.bindings.note(member, id(self._session.namespace[member]))
         self._drop_unneeded_classes()
 
     def _walk_all(self, touched: list[str], walker: Walker, classes: dict[str, Any], broken: dict[str, str]) -> None:

@@ -20,6 +20,8 @@ from nbos_kernel.wire.delta import Delta
 
 # Seconds without a request until the kernel counts as idle: a client that sends cell after cell is not slowed down.
 IDLE = 0.05
+# The same where only plain cells have run since the last pass: they hide no change.
+IDLE_AFTER_PLAIN = 0.25
 # Seconds of work between two looks at the event loop.
 PART = 0.005
 # While threads or tasks of the notebook run, one pass follows the other after this many seconds, and at least
@@ -47,19 +49,21 @@ class Scrub:
         self._left: list[str] | None = None
         self._took = 0.0
         self._stands_by = False
+        self._idle = IDLE
 
     def stand_by(self) -> None:
         """No passes until a cell runs here: the session is in another process."""
         self._stands_by = True
 
-    def cell_ended(self) -> None:
+    def cell_ended(self, plain: bool) -> None:
         """Begin a new pass when the kernel has been idle for a while."""
         self._left, self._took, self._stands_by = None, 0.0, False
-        self._later(IDLE)
+        self._idle = self._idle if plain else IDLE
+        self._later(self._idle)
 
     def again(self) -> None:
         """Begin a new pass, because the session has changed outside a cell of the main shell."""
-        self._left, self._took = None, 0.0
+        self._left, self._took, self._idle = None, 0.0, IDLE
         self._later(IDLE)
 
     def _later(self, seconds: float) -> None:
@@ -114,7 +118,7 @@ class Scrub:
         self._took += time.perf_counter() - start
         if self._left:
             return False
-        self._left = None
+        self._left, self._idle = None, IDLE_AFTER_PLAIN
         if capture.watched():
             self._later(max(AGAIN, REST * self._took))
         elif capture.has_processes():

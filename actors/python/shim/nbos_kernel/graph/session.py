@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import re
 import sys
 import warnings
 from collections.abc import Collection, Iterable
@@ -13,20 +12,21 @@ from nbos_kernel.gpu.cuda import CUDA, CudaRandom
 from nbos_kernel.graph.codec import Codec
 from nbos_kernel.graph.deferred import Deferred
 from nbos_kernel.graph.groups import CLASS_PREFIX, Group, Groups, is_class
+from nbos_kernel.graph.names import Bindings
 from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
 from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import nans
-from nbos_kernel.objects.pins import BOOK, Pin, is_absent, pin_of
+from nbos_kernel.objects.pins import BOOK, Pin, pin_of
 from nbos_kernel.packages.baggage import Baggage
 from nbos_kernel.project.directory import Project
 from nbos_kernel.settings.ambient import providers
 from nbos_kernel.settings.comms import Comms
 from nbos_kernel.settings.extensions import Extensions
 from nbos_kernel.settings.hidden import Hidden
-from nbos_kernel.settings.history import OUTPUT_NAME, History
+from nbos_kernel.settings.history import History
 from nbos_kernel.settings.hooks import hooks
 from nbos_kernel.settings.imports import Imports
 from nbos_kernel.settings.ipython_objects import Parts
@@ -41,8 +41,6 @@ from nbos_kernel.settings.setting import Setting
 from nbos_kernel.settings.tables import Tables
 from nbos_kernel.settings.torch_options import Torch
 from nbos_kernel.wire.chunks import Chunks
-
-_INPUT_NAME = re.compile(r"_(i|ii|iii|i\d+)\Z")
 
 
 class Session:
@@ -70,12 +68,7 @@ class Session:
         self.packages = Baggage(self.chunks)
         self.deferred = Deferred()
         self.work = Work()
-        # Identity of every variable's value at the last capture or apply.
-        self.ids: dict[str, int] = {}
-        # Names that IPython itself puts into a namespace.
-        self._own_names: frozenset[str] = frozenset()
-        # Names that are not the notebook's, with their values; saves asking again.
-        self._passed: dict[str, Any] = {}
+        self.bindings = Bindings(shell, self.history)
         # Placeholders that the cell's stderr has told about.
         self.announced: set[str] = set()
         # Variables with objects that no library here could read, groups that could not be loaded at all, and when the project's
@@ -89,7 +82,7 @@ class Session:
     def ready(self) -> None:
         """The kernel serves: what IPython holds now is the kernel's own."""
         shell = self.shell
-        self._own_names = frozenset(shell.user_ns_hidden)
+        self.bindings.ready()
         self.project.open()
         self.packages.open()
         for place in (*hooks(shell, self.history), Comms(shell), NotebookMagics(shell)):
@@ -112,30 +105,6 @@ class Session:
         if self._hidden is not None:
             self._hidden.settle()
 
-    def tracked(self) -> tuple[set[str], set[str]]:
-        """The names of the namespace that are the notebook's, and those bound to another object than last time."""
-        hidden, own, managed = self.shell.user_ns_hidden, self._own_names, self.history.managed
-        ids, passed, missing = self.ids, self._passed, object()
-        names: set[str] = set()
-        rebound: set[str] = set()
-        for name, value in list(self.namespace.items()):
-            if ids.get(name) == id(value):
-                names.add(name)
-                continue
-            if passed.get(name) is value and value is not None:
-                continue
-            passed[name] = value
-            if isinstance(name, str) and name[:1] == "_" and (_INPUT_NAME.match(name) or managed(name, value)):
-                continue
-            if not isinstance(name, str) or is_absent(value):
-                continue
-            if name in own and hidden.get(name, missing) is value and not OUTPUT_NAME.match(name):
-                continue
-            del passed[name]
-            names.add(name)
-            rebound.add(name)
-        return names, rebound
-
     def learn(self, group: Group) -> None:
         """Before a cell touches a group that came from elsewhere: what are our own bytes for it?"""
         try:
@@ -157,12 +126,6 @@ class Session:
         if is_class(member):
             return group.facts.classes[member[len(CLASS_PREFIX) :]]
         return self.places.now[member] if is_place(member) else self.namespace[member]
-
-    def pass_over_new_names(self) -> None:
-        """What is new in the namespace now is the kernel's own doing and not the notebook's."""
-        for name in self.tracked()[1]:
-            if name not in self.ids:
-                self._passed[name] = self.namespace[name]
 
     def pinned_below(self, names: Iterable[str], pins: Iterable[Pin]) -> list[tuple[str, Pin]]:
         """For each of these variables one of `pins` that hangs from it, if any does."""

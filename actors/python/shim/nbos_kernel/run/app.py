@@ -24,7 +24,7 @@ from traitlets.config import Config
 
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
-from nbos_kernel.run import comm_routes, debugger
+from nbos_kernel.run import comm_routes, debugger, lean
 from nbos_kernel.run.kernel import Kernel
 from nbos_kernel.stored import stored
 from nbos_kernel.wire.side import Side
@@ -70,7 +70,9 @@ class KernelApp(IPKernelApp):
         # ipykernel opens a socket for a thread when it first sends an output, also for the thread that sends them all. If a cell has used
         # up the descriptors by then, that output is lost and the cell never ends.
         outputs: Any = self.iopub_thread
-        outputs.schedule(lambda: outputs.schedule(lambda: None))
+        outputs.schedule(lambda: outputs._event_pipe)
+        outputs._event_pipe.send(b"")
+        lean.after_start(self)
         comm_routes.install(self.kernel)
         self.kernel.serve_side(self.side)
         if self.audited:
@@ -96,6 +98,7 @@ def _settings() -> Config:
     config = Config()
     config.HistoryManager.hist_file = ":memory:"
     config.InteractiveShell.enable_tip = False
+    lean.before_start(config)
     return config
 
 

@@ -314,7 +314,7 @@ class Kernel(TurnKernel):
             if request is not None:
                 self._send_delta(request)
             else:
-                self._state.pass_over_new_names()
+                self._state.bindings.pass_over_new()
             self._tidy()
         return reply
 
@@ -359,7 +359,8 @@ class Kernel(TurnKernel):
             finally:
                 self._devices = 0
                 self._shield.disarm()
-                self._look_for_cuda(lent, "".join(errors))
+                if lent or any(errors) or not self._capture.is_plain():
+                    self._look_for_cuda(lent, "".join(errors))
                 if lent:
                     self._give_back(request, lent)
 
@@ -461,7 +462,7 @@ class Kernel(TurnKernel):
                 delta = self._audit.checked(delta)
             self._side_send({"kind": "cell", "msg_id": request, "scrub": None}, delta, start)
         if self._on_gpus.is_set():
-            self._scrub.cell_ended()
+            self._scrub.cell_ended(self._capture.was_plain)
 
     def _stop_sending(self) -> None:
         if self._shield.interrupted:

@@ -7,10 +7,14 @@ ipykernel ignores it between cells.
 
 from __future__ import annotations
 
+import importlib
 import signal
 import threading
 from types import FrameType
 from typing import Any
+
+# `signal.signal` is this with a search for an enum, which takes ten times as long.
+_set_handler = importlib.import_module("_signal").signal
 
 
 class Shield:
@@ -29,7 +33,7 @@ class Shield:
         has ended or has not begun, so there is nothing for it to cut."""
         while True:
             try:
-                return signal.signal(signal.SIGINT, handler)
+                return _set_handler(signal.SIGINT, handler)
             except KeyboardInterrupt:
                 continue
 

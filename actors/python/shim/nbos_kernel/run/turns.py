@@ -14,6 +14,8 @@ from ipykernel.ipkernel import IPythonKernel
 
 # ipykernel posts a message of the same kind to end the aborting of requests; no Jupyter message has one frame.
 _MARK = b"nbos turn"
+# Of a request without buffers: sender, delimiter, signature, header, parent, metadata, content.
+_FRAMES = 7
 
 
 class TurnKernel(IPythonKernel):
@@ -51,7 +53,12 @@ class TurnKernel(IPythonKernel):
     async def shell_channel_thread_main(self, msg: Any) -> None:
         """ipykernel 7, on the thread that receives requests."""
         self._arrivals += 1
-        await super().shell_channel_thread_main(msg)
+        header = msg[-4].bytes if len(msg) == _FRAMES else b""
+        if b'"execute_request"' in header and b"subshell_id" not in header:
+            # The main thread reads the request and checks its signature in any case.
+            self.shell_channel_thread.manager.get_shell_channel_to_subshell_socket(None).send_multipart(msg, copy=False)
+        else:
+            await super().shell_channel_thread_main(msg)
 
     def schedule_dispatch(self, dispatch: Any, *args: Any) -> None:
         """ipykernel 6, on the main thread."""

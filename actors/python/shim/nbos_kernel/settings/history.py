@@ -61,20 +61,22 @@ class History:
 
     # Inputs.
 
-    def changed(self) -> tuple[dict[str, list[Entry]], list[str]]:
+    def changed(self, only_added: bool) -> tuple[dict[str, list[Entry]], list[str]]:
         """Blocks that changed since the last call, and the keys of blocks that are gone."""
         parsed, raw = self._manager.input_hist_parsed, self._manager.input_hist_raw
         sent = len(self._parsed)
         if len(parsed) == sent and len(raw) == len(self._raw) and parsed == self._parsed and raw == self._raw:
             return {}, []
-        grown = parsed[:sent] == self._parsed and raw[: len(self._raw)] == self._raw
+        grown = (only_added and len(parsed) > sent) or (parsed[:sent] == self._parsed and raw[: len(self._raw)] == self._raw)
         first = max(sent - 1, 0) // BLOCK if grown else 0
         changed = {f"{KEY_PREFIX}{block}": self._block(block) for block in range(first, _blocks(len(parsed)))}
         gone = [f"{KEY_PREFIX}{block}" for block in range(_blocks(len(parsed)), _blocks(sent))]
         if not grown:
             self._files = {number: file for number, file in self._files.items() if number < len(parsed)}
             SOURCES.logged = set(self._files.values())
-        self._parsed, self._raw = list(parsed), list(raw)
+            self._parsed, self._raw = [], []
+        self._parsed += parsed[len(self._parsed) :]
+        self._raw += raw[len(self._raw) :]
         return changed, gone
 
     def _block(self, block: int) -> list[Entry]:
@@ -140,9 +142,10 @@ class History:
 
     # Outputs.
 
-    def last(self) -> Any:
+    def last(self, only_added: bool) -> Any:
         """The marks, or None when they did not change."""
-        marks = (self._unders(), self._recent(), *self._gone())
+        gone = self._last[2:] if only_added and self._last is not None else self._gone()
+        marks = (self._unders(), self._recent(), *gone)
         if marks == self._last or (self._last is None and marks == _NO_MARKS):
             return None
         self._last = marks

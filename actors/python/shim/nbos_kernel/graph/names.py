@@ -1,0 +1,97 @@
+"""Which names of the namespace are the notebook's, and which of them are bound to other objects than at the last capture.
+
+IPython adds a name or two with every cell, so a namespace grows all day. Only names whose values have changed are looked at in
+Python; finding them is left to comparisons of whole lists.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from itertools import compress, filterfalse
+from operator import ne
+from typing import Any
+
+from nbos_kernel.objects.pins import is_absent
+from nbos_kernel.settings.history import OUTPUT_NAME, History
+
+_INPUT_NAME = re.compile(r"_(i|ii|iii|i\d+)\Z")
+
+# The notebook's names, those bound to other objects than at the last look, and those that are gone.
+Names = tuple[set[str], set[str], list[str]]
+
+
+class Bindings:
+    def __init__(self, shell: Any, history: History) -> None:
+        self._shell = shell
+        self._namespace: dict[str, Any] = shell.user_ns
+        self._history = history
+        self._ids: dict[str, int] = {}
+        # Names that IPython itself puts into a namespace.
+        self._own: frozenset[str] = frozenset()
+        # Names that are not the notebook's, with their values; saves asking again.
+        self._passed: dict[str, Any] = {}
+        # The namespace at the last look: all its names, the identities of their values, and the notebook's names.
+        self._keys: list[str] = []
+        self._seen: list[int] = []
+        self._current: set[str] = set()
+        # Names that the next look examines even if their values are the same.
+        self._doubtful: set[str] = set()
+
+    def ready(self) -> None:
+        """The kernel serves: what IPython holds now is the kernel's own."""
+        self._own = frozenset(self._shell.user_ns_hidden)
+
+    @property
+    def ids(self) -> Mapping[str, int]:
+        """Identity of every variable's value at the last capture or apply."""
+        return self._ids
+
+    def note(self, name: str, identity: int) -> None:
+        if self._ids.get(name) != identity:
+            self._ids[name] = identity
+            self._doubtful.add(name)
+
+    def forget(self, name: str) -> None:
+        self._ids.pop(name, None)
+        self._doubtful.add(name)
+
+    def look(self) -> Names:
+        """The first set is valid until the next look."""
+        namespace = self._namespace.copy()  # threads may change it
+        keys, seen, known = list(namespace), list(map(id, namespace.values())), len(self._keys)
+        names: Iterable[str] = keys
+        if keys[:known] == self._keys:
+            names = {*compress(keys, map(ne, seen, self._seen)), *keys[known:], *(namespace.keys() & self._doubtful)}
+        else:
+            self._current = set()
+        current, ids, rebound, doubtful = self._current, self._ids, set[str](), set[str]()
+        for name in names:
+            value = namespace[name]
+            if ids.get(name) == id(value):
+                current.add(name)
+            elif (value is not None and self._passed.get(name) is value) or not self._is_variable(name, value):
+                self._passed[name] = value
+                current.discard(name)
+                if value is None:
+                    doubtful.add(name)
+            else:
+                self._passed.pop(name, None)
+                current.add(name)
+                rebound.add(name)
+        self._keys, self._seen, self._doubtful = keys, seen, doubtful | rebound
+        any_gone = len(ids) > len(current) - sum(name not in ids for name in rebound)
+        return current, rebound, list(filterfalse(current.__contains__, ids)) if any_gone else []
+
+    def pass_over_new(self) -> None:
+        """What is new in the namespace now is the kernel's own doing and not the notebook's."""
+        for name in self.look()[1]:
+            if name not in self._ids:
+                self._passed[name] = self._namespace[name]
+
+    def _is_variable(self, name: Any, value: Any) -> bool:
+        if not isinstance(name, str) or is_absent(value):
+            return False
+        if name[:1] == "_" and (_INPUT_NAME.match(name) or self._history.managed(name, value)):
+            return False
+        return not (name in self._own and self._shell.user_ns_hidden.get(name, self) is value and not OUTPUT_NAME.match(name))
