@@ -152,6 +152,12 @@ impl Group {
         self.replica.dormancy.allowed.send_replace(allowed);
     }
 
+    /// Lets followers hear of a commit up to this much later, together with the next entries. It holds while this replica leads, until
+    /// another replica brings it work.
+    pub fn delay_notices(&self, by: Duration) {
+        *self.replica.notices_wait.lock() = by;
+    }
+
     pub fn is_dormant(&self) -> bool {
         *self.replica.dormancy.is_dormant.borrow()
     }

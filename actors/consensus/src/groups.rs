@@ -185,6 +185,7 @@ impl Groups {
             status: watch::Sender::new(Status::default()),
             parking: Arc::default(),
             dormancy: Dormancy::default(),
+            notices_wait: Arc::default(),
             campaigns: Mutex::default(),
             here: Mutex::default(),
             heard: Mutex::new(None),

@@ -19,6 +19,7 @@ mod machine;
 mod members;
 mod mesh;
 mod network;
+mod notices;
 mod options;
 mod park;
 mod parking;

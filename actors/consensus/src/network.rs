@@ -5,21 +5,24 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{Either, select};
+use futures_util::Stream;
+use futures_util::future::{BoxFuture, Either, select};
+use futures_util::stream::BoxStream;
 use nbos_mesh::{NodeName, codec};
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
-use openraft::network::RPCOption;
+use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{Instant as _, OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::id::{GroupId, ReplicaId};
+use crate::notices;
 use crate::options::GroupOptions;
 use crate::parking::Parking;
 use crate::quorum_loss_mute::QuorumLossMute;
@@ -40,6 +43,7 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) parking: Arc<Mutex<Parking>>,
     pub(crate) options: GroupOptions,
+    pub(crate) notices_wait: Arc<Mutex<Duration>>,
     /// Set when openraft runs.
     pub(crate) metrics: Arc<OnceLock<WatchReceiverOf<Types, Metrics>>>,
 }
@@ -130,6 +134,18 @@ impl RaftNetworkV2<Types> for Client {
             Reply::Append(response) => Ok(response),
             _ => Err(unexpected()),
         }
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+    {
+        let wait = Arc::clone(&self.network.notices_wait);
+        stream_append_sequential(self, notices::fold(input, move || *wait.lock()), option)
     }
 
     async fn vote(

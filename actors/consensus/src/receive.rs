@@ -96,6 +96,8 @@ impl Replica {
                 Reply::Snapshot(response)
             }
             Ask::Work { work, within_ms } => {
+                // The sender waits to hear of the commit.
+                *self.notices_wait.lock() = Duration::ZERO;
                 let deadline = Instant::now() + Duration::from_millis(within_ms);
                 Reply::Work(if raft.is_leader() {
                     self.perform(raft, &work, deadline).await

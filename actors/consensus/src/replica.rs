@@ -53,6 +53,8 @@ pub(crate) struct Replica {
     pub(crate) status: watch::Sender<Status>,
     pub(crate) parking: Arc<Mutex<Parking>>,
     pub(crate) dormancy: Dormancy,
+    /// How long the notice of a commit may wait for the next entries.
+    pub(crate) notices_wait: Arc<Mutex<Duration>>,
     pub(crate) campaigns: Mutex<Campaigns>,
     pub(crate) past: Past,
     /// The founders of a new group that are known to have started.
@@ -103,6 +105,7 @@ impl Replica {
             transport: self.transport.clone(),
             parking: self.parking.clone(),
             options: self.options,
+            notices_wait: self.notices_wait.clone(),
             metrics: metrics.clone(),
         };
         let store = self.log.store(&self.owner);

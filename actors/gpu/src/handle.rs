@@ -252,15 +252,26 @@ impl Gpus {
         let until = Instant::now() + LOOK_DEADLINE;
         for hardware in self.hardware.iter() {
             let within = until.saturating_duration_since(Instant::now());
-            looks.push(self.look(hardware.about().device.index, within).await);
+            // Whether it works is the ledger's to say. A device that only takes its time, on a busy machine, is as good as before: a driver
+            // that hangs is reported after two seconds.
+            looks.push(self.look(hardware.about().device.index, within).await.ok());
         }
+        self.inventory_with(looks).await
+    }
+
+    /// As [`Gpus::inventory`], without what only the driver knows: processes, used memory and utilisation.
+    ///
+    /// # Errors
+    /// [`Error::Silent`].
+    pub async fn states(&self) -> Result<Vec<GpuInfo>, Error> {
+        self.inventory_with(self.hardware.iter().map(|_| None).collect()).await
+    }
+
+    async fn inventory_with(&self, looks: Vec<Option<Look>>) -> Result<Vec<GpuInfo>, Error> {
         let views = self.ask(ASK_DEADLINE, |reply| message::Ledger::View { reply }).await?;
         let mut inventory = Vec::with_capacity(views.len());
         for ((seen, look), hardware) in views.into_iter().zip(looks).zip(self.hardware.iter()) {
             let about = hardware.about();
-            // Whether it works is the ledger's to say, which has heard of it from the device by now. One that only takes its time, on a busy
-            // machine, is as good as before: a driver that hangs is reported after two seconds.
-            let look = look.ok();
             let is_used = seen.view.lease.is_some() || seen.view.kept_by.is_some();
             let processes = look.as_ref().map_or(&[][..], |it| &it.processes);
             let strangers = process::strangers(processes, is_used, self.context);

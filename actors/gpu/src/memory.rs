@@ -37,6 +37,9 @@ const V1: Files = Files {
     idle: "total_inactive_file",
 };
 
+/// Limits from here on are the way in which version 1 says that there is none.
+const NO_LIMIT: u64 = 1 << 62;
+
 impl Memory {
     /// Reads it from the kernel. 0 where there is no `/proc`.
     pub fn of_host() -> Self {
@@ -56,7 +59,7 @@ impl Memory {
             for around in Path::new(group.trim_start_matches('/')).ancestors() {
                 let place = Path::new(files.mount).join(around);
                 let limit = read(&place.join(files.limit)).and_then(|it| it.trim().parse::<u64>().ok());
-                let Some(limit) = limit else {
+                let Some(limit) = limit.filter(|limit| *limit < NO_LIMIT) else {
                     continue;
                 };
                 let used = read(&place.join(files.used)).and_then(|it| it.trim().parse::<u64>().ok());

@@ -12,14 +12,12 @@ use nbos_scheduler::{ControlHandle, HostLoad};
 const EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn report(gpus: Gpus, control: ControlHandle) {
-    let mut every = tokio::time::interval(EVERY);
-    every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        every.tick().await;
-        match (gpus.inventory().await, gpus.line().await) {
+        match (gpus.states().await, gpus.line().await) {
             (Ok(devices), Ok(line)) => control.report(&load(&devices, line, Memory::of_host())),
             (Err(error), _) | (_, Err(error)) => tracing::debug!(%error, "load not known"),
         }
+        tokio::time::sleep(nbos_supervision::until_next(EVERY)).await;
     }
 }
 

@@ -41,7 +41,7 @@ fn choose(now: SystemTime, idle: impl Iterator<Item = (SystemTime, KernelId)>) -
 /// Looks at the host's memory now and then, and has one process end whenever there is too little.
 pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: SupervisorHandle) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(nbos_supervision::until_next(LOOK_EVERY)).await;
         let memory = Memory::of_host();
         if !is_short(memory) {
             continue;

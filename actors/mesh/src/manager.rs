@@ -22,7 +22,7 @@ use crate::shared::Shared;
 use crate::wire::Kind;
 use crate::{Incarnation, NodeName, presence, socket};
 
-/// How often machines look at the clock: silence of 1.2 s is reported within 1.3 s.
+/// How often machines look at the clock while a peer is not up.
 const TICK: Duration = Duration::from_millis(100);
 /// The labels by which `ractor_cluster` tells connections apart begin with this.
 const LABEL: &str = "link-";
@@ -89,7 +89,7 @@ impl Actor for LinkManager {
         })?;
         let mut tasks = JoinSet::new();
         tasks.spawn(accept::run(shared.clone(), myself.clone()));
-        myself.send_interval(TICK, || Message::Tick);
+        myself.send_after(TICK, || Message::Tick);
         let mut state = State {
             shared,
             peers: BTreeMap::new(),
@@ -179,6 +179,14 @@ impl State {
             }
             self.step(myself, &node, Event::Tick);
         }
+        let now = self.shared.now();
+        let pause = |entry: &Entry| {
+            entry
+                .machine
+                .calm_until()
+                .map_or(TICK, |until| until.saturating_sub(now))
+        };
+        myself.send_after(self.peers.values().map(pause).min().unwrap_or(TICK), || Message::Tick);
     }
 
     fn authenticated(&mut self, myself: &ActorRef<Message>, proved: Proved) {

@@ -227,7 +227,7 @@ impl Mesh {
         self.0.status.subscribe()
     }
 
-    /// Replaces the list of other nodes. Links to nodes that are gone, or have another address, end within 100 ms.
+    /// Replaces the list of other nodes. Links to nodes that are gone, or have another address, end within 300 ms.
     pub fn set_peers(&self, mut peers: BTreeMap<NodeName, SocketAddr>) {
         peers.remove(self.local());
         *self.0.peers.lock() = peers;

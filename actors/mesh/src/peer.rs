@@ -29,7 +29,7 @@ pub enum PeerState {
 pub(crate) type LinkId = u64;
 
 /// When this process itself stood still for so long (SIGSTOP, a suspended machine), the peer's silence does not count. Ticks come every 100
-/// ms; a busy machine delays them by tens of milliseconds.
+/// to 300 ms; a busy machine delays them by tens of milliseconds.
 const OWN_PAUSE: Duration = Duration::from_millis(600);
 /// A closed connection counts as gone after this time, even if its end is not reported.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
@@ -164,6 +164,20 @@ impl Machine {
     /// Whether the process of that incarnation is known to have ended.
     pub(crate) fn has_ended(&self) -> bool {
         self.ended
+    }
+
+    /// Until when the machine needs no tick, if the peer answers and only the next heartbeat is due.
+    pub(crate) fn calm_until(&self) -> Option<Duration> {
+        let is_ready = self.current.is_some_and(|current| current.stage == Stage::Ready);
+        let suspected = self.last_heard + Duration::from_millis(self.options.suspect_after_ms);
+        (is_ready && matches!(self.state, PeerState::Up { .. }))
+            .then(|| self.next_ping.min(suspected).min(self.last_tick + OWN_PAUSE / 2))
+    }
+
+    /// Heartbeats to all peers fall on the same moments, so that the node wakes once for them.
+    fn ping_after(&self, now: Duration) -> Duration {
+        let period = self.options.heartbeat_ms.max(1);
+        Duration::from_millis((now.as_millis() as u64 / period + 1) * period)
     }
 
     /// Takes an event and returns the orders that follow. `now` never goes backwards.
@@ -319,7 +333,7 @@ impl Machine {
                     Stage::Opening if lasted >= OPEN_DEADLINE => vec![close(current, now)],
                     Stage::Closing if lasted >= CLOSE_DEADLINE => self.gone(now, link, 1000),
                     Stage::Ready if now >= self.next_ping => {
-                        self.next_ping = now + Duration::from_millis(self.options.heartbeat_ms);
+                        self.next_ping = self.ping_after(now);
                         vec![Action::Ping { link }]
                     }
                     Stage::Opening | Stage::Closing | Stage::Ready => Vec::new(),

@@ -67,15 +67,18 @@ impl Guard {
         tokio::spawn(async move {
             let mut beat = tokio::time::interval(BEAT);
             beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            // What the guard knows: it listens for beats only while a cell runs.
+            let mut watched = Watched::default();
             loop {
                 let line = tokio::select! {
                     order = inbox.recv() => match order {
                         Some(order) => order,
                         None => break,
                     },
-                    _ = beat.tick() => "beat\n".to_owned(),
+                    _ = beat.tick(), if !watched.armed.is_empty() => "beat\n".to_owned(),
                     _ = child.wait() => break,
                 };
+                watched.obey(line.trim());
                 if pipe.write_all(line.as_bytes()).await.is_err() {
                     break;
                 }
@@ -113,6 +116,15 @@ impl Guard {
 
     pub async fn disarm(&self, pid: u32) {
         self.order(format!("disarm {pid}\n")).await;
+    }
+
+    /// As [`Guard::arm`] or [`Guard::disarm`], for a caller that cannot wait.
+    pub fn set_armed(&self, pid: u32, armed: bool) {
+        let order = format!("{} {pid}\n", if armed { "arm" } else { "disarm" });
+        if let Err(mpsc::error::TrySendError::Full(order)) = self.orders.try_send(order) {
+            let guard = self.clone();
+            tokio::spawn(async move { guard.order(order).await });
+        }
     }
 
     /// Resolves when the guard process ended: without it the node must not run cells.

@@ -81,7 +81,6 @@ impl Actor for PoolKeeper {
                 }
             }
         });
-        myself.send_interval(LOOK_EVERY, || Message::Look);
         myself.cast(Message::Look)?;
         Ok(State {
             pool,
@@ -109,6 +108,7 @@ impl Actor for PoolKeeper {
             }
             Message::Made(made) => state.made(made),
             Message::Look => {
+                myself.send_after(nbos_supervision::until_next(LOOK_EVERY), || Message::Look);
                 let lost = state.pool.keep(usize::MAX).await;
                 state.sizing.lost(lost);
             }

@@ -15,7 +15,7 @@ use crate::actor::{Arguments, unix_us};
 use crate::moves::{Move, Phase, Step, Why};
 use crate::state::{Command, KernelRecord, Placement};
 
-/// Between two looks at what there is to do, when nothing changes meanwhile.
+/// Between two looks at the moves under way, when nothing changes meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Between two questions to a replica that is not ready yet: a sixteenth of the time waited so far, so that a move is held up by no more
@@ -82,7 +82,11 @@ pub(crate) async fn keep_moving(around: Arguments) {
             }
         }
         // A closed channel ends with the node.
-        let _ = timeout(LOOK_EVERY, view.changed()).await;
+        if view.borrow().moves().next().is_some() {
+            let _ = timeout(LOOK_EVERY, view.changed()).await;
+        } else if view.changed().await.is_err() {
+            return;
+        }
     }
 }
 

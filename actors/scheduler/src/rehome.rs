@@ -27,6 +27,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// Runs until it is aborted.
 pub(crate) async fn keep_rehoming(around: Arguments) {
     loop {
+        // The wait fails only when the node ends.
+        let _ = around.view.clone().wait_for(|state| !state.foreign.is_empty()).await;
         tokio::time::sleep(LOOK_EVERY).await;
         let state = Arc::clone(&around.view.borrow());
         if !around.leads() {

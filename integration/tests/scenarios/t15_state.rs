@@ -138,3 +138,34 @@ async fn what_a_cell_did_before_its_error_stays() {
         json!([[1, 2], true, "new", true, 3_000_000, false, false])
     );
 }
+
+/// Standbys apply the changes of a burst together, and hear of its last commit a moment later.
+#[tokio::test]
+async fn a_burst_of_small_cells_is_whole_on_the_host_that_takes_over_in_its_middle() {
+    let cluster = Cluster::start().await;
+    let kernel = cluster.kernel().await;
+    kernel.handover(Some("h1")).await;
+    let mut notebook = kernel.notebook(cluster.client_first_at("h2"));
+    let mut run = async |code: String| {
+        let outcome = notebook.run(&nbos::client::Execute::new(&code)).await;
+        assert!(outcome.is_ok(), "{code}: {:?}", outcome.error());
+    };
+    run("n = 0; log = []".to_owned()).await;
+    for number in 1..=100 {
+        run(match number % 25 {
+            0 => "n += 1; alias = log; del last; n".to_owned(),
+            12 => "n += 1; alias = [n]; n".to_owned(),
+            _ => format!("n += 1; log.append(n); last = v{number} = n; n"),
+        })
+        .await;
+    }
+    run("log.append('end')".to_owned()).await;
+    cluster.node("h1").kill_9();
+    run(
+        "assert (n, _, __, ___, len(In)) == (100, 100, 99, 98, 104) and alias is log and 'last' not in dir()
+assert log == [i for i in range(100) if i % 25 not in (0, 12)] + ['end'] and list(Out.values()) == list(range(1, 101))
+assert [name for name in globals() if name[0] == 'v'] == [f'v{i}' for i in log[:-1]]"
+            .to_owned(),
+    )
+    .await;
+}

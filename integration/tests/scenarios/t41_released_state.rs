@@ -51,6 +51,9 @@ async fn sessions_of_a_released_version_go_on() {
     let Some(cluster) = restarted().await else { return };
     let analysis = Kernel::new(cluster.client(), ANALYSIS.to_owned());
     let training = Kernel::new(cluster.client(), TRAINING.to_owned());
+    for kernel in [&analysis, &training] {
+        assert_eq!(kernel.record().await.owner, "admin");
+    }
     // On each host, so that each replica is whole.
     for host in ["h1", "h2", "h3"] {
         for kernel in [&analysis, &training] {

@@ -31,6 +31,9 @@ const FRAME_BYTES: usize = 4 << 20;
 /// Space is reserved ahead in steps of this size, as zeros. Overwriting zeros needs no change of file metadata, so a sync is one disk write
 /// instead of two (measured at the median: 142 instead of 192 µs).
 const RESERVE_BYTES: u64 = 1 << 20;
+/// Zeros are written in pieces of this size. Linux keeps what one call wrote as one unit of its cache, and walks through all blocks of the
+/// unit for each later write and sync.
+static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 /// Lazy requests are written for good when they have this many bytes.
 const LAZY_BYTES: usize = 256 << 10;
 /// How much of an old segment is moved in one frame, so that moving delays the requests that wait by little.
@@ -204,8 +207,9 @@ impl Writer {
         let end = self.position + self.frame.len() as u64;
         if end > self.reserved {
             let upto = (end / RESERVE_BYTES + 1) * RESERVE_BYTES;
-            let zeros = vec![0; (upto - self.reserved.max(self.position)) as usize];
-            self.write(self.reserved.max(self.position), &zeros)?;
+            for at in (self.reserved.max(self.position)..upto).step_by(ZEROS.len()) {
+                self.write(at, &ZEROS[..ZEROS.len().min((upto - at) as usize)])?;
+            }
             self.reserved = upto;
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use nbos_protocol::{Refusal, ReplicaReply};
 use nbos_python::{Captured, ChildEvent, LeftOnDevice, RawDelta};
 
-use super::process::{After, Found, Process, Wanted, keys_of, pass_takes_us};
+use super::process::{After, Found, Pressure, Process, Wanted, keys_of, pass_takes_us};
 use super::turn::{Cell, Phase};
 use super::{Action, Arrival, Aside, ChildCommand, Clients, Core, Micros, Ticket};
 use crate::state::{Applied, Command};
@@ -74,7 +74,11 @@ impl Core {
             self.start_child();
         }
         let can_apply = self.process.is_behind(&self.log) && !self.turn.has_begun() && !self.passes.have_finds();
-        if can_apply && !self.process.catch_up(&self.log, &mut self.step) {
+        let is_needed = serves || !self.turn.is_idle() || self.handovers.are_waiting();
+        if can_apply
+            && (is_needed || !self.process.gathers(self.step.now))
+            && !self.process.catch_up(&self.log, &mut self.step)
+        {
             self.kill_child();
             self.start_child();
         }
@@ -257,9 +261,22 @@ impl Core {
             Some(_) => false,
         };
         match self.residue.is_wanted(&self.process, may_leave, self.step.now) {
-            Wanted::Nothing => {}
+            Wanted::Nothing => self.end_blocking_cell(),
             Wanted::Copies => self.step.push(Action::Child(ChildCommand::Vacate)),
             Wanted::Process => self.step.push(Action::Child(ChildCommand::SetAside)),
+        }
+    }
+
+    /// A cell without GPUs must not keep other sessions for hours from the GPUs that its process has memory on.
+    fn end_blocking_cell(&mut self) {
+        if !self.turn.is_running() || self.gpus.lease().is_some() {
+            return;
+        }
+        match self.residue.press(&self.process, self.step.now) {
+            Some(Pressure::Warn(words)) => self.tell(&words),
+            Some(Pressure::Interrupt) => self.step.push(Action::Child(ChildCommand::Interrupt)),
+            Some(Pressure::End) => self.end_child("NB0420: it kept GPUs from other sessions and ignored an interrupt"),
+            None => {}
         }
     }
 

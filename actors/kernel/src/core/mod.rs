@@ -201,6 +201,7 @@ impl Core {
             || self.gpus.has_reservation()
             || self.residue.awaits_pass()
             || self.process.is_changing()
+            || self.process.is_behind(&self.log)
             || self.process.deferred_is_due(&self.log)
     }
 

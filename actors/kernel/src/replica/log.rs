@@ -20,6 +20,9 @@ const FORMAT: u8 = 1;
 /// After this a proposal's fate counts as unknown and it is made again.
 const PROPOSE_WITHIN: Duration = Duration::from_secs(2);
 
+/// Standbys may hear of a commit this much later: within that time a short cell ends, or a program sends the next one.
+const NOTICES_WAIT: Duration = Duration::from_millis(20);
+
 /// A new leader is elected in a fraction of this. Later the executor may be another one.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(1);
 
@@ -74,6 +77,14 @@ impl nbos_consensus::StateMachine for LogMachine {
 impl State {
     pub(super) fn propose(&self, id: ProposalId, command: &Arc<Command>) {
         let body = stored::encode(FORMAT, &**command);
+        // The other replicas have to act at once on a new executor, a cut cell or a restart.
+        let is_routine = match &**command {
+            Command::CellStarted(started) => started.epoch == self.core.state().epoch(),
+            Command::CellFinished(_) => true,
+            _ => false,
+        };
+        self.group
+            .delay_notices(if is_routine { NOTICES_WAIT } else { Duration::ZERO });
         let group = self.group.clone();
         let myself = self.myself.clone();
         spawn(async move {

@@ -214,14 +214,7 @@ impl State {
         }
         self.guarded = runs;
         if let Some(pid) = self.child.as_ref().and_then(ChildHandle::pid) {
-            let guard = self.services.guard.clone();
-            spawn(async move {
-                if runs {
-                    guard.arm(pid).await
-                } else {
-                    guard.disarm(pid).await
-                }
-            });
+            self.services.guard.set_armed(pid, runs);
         }
     }
 }

@@ -33,16 +33,20 @@ pub(crate) struct Entry {
 impl Manifest {
     /// Takes over a delta. `newly_pinned` names lose the group they had: what it holds is of the past.
     pub(super) fn merge(&mut self, changed: Version, delta: &Delta, newly_pinned: &[String]) {
+        // A group with the names that it had overlaps no other, so most cells need no look at the rest of the session.
+        let is_regrouped = |group: &&Group| self.get(&group.key).is_none_or(|old| old.group.names != group.names);
         let gone: BTreeSet<&str> = delta
             .deleted
             .iter()
-            .chain(delta.groups.iter().flat_map(|group| &group.names))
+            .chain(delta.groups.iter().filter(is_regrouped).flat_map(|group| &group.names))
             .chain(newly_pinned)
             .map(String::as_str)
             .collect();
-        self.groups.retain(|key, entry| {
-            !gone.contains(key.as_str()) && !entry.group.names.iter().any(|name| gone.contains(name.as_str()))
-        });
+        if !gone.is_empty() {
+            self.groups.retain(|key, entry| {
+                !gone.contains(key.as_str()) && !entry.group.names.iter().any(|name| gone.contains(name.as_str()))
+            });
+        }
         for (position, group) in delta.groups.iter().enumerate() {
             let entry = Entry {
                 changed,

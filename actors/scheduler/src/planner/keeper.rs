@@ -38,7 +38,7 @@ pub(crate) async fn keep(around: Arguments) {
     let mut learned_at = Instant::now();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(nbos_supervision::until_next(LOOK_EVERY)) => {}
             () = around.planner.0.wake.notified() => {}
             // A closed channel ends with the node.
             _ = view.changed() => tokio::time::sleep(PAUSE).await,

@@ -1,5 +1,6 @@
 //! The replica's Python child: started when needed, brought to the last committed state, discarded when it does not hold that.
 
+mod batch;
 mod child;
 mod deferred;
 mod passes;
@@ -17,13 +18,14 @@ use nbos_python::{Apply, FIRST_DEFERRABLE_RANK, Group};
 
 use super::{Action, ChildCommand, Log, Micros, Step};
 use crate::state::{Command, Delta};
+use batch::Pace;
 use child::{Applying, Child, Held, Live};
 use recent::Recent;
 
 pub(super) use passes::{Found, Passes, keys_of, pass_takes_us};
 pub(super) use pinned::complete_pinned;
 pub(crate) use residue::GpuResiduePolicy;
-pub(super) use residue::{After, Residue, Wanted};
+pub(super) use residue::{After, Pressure, Residue, Wanted};
 pub(super) use subshells::Subshells;
 
 /// A child that cannot be started this often in a row is given up until a client asks for it again.
@@ -51,6 +53,7 @@ pub(super) struct Process {
     started: u64,
     /// Changes that the child may have yet to apply.
     recent: Recent,
+    pace: Pace,
     /// Changes sent to children so far.
     applies: u64,
     /// Questions to children so far.
@@ -65,6 +68,7 @@ impl Process {
             rests: false,
             started: 0,
             recent: Recent::default(),
+            pace: Pace::default(),
             applies: 0,
             questions: 0,
         }
@@ -256,6 +260,11 @@ impl Process {
         }
     }
 
+    /// Changes come so fast that it is cheaper to apply them together.
+    pub(super) fn gathers(&self, now: Micros) -> bool {
+        self.pace.gathers(now)
+    }
+
     /// The log starts from a snapshot. Only a fresh process can follow: no kept change leads to a snapshot.
     pub(super) fn restored(&mut self, step: &mut Step) {
         self.recent.clear();
@@ -279,6 +288,7 @@ impl Process {
                 step.push(Action::Pull(chunks));
             }
         }
+        self.pace.changed(recent::delta_of(command), step.now);
         let child = &self.child;
         self.recent
             .push(Held::newest(log), command, |version| child.is_past(version));
@@ -308,8 +318,8 @@ impl Process {
             };
             // What is here at once; the rest follows.
             (Held::newest(log), all, 0)
-        } else if let Some((upto, delta)) = self.recent.get(wanted) {
-            (upto, delta.clone(), CHUNK_PATIENCE_US)
+        } else if let Some((upto, delta)) = self.recent.batch_from(wanted) {
+            (upto, delta, CHUNK_PATIENCE_US)
         } else {
             return false;
         };
@@ -336,6 +346,9 @@ impl Process {
         };
         let id = self.send_apply(apply, step);
         if let Child::Live(live) = &mut self.child {
+            if upto == Held::newest(log) {
+                self.pace.caught_up(step.now);
+            }
             live.applying = Some(Applying {
                 id,
                 upto,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use nbos_protocol::Version;
 
+use super::batch::join;
 use super::child::Held;
 use crate::state::{Command, Delta};
 
@@ -41,10 +42,18 @@ impl Recent {
         }
     }
 
-    /// The change that led to this version.
-    pub(super) fn get(&self, version: Version) -> Option<(Held, &Delta)> {
-        let change = self.changes.iter().find(|change| change.upto.version == version)?;
-        Some((change.upto, delta_of(&change.command)?))
+    /// The change that led to this version, together with those behind it that can be applied in one go.
+    pub(super) fn batch_from(&self, version: Version) -> Option<(Held, Delta)> {
+        let mut changes = self.changes.iter().skip_while(|change| change.upto.version != version);
+        let first = changes.next()?;
+        let (mut upto, mut batch) = (first.upto, delta_of(&first.command)?.clone());
+        for change in changes {
+            if !delta_of(&change.command).is_some_and(|next| join(&mut batch, next)) {
+                break;
+            }
+            upto = change.upto;
+        }
+        Some((upto, batch))
     }
 }
 

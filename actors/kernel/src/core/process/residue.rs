@@ -23,6 +23,18 @@ pub(crate) enum GpuResiduePolicy {
 /// Others wait this long for GPUs of a process with variables that cannot leave it. Then it is replaced, and the variables are lost.
 const MOST_PATIENCE_US: Micros = 60_000_000;
 
+/// A cell without GPUs that still runs in such a process is warned, interrupted this much later, and then has this long to end. All three
+/// times together are less than the ten minutes that a cell waits for GPUs by default.
+const WARNED_US: Micros = 240_000_000;
+const INTERRUPTED_US: Micros = 60_000_000;
+
+/// What is done about a cell whose process keeps GPUs from other sessions.
+pub(in crate::core) enum Pressure {
+    Warn(String),
+    Interrupt,
+    End,
+}
+
 pub(in crate::core) struct Residue {
     policy: GpuResiduePolicy,
     replacement: Option<Replacement>,
@@ -61,6 +73,9 @@ struct Replacement {
     then: After,
     /// Others have waited too long: no variable keeps it.
     at_any_price: bool,
+    /// When its running cell was warned, and when it was interrupted.
+    warned: Option<Micros>,
+    interrupted: Option<Micros>,
 }
 
 /// What follows the end of a process.
@@ -125,6 +140,27 @@ impl Residue {
             replacement.at_any_price |= is_late;
         }
         Wanted::Nothing
+    }
+
+    /// Other sessions still need the GPUs, and a running cell keeps the process from being replaced.
+    pub(in crate::core) fn press(&mut self, process: &Process, now: Micros) -> Option<Pressure> {
+        let is_due = |it: &&mut Replacement| it.process == process.number() && it.at_any_price;
+        let replacement = self.replacement.as_mut().filter(is_due)?;
+        match (replacement.warned, replacement.interrupted) {
+            (None, _) => {
+                replacement.warned = Some(now);
+                Some(Pressure::Warn(format!(
+                    "[NB0420] others wait for GPUs that this session cannot take its memory off: if they still do in {} minutes, \
+                     this cell is interrupted\n",
+                    WARNED_US / 60_000_000
+                )))
+            }
+            (Some(warned), None) if now >= warned + WARNED_US => {
+                replacement.interrupted = Some(now);
+                Some(Pressure::Interrupt)
+            }
+            (_, interrupted) => (now >= interrupted? + INTERRUPTED_US).then_some(Pressure::End),
+        }
     }
 
     /// What became of a process that was to leave its GPUs as it is. `runs`: a cell runs in it, which may be the reason why it has not. Returns
@@ -205,6 +241,8 @@ impl Residue {
                     deadline: None,
                     then,
                     at_any_price: false,
+                    warned: None,
+                    interrupted: None,
                 });
             }
         }

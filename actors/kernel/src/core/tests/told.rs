@@ -6,7 +6,7 @@ use nbos_python::ChildEvent;
 use serde_json::{Value, json};
 
 use super::solo::Solo;
-use crate::core::ChildCommand;
+use crate::core::{ChildCommand, Event};
 use crate::state::Command;
 
 fn dies(kernel: &mut Solo) {
@@ -305,4 +305,43 @@ fn an_answer_to_a_question_of_the_code_is_passed_on_once() {
         )
     };
     assert_eq!(kernel.orders.iter().filter(is_answer).count(), 2);
+}
+
+#[test]
+fn a_cell_without_gpus_keeps_others_from_them_for_six_minutes_at_most() {
+    let mut kernel = Solo::new();
+    kernel.runs("a");
+    kernel.heard();
+    let mut seen = Vec::new();
+    for second in 0..400 {
+        kernel.step(Event::GpusWanted);
+        seen.extend(kernel.heard().iter().map(|what| format!("{second} {what}")));
+        seen.extend(kernel.orders.drain(..).filter_map(|order| match order {
+            ChildCommand::Interrupt => Some(format!("{second} interrupt")),
+            ChildCommand::Kill => Some(format!("{second} kill")),
+            _ => None,
+        }));
+        kernel.wait(1);
+    }
+    assert_eq!(seen, ["60 stream a", "300 interrupt", "360 kill"]);
+    kernel.commit();
+    let reply = kernel.messages.iter().map(|it| String::from_utf8_lossy(&it.content));
+    assert_eq!(
+        reply.filter(|it| it.contains("NB0420")).count(),
+        3,
+        "warning, error and reply"
+    );
+}
+
+#[test]
+fn a_warned_cell_goes_on_when_the_others_wait_no_longer() {
+    let mut kernel = Solo::new();
+    kernel.runs("a");
+    for _ in 0..100 {
+        kernel.step(Event::GpusWanted);
+        kernel.wait(1);
+    }
+    kernel.orders.clear();
+    kernel.wait(600);
+    assert!(kernel.orders.is_empty() && kernel.core.runs_cell());
 }
