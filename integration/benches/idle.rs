@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
 use nbos::client::{Framing, StartOptions};
-use nbos_integration::{Cluster, Effort, Kernel, LONG, Sample, Shape, facts, holds, millis, private_kib, root};
+use nbos_integration::{
+    Cluster, Effort, Kernel, LONG, Sample, Shape, facts, holds, millis, private_kib, write_results,
+};
 
 /// Groups are parked after 30 s without work.
 const SETTLES: Duration = Duration::from_secs(35);
@@ -59,8 +61,7 @@ async fn main() {
         kib >> 10,
         wake(&kernels).await
     );
-    print!("{text}");
-    std::fs::write(root().join("docs/results/idle.md"), text).expect("the results are written");
+    write_results("idle.md", &text);
 }
 
 async fn session(cluster: &Cluster) -> Kernel {

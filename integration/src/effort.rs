@@ -1,7 +1,9 @@
 //! What processes have cost, as /proc counts it. Other work on the machine changes these figures far less than it changes times.
 
 use std::fs;
+use std::io::{Read, Write};
 use std::ops::Sub;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// Of the threads that live now.
@@ -42,6 +44,34 @@ impl Sub for Effort {
             voluntary: self.voluntary.saturating_sub(before.voluntary),
             forced: self.forced.saturating_sub(before.forced),
         }
+    }
+}
+
+/// Counts a process's instructions with `perf`.
+#[derive(Debug)]
+pub struct Instructions(Child);
+
+impl Instructions {
+    /// None without `perf`, or without the right to use it.
+    pub fn start(pid: u32) -> Option<Self> {
+        // perf counts for as long as `cat` runs, whose echo shows that it has begun.
+        let mut perf = Command::new("perf");
+        perf.args(["stat", "-x", " ", "-e", "instructions", "-p", &pid.to_string(), "cat"]);
+        let mut perf = perf
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .ok()?;
+        perf.stdin.as_mut()?.write_all(b"\n").ok()?;
+        perf.stdout.as_mut()?.read_exact(&mut [0]).ok()?;
+        Some(Self(perf))
+    }
+
+    /// None where the machine has no counters, as most virtual ones.
+    pub fn end(self) -> Option<u64> {
+        let told = self.0.wait_with_output().ok()?.stderr;
+        Some(number(&String::from_utf8_lossy(&told), "")).filter(|count| *count > 0)
     }
 }
 

@@ -69,6 +69,15 @@ pub fn facts(command: &str) -> String {
     facts.map(|(name, fact)| format!("- {name}: {fact}\n")).concat()
 }
 
+/// Prints new figures and writes them to their page in `docs/results`. The sections below them, which people write, stay.
+pub fn write_results(page: &str, figures: &str) {
+    print!("{figures}");
+    let path = root().join("docs/results").join(page);
+    let old = std::fs::read_to_string(&path).unwrap_or_default();
+    let sections = old.find("\n## ").map_or("", |at| &old[at..]);
+    std::fs::write(&path, [figures, sections].concat()).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+}
+
 /// The top of the workspace.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace")

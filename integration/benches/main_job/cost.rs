@@ -1,204 +1,233 @@
-//! A cell without the stall of delayed acknowledgements, and what it costs each process.
+//! What a cell costs each process, and how that grows with the session and with the kernels beside it.
 
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use futures_util::{SinkExt, StreamExt};
 use nbos::client::Framing;
-use nbos_integration::{Cluster, Effort, Kernel, LONG, Sample, marked, millis, private_kib, within};
-use serde_json::{Value, json};
-use tokio::net::TcpStream;
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::Message;
+use nbos_integration::{
+    Cluster, Effort, Instructions, Kernel, LONG, Sample, Shape, holds, marked, millis, private_kib, within,
+};
 
+use crate::acknowledging::{Acknowledging, CELLS, Door, ROUNDS, compare};
 use crate::jupyter::{Jupyter, TOKEN};
 use crate::report::Report;
 use crate::server::Server;
-use crate::{AT_ONCE, ROUNDS, work};
-
-/// Cells of one round, and before the first.
-const CELLS: u32 = 100;
+use crate::{AT_ONCE, work};
 
 /// Kernels that are made at once.
 const BURST: usize = 40;
 
-/// A client that acknowledges every segment at once.
-struct Acknowledging {
-    socket: WebSocketStream<TcpStream>,
-    sent: u64,
+/// Variables of a large session, and cells of a long one.
+const MANY: u32 = 10_000;
+
+/// Standbys have caught up after this time, and a session's full pass is over.
+const SETTLES: Duration = Duration::from_secs(2);
+
+/// A kernel at each server.
+struct Pair {
+    servers: [Server; 2],
+    ids: [String; 2],
+    clients: [Acknowledging; 2],
+    /// The executor's node and Python, a standby's node and Python.
+    ours: [u32; 4],
+    pythons: Vec<u32>,
+    /// The server and its kernel.
+    theirs: [u32; 2],
 }
 
-impl Acknowledging {
-    async fn connect((address, token): &(String, String), kernel: &str) -> Self {
-        let stream = TcpStream::connect(address).await.expect("the server accepts");
-        stream.set_nodelay(true).expect("a TCP socket");
-        let url = format!("ws://{address}/api/kernels/{kernel}/channels?session_id={kernel}&token={token}");
-        let (socket, _) = tokio_tungstenite::client_async(url, stream).await.expect("a WebSocket");
-        Self { socket, sent: 0 }
-    }
-
-    async fn round(&mut self, code: &str, times: &mut Sample) {
-        for _ in 0..CELLS {
-            times.add(within(code, LONG, self.execute(code)).await);
+impl Pair {
+    async fn start(cluster: &Cluster, jupyter: &Jupyter) -> Self {
+        let servers = [Server::of_cluster(cluster), Server::of_jupyter(jupyter)];
+        let plain = work::warm_kernel(&servers[1], Framing::V1).await.0;
+        let ids = [work::warm_kernel(&servers[0], Framing::V1).await.0, plain];
+        let replicas = Kernel::new(cluster.client(), ids[0].clone()).settled().await.replicas;
+        let [executor, standby] =
+            ["executor", "standby"].map(|role| replicas.iter().find(|it| it.role == role).expect("such a replica"));
+        let doors = doors(cluster, &executor.host, jupyter);
+        let node = |host: &str| Some(cluster.node(host).pid());
+        let plain = marked(&jupyter.mark());
+        Self {
+            clients: [
+                Acknowledging::connect(&doors[0], &ids[0]).await,
+                Acknowledging::connect(&doors[1], &ids[1]).await,
+            ],
+            ours: [node(&executor.host), executor.pid, node(&standby.host), standby.pid]
+                .map(|pid| pid.expect("a process")),
+            pythons: replicas.iter().filter_map(|replica| replica.pid).collect(),
+            theirs: ["jupyter-server", &ids[1]].map(|word| {
+                plain
+                    .iter()
+                    .find(|it| it.command.contains(word))
+                    .expect("its process")
+                    .pid
+            }),
+            servers,
+            ids,
         }
     }
 
-    /// The time until both the reply and `idle` are there.
-    async fn execute(&mut self, code: &str) -> Duration {
-        self.sent += 1;
-        let id = self.sent.to_string();
-        let request = json!({
-            "header": {"msg_id": id, "msg_type": "execute_request", "session": "bench", "username": "", "version": "5.3"},
-            "parent_header": {}, "metadata": {}, "channel": "shell", "content": {"code": code, "silent": false},
-        });
-        let (began, mut ends) = (Instant::now(), 0);
-        self.socket
-            .send(Message::text(request.to_string()))
-            .await
-            .expect("the server reads");
-        while ends < 2 {
-            // The system takes the option back by itself.
-            #[cfg(target_os = "linux")]
-            self.socket.get_ref().set_quickack(true).expect("a TCP socket");
-            let frame = self.socket.next().await.expect("an answer").expect("a frame");
-            let message: Value = serde_json::from_slice(&frame.into_data()).unwrap_or_default();
-            let is_end = message["content"]["status"] == "ok" || message["content"]["execution_state"] == "idle";
-            ends += u32::from(is_end && message["parent_header"]["msg_id"] == id);
-        }
-        began.elapsed()
+    /// Two rows: the time of a cell, and the processor time of each process.
+    async fn grown(mut self, when: &str, report: &mut Report) {
+        tokio::time::sleep(SETTLES).await;
+        let pids = [&self.ours[..], &self.theirs].concat();
+        let before: Vec<_> = pids.iter().map(|pid| Effort::of(&[*pid])).collect();
+        compare(&mut self.clients, "x = 1", when, report).await;
+        let cost = |(pid, before): (&u32, Effort)| millis((Effort::of(&[*pid]) - before).processor / (CELLS * ROUNDS));
+        let costs: Vec<_> = pids.iter().zip(before).map(cost).collect();
+        let (ours, theirs) = (costs[..4].join(", "), costs[4..].join(", "));
+        report.line(&format!(
+            "| … processor ms of the processes as above | | {ours} | {theirs} |"
+        ));
+        self.end().await;
+    }
+
+    async fn end(self) {
+        join_all(self.servers.iter().zip(&self.ids).map(|(server, id)| server.delete(id))).await;
     }
 }
 
-pub(crate) async fn measure(cluster: &Cluster, jupyter: &Jupyter, servers: &[Server; 2], report: &mut Report) {
-    let ids = [
-        work::warm_kernel(&servers[0], Framing::V1).await.0,
-        work::warm_kernel(&servers[1], Framing::V1).await.0,
-    ];
-    let replicas = Kernel::new(cluster.client(), ids[0].clone()).settled().await.replicas;
-    let of = |role: &str| {
-        replicas
-            .iter()
-            .find(|replica| replica.role == role)
-            .expect("such a replica")
-    };
-    let (executor, standby) = (of("executor"), of("standby"));
-    let doors = [
-        (
-            cluster.node(&executor.host).gateway_address(),
-            cluster.connection().token,
-        ),
+fn doors(cluster: &Cluster, host: &str, jupyter: &Jupyter) -> [Door; 2] {
+    [
+        (cluster.node(host).gateway_address(), cluster.connection().token),
         (jupyter.address.clone(), TOKEN.to_owned()),
-    ];
-    let mut clients = [
-        Acknowledging::connect(&doors[0], &ids[0]).await,
-        Acknowledging::connect(&doors[1], &ids[1]).await,
-    ];
-    for code in ["pass", "print(1)"] {
-        let mut times = [Sample::default(), Sample::default()];
-        for turn in 0..2 * ROUNDS {
-            clients[turn % 2].round(code, &mut times[turn % 2]).await;
-        }
-        let [ours, theirs] = times
-            .each_ref()
-            .map(|times| format!("{} / {}", millis(times.median()), millis(times.percentile(0.99))));
-        let (runs, ratio) = (times[0].count(), times[0].median().div_duration_f64(times[1].median()));
-        report.line(&format!("| `{code}`, acknowledging client: → reply and idle, p50 / p99 ms | {runs} | {ours} ({ratio:.2} times) | {theirs} |"));
-    }
+    ]
+}
 
-    let plain = marked(&jupyter.mark());
-    let plain = |word: &str| {
-        plain
-            .iter()
-            .find(|process| process.command.contains(word))
-            .expect("its process")
-            .pid
-    };
-    let node = |host: &str| Some(cluster.node(host).pid());
-    let pids =
-        [node(&executor.host), executor.pid, node(&standby.host), standby.pid].map(|pid| pid.expect("a process"));
-    let ours = efforts(&mut clients[0], pids).await;
-    let theirs = efforts(&mut clients[1], [plain("jupyter-server"), plain("ipykernel")]).await;
+pub(crate) async fn of_one_kernel(cluster: &Cluster, jupyter: &Jupyter, report: &mut Report) {
+    let mut pair = Pair::start(cluster, jupyter).await;
+    tokio::time::sleep(SETTLES).await;
+    let (ours, theirs) = (private_kib(&pair.pythons) >> 10, private_kib(&pair.theirs[1..]) >> 10);
+    report.line(&format!(
+        "| private memory of an idle kernel's Python processes (three, one), MiB | 1 | {ours} | {theirs} |"
+    ));
+    for code in ["pass", "print(1)"] {
+        compare(&mut pair.clients, code, "", report).await;
+    }
+    let ours = efforts(&mut pair.clients[0], pair.ours).await;
+    let theirs = efforts(&mut pair.clients[1], pair.theirs).await;
     let names = [
         "the executor's node with its gateway",
         "the executor's Python",
         "a standby's node",
         "a standby's Python",
     ];
-    for (at, name) in names.into_iter().enumerate() {
-        let theirs = theirs.get(at).map_or("", String::as_str);
+    for (at, (name, ours)) in names.into_iter().zip(ours).enumerate() {
+        let (runs, theirs) = (CELLS * ROUNDS, theirs.get(at).map_or("", String::as_str));
         report.line(&format!(
-            "| `pass` costs {name}: processor ms, voluntary + forced switches | {CELLS} | {} | {theirs} |",
-            ours[at]
+            "| `pass` costs {name}: processor ms, voluntary + forced switches | {runs} | {ours} | {theirs} |"
         ));
     }
-    let pythons: Vec<u32> = replicas.iter().filter_map(|replica| replica.pid).collect();
-    let (ours, theirs) = (private_kib(&pythons) >> 10, private_kib(&[plain("ipykernel")]) >> 10);
-    report.line(&format!(
-        "| private memory of that kernel's Python processes (three, one), MiB | 1 | {ours} | {theirs} |"
-    ));
-
-    let mut seen = Vec::new();
-    for ((server, door), id) in servers.iter().zip(&doors).zip(&ids) {
-        server.delete(id).await;
-        seen.push(many(server, door).await);
-    }
-    report.line(&format!(
-        "| {BURST} kernels made at once: → all have run a cell, s | 1 | {:.1} | {:.1} |",
-        seen[0].0, seen[1].0
-    ));
-    let runs = AT_ONCE * CELLS as usize;
-    report.line(&format!(
-        "| {AT_ONCE} kernels at once, acknowledging clients: cells a second | {runs} | {:.0} | {:.0} |",
-        seen[0].1, seen[1].1
-    ));
+    // A cell that calls a library may have changed any setting, so its capture looks further.
+    compare(&mut pair.clients, "import os; x = os.getpid()", "", report).await;
+    pair.end().await;
 }
 
 /// What a cell costs each of these processes.
 async fn efforts<const N: usize>(client: &mut Acknowledging, pids: [u32; N]) -> [String; N] {
-    let before = pids.map(|pid| (pid, Effort::of(&[pid])));
-    client.round("pass", &mut Sample::default()).await;
-    before.map(|(pid, before)| {
-        let Effort {
-            processor,
-            voluntary,
-            forced,
-        } = Effort::of(&[pid]) - before;
+    let before = pids.map(|pid| (pid, Instructions::start(pid), Effort::of(&[pid])));
+    for _ in 0..ROUNDS {
+        client.round("pass", &mut Sample::default()).await;
+    }
+    let each = |count: u64| count / u64::from(CELLS * ROUNDS);
+    before.map(|(pid, counter, before)| {
+        let effort = Effort::of(&[pid]) - before;
+        let counted = counter
+            .and_then(Instructions::end)
+            .map(|count| format!("; {} instructions", each(count)));
         format!(
-            "{}, {} + {}",
-            millis(processor / CELLS),
-            voluntary / u64::from(CELLS),
-            forced / u64::from(CELLS)
+            "{}, {} + {}{}",
+            millis(effort.processor / (CELLS * ROUNDS)),
+            each(effort.voluntary),
+            each(effort.forced),
+            counted.unwrap_or_default()
         )
     })
 }
 
-/// Seconds until a burst of kernels has run a cell each, and the cells a second of some of them at once.
-async fn many(server: &Server, door: &(String, String)) -> (f64, f64) {
-    let began = Instant::now();
-    let start = async |_| {
-        let id = server.start_kernel().await;
-        let mut client = Acknowledging::connect(door, &id).await;
-        within("a first cell", 2 * LONG, client.execute("pass")).await;
-        (id, client)
-    };
-    let mut kernels = join_all((0..BURST).map(start)).await;
-    let started = began.elapsed();
-    join_all(kernels.split_off(AT_ONCE).iter().map(|(id, _)| server.delete(id))).await;
-    let mut took = Duration::ZERO;
-    // The second round counts: standbys are still starting in the first.
-    for _ in 0..2 {
+/// How soon a burst of kernels has run a cell each, and the cells a second of some of them at once.
+pub(crate) async fn of_many(cluster: &Cluster, jupyter: &Jupyter, servers: &[Server; 2], report: &mut Report) {
+    let (mut started, mut kernels) = (Vec::new(), Vec::new());
+    for (server, door) in servers.iter().zip(doors(cluster, "h1", jupyter)) {
+        let began = Instant::now();
+        let start = async |_| {
+            let id = server.start_kernel().await;
+            let mut client = Acknowledging::connect(&door, &id).await;
+            within("a first cell", 2 * LONG, client.execute("pass")).await;
+            (id, client)
+        };
+        let burst = join_all((0..BURST).map(start)).await;
+        started.push(began.elapsed().as_secs_f64());
+        join_all(burst.iter().map(|(id, _)| server.delete(id))).await;
+        kernels.push(join_all((0..AT_ONCE).map(start)).await);
+        tokio::time::sleep(SETTLES).await;
+    }
+    report.line(&format!(
+        "| {BURST} kernels made at once: → all have run a cell, s | 1 | {:.1} | {:.1} |",
+        started[0], started[1]
+    ));
+    let mut times = [Sample::default(), Sample::default()];
+    for turn in 0..2 * crate::ROUNDS {
         let began = Instant::now();
         join_all(
-            kernels
+            kernels[turn % 2]
                 .iter_mut()
                 .map(async |(_, client)| client.round("pass", &mut Sample::default()).await),
         )
         .await;
-        took = began.elapsed();
+        times[turn % 2].add(began.elapsed());
     }
-    join_all(kernels.iter().map(|(id, _)| server.delete(id))).await;
-    (
-        started.as_secs_f64(),
-        AT_ONCE as f64 * f64::from(CELLS) / took.as_secs_f64(),
-    )
+    let cells = AT_ONCE * CELLS as usize;
+    let [ours, theirs] = times.map(|times| cells as f64 / times.median().as_secs_f64());
+    let (runs, ratio) = (cells * crate::ROUNDS, ours / theirs);
+    report.line(&format!("| {AT_ONCE} kernels at once, acknowledging clients: cells a second | {runs} | {ours:.0} ({ratio:.2} times) | {theirs:.0} |"));
+    for (server, kernels) in servers.iter().zip(&kernels) {
+        join_all(kernels.iter().map(|(id, _)| server.delete(id))).await;
+    }
+}
+
+pub(crate) async fn of_large_sessions(cluster: &Cluster, jupyter: &Jupyter, report: &mut Report) {
+    Pair::start(cluster, jupyter)
+        .await
+        .grown(" in a new session", report)
+        .await;
+    let variables = format!("globals().update({{f'v{{i}}': i for i in range({MANY})}})");
+    for (code, times, what) in [(variables.as_str(), 1, "variables"), ("pass", MANY, "cells before it")] {
+        let mut pair = Pair::start(cluster, jupyter).await;
+        for _ in 0..times {
+            within(
+                code,
+                LONG,
+                join_all(pair.clients.iter_mut().map(|client| client.execute(code))),
+            )
+            .await;
+        }
+        pair.grown(&format!(" with {MANY} {what}"), report).await;
+    }
+}
+
+/// jupyter_server, whose kernels cannot sleep, keeps its single one.
+pub(crate) async fn beside_sleepers(jupyter: &Jupyter, report: &mut Report) {
+    let cluster = Cluster::shaped(Shape {
+        extra: "[idle]\nsleep_after = 5\n".to_owned(),
+        ..Shape::default()
+    })
+    .await;
+    for count in 1..=100 {
+        cluster.kernel().await.open(Framing::V1).await.ok("x = 1").await;
+        if count == 10 || count == 100 {
+            holds("all sessions sleep", LONG, async || {
+                tokio::time::sleep(SETTLES).await;
+                cluster
+                    .client()
+                    .cluster_kernels()
+                    .await
+                    .is_ok_and(|kernels| kernels.iter().all(|kernel| kernel.asleep))
+            })
+            .await;
+            Pair::start(&cluster, jupyter)
+                .await
+                .grown(&format!(" beside {count} sleeping kernels"), report)
+                .await;
+        }
+    }
 }

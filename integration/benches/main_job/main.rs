@@ -2,6 +2,7 @@
 //!
 //! Runs of the two alternate, so that both see the same noise. The client is an ordinary one: no TCP_QUICKACK, except in `cost`.
 
+mod acknowledging;
 mod cost;
 mod jupyter;
 mod report;
@@ -95,7 +96,11 @@ async fn run() {
     report.at_once(AT_ONCE, &rates);
 
     step(began, "what a cell costs");
-    cost::measure(&cluster, &jupyter, &servers, &mut report).await;
+    cost::of_one_kernel(&cluster, &jupyter, &mut report).await;
+    step(began, "growth");
+    cost::of_large_sessions(&cluster, &jupyter, &mut report).await;
+    cost::beside_sleepers(&jupyter, &mut report).await;
+    cost::of_many(&cluster, &jupyter, &servers, &mut report).await;
     drop(jupyter);
 
     step(began, "fail-over");

@@ -1,10 +1,9 @@
 //! `docs/results/main-job.md`.
 
 use std::fmt::Write;
-use std::fs;
 use std::time::Duration;
 
-use nbos_integration::{Sample, facts, millis, root};
+use nbos_integration::{Sample, facts, millis, write_results};
 
 use crate::CELLS;
 use crate::jupyter::version;
@@ -135,10 +134,7 @@ impl Report {
     pub(crate) fn write(mut self, took: Duration) {
         self.text
             .push_str(&format!("\nThe run took {:.0} s.\n", took.as_secs_f64()));
-        print!("{}", self.text);
-        let path = root().join("docs/results/main-job.md");
-        let written = fs::create_dir_all(root().join("docs/results")).and_then(|()| fs::write(&path, &self.text));
-        written.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        write_results("main-job.md", &self.text);
     }
 
     pub(crate) fn line(&mut self, line: &str) {

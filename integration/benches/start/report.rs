@@ -1,10 +1,9 @@
 //! `docs/results/start.md`.
 
 use std::fmt::Write;
-use std::fs;
 use std::time::Duration;
 
-use nbos_integration::{Sample, facts, millis, root};
+use nbos_integration::{Sample, facts, millis, write_results};
 
 use crate::jupyter::version;
 use crate::way::Way;
@@ -53,8 +52,6 @@ impl Report {
 
     pub(crate) fn write(mut self, took: Duration) {
         let _ = write!(self.text, "\nThe run took {:.0} s.\n", took.as_secs_f64());
-        print!("{}", self.text);
-        let path = root().join("docs/results/start.md");
-        fs::write(&path, &self.text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        write_results("start.md", &self.text);
     }
 }

@@ -109,6 +109,11 @@ impl Act<'_> {
             by: me,
             epoch,
         };
+        let number = usize::from(cell.number);
+        if self.bug == Bug::StartsEarly && session.executor() == Some(me) {
+            self.replica(kernel, host).started_early = true;
+            self.world.kernels[kernel].began[number] += 1;
+        }
         self.propose(kernel, host, entry);
     }
 
@@ -226,7 +231,8 @@ impl Act<'_> {
         {
             cell.phase = Phase::Running { seq };
             let number = usize::from(cell.number);
-            self.world.kernels[kernel].began[number] += 1;
+            let begins = !std::mem::take(&mut replica.started_early);
+            self.world.kernels[kernel].began[number] += u8::from(begins);
         }
     }
 

@@ -15,4 +15,6 @@ pub(crate) enum Bug {
     NoPause,
     /// A replica whose conditional lease had ended starts the cell all the same.
     LostLeaseForgotten,
+    /// The executor runs a cell's code while its start is being committed.
+    StartsEarly,
 }

@@ -242,3 +242,25 @@ fn an_old_replica_that_leaves_early_is_found() {
     };
     is_found(Bug::OldLeavesEarly, property, around_an_election(moves), 10);
 }
+
+/// Why a cell waits for its first commit: docs/adr/007. In the model a cell is sent again until it has an outcome, as a client does whose
+/// gateway was lost with the executor.
+#[test]
+fn a_cell_that_starts_before_its_commit_runs_twice_after_one_fault() {
+    let second_cell = |budget| {
+        let mut cluster = around_an_election(budget);
+        cluster.from.drain(..cluster.from.len() - 1);
+        cluster.bug = Bug::StartsEarly;
+        cluster
+    };
+    holds("an early start without faults", second_cell(NO_FAULTS), 18);
+    for budget in [
+        Budget {
+            crashes: 1,
+            ..NO_FAULTS
+        },
+        CUT,
+    ] {
+        is_found(Bug::StartsEarly, "2: no code runs twice", second_cell(budget), 18);
+    }
+}

@@ -168,6 +168,8 @@ pub(crate) struct Replica {
     pub(crate) proposal: Option<Entry>,
     /// `run_after`: it took over from a silent host.
     pub(crate) pauses: bool,
+    /// The code of its cell has begun before the commit, by `Bug::StartsEarly`.
+    pub(crate) started_early: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
