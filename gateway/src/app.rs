@@ -7,7 +7,7 @@ use nbos_files::Files;
 use nbos_protocol::users::Users;
 
 use crate::audit::Audit;
-use crate::auth::Door;
+use crate::auth::{Caller, Door};
 use crate::bridge::Bridges;
 use crate::cluster::Cluster;
 use crate::contents::Homes;
@@ -18,6 +18,7 @@ use crate::options::Options;
 use crate::pages::Lab;
 use crate::prices::Prices;
 use crate::room::Room;
+use crate::terminals::Terminals;
 
 pub(crate) struct App {
     pub(crate) door: Door,
@@ -28,6 +29,7 @@ pub(crate) struct App {
     pub(crate) options: Arc<Options>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) lab: Lab,
+    pub(crate) terminals: Terminals,
     pub(crate) bridges: Bridges,
     pub(crate) homes: Arc<Homes>,
     pub(crate) keeper: Keeper,
@@ -39,4 +41,11 @@ pub(crate) struct App {
     pub(crate) metrics: Arc<Metrics>,
     /// Unix time, microseconds.
     pub(crate) started_us: u64,
+}
+
+impl App {
+    /// A shell runs under the node's account and can read the cluster's secrets, so only the holder of the cluster's token gets one.
+    pub(crate) fn terminals_for(&self, caller: &Caller) -> Option<&Terminals> {
+        (self.options.terminals && caller.has_cluster_token()).then_some(&self.terminals)
+    }
 }

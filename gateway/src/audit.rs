@@ -58,7 +58,7 @@ impl Audit {
         })
     }
 
-    /// Notes a request that changes something, connects to a kernel, downloads a file or is denied. Pages ask for all else every few seconds.
+    /// Notes a request that changes something, connects to a kernel or terminal, downloads a file or is denied. Pages ask for all else every few seconds.
     pub(crate) fn request(&self, request: &HttpRequest, status: StatusCode) {
         let (method, path, extensions) = (request.method(), request.path(), request.extensions());
         let (caller, kernel) = (extensions.get::<Caller>(), extensions.get::<Concerns>().map(|it| it.0));
@@ -66,7 +66,7 @@ impl Audit {
         let is_noted = match status.as_u16() {
             401 | 403 => true,
             101 | 404 if kernel.is_some() => true,
-            _ => changes || path.starts_with("/files/"),
+            _ => changes || path.starts_with("/files/") || path.starts_with("/terminals/"),
         };
         let second = unix_micros() / 1_000_000;
         // Strangers get a line a second, so that they cannot push the others out of the log.

@@ -14,8 +14,8 @@ use crate::cluster::Cluster;
 use crate::contents::{ApiPath, Contents, Homes, Shown};
 use crate::error::Error;
 
-/// An executor answers from memory, and a client waits for the notebook.
-const ASK_WITHIN: Duration = Duration::from_secs(1);
+/// An executor sends up to 21 MiB, and a client waits for the notebook.
+const ASK_WITHIN: Duration = Duration::from_secs(3);
 
 /// Jupyter's word for sessions whose path is a notebook.
 const NOTEBOOK: &str = "notebook";

@@ -26,6 +26,7 @@ mod rest;
 mod room;
 mod server;
 mod socket;
+mod terminals;
 #[cfg(test)]
 mod tests;
 mod tls;

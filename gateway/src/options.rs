@@ -23,6 +23,8 @@ pub struct Options {
     pub plain_http: bool,
     /// Serve JupyterLab's pages to browsers.
     pub lab: bool,
+    /// The holder of the cluster's token may open shells on the gateway's machine.
+    pub terminals: bool,
     /// Command line shown in the kernelspec; the replicas start their own.
     pub kernel_argv: Vec<String>,
     /// Refuse new kernels above this number; 0 means no limit.
@@ -70,6 +72,7 @@ impl Default for Options {
             tls: None,
             plain_http: false,
             lab: true,
+            terminals: false,
             kernel_argv: ["python3", "-m", "nbos_kernel", "-f", "{connection_file}"]
                 .map(str::to_owned)
                 .to_vec(),

@@ -6,6 +6,7 @@
 mod events;
 mod files;
 mod lab;
+pub(crate) mod languages;
 mod login;
 mod page;
 pub(crate) mod settings;
@@ -22,6 +23,6 @@ pub(crate) mod handlers {
     pub(crate) use super::files::{extension, of_lab, of_notebook, theme};
     pub(crate) use super::login::{log_in, log_out, login};
     pub(crate) use super::page::{document, first};
-    pub(crate) use super::small::{language_servers, listings, nbconvert, no_terminals, translation, translations};
-    pub(crate) use super::{settings, workspaces};
+    pub(crate) use super::small::{language_servers, listings, nbconvert};
+    pub(crate) use super::{languages, settings, workspaces};
 }

@@ -15,6 +15,7 @@ mod routes;
 mod sessions;
 mod shares;
 mod status;
+mod terminals;
 mod tokens;
 mod usage;
 

@@ -129,6 +129,7 @@ impl Gateway {
             accounts,
             prices,
             lab: Lab::new(if options.lab { lab } else { LabFiles::default() }),
+            terminals: Default::default(),
             homes,
             keeper,
             files,

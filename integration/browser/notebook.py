@@ -1,7 +1,8 @@
 """JupyterLab in a real browser, used as people do: `notebook.py STEP ADDRESS TOKEN DIRECTORY`.
 
 `first` logs in and fills a new notebook; `again` finds it as it was, with its living session; `loses` loses what is behind the page; `simple`
-opens it in Jupyter Notebook. Pictures of the page, and what the browser complained about, are left in the directory.
+opens it in Jupyter Notebook; `terminal` keeps a shell through a change of language.
+Pictures of the page, and what the browser complained about, are left in the directory.
 """
 
 from __future__ import annotations
@@ -123,6 +124,31 @@ def simple(page: Page, address: str, token: str) -> None:
     opened.value.screenshot(path="simple.png")
 
 
+def terminal(page: Page, address: str, token: str) -> None:
+    def run(command: str) -> None:
+        page.locator(".jp-Terminal .xterm").click()
+        page.keyboard.type(f"{command}\n")
+
+    def says(words: str, text: str) -> None:
+        """The terminal is a canvas, but its title is text."""
+        run(f'PS1=; PROMPT_COMMAND=; printf "\\033]0;%s\\007" "{words}"')
+        expect(page.locator("#jp-main-dock-panel .lm-TabBar-tab.lm-mod-current")).to_have_text(text)
+
+    page.goto(f"{address}/lab/workspaces/shell?token={token}")
+    with page.expect_response(lambda it: it.request.method == "PUT" and "terminal:1" in (it.request.post_data or "")):
+        page.locator(".jp-LauncherCard", has_text="Terminal").click()
+    run("kept=$((6 * 7))")
+    says("$(ls my*) $(env | grep -c NBOS)", f"{NAME} 0")
+    for item in ("Settings", "Language", "German (Germany)"):
+        page.get_by_role("menuitem", name=item).or_(page.get_by_role("menuitemcheckbox", name=item)).first.click()
+    page.get_by_role("button", name="Change and reload").click()
+    expect(page.get_by_role("menuitem", name="Datei")).to_be_visible()
+    says("$kept", "42")
+    page.screenshot(path="terminal.png")
+    run("exit")
+    expect(page.locator(".jp-Terminal")).to_have_count(0)
+
+
 def loses(page: Page, address: str, token: str) -> None:
     """The page is at h1. It loses the host that runs its cells, its gateway during a cell, and itself during another one."""
     page.on("dialog", lambda dialog: dialog.accept())
@@ -211,7 +237,7 @@ def main(step: str, address: str, token: str, directory: str) -> None:
         page.on("response", lambda answer: print(answer.status, answer.request.method, answer.url, file=log))
         page.on("requestfailed", lambda request: print("failed", request.method, request.url, request.failure, file=log))
         try:
-            {"first": first, "again": again, "loses": loses, "simple": simple}[step](page, address, token)
+            {"first": first, "again": again, "loses": loses, "simple": simple, "terminal": terminal}[step](page, address, token)
         finally:
             page.screenshot(path=f"{step}-end.png")
             browser.close()

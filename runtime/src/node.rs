@@ -310,6 +310,7 @@ impl Boot<'_> {
         });
         let services = HostServices {
             meter,
+            spill: self.paths.dir.clone(),
             sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.sleep_after),
             mesh: mesh.clone(),
             groups: groups.clone(),

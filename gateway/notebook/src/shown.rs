@@ -24,6 +24,9 @@ pub fn show(
     }
     let mut outputs = outputs.list().to_vec();
     outputs.iter_mut().for_each(tidy_output);
+    if execution_count.is_some_and(|count| cell["execution_count"] == count) && is_part(&outputs, &cell["outputs"]) {
+        return false;
+    }
     let (outputs, execution_count) = (Value::Array(outputs), json!(execution_count));
     let is_new = cell["outputs"] != outputs || cell["execution_count"] != execution_count;
     if is_new {
@@ -31,6 +34,21 @@ pub fn show(
         cell["execution_count"] = execution_count;
     }
     is_new
+}
+
+/// Whether outputs with a gap begin and end as those in the file do. The file got them when the kernel still had the middle.
+fn is_part(outputs: &[Value], saved: &Value) -> bool {
+    let text = |output: &Value| joined(&output["text"]).unwrap_or_else(|| output.to_string());
+    let part: String = outputs.iter().map(text).collect();
+    let Some((head, rest)) = part.split_once("\n[NB0515] output lost") else {
+        return false;
+    };
+    let saved: String = saved.as_array().into_iter().flatten().map(text).collect();
+    // The gap may cut a line that a progress bar writes again and again.
+    let head = head.rsplit_once('\n').map_or("", |(lines, _)| lines);
+    saved.len() > part.len()
+        && saved.starts_with(head)
+        && rest.split_once('\n').is_some_and(|(_, tail)| saved.ends_with(tail))
 }
 
 #[cfg(test)]

@@ -31,6 +31,10 @@ impl Caller {
         &self.person.name
     }
 
+    pub(crate) fn has_cluster_token(&self) -> bool {
+        matches!(self.proof, Proof::Cluster)
+    }
+
     /// The token as the audit log names it.
     pub(crate) fn token_name(&self) -> String {
         match &self.proof {

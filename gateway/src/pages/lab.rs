@@ -24,11 +24,13 @@ pub struct LabFiles {
     pub marker: &'static str,
     /// Directories with prebuilt extensions; the first that has one of a name counts.
     pub extensions: Vec<PathBuf>,
+    /// A Python environment that may have language packs.
+    pub prefix: Option<PathBuf>,
 }
 
 /// A gateway's pages.
 pub(crate) struct Lab {
-    files: LabFiles,
+    pub(super) files: LabFiles,
     found: OnceLock<Arc<Installed>>,
 }
 
@@ -144,7 +146,7 @@ fn packages(dir: &Path) -> Vec<PathBuf> {
     packages.into_iter().chain(scoped).collect()
 }
 
-fn entries(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn entries(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     paths.sort();

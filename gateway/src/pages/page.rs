@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::lab::Installed;
 use crate::app::App;
+use crate::auth::Caller;
 use crate::error::Error;
 
 const DOCUMENT: &str = include_str!("page.html");
@@ -18,7 +19,7 @@ const DISABLED: [&str; 3] = [
     "@jupyterlab/pluginmanager-extension",
 ];
 
-const NOTEBOOK_PAGES: [&str; 4] = ["tree", "notebooks", "edit", "consoles"];
+const NOTEBOOK_PAGES: [&str; 5] = ["terminals", "tree", "notebooks", "edit", "consoles"];
 
 /// Shown while the pages are being fetched; it asks again by itself.
 const LATER: &str = include_str!("later.html");
@@ -32,7 +33,7 @@ pub(crate) async fn first(app: web::Data<App>) -> Result<HttpResponse, Error> {
 }
 
 /// `GET /lab…` and `/doc…`; Jupyter Notebook's `/tree…`, `/notebooks/…`, `/edit/…` and `/consoles/…`
-pub(crate) async fn document(request: HttpRequest, app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(crate) async fn document(request: HttpRequest, caller: Caller, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let asked = Asked::of(&request);
     // Jupyter Notebook's links to notebooks lead to its list of files.
     if asked.notebook_page == Some("tree") && asked.tree.ends_with(".ipynb") {
@@ -40,7 +41,10 @@ pub(crate) async fn document(request: HttpRequest, app: web::Data<App>) -> Resul
         return Ok(HttpResponse::Found().insert_header((LOCATION, notebook)).finish());
     }
     let (mut response, text) = match app.lab.installed() {
-        Ok(lab) => (HttpResponse::Ok(), write(&lab, &asked)?),
+        Ok(lab) => (
+            HttpResponse::Ok(),
+            write(&lab, &asked, app.terminals_for(&caller).is_some())?,
+        ),
         Err(Error::NoLab) => (HttpResponse::ServiceUnavailable(), LATER.to_owned()),
         Err(error) => return Err(error),
     };
@@ -80,8 +84,9 @@ impl Asked {
     }
 }
 
-fn write(lab: &Installed, asked: &Asked) -> Result<String, Error> {
+fn write(lab: &Installed, asked: &Asked, has_terminals: bool) -> Result<String, Error> {
     let mut config = config(lab, asked);
+    config["terminalsAvailable"] = json!(has_terminals);
     let (name, script, marks) = match (asked.notebook_page, &lab.notebook_script) {
         (None, _) => ("JupyterLab", format!("/static/lab/{}", lab.script), String::new()),
         (Some(page), Some(script)) => {
@@ -142,7 +147,6 @@ fn config(lab: &Installed, asked: &Asked) -> Value {
         "serverRoot": "",
         "rootUri": "",
         "notebookStartsKernel": true,
-        "terminalsAvailable": false,
         // "Shut Down" would end the server, which here is the cluster.
         "quitButton": false,
         "exposeAppInBrowser": false,

@@ -5,16 +5,6 @@ use serde_json::{Value, json};
 
 use crate::error::Error;
 
-/// `GET /lab/api/translations`
-pub(crate) async fn translations() -> HttpResponse {
-    HttpResponse::Ok().json(json!({"data": {"en": {"displayName": "English", "nativeName": "English"}}, "message": ""}))
-}
-
-/// `GET /lab/api/translations/{locale}`; JupyterLab's own texts are English.
-pub(crate) async fn translation() -> HttpResponse {
-    HttpResponse::Ok().json(json!({"data": {}, "message": ""}))
-}
-
 /// `GET /lab/api/listings/{path}`: extensions that users may install; none are blocked.
 pub(crate) async fn listings(path: web::Path<String>) -> Result<HttpResponse, Error> {
     if path.as_str() != "@jupyterlab/extensionmanager-extension/listings.json" {
@@ -34,9 +24,4 @@ pub(crate) async fn language_servers() -> HttpResponse {
 /// `GET /api/nbconvert`: no formats to export to, other than the notebook itself.
 pub(crate) async fn nbconvert() -> HttpResponse {
     HttpResponse::Ok().json(json!({}))
-}
-
-/// `GET /api/terminals`
-pub(crate) async fn no_terminals() -> HttpResponse {
-    HttpResponse::Ok().json(json!([]))
 }

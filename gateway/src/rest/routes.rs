@@ -7,7 +7,9 @@ use actix_web::middleware::from_fn;
 use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
-use super::{admin, contents, environments, guard, kernels, kernelspecs, sessions, shares, status, tokens, usage};
+use super::{
+    admin, contents, environments, guard, kernels, kernelspecs, sessions, shares, status, terminals, tokens, usage,
+};
 use crate::auth::Need::{self, Admin, Kernel, Nothing, Session, User};
 use crate::pages::handlers as pages;
 use crate::socket;
@@ -104,12 +106,17 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/lab/api/workspaces/{name:.+}",        web::to(pages::workspaces::get)),
         row(User,         Method::PUT,    "/lab/api/workspaces/{name:.+}",        web::to(pages::workspaces::put)),
         row(User,         Method::DELETE, "/lab/api/workspaces/{name:.+}",        web::to(pages::workspaces::delete)),
-        row(User,         Method::GET,    "/lab/api/translations",                web::to(pages::translations)),
-        row(User,         Method::GET,    "/lab/api/translations/{locale}",       web::to(pages::translation)),
+        row(User,         Method::GET,    "/lab/api/translations",                web::to(pages::languages::list)),
+        row(User,         Method::GET,    "/lab/api/translations/{locale}",       web::to(pages::languages::get)),
         row(User,         Method::GET,    "/lab/api/listings/{path:.*}",          web::to(pages::listings)),
         row(User,         Method::GET,    "/lsp/status",                          web::to(pages::language_servers)),
         row(User,         Method::GET,    "/api/nbconvert",                       web::to(pages::nbconvert)),
-        row(User,         Method::GET,    "/api/terminals",                       web::to(pages::no_terminals)),
+        row(User,         Method::GET,    "/api/terminals",                       web::to(terminals::list)),
+        row(Admin,        Method::POST,   "/api/terminals",                       web::to(terminals::create)),
+        row(Admin,        Method::GET,    "/api/terminals/{name}",                web::to(terminals::get)),
+        row(Admin,        Method::DELETE, "/api/terminals/{name}",                web::to(terminals::delete)),
+        row(Admin,        Method::GET,    "/terminals/websocket/{name}",          web::to(terminals::connect)),
+        row(User,         Method::GET,    "/{page:terminals}/{path}",             web::to(pages::document)),
         row(User,         Method::GET,    "/api/events/subscribe",                web::to(pages::subscribe)),
     ]
 }

@@ -81,11 +81,13 @@ impl Fixture {
                     notebooks: Some(notebooks.path().to_path_buf()),
                     max_contents_bytes: MAX_CONTENTS,
                     trash: false,
+                    terminals: true,
                     ..Options::default()
                 },
                 lab: LabFiles {
                     places: vec![lab.path().join("none"), lab.path().to_owned()],
                     marker: "complete",
+                    prefix: Some(lab.path().to_owned()),
                     extensions: vec![lab.path().join("extensions")],
                 },
                 closed: vec![fs::canonicalize(notebooks.path()).unwrap().join("state")],

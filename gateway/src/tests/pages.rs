@@ -221,3 +221,20 @@ fn settings_and_layouts_are_those_of_the_cluster() {
         assert_eq!(all["workspaces"]["values"][0]["data"]["x"], 1);
     });
 }
+
+#[test]
+fn terminals_are_opened_found_and_closed_by_name() {
+    run(|fixture| async {
+        for (method, path, body, status) in [
+            ("POST", "", r#"{"name": "a/b"}"#, 400),
+            ("POST", "", r#"{"name": "mine", "cwd": "not/there"}"#, 200),
+            ("POST", "", r#"{"name": "mine"}"#, 200),
+            ("GET", "/mine", "", 200),
+            ("DELETE", "/mine", "", 204),
+            ("GET", "/mine", "", 404),
+        ] {
+            let answer = with_token(fixture, method, &format!("/api/terminals{path}"), body).await;
+            assert_eq!(answer.status, status, "{method} {path} {body}: {}", answer.text);
+        }
+    });
+}

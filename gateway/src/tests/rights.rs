@@ -39,6 +39,8 @@ fn expected(method: &Method, path: &str) -> [u16; 7] {
         .filter(|rest| method != Method::GET || !for_all.contains(rest));
     let [other, reader, runner, owner] = match of_kernel {
         _ if path == "/login" => return [IN; 7],
+        _ if path == "/api/terminals" && method == Method::GET => [IN; 4],
+        _ if path.contains("/terminals") => return [401, 403, 403, 403, 403, 403, IN],
         Some("" | "/cells" | "/channels") if method == Method::GET => [404, IN, IN, IN],
         Some("/interrupt") => [404, 403, IN, IN],
         Some("/migrate") => [403; 4],

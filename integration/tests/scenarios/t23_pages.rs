@@ -60,6 +60,7 @@ async fn with_pages() -> Option<(PathBuf, Cluster)> {
     };
     let shape = Shape {
         pages: true,
+        extra: "[gateway]\nterminals = true\n".to_owned(),
         interpreter: Some(kernels),
         ..Shape::default()
     };
@@ -82,7 +83,7 @@ async fn a_page_shows_everything_whatever_is_lost_behind_it() {
 }
 
 /// One notebook: filled, reloaded, opened at another gateway from another browser, and after a restart of everything; at last in
-/// Jupyter Notebook's simple view.
+/// Jupyter Notebook's simple view. Then a terminal, and another language.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_finds_its_notebook_and_its_session_everywhere() {
     let Some((driver, mut cluster)) = with_pages().await else {
@@ -94,5 +95,6 @@ async fn a_browser_finds_its_notebook_and_its_session_everywhere() {
     cluster.up().await;
     browse(&driver, &cluster, "again", "h3").await;
     browse(&driver, &cluster, "simple", "h1").await;
+    browse(&driver, &cluster, "terminal", "h1").await;
     cluster.stop().await;
 }

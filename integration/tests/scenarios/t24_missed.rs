@@ -129,6 +129,30 @@ impl Night {
         }
     }
 
+    /// What a new page shows of the cell, once it has the reply.
+    async fn follow(&self) -> Outputs {
+        let mut page = self.kernel.open(Framing::V1).await.connection;
+        let id = Some(self.cell.msg_id.as_str());
+        let ask = Message::request(Channel::Shell, "nbos_follow_request", page.session(), id, json!({}));
+        page.send(&ask).await.expect("the gateway reads");
+        let (mut outputs, mut reply) = (Outputs::default(), None);
+        within("the cell's reply", SHORT, async {
+            while reply.is_none() {
+                let message = page.recv().await.expect("the connection stays");
+                match message.msg_type() {
+                    "execute_reply" => reply = Some(message),
+                    kind => outputs.apply(kind, &message.content),
+                }
+            }
+        })
+        .await;
+        outputs
+    }
+
+    async fn followed(&self) -> String {
+        text_of(&json!({"cells": [{"outputs": self.follow().await.list()}]}))
+    }
+
     async fn hash(&self) -> Value {
         let known = self.http.send("GET", &format!("{NIGHT}?content=0&hash=1"), b"").await;
         known.body["hash"].clone()
@@ -186,28 +210,14 @@ async fn a_page_that_is_loaded_anew_has_the_outputs_of_a_running_cell_and_follow
     let running = client.get(&path, SHORT).await.expect("the cells");
     assert_eq!(running[0]["cell"], "long", "{running}");
     assert_eq!(running[0]["msg_id"], json!(night.cell.msg_id));
-    let mut page = night.kernel.open(Framing::V1).await.connection;
-    let id = Some(night.cell.msg_id.as_str());
-    let ask = Message::request(Channel::Shell, "nbos_follow_request", page.session(), id, json!({}));
-    page.send(&ask).await.expect("the gateway reads");
-    let (mut outputs, mut reply) = (Outputs::default(), None);
-    within("the cell's reply", SHORT, async {
-        while reply.is_none() {
-            let message = page.recv().await.expect("the connection stays");
-            match message.msg_type() {
-                "execute_reply" => reply = Some(message),
-                kind => outputs.apply(kind, &message.content),
-            }
-        }
-    })
-    .await;
+    let outputs = night.follow().await;
     assert_eq!(outputs.list().len(), 1, "{outputs:?}");
     assert_eq!(outputs.list()[0]["text"], all_lines());
     assert_eq!(client.get(&path, SHORT).await.expect("the cells"), json!([]));
 }
 
 #[tokio::test]
-async fn the_end_of_a_cell_that_shows_much_is_there_in_the_morning() {
+async fn a_cell_that_shows_more_than_the_log_keeps_is_whole_in_the_morning() {
     let night = Night::falls(
         "for line in range(3000): print(line, flush=True)\n\
          for line in range(300): print('x' * 10_000, flush=True)\n\
@@ -220,6 +230,14 @@ async fn the_end_of_a_cell_that_shows_much_is_there_in_the_morning() {
     })
     .await;
     let lines: String = (0..3000).map(|line| format!("{line}\n")).collect();
+    let all = format!("{lines}{}the result\n", ("x".repeat(10_000) + "\n").repeat(300));
+    assert!(text == all, "{} of {} bytes", text.len(), all.len());
+    assert!(night.followed().await == all);
+
+    // Another host has only what the log keeps, and the file loses nothing by that.
+    night.kernel.handover(None).await;
+    let text = night.followed().await;
     assert!(text.starts_with(&lines) && text.ends_with("x\nthe result\n"));
     assert_eq!(text.matches("NB0515").count(), 1);
+    assert!(text_of(&night.http.send("GET", NIGHT, b"").await.body["content"]) == all);
 }

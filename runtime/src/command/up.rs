@@ -86,8 +86,7 @@ fn announce(cluster: &Cluster, state: &StateDir, has_pages: bool) -> anyhow::Res
     stdout.flush()?;
     let token_file = state.secret_file("token")?;
     if !has_pages {
-        eprintln!("This is a gateway, not a page. Open notebooks on it with JupyterLab:\n");
-        eprintln!("{}\n", jupyter_lab(url, &token_file));
+        eprintln!("This is a gateway, not a page.");
     } else if std::io::stderr().is_terminal() {
         eprintln!(
             "Open JupyterLab in a browser:\n\n    {}\n",
@@ -99,6 +98,10 @@ fn announce(cluster: &Cluster, state: &StateDir, has_pages: bool) -> anyhow::Res
             token_file.display()
         );
     }
+    eprintln!(
+        "A JupyterLab of your own uses the cluster with:\n\n{}\n",
+        jupyter_lab(url, &token_file)
+    );
     eprintln!(
         "All gateways are in {}. Ctrl-C stops the cluster; the next `nbos up` here goes on with its sessions.",
         state.connection_file().display()

@@ -32,6 +32,7 @@ pub(crate) fn files(python: &PythonEnv) -> LabFiles {
     LabFiles {
         places: cache.into_iter().chain(state).map(|root| root.join(name())).collect(),
         marker: MARKER,
+        prefix: prefix.map(Path::to_owned),
         extensions: prefix
             .map(|prefix| prefix.join("share/jupyter/labextensions"))
             .into_iter()

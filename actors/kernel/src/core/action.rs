@@ -30,6 +30,11 @@ pub(crate) enum Action {
         id: ProposalId,
         command: Arc<Command>,
     },
+    /// The log has no room for these outputs, and gets the notice `gap` in their place.
+    Spill {
+        gap: JupyterMessage,
+        outputs: Vec<JupyterMessage>,
+    },
     Answer {
         ticket: Ticket,
         reply: ReplicaReply,

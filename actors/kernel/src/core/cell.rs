@@ -100,7 +100,7 @@ impl Core {
         if let Some(cell) = self.turn.cell_mut() {
             let header = cell.header().clone();
             let message = self.clients.stderr(Some(header), text, self.step.now);
-            let place = cell.phase().seq().map(|_| cell.add_output(&message));
+            let place = cell.phase().seq().map(|_| cell.add_output(&message, &mut self.step));
             Clients::publish(place, message, &mut self.step);
         }
     }

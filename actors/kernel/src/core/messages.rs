@@ -41,7 +41,7 @@ impl Core {
         if msg_type == "execute_input" && cell.begin_code() {
             self.step.push(Action::Child(ChildCommand::Interrupt));
         }
-        let output = cell.add_output(&message);
+        let output = cell.add_output(&message, &mut self.step);
         // Clients have the `busy` of a cell that waited. It stays among the outputs, for clients that ask for them later.
         let known = status.as_deref() == Some("busy") && self.clients.know_busy(&output.msg_id);
         if !known {

@@ -21,6 +21,7 @@ use super::members::reshape;
 use super::message::Message;
 use super::sleep::Bedtime;
 use super::span::CellSpan;
+use super::spill::Spill;
 use super::storage::Storage;
 use super::usage::GpuUsage;
 use super::{HostServices, Identity};
@@ -58,6 +59,7 @@ pub(super) struct State {
     /// The guard knows that user code runs here.
     pub(super) guarded: bool,
     pub(super) outbox: Outbox,
+    pub(super) spill: Spill,
     pub(super) tickets: BTreeMap<u64, Responder>,
     next_ticket: u64,
     pub(super) leases: Leases,
@@ -176,6 +178,7 @@ impl Actor for Replica {
             next_child: 0,
             guarded: false,
             outbox: Outbox::default(),
+            spill: Spill::default(),
             tickets: BTreeMap::new(),
             next_ticket: 0,
             leases: Leases::default(),

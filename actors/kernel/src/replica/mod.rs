@@ -16,6 +16,7 @@ mod perform;
 mod process;
 mod sleep;
 mod span;
+mod spill;
 mod storage;
 mod usage;
 
@@ -46,6 +47,8 @@ pub struct HostServices {
     pub gpus: Gpus,
     pub meter: Meter,
     pub sleepers: Sleepers,
+    /// A directory for outputs that the log has no room for.
+    pub spill: std::path::PathBuf,
     /// Names the kernels that hold them.
     pub holders: Holders,
     /// Nodes that can have a replica moved to another host.

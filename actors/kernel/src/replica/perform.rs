@@ -2,7 +2,7 @@
 //! beside the actor and comes back as an event.
 
 use nbos_mesh::codec::to_bytes;
-use nbos_protocol::{Channel, ReplicaReply, ReplicaRequest};
+use nbos_protocol::{Channel, EventBody, ReplicaReply, ReplicaRequest};
 
 use super::actor::{State, now};
 use crate::core::{Action, Recipients};
@@ -13,7 +13,15 @@ impl State {
             Action::Propose { id, command } => self.propose(id, &command),
             Action::OfferLeadership { to } => self.offer_leadership(to),
 
-            Action::Answer { ticket, reply } => self.answer(ticket.0, &reply),
+            Action::Spill { gap, outputs } => self.spill.add(&self.services.spill, &gap, &outputs),
+            Action::Answer { ticket, mut reply } => {
+                if let ReplicaReply::Cells(cells) = &mut reply {
+                    for cell in cells {
+                        cell.outputs = cell.outputs.drain(..).flat_map(|it| self.spill.fill(it)).collect();
+                    }
+                }
+                self.answer(ticket.0, &reply);
+            }
             Action::Subscribe {
                 ticket,
                 gateway,
@@ -32,6 +40,16 @@ impl State {
                 to: Recipients::Subscribers,
                 body,
             } => self.outbox.publish(&body),
+            Action::Publish {
+                to: Recipients::One(gateway),
+                body: EventBody::Missed { origin, cell, message },
+            } => {
+                for message in self.spill.fill(message) {
+                    let (origin, cell) = (origin.clone(), cell.clone());
+                    self.outbox
+                        .publish_to(now(), &gateway, EventBody::Missed { origin, cell, message });
+                }
+            }
             Action::Publish {
                 to: Recipients::One(gateway),
                 body,

@@ -47,6 +47,10 @@ impl NumberedOutput {
         }
     }
 
+    pub(crate) fn is_gap(message: &JupyterMessage) -> bool {
+        message.metadata == GAP
+    }
+
     /// When it was shown, as Jupyter writes times.
     pub(crate) fn date(&self) -> Option<String> {
         date(&self.message)

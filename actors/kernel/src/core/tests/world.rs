@@ -490,6 +490,7 @@ impl World {
                 Action::Publish { .. }
                 | Action::Forward { .. }
                 | Action::StopStoring
+                | Action::Spill { .. }
                 | Action::AskRelocation { .. }
                 | Action::Subscribe { .. }
                 | Action::Unsubscribe { .. }

@@ -7,9 +7,9 @@ use nbos_python::{Group, RawDelta};
 
 use super::Queued;
 use super::outputs::Outputs;
-use crate::core::Micros;
 use crate::core::event::Arrival;
 use crate::core::gpus::Needs;
+use crate::core::{Action, Micros, Step};
 use crate::state::NumberedOutput;
 
 /// The shim reports the change of state before it replies; a reply without it for this long, and no chunk of it either, means
@@ -209,8 +209,11 @@ impl Cell {
     }
 
     /// Numbers an output and keeps it for the commit while there is room.
-    pub(in crate::core) fn add_output(&mut self, message: &JupyterMessage) -> CellOutput {
+    pub(in crate::core) fn add_output(&mut self, message: &JupyterMessage, step: &mut Step) -> CellOutput {
         let number = self.outputs.add(message.clone());
+        if let Some((gap, outputs)) = self.outputs.take_overflow() {
+            step.push(Action::Spill { gap, outputs });
+        }
         CellOutput {
             msg_id: self.msg_id.clone(),
             number,

@@ -2,7 +2,7 @@
 //!
 //! Messages are kept as they are while they fit. A progress bar fills that room in minutes, so from then on they are condensed to what a page
 //! would show: texts are joined, and what was overwritten, cleared or drawn anew is left out. When even that is too much, the middle makes
-//! room for the end, which has the result or the error.
+//! room for the end, which has the result or the error; the shell writes it to the disk (`replica/spill.rs`).
 
 use std::collections::VecDeque;
 
@@ -29,6 +29,8 @@ pub(super) struct Outputs {
     /// The number of the last one.
     last: u64,
     is_condensed: bool,
+    /// The notice of a gap, and what has gone into the gap since the shell last took it.
+    overflow: Option<(JupyterMessage, Vec<JupyterMessage>)>,
 }
 
 /// What an output does to a page. It is looked at only once the outputs are condensed.
@@ -66,6 +68,11 @@ impl Outputs {
             self.push(Kind::Other, output);
         }
         number
+    }
+
+    /// Comes after each `add`.
+    pub(super) fn take_overflow(&mut self) -> Option<(JupyterMessage, Vec<JupyterMessage>)> {
+        self.overflow.take()
     }
 
     pub(super) fn next_number(&mut self) -> u64 {
@@ -124,7 +131,9 @@ impl Outputs {
         });
         let Some(gap) = gap else { return };
         let (kind, output) = &mut self.kept[gap];
+        let mut overflow = Vec::new();
         if *kind != Kind::Gap {
+            overflow.push(output.message.clone());
             self.bytes -= output.message.size();
             (*kind, *output) = (Kind::Gap, NumberedOutput::gap(&output.message, GAP));
             self.bytes += output.message.size();
@@ -133,7 +142,9 @@ impl Outputs {
             && let Some((_, dropped)) = self.kept.remove(gap + 1)
         {
             self.bytes -= dropped.message.size();
+            overflow.push(dropped.message);
         }
+        self.overflow = Some((self.kept[gap].1.message.clone(), overflow));
     }
 
     fn push(&mut self, kind: Kind, output: NumberedOutput) {

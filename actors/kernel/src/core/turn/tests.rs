@@ -92,7 +92,7 @@ fn a_cell_is_complete_when_its_process_has_said_all_three_things() {
     assert_eq!(cell.complete(), None);
     cell.hear_change(Arrival(7), change(), 0);
     assert_eq!(cell.complete(), Some(Arrival(7)));
-    let shown = cell.add_output(&message());
+    let shown = cell.add_output(&message(), &mut Default::default());
     let finished = cell.finish(SEQ, 0).expect("it is complete");
     let numbers: Vec<u64> = finished.outputs.iter().map(|output| output.number).collect();
     assert_eq!(numbers, [shown.number, shown.number + 1], "the last one is its `idle`");

@@ -1,0 +1,152 @@
+//! jupyter_server's API for terminals, and terminado's messages on their WebSockets.
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use actix_ws::{AggregatedMessage, AggregatedMessageStream, Session};
+use nbos_protocol::time::iso8601;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::body;
+use crate::app::App;
+use crate::auth::Caller;
+use crate::contents::ApiPath;
+use crate::error::Error;
+use crate::options::Options;
+use crate::terminals::{Input, Terminal, Terminals};
+
+/// Of one message, such as a pasted text.
+const MOST_BYTES: usize = 1 << 20;
+
+#[derive(Deserialize)]
+struct Wanted {
+    name: Option<String>,
+    cwd: Option<String>,
+}
+
+fn allowed<'a>(app: &'a App, caller: &Caller) -> Result<&'a Terminals, Error> {
+    let why = || Error::Forbidden("terminals need `[gateway] terminals = true` and the cluster's own token".to_owned());
+    app.terminals_for(caller).ok_or_else(why)
+}
+
+fn model(terminal: &Terminal) -> Value {
+    json!({"name": terminal.name, "last_activity": iso8601(terminal.active_us())})
+}
+
+/// `GET /api/terminals`
+pub(super) async fn list(app: web::Data<App>, caller: Caller) -> HttpResponse {
+    let all = app.terminals_for(&caller).map(Terminals::all).unwrap_or_default();
+    HttpResponse::Ok().json(all.iter().map(|terminal| model(terminal)).collect::<Value>())
+}
+
+/// `POST /api/terminals`
+pub(super) async fn create(app: web::Data<App>, caller: Caller, payload: web::Payload) -> Result<HttpResponse, Error> {
+    let terminals = allowed(&app, &caller)?;
+    let Wanted { name, cwd } = body::json(payload, &app).await?;
+    let is_word =
+        |name: &String| (1..=64).contains(&name.len()) && name.chars().all(|it| it.is_alphanumeric() || it == '_');
+    if !name.as_ref().is_none_or(is_word) {
+        return Err(Error::BadRequest(
+            "a terminal's name is a word of up to 64 letters and digits".to_owned(),
+        ));
+    }
+    let home = app.homes.of(caller.name());
+    let dir = home.working_directory(&ApiPath::parse(&cwd.unwrap_or_default())?);
+    let terminal = terminals.open(name, dir.as_deref().unwrap_or_else(|| home.root()))?;
+    Ok(HttpResponse::Ok().json(model(&terminal)))
+}
+
+/// `GET /api/terminals/{name}`
+pub(super) async fn get(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> Result<HttpResponse, Error> {
+    let terminal = allowed(&app, &caller)?.get(&name)?;
+    Ok(HttpResponse::Ok().json(model(&terminal)))
+}
+
+/// `DELETE /api/terminals/{name}`
+pub(super) async fn delete(
+    app: web::Data<App>,
+    caller: Caller,
+    name: web::Path<String>,
+) -> Result<HttpResponse, Error> {
+    allowed(&app, &caller)?.get(&name)?.close().await;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// `GET /terminals/websocket/{name}`
+pub(super) async fn connect(
+    app: web::Data<App>,
+    caller: Caller,
+    name: web::Path<String>,
+    request: HttpRequest,
+    payload: web::Payload,
+) -> Result<HttpResponse, Error> {
+    let terminal = allowed(&app, &caller)?.get(&name)?;
+    let (response, session, stream) =
+        actix_ws::handle(&request, payload).map_err(|error| Error::NotWebSocket(error.to_string()))?;
+    let stream = stream
+        .max_frame_size(MOST_BYTES)
+        .aggregate_continuations()
+        .max_continuation_size(MOST_BYTES);
+    actix_web::rt::spawn(async move {
+        tokio::select! {
+            _ = show(&terminal, session.clone(), &app.options) => {}
+            _ = listen(&terminal, session.clone(), stream, &app.options) => {}
+        }
+        let _ = timeout(app.options.ping_interval(), session.close(None)).await;
+    });
+    Ok(response)
+}
+
+async fn show(terminal: &Terminal, mut page: Session, options: &Options) -> Result<(), actix_ws::Closed> {
+    let (before, mut output) = terminal.watch();
+    page.text(json!(["setup", {}]).to_string()).await?;
+    page.text(json!(["stdout", before]).to_string()).await?;
+    let mut pings = tokio::time::interval(options.ping_interval());
+    loop {
+        tokio::select! {
+            biased;
+            _ = pings.tick() => page.ping(b"").await?,
+            text = output.recv() => {
+                let text = text.as_deref().unwrap_or("\r\n[NB0515] output lost: this page reads too slowly\r\n");
+                page.text(json!(["stdout", text]).to_string()).await?;
+            }
+            () = terminal.input.closed() => return page.text(json!(["disconnect", 1]).to_string()).await,
+        }
+    }
+}
+
+/// Ends when the page is gone or has answered no ping for long.
+async fn listen(
+    terminal: &Terminal,
+    mut page: Session,
+    mut stream: AggregatedMessageStream,
+    options: &Options,
+) -> Option<()> {
+    let patience = options.pong_timeout();
+    loop {
+        match timeout(patience, stream.recv()).await.ok()??.ok()? {
+            AggregatedMessage::Text(text) => {
+                if let Some(input) = input(&text) {
+                    // `show` tells the page of a shell that has ended.
+                    let _ = timeout(patience, terminal.input.send(input)).await.ok()?;
+                }
+            }
+            AggregatedMessage::Ping(sent) => timeout(patience, page.pong(&sent)).await.ok()?.ok()?,
+            AggregatedMessage::Close(_) => return None,
+            _ => {}
+        }
+    }
+}
+
+fn input(text: &str) -> Option<Input> {
+    let message: Value = serde_json::from_str(text).ok()?;
+    let number = |at: usize| u16::try_from(message[at].as_u64()?).ok();
+    match message[0].as_str()? {
+        "stdin" => Some(Input::Text(message[1].as_str()?.to_owned())),
+        "set_size" => Some(Input::Size {
+            rows: number(1)?,
+            columns: number(2)?,
+        }),
+        _ => None,
+    }
+}
