@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use ractor_cluster::node::NodeServerSessionInformation;
 use ractor_cluster::{NodeEventSubscription, NodeServerMessage};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use uuid::Uuid;
 
 use crate::accept::{self, LogGate};
@@ -55,6 +55,8 @@ pub(crate) struct State {
     owners: HashMap<LinkId, NodeName>,
     /// Dials, probes and the task that accepts connections. They end with this actor.
     tasks: JoinSet<()>,
+    /// Sends the next tick.
+    timer: AbortHandle,
 }
 
 struct Entry {
@@ -89,8 +91,8 @@ impl Actor for LinkManager {
         })?;
         let mut tasks = JoinSet::new();
         tasks.spawn(accept::run(shared.clone(), myself.clone()));
-        myself.send_after(TICK, || Message::Tick);
         let mut state = State {
+            timer: myself.send_after(TICK, || Message::Tick).abort_handle(),
             shared,
             peers: BTreeMap::new(),
             owners: HashMap::new(),
@@ -173,10 +175,7 @@ impl State {
         self.reconcile();
         let nodes: Vec<NodeName> = self.peers.keys().cloned().collect();
         for node in nodes {
-            if let Some(link) = self.shared.link(&node) {
-                let at = Duration::from_micros(link.last_heard());
-                self.step(myself, &node, Event::Heard { at });
-            }
+            self.hear(myself, &node);
             self.step(myself, &node, Event::Tick);
         }
         let now = self.shared.now();
@@ -186,7 +185,20 @@ impl State {
                 .calm_until()
                 .map_or(TICK, |until| until.saturating_sub(now))
         };
-        myself.send_after(self.peers.values().map(pause).min().unwrap_or(TICK), || Message::Tick);
+        self.tick_after(myself, self.peers.values().map(pause).min().unwrap_or(TICK));
+    }
+
+    fn tick_after(&mut self, myself: &ActorRef<Message>, pause: Duration) {
+        self.timer.abort();
+        self.timer = myself.send_after(pause, || Message::Tick).abort_handle();
+    }
+
+    /// Tells a peer's machine of the last sign of life on its link.
+    fn hear(&mut self, myself: &ActorRef<Message>, node: &NodeName) {
+        if let Some(link) = self.shared.link(node) {
+            let at = Duration::from_micros(link.last_heard());
+            self.step(myself, node, Event::Heard { at });
+        }
     }
 
     fn authenticated(&mut self, myself: &ActorRef<Message>, proved: Proved) {
@@ -219,6 +231,8 @@ impl State {
 
     fn gone(&mut self, myself: &ActorRef<Message>, id: LinkId) {
         let Some(node) = self.owners.remove(&id) else { return };
+        self.hear(myself, &node);
+        self.tick_after(myself, Duration::ZERO);
         self.shared.link_down(&node, id);
         tracing::info!(%node, "link down");
         self.step(
