@@ -16,6 +16,9 @@ const BEGIN_WITHIN: Duration = Duration::from_secs(8);
 /// Pause before a move that could not begin, or came to nothing, is tried again.
 const MOVE_PAUSE: Duration = Duration::from_millis(200);
 
+/// A lost target may be the only host with room. Its node is restarted well within this time.
+const RETURNS_WITHIN: Duration = Duration::from_secs(10);
+
 /// What became of a move.
 enum Moved {
     There,
@@ -34,6 +37,7 @@ impl ControlHandle {
         within: Duration,
     ) -> Result<(), Error> {
         let deadline = Instant::now() + within;
+        let mut returns_by = Instant::now();
         loop {
             let begun = self.begin_move(kernel, from.clone(), to.clone(), BEGIN_WITHIN).await;
             let moving = match begun {
@@ -52,11 +56,18 @@ impl ControlHandle {
                         }
                     }
                 }
+                Err(error) if error.code() == Code::NoHostForReplica && Instant::now() < returns_by => {
+                    tokio::time::sleep(MOVE_PAUSE).await;
+                    continue;
+                }
                 Err(error) => return Err(error),
             };
             match self.moved(kernel, &moving, deadline).await? {
                 Moved::There => return Ok(()),
-                Moved::Back(_) if to.is_none() && Instant::now() < deadline => tokio::time::sleep(MOVE_PAUSE).await,
+                Moved::Back(_) if to.is_none() && Instant::now() < deadline => {
+                    returns_by = deadline.min(Instant::now() + RETURNS_WITHIN);
+                    tokio::time::sleep(MOVE_PAUSE).await;
+                }
                 Moved::Back(why) => return Err(Error::NotMoved(why)),
             }
         }
