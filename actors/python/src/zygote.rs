@@ -25,8 +25,9 @@ const START_WITHIN: Duration = Duration::from_secs(30);
 /// A fork takes two milliseconds, of a zygote that waits for a processor a few tens.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// A kernel that starts while the zygote does waits for it: by itself it would import the same, beside it.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// A kernel that starts while the zygote does waits for it: by itself it would import the same, beside it. On a busy machine, or
+/// before Python has compiled its modules, that takes seconds.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Pause before it is started again, doubled after each failure in a row.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
