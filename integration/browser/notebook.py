@@ -139,8 +139,9 @@ def terminal(page: Page, address: str, token: str) -> None:
         page.locator(".jp-LauncherCard", has_text="Terminal").click()
     run("kept=$((6 * 7))")
     says("$(ls my*) $(env | grep -c NBOS)", f"{NAME} 0")
-    for item in ("Settings", "Language", "German (Germany)"):
-        page.get_by_role("menuitem", name=item).or_(page.get_by_role("menuitemcheckbox", name=item)).first.click()
+    page.get_by_role("menuitem", name="Settings").click()
+    for item in ("Language", "German (Germany)"):
+        page.locator(".lm-Menu-itemLabel", has_text=item).click()
     page.get_by_role("button", name="Change and reload").click()
     expect(page.get_by_role("menuitem", name="Datei")).to_be_visible()
     says("$kept", "42")

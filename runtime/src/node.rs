@@ -310,6 +310,7 @@ impl Boot<'_> {
         });
         let services = HostServices {
             meter,
+            kernel_limits: nbos_host::kernel_limits(control.clone(), self.config.users.clone()),
             spill: self.paths.dir.clone(),
             sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.sleep_after),
             mesh: mesh.clone(),

@@ -19,6 +19,8 @@ struct Files {
     used: &'static str,
     /// The line of `memory.stat` that counts copies of files which no process has read lately. The kernel counts them as used, and drops them first.
     idle: &'static str,
+    /// The lines that count what cannot be dropped: the processes' own memory, and files that are in memory only.
+    held: [&'static str; 2],
 }
 
 /// A group without a limit says "max".
@@ -27,6 +29,7 @@ const V2: Files = Files {
     limit: "memory.max",
     used: "memory.current",
     idle: "inactive_file",
+    held: ["anon", "shmem"],
 };
 
 /// A group without a limit says nearly 2^63.
@@ -35,6 +38,7 @@ const V1: Files = Files {
     limit: "memory.limit_in_bytes",
     used: "memory.usage_in_bytes",
     idle: "total_inactive_file",
+    held: ["total_rss", "total_shmem"],
 };
 
 /// Limits from here on are the way in which version 1 says that there is none.
@@ -71,6 +75,26 @@ impl Memory {
         }
         least
     }
+}
+
+/// Bytes that are held in the outermost group around a process that has this limit or a lower one.
+pub fn held_under(pid: u32, limit: u64) -> Option<u64> {
+    let read = |path: &Path| std::fs::read_to_string(path).ok();
+    let groups = read(Path::new(&format!("/proc/{pid}/cgroup")))?;
+    groups.lines().filter_map(group_of).find_map(|(files, group)| {
+        let around = Path::new(group.trim_start_matches('/')).ancestors();
+        let held = around.filter_map(|around| {
+            let place = Path::new(files.mount).join(around);
+            read(&place.join(files.limit))?
+                .trim()
+                .parse()
+                .ok()
+                .filter(|its: &u64| *its <= limit)?;
+            let counts = read(&place.join("memory.stat"))?;
+            Some(files.held.iter().map(|name| number(&counts, name)).sum())
+        });
+        held.last()
+    })
 }
 
 /// A line of `/proc/self/cgroup`, `NUMBER:CONTROLLERS:PATH`, if it tells the group that limits memory. Version 2 names no controllers.

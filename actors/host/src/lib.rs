@@ -12,5 +12,5 @@ mod node;
 mod plan;
 
 pub use actor::{Arguments, Host};
-pub use holders::holders;
+pub use holders::{holders, kernel_limits};
 pub use node::NodeActor;

@@ -115,7 +115,27 @@ async fn a_cell_beyond_its_users_memory_says_so_and_the_session_goes_on() {
     let Some(walled) = Walled::start(1, "sandbox", &format!("zygote = false\n{LIMITS}")).await else {
         return;
     };
-    let told = runs_out(&mut walled.session(&walled.user("ada").await, "python3").await.1).await;
+    let (_, mut cells) = walled.session(&walled.user("ada").await, "python3").await;
+    // A running generator stays in its process, so that no capture copies what it holds.
+    cells.ok("def hold():\n    held = []\n    while True: yield held.append(b'x' * (20 << 20))\nholder = hold(); next(holder)").await;
+    let mut warnings = Vec::new();
+    for _ in 0..16 {
+        let more = Execute::new("holder.send(None)");
+        warnings.push(cells.run(&more).await.stderr());
+        if warnings.concat().contains("NB0642") {
+            break;
+        }
+    }
+    assert!(
+        warnings.len() > 5 && warnings.concat().contains("of user ada are in use"),
+        "{warnings:?}"
+    );
+    assert_eq!(
+        cells.run(&Execute::new("holder.close(); del holder")).await.stderr(),
+        "",
+        "it is said once"
+    );
+    let told = runs_out(&mut cells).await;
     assert!(told.contains("may have 400 MiB"), "{told}");
 }
 

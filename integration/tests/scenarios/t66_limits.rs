@@ -193,3 +193,18 @@ async fn a_full_quota_stops_its_owner_alone_and_a_deleted_kernels_chunks_go_with
         .ok("assert own == random.Random('own').randbytes(12 << 20) and len(common) == 5 << 20")
         .await;
 }
+
+#[tokio::test]
+async fn the_first_cell_of_a_kernel_near_the_limit_says_so() {
+    let cluster = cluster("[[users.limits]]\nkernels = 2\n").await;
+    let ada = Person::at(&cluster, "h1", "ada").await;
+    for (name, warning) in [
+        ("a.ipynb", ""),
+        ("b.ipynb", "[NB0642] 2 of the 2 kernels of user ada are in use\n"),
+    ] {
+        let (_, mut cells) = ada.opens(name).await;
+        for told in [warning, ""] {
+            assert_eq!(cells.run(&Execute::new("pass")).await.stderr(), told);
+        }
+    }
+}

@@ -68,6 +68,8 @@ pub(super) struct State {
     pub(super) usage: GpuUsage,
     pub(super) bedtime: Bedtime,
     pub(super) storage: Storage,
+    /// The owner's limit on memory was near before the last cell.
+    pub(super) is_short_of_memory: bool,
     pub(super) workplace: Workplace,
     pub(super) tree: Tree,
     pub(super) path: String,
@@ -177,6 +179,7 @@ impl Actor for Replica {
             child: None,
             next_child: 0,
             guarded: false,
+            is_short_of_memory: false,
             outbox: Outbox::default(),
             spill: Spill::default(),
             tickets: BTreeMap::new(),

@@ -8,6 +8,7 @@ mod files;
 mod gpus;
 mod handle;
 mod holders;
+mod limits;
 mod log;
 mod members;
 mod message;
@@ -34,6 +35,7 @@ use crate::state::ReplicaNumber;
 pub use actor::spawn;
 pub use handle::ReplicaHandle;
 pub use holders::{Holder, Holders};
+pub use limits::KernelLimits;
 pub use sleep::Sleepers;
 
 /// What every replica of a host shares.
@@ -46,6 +48,7 @@ pub struct HostServices {
     pub files: Option<Files>,
     pub gpus: Gpus,
     pub meter: Meter,
+    pub kernel_limits: KernelLimits,
     pub sleepers: Sleepers,
     /// A directory for outputs that the log has no room for.
     pub spill: std::path::PathBuf,

@@ -41,6 +41,7 @@ impl State {
                 if lease.is_none() {
                     self.usage.clear();
                 }
+                self.warn_of_limits();
                 self.watch_offspring(lease);
                 self.name_devices(&mut message, lease);
                 self.run(message);
