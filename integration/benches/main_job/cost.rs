@@ -54,7 +54,7 @@ impl Pair {
             ours: [node(&executor.host), executor.pid, node(&standby.host), standby.pid]
                 .map(|pid| pid.expect("a process")),
             pythons: replicas.iter().filter_map(|replica| replica.pid).collect(),
-            theirs: ["jupyter-server", &ids[1]].map(|word| {
+            theirs: ["jupyter-server", "ipykernel"].map(|word| {
                 plain
                     .iter()
                     .find(|it| it.command.contains(word))
