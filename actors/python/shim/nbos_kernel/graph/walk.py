@@ -73,6 +73,10 @@ class Facts:
         self.speaks |= other.speaks
 
 
+# Their length is known without running code of the notebook.
+_SIZED = (list, tuple, set, frozenset, type({}.values()))
+
+
 def nans_of(namespace: dict[str, Any]) -> frozenset[int]:
     """Not-a-number is found in a list or a dictionary only as the very same object: those of the libraries and of variables."""
     return frozenset(map(id, nans().values())).union(
@@ -107,7 +111,7 @@ class Walker:
         self._parent: dict[str, str] = {}
         self._keep: list[Any] = []  # ids must stay unique during the walk
         self._notebook_classes: dict[type, bool] = {}
-        self._nans = nans_of(namespace) if nans is None else nans
+        self._nans = nans
         self._ahead: set[int] = set()  # objects that are shared and not looked at yet
         self._copies: dict[int, list[str]] = {}  # memory that behaves as a copy, and the members that have it
         # The member at hand, what was found below it, and what is still to be looked at.
@@ -191,7 +195,7 @@ class Walker:
                     types_in = set(map(type, obj))
                     if not atoms.issuperset(types_in):
                         stack.extend(obj)
-                    if float in types_in and not self._nans.isdisjoint(map(id, obj)):
+                    if float in types_in and self._has_nan(obj):
                         self._nan(obj)
             elif container is _DICT:
                 if share(id(obj)) and obj:
@@ -201,7 +205,7 @@ class Walker:
                 if id(obj) not in frozen:
                     frozen.add(id(obj))
                     stack.extend(obj)
-                    if not self._nans.isdisjoint(map(id, obj)):
+                    if self._has_nan(obj):
                         self._nan(obj)
             elif kind.sharing is _PARTS:
                 if id(obj) not in frozen:
@@ -231,7 +235,7 @@ class Walker:
         types_in = set(map(type, values))
         if not ATOMS.issuperset(types_in):
             self._stack.extend(values)
-        if float in types_in and not self._nans.isdisjoint(map(id, values)):
+        if float in types_in and self._has_nan(values):
             self._nan(values)
 
     def _below(self, kind: Known, obj: Any) -> None:
@@ -242,10 +246,18 @@ class Walker:
         self._keep.append(below)
         self._stack += below
 
+    def _has_nan(self, values: Any) -> bool:
+        """An apply makes a walker for each group, so the namespace is searched only when that is needed or costs less than the values."""
+        if self._nans is None:
+            if type(values) in _SIZED and len(values) < len(self.namespace) and not any(type(it) is float and it != it for it in values):
+                return False
+            self._nans = nans_of(self.namespace)
+        return not self._nans.isdisjoint(map(id, values))
+
     def _nan(self, values: Any) -> None:
         self.found.by_name = True
         for value in values:
-            if id(value) in self._nans and id(value) not in self._by_name:
+            if id(value) in (self._nans or ()) and id(value) not in self._by_name:
                 self.meet(value)
 
     # What kinds tell about the object at hand.
@@ -262,7 +274,7 @@ class Walker:
     def elements(self, values: list[Any]) -> None:
         """The objects in memory that lies beside Python's objects."""
         self.push(*self.keep(values))
-        if not self._nans.isdisjoint(map(id, values)):
+        if self._has_nan(values):
             self._nan(values)
 
     def meet(self, obj: Any) -> bool:
