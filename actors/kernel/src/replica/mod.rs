@@ -7,6 +7,7 @@ mod cuda;
 mod files;
 mod gpus;
 mod handle;
+mod heap;
 mod holders;
 mod limits;
 mod log;

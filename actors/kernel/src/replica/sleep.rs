@@ -52,6 +52,7 @@ impl State {
         if let Ok(Ok((since, cells))) = note.map(|note| serde_json::from_slice(&note)) {
             self.bedtime.is_noted = true;
             self.group.allow_dormancy(true);
+            super::heap::trim_soon();
             self.step(Event::Slept {
                 since,
                 cells: CellSeq(cells),
@@ -69,6 +70,7 @@ impl State {
             (true, false) => {
                 tracing::info!("session sleeps");
                 self.group.allow_dormancy(true);
+                super::heap::trim_soon();
                 self.note_python(nbos_supervision::Status::Stopped, None);
                 let note = format!(
                     "[{}, {}]",
