@@ -74,7 +74,7 @@ class Facts:
 
 
 # Their length is known without running code of the notebook.
-_SIZED = (list, tuple, set, frozenset, type({}.values()))
+_SIZED: tuple[type, ...] = (list, tuple, set, frozenset, type(dict[int, int]().values()))
 
 
 def nans_of(namespace: dict[str, Any]) -> frozenset[int]:
