@@ -40,8 +40,8 @@ disks:
 
 # times of one user's cells beside another user's worst ones, on a cluster under a cap; needs root and cgroups
 worst-cell:
-    cargo build -p nbos
-    NBOS_ROUNDS=15 cargo test -p nbos-integration --test scenarios -- --nocapture one_users_worst_cell
+    cargo build --release -p nbos
+    NBOS_ROUNDS=15 cargo test --release -p nbos-integration --test scenarios -- --nocapture one_users_worst_cell
 
 # the fault scenarios with ten runs of the main one, and its figures
 faults:
@@ -77,8 +77,8 @@ browser runs="10":
 
 # a gigabyte of output towards a client that reads 10 kB/s: the nodes' memory, and the time of another kernel's cells
 flood:
-    cargo build -p nbos
-    NBOS_MB=1000 cargo test -p nbos-integration --test scenarios t28_slow_reader:: -- --nocapture
+    cargo build --release -p nbos
+    NBOS_MB=1000 cargo test --release -p nbos-integration --test scenarios t28_slow_reader:: -- --nocapture
 
 # the Python shim's tests, in an environment of their own
 python:
