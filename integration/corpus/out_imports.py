@@ -241,3 +241,25 @@ assert imp_lazymod.heavy is imp_h and imp_h["weights"] == [0.5, 0.25, 0.125]
 assert [x for x in imp_lazymod.calls if not x.startswith("__")] == ["heavy", "nothing"], imp_lazymod.calls
 assert imp_has is False and dir(imp_lazymod) == ["calls", "heavy"]
 assert imp_lazymod.sys is __import__("sys")
+# %% case: imp_value_of_a_module_imported_anew [alone]
+import sys, uuid
+a = uuid.UUID(int=5)
+# %%
+del sys.modules["uuid"]
+import uuid as new
+# %% check
+assert a.int == 5 and type(a) is uuid.UUID is not new.UUID
+# %% case: imp_value_of_a_removed_module [alone]
+import sys, fractions
+a = fractions.Fraction(1, 2)
+# %%
+del sys.modules["fractions"]
+# %% check
+assert a + a == 1
+# %% case: imp_value_of_a_reloaded_module [alone]
+import importlib, fractions
+a = fractions.Fraction(1, 2)
+# %%
+importlib.reload(fractions);
+# %% check
+assert a.denominator == 2

@@ -5,7 +5,6 @@ from __future__ import annotations
 import array
 import datetime
 import decimal
-import fractions
 import operator
 import pathlib
 import random
@@ -14,7 +13,6 @@ import struct
 import sys
 import types
 import typing
-import uuid
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -35,8 +33,10 @@ class Value(Shown):
     types = (
         datetime.tzinfo,
         decimal.Decimal,
-        fractions.Fraction,
-        uuid.UUID,
+        # By name, which also fits the copies of these classes after their modules were imported anew.
+        "fractions.Fraction",
+        "uuid.UUID",
+        "pathlib.PurePath",
         pathlib.PurePath,
         types.GenericAlias,
         types.UnionType,
