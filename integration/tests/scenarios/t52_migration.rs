@@ -1,5 +1,6 @@
 //! A replica moves to another host while its kernel is in use, whatever is lost on the way.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbos::client::{Client, Execute, Framing};
@@ -8,6 +9,7 @@ use nbos_integration::{
     within,
 };
 use serde_json::json;
+use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 /// A move takes its Python process's start and little more; a loaded machine has many of those at once.
@@ -60,16 +62,18 @@ async fn under_way(kernel: &Kernel) -> String {
     .await
 }
 
-/// Runs cells until it is told to stop; gives the notebook and what must be true of it.
+/// Runs cells until it is told to stop, except while `pause` is held; gives the notebook and what must be true of it.
 fn keep_running(
     mut notebook: Notebook,
     first: u64,
+    pause: Arc<Mutex<()>>,
 ) -> (JoinHandle<(Notebook, Ledger)>, tokio::sync::watch::Sender<bool>) {
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let task = tokio::spawn(async move {
         let mut ledger = Ledger::default();
         let mut number = first;
         while !*stopped.borrow() {
+            let _turn = pause.lock().await;
             ledger.record(number, &notebook.run(&Execute::new(Ledger::cell(number))).await);
             number += 1;
         }
@@ -85,9 +89,12 @@ async fn replicas_move_in_a_loop_while_cells_run_and_none_is_lost_or_run_twice()
     let mut notebook = kernel.notebook(cluster.client());
     notebook.ok("log = []").await;
     kernel.settled().await;
-    let (cells, stop) = keep_running(notebook, 0);
+    // Standbys stay some cells behind during a burst, so the cells pause between two moves while the replicas are compared.
+    let pause = Arc::new(Mutex::new(()));
+    let (cells, stop) = keep_running(notebook, 0, Arc::clone(&pause));
     let mut took = Vec::new();
     for round in 0..6 {
+        let paused = pause.lock().await;
         let executor = kernel.executor().await;
         let homes = homes(&kernel).await;
         // The executor in every other round.
@@ -96,11 +103,13 @@ async fn replicas_move_in_a_loop_while_cells_run_and_none_is_lost_or_run_twice()
             .find(|home| (**home == executor) == (round % 2 == 0))
             .expect("one of three");
         let target = spare(&cluster, &kernel).await;
+        drop(paused);
         took.push(
             migrate(cluster.client(), &kernel, Some(from), None)
                 .await
                 .expect("no panic"),
         );
+        let _paused = pause.lock().await;
         let now = self::homes(&kernel).await;
         assert!(
             now.contains(&target) && !now.contains(from),
@@ -256,7 +265,7 @@ async fn a_target_that_is_killed_costs_nothing_and_the_move_is_tried_again() {
     let target = spare(&cluster, &kernel).await;
     let gateway = cluster.other_than(&[&target]).name().to_owned();
     let client = cluster.client_of(&gateway);
-    let (cells, stop) = keep_running(kernel.notebook(client.clone()), 0);
+    let (cells, stop) = keep_running(kernel.notebook(client.clone()), 0, Arc::default());
     let moving = migrate(client, &kernel, None, None);
     assert_eq!(under_way(&kernel).await, target);
     let old = cluster.node(&target).kill_9();
