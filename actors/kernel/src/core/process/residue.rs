@@ -142,7 +142,7 @@ impl Residue {
         Wanted::Nothing
     }
 
-    /// Other sessions still need the GPUs, and a running cell keeps the process from being replaced.
+    /// The GPUs are out of service until they come clear, and a running cell keeps the process from being replaced.
     pub(in crate::core) fn press(&mut self, process: &Process, now: Micros) -> Option<Pressure> {
         let is_due = |it: &&mut Replacement| it.process == process.number() && it.at_any_price;
         let replacement = self.replacement.as_mut().filter(is_due)?;
@@ -150,7 +150,7 @@ impl Residue {
             (None, _) => {
                 replacement.warned = Some(now);
                 Some(Pressure::Warn(format!(
-                    "[NB0420] others wait for GPUs that this session cannot take its memory off: if they still do in {} minutes, \
+                    "[NB0420] others have asked for GPUs that this session cannot take its memory off: unless that memory is gone in {} minutes, \
                      this cell is interrupted\n",
                     WARNED_US / 60_000_000
                 )))

@@ -334,7 +334,7 @@ fn a_cell_without_gpus_keeps_others_from_them_for_six_minutes_at_most() {
 }
 
 #[test]
-fn a_warned_cell_goes_on_when_the_others_wait_no_longer() {
+fn a_warned_cell_goes_on_when_the_gpus_have_come_clear() {
     let mut kernel = Solo::new();
     kernel.runs("a");
     for _ in 0..100 {
