@@ -127,8 +127,9 @@ class Capture:
     # After a cell.
 
     def is_plain(self) -> bool:
-        """Whether the cell has called no library, not even one that it has imported itself."""
-        return self._plain.so_far and not self._everything() and not any(name in sys.modules for name in self._plan.names)
+        """Whether the cell has called no library. Libraries that the cell or its functions have just imported count too."""
+        names = self._plan.names | self._before_reads
+        return self._plain.so_far and not self._everything() and not any(name in sys.modules for name in names)
 
     def finish(self, check: Callable[[], None]) -> Delta:
         """The delta of the cell. Never raises: what could not be looked at or sent is pinned. `check` may raise
