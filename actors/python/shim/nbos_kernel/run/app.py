@@ -70,8 +70,7 @@ class KernelApp(IPKernelApp):
         # ipykernel opens a socket for a thread when it first sends an output, also for the thread that sends them all. If a cell has used
         # up the descriptors by then, that output is lost and the cell never ends.
         outputs: Any = self.iopub_thread
-        outputs.schedule(lambda: outputs._event_pipe)
-        outputs._event_pipe.send(b"")
+        outputs.schedule(lambda: outputs.schedule(lambda: None))
         lean.after_start(self)
         comm_routes.install(self.kernel)
         self.kernel.serve_side(self.side)

@@ -38,6 +38,7 @@ def after_start(app: Any) -> None:
     app.log.setLevel(app.log_level)
     if not _IS_KNOWN:
         return
+    outputs.open_sockets(app.iopub_thread)
     sockets = [app.shell_socket, app.iopub_thread.socket]
     app.session.serialize = _Serializer(app.session)
     thread: Any = getattr(app, "shell_channel_thread", None)

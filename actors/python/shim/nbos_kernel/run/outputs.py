@@ -96,6 +96,11 @@ def schedule(self: Any, f: Callable[[], Any]) -> None:
         self.io_loop.asyncio_loop.call_soon_threadsafe(self._handle_event, None)
 
 
+def open_sockets(thread: Any) -> None:
+    """`schedule` needs a socket only under a backlog, and a cell may have used up the descriptors by then."""
+    _schedule_by_socket(thread, lambda: _schedule_by_socket(thread, lambda: None))
+
+
 def install() -> None:
     _STREAM._pipe = _STREAM._last_write = _STREAM._last_flushed = None
     _STREAM._watch_pipe_fd, _STREAM._schedule_flush, _STREAM.flush = _watch_pipe_fd, _written, flush
