@@ -4,9 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
 use nbos::client::{Framing, StartOptions};
-use nbos_integration::{
-    Cluster, Effort, Kernel, LONG, Sample, Shape, facts, holds, millis, private_kib, write_results,
-};
+use nbos_integration::{Cluster, Effort, Kernel, LONG, Sample, Shape, facts, millis, private_kib, write_results};
 
 /// Groups are parked after 30 s without work.
 const SETTLES: Duration = Duration::from_secs(35);
@@ -79,15 +77,7 @@ async fn session(cluster: &Cluster) -> Kernel {
 
 /// The nodes' share of a core in percent, and their memory.
 async fn at_rest(cluster: &Cluster) -> (f64, u64) {
-    holds("all sessions sleep", 4 * LONG, async || {
-        tokio::time::sleep(BETWEEN).await;
-        cluster
-            .client()
-            .cluster_kernels()
-            .await
-            .is_ok_and(|kernels| kernels.iter().all(|kernel| kernel.asleep))
-    })
-    .await;
+    cluster.all_asleep(4 * LONG).await;
     tokio::time::sleep(SETTLES).await;
     let nodes: Vec<u32> = cluster.nodes().map(|node| node.pid()).collect();
     let before = Effort::of(&nodes);

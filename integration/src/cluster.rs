@@ -210,6 +210,16 @@ impl Cluster {
         whole(&self.client(), hosts).await;
     }
 
+    /// Returns when every session sleeps. It asks once a second, because a list of a thousand kernels is work for the nodes.
+    pub async fn all_asleep(&self, patience: Duration) {
+        holds("all sessions sleep", patience, async || {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let kernels = self.client().cluster_kernels().await;
+            kernels.is_ok_and(|kernels| kernels.iter().all(|kernel| kernel.asleep))
+        })
+        .await;
+    }
+
     /// A client of all gateways.
     pub fn client(&self) -> Client {
         self.client_first_at("h1")

@@ -1,9 +1,8 @@
-//! What the control state knows of other kernels, for the words that a replica says to its user.
+//! What the control state knows of the kernels that hold GPUs.
 
 use std::sync::Arc;
 
-use nbos_kernel::{Holder, Holders, KernelLimits};
-use nbos_protocol::users::{Resource, Users};
+use nbos_kernel::{Holder, Holders};
 use nbos_scheduler::ControlHandle;
 
 /// Names kernels by their users and notebooks, for cells that wait for their GPUs.
@@ -23,16 +22,5 @@ pub fn holders(control: ControlHandle) -> Holders {
             user: spec.user().to_owned(),
             notebook: notebook.cloned(),
         })
-    })
-}
-
-/// Counts the kernels under each of a person's limits.
-pub fn kernel_limits(control: ControlHandle, users: Users) -> KernelLimits {
-    Arc::new(move |person| {
-        let (view, limits) = (control.view(), users.limits_of(person, Resource::Kernels));
-        limits
-            .iter()
-            .map(|limit| (limit.clone(), view.kernels_under(limit)))
-            .collect()
     })
 }

@@ -6,11 +6,13 @@
 mod actor;
 mod garbage;
 mod holders;
+mod limits;
 mod load;
 mod memory;
 mod node;
 mod plan;
 
 pub use actor::{Arguments, Host};
-pub use holders::{holders, kernel_limits};
+pub use holders::holders;
+pub use limits::kernel_limits;
 pub use node::NodeActor;

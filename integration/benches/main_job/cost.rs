@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use nbos::client::Framing;
 use nbos_integration::{
-    Cluster, Effort, Instructions, Kernel, LONG, Sample, Shape, holds, marked, millis, private_kib, within,
+    Cluster, Effort, Instructions, Kernel, LONG, Sample, Shape, marked, millis, private_kib, within,
 };
 
 use crate::acknowledging::{Acknowledging, CELLS, Door, ROUNDS, compare};
@@ -215,15 +215,7 @@ pub(crate) async fn beside_sleepers(jupyter: &Jupyter, report: &mut Report) {
     for count in 1..=100 {
         cluster.kernel().await.open(Framing::V1).await.ok("x = 1").await;
         if count == 10 || count == 100 {
-            holds("all sessions sleep", LONG, async || {
-                tokio::time::sleep(SETTLES).await;
-                cluster
-                    .client()
-                    .cluster_kernels()
-                    .await
-                    .is_ok_and(|kernels| kernels.iter().all(|kernel| kernel.asleep))
-            })
-            .await;
+            cluster.all_asleep(LONG).await;
             Pair::start(&cluster, jupyter)
                 .await
                 .grown(&format!(" beside {count} sleeping kernels"), report)

@@ -64,7 +64,7 @@ impl NumberedOutput {
     /// Whether a page that gets these outputs shows all that the cell has shown.
     pub(crate) fn are_whole(outputs: &[Self]) -> bool {
         if Self::are_condensed(outputs) {
-            return outputs.iter().all(|output| output.message.metadata != GAP);
+            return outputs.iter().all(|output| !Self::is_gap(&output.message));
         }
         u64::try_from(outputs.len()) == Ok(outputs.last().map_or(0, |last| last.number))
     }
