@@ -97,20 +97,28 @@ pub(super) async fn connect(
     Ok(response)
 }
 
-async fn show(terminal: &Terminal, mut page: Session, options: &Options) -> Result<(), actix_ws::Closed> {
+/// Ends with the shell, or when the page has taken nothing for long.
+async fn show(terminal: &Terminal, page: Session, options: &Options) -> Option<()> {
+    let patience = options.pong_timeout();
+    let send = async |message: Value| {
+        timeout(patience, page.clone().text(message.to_string()))
+            .await
+            .ok()?
+            .ok()
+    };
     let (before, mut output) = terminal.watch();
-    page.text(json!(["setup", {}]).to_string()).await?;
-    page.text(json!(["stdout", before]).to_string()).await?;
+    send(json!(["setup", {}])).await?;
+    send(json!(["stdout", before])).await?;
     let mut pings = tokio::time::interval(options.ping_interval());
     loop {
         tokio::select! {
             biased;
-            _ = pings.tick() => page.ping(b"").await?,
+            _ = pings.tick() => timeout(patience, page.clone().ping(b"")).await.ok()?.ok()?,
             text = output.recv() => {
                 let text = text.as_deref().unwrap_or("\r\n[NB0515] output lost: this page reads too slowly\r\n");
-                page.text(json!(["stdout", text]).to_string()).await?;
+                send(json!(["stdout", text])).await?;
             }
-            () = terminal.input.closed() => return page.text(json!(["disconnect", 1]).to_string()).await,
+            () = terminal.input.closed() => return send(json!(["disconnect", 1])).await,
         }
     }
 }

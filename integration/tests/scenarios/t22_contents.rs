@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use nbos::client::{Framing, StartOptions};
-use nbos_integration::{Cluster, Kernel, LONG, Shape, within};
+use nbos_integration::{Cluster, Http, Kernel, LONG, Shape, within};
 use serde_json::json;
 
 /// More than one piece of an upload.
@@ -74,4 +74,12 @@ async fn files_go_to_the_gateway_and_back_and_kernels_work_beside_their_notebook
     };
     let mut cells = cluster.kernel_with(&named).await.open(Framing::V1).await;
     assert_eq!(cells.value("__import__('os').getcwd()").await, json!(beside));
+}
+
+#[tokio::test]
+async fn there_are_no_terminals_unless_the_configuration_allows_them() {
+    let cluster = Cluster::start().await;
+    let http = Http::new(cluster.node("h1").gateway_address(), &cluster.connection().token);
+    assert_eq!(http.send("POST", "/api/terminals", b"").await.status, 403);
+    assert_eq!(http.send("GET", "/api/terminals", b"").await.body, json!([]));
 }
