@@ -296,13 +296,13 @@ impl Drop for State {
 async fn watch(mesh: Mesh, control: ControlHandle, feed: Feed, watcher: ActorRef<Message>) {
     let (mut states, mut peers) = (control.watch(), mesh.subscribe());
     let cluster = Cluster::new(mesh.clone(), control);
-    let mut check = tokio::time::interval(CHECK_EVERY);
-    check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut check = tokio::time::Instant::now();
     loop {
         let message = tokio::select! {
             changed = states.changed() => changed.map(|()| Message::Control(Arc::clone(&states.borrow_and_update()))).ok(),
             changed = peers.changed() => changed.map(|()| Message::Peers(peers_of(&mesh))).ok(),
-            _ = check.tick() => {
+            () = tokio::time::sleep_until(check) => {
+                check = tokio::time::Instant::now() + nbos_supervision::until_next(CHECK_EVERY);
                 if feed.0.receiver_count() == 0 {
                     continue;
                 }

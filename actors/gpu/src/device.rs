@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_supervision::SupervisorHandle;
+use nbos_supervision::{SupervisorHandle, until_next};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::task::JoinHandle;
 
@@ -42,7 +42,7 @@ impl Actor for GpuDevice {
 
     async fn pre_start(&self, myself: ActorRef<Self::Msg>, args: Arguments) -> Result<State, ActorProcessingErr> {
         let Arguments { hardware, supervisor } = args;
-        myself.send_interval(CHECK_EVERY, || message::Device::Check);
+        myself.send_after(until_next(CHECK_EVERY), || message::Device::Check);
         Ok(State {
             hardware,
             supervisor,
@@ -52,7 +52,7 @@ impl Actor for GpuDevice {
 
     async fn handle(
         &self,
-        _: ActorRef<Self::Msg>,
+        myself: ActorRef<Self::Msg>,
         message: message::Device,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
@@ -77,6 +77,7 @@ impl Actor for GpuDevice {
             message::Device::Check => {
                 // Its health is all that is wanted.
                 let _ = state.look().await;
+                myself.send_after(until_next(CHECK_EVERY), || message::Device::Check);
             }
             message::Device::Look { reply } => {
                 let look = state.look().await;

@@ -1,4 +1,4 @@
-//! Tells the control nodes what this host has to give, every second.
+//! Tells the control nodes what this host has to give, every second; every other second while its GPUs rest.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,16 @@ use nbos_scheduler::{ControlHandle, HostLoad};
 const EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn report(gpus: Gpus, control: ControlHandle) {
+    let mut told_rest = false;
     loop {
         match (gpus.states().await, gpus.line().await) {
-            (Ok(devices), Ok(line)) => control.report(&load(&devices, line, Memory::of_host())),
+            (Ok(devices), Ok(line)) => {
+                let rests = line.requests == 0 && devices.iter().all(|device| device.state == DeviceState::Free);
+                if !(std::mem::take(&mut told_rest) && rests) {
+                    control.report(&load(&devices, line, Memory::of_host()));
+                    told_rest = rests;
+                }
+            }
             (Err(error), _) | (_, Err(error)) => tracing::debug!(%error, "load not known"),
         }
         tokio::time::sleep(nbos_supervision::until_next(EVERY)).await;
@@ -55,12 +62,11 @@ fn cells(devices: &[GpuInfo]) -> Vec<(KernelId, u32)> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    #[test]
-    fn counts_devices_by_what_they_are_good_for() {
-        let device = |state, memory_total| GpuInfo {
+    pub(crate) fn device(state: DeviceState, memory_total: u64) -> GpuInfo {
+        GpuInfo {
             index: 0,
             uuid: String::new(),
             name: String::new(),
@@ -74,7 +80,11 @@ mod tests {
             kept_by: None,
             vacated: nbos_protocol::Vacated::default(),
             strangers: Vec::new(),
-        };
+        }
+    }
+
+    #[test]
+    fn counts_devices_by_what_they_are_good_for() {
         let devices = [
             device(DeviceState::Free, 80),
             device(DeviceState::Leased, 40),

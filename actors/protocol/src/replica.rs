@@ -19,7 +19,7 @@ pub fn replica_path(kernel: KernelId) -> String {
 /// A gateway renews its subscription this often; also how soon a lost event is noticed.
 pub const SUBSCRIPTION_RENEWAL: Duration = Duration::from_millis(1_000);
 
-/// A replica forgets a gateway that has not renewed for this long (five renewals).
+/// A replica forgets a gateway that has not renewed for this long.
 pub const SUBSCRIPTION_LEASE: Duration = Duration::from_millis(5_000);
 
 /// The Jupyter channel a message travels on.

@@ -1,4 +1,4 @@
-//! What a host has to give at the moment, as it tells the control nodes every second. Not part of the control log: it is old when it
+//! What a host has to give at the moment, as it tells the control nodes every second or two. Not part of the control log: it is old when it
 //! is read, and decisions that need certainty are made by the host's own ledger.
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub struct HostLoad {
 #[derive(Clone, Default)]
 pub struct Loads(Arc<Mutex<BTreeMap<NodeName, (Instant, HostLoad)>>>);
 
-/// A host that has not told its load for this long is not counted on: five reports.
+/// A host that has not told its load for this long is not counted on.
 const STALE: Duration = Duration::from_secs(5);
 
 impl Loads {

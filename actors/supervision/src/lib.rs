@@ -22,5 +22,5 @@ pub use handle::SupervisorHandle;
 pub use nbos_protocol::{Status, TreeNode};
 pub use policy::{BackOff, Intensity, Options, Restart, Strategy};
 pub use supervisor::Supervisor;
-pub use task::{spawn, until_next};
+pub use task::{on_the_beat, spawn, until_next};
 pub use tree::Tree;

@@ -15,10 +15,26 @@ where
     tokio::spawn(task.in_current_span())
 }
 
-/// The time until the clock next shows a multiple of `period`, and at least a tenth of it. Chores that sleep so long wake the process
-/// together, and waking costs an idle node more than the chores do.
+/// The default time between the heartbeats of nodes, which fall on its multiples by the clock.
+const BEAT: Duration = Duration::from_millis(300);
+
+/// The time until the first beat after the clock next shows a multiple of `period`, and at least a tenth of it. Chores that sleep so long wake
+/// the process together, and waking costs an idle node more than the chores do.
 pub fn until_next(period: Duration) -> Duration {
-    let earliest = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + period / 10;
-    let past = earliest.as_nanos().checked_rem(period.as_nanos()).unwrap_or_default();
-    period / 10 + period - Duration::from_nanos_u128(past)
+    let now = clock();
+    round_up(round_up(now + period / 10, period), BEAT) - now
+}
+
+/// The pause, made longer until the next beat.
+pub fn on_the_beat(pause: Duration) -> Duration {
+    let now = clock();
+    round_up(now + pause, BEAT) - now
+}
+
+fn clock() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+fn round_up(time: Duration, step: Duration) -> Duration {
+    Duration::from_nanos_u128(time.as_nanos().next_multiple_of(step.as_nanos().max(1)))
 }

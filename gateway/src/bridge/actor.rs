@@ -379,6 +379,13 @@ impl State {
         }
         let Some(at) = next else { return };
         let (pause, myself) = (Duration::from_millis(at - now), myself.clone());
+        // The renewals of all open pages wake the node together.
+        let pause = if pause == nbos_protocol::SUBSCRIPTION_RENEWAL {
+            nbos_supervision::on_the_beat(pause)
+        } else {
+            pause
+        };
+        let at = now + millis(pause);
         let task = spawn(async move {
             tokio::time::sleep(pause).await;
             let _ = myself.cast(Message::Tell(Event::Wake));
