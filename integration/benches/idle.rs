@@ -14,11 +14,14 @@ const WATCHED: Duration = Duration::from_secs(15);
 const WOKEN: usize = 10;
 const BETWEEN: Duration = Duration::from_secs(1);
 
+/// Each leaves a variable and 2 KB of output.
+const CELLS: usize = 20;
+
 #[tokio::main]
 async fn main() {
     let most: usize = std::env::var("NBTEST_SESSIONS").map_or(1_000, |count| count.parse().expect("a number"));
     let mut text = format!(
-        "# Sleeping sessions, measured\n\nThree nodes on one machine. Each session has run one cell and has fallen asleep; no page is open. \
+        "# Sleeping sessions, measured\n\nThree nodes on one machine. Each session has run twenty cells with outputs and has fallen asleep; pages are open in the last row only. \
          Processor time and private memory are those of the three nodes together. A first cell is timed from before its WebSocket opens.\n\n{}\n\
          | sessions | % of a core | memory, MiB | KB for each session since the row above | first cell, median / longest ms |\n|---|---|---|---|---|\n",
         facts("just bench-idle")
@@ -59,19 +62,29 @@ async fn main() {
         kib >> 10,
         wake(&kernels).await
     );
+    for kernel in kernels.iter().take(most / 10) {
+        let mut page = kernel.open(Framing::V1).await;
+        page.ok("x").await;
+        tokio::spawn(async move { while page.connection.recv().await.is_ok() {} });
+    }
+    let (share, kib) = at_rest(&cluster).await;
+    text += &format!(
+        "| {most}, {} of them with an open page | {share:.2} | {} | | |\n",
+        most / 10,
+        kib >> 10
+    );
     write_results("idle.md", &text);
 }
 
 async fn session(cluster: &Cluster) -> Kernel {
     let started = cluster.client().start_kernel(&StartOptions::default()).await;
     let kernel = Kernel::new(cluster.client(), started.expect("a kernel").id);
-    // Without a session id the gateway keeps nothing for the client's return, as two minutes after a page was closed.
-    let connection = cluster
-        .client()
-        .connect_as(&kernel.id, Framing::V1, "")
-        .await
-        .expect("a connection");
-    nbos_integration::Cells { connection }.ok("x = 42").await;
+    let mut cells = kernel.visit().await;
+    for cell in 0..CELLS {
+        cells
+            .ok(&format!("x = 42; y{cell} = list(range(400)); print(y{cell})"))
+            .await;
+    }
     kernel
 }
 
@@ -92,7 +105,7 @@ async fn wake(kernels: &[Kernel]) -> String {
     let mut times = Sample::default();
     for kernel in kernels.iter().take(WOKEN) {
         let began = Instant::now();
-        kernel.open(Framing::V1).await.ok("assert x == 42").await;
+        kernel.visit().await.ok("assert x == 42").await;
         times.add(began.elapsed());
         tokio::time::sleep(BETWEEN).await;
     }

@@ -40,6 +40,16 @@ enum User {
 }
 
 impl Kernel {
+    /// A connection without a session id. When it closes the gateway keeps nothing for its return, as two minutes after a page was closed.
+    pub async fn visit(&self) -> Cells {
+        let connection = self
+            .client
+            .connect_as(&self.id, Framing::V1, "")
+            .await
+            .expect("a connection");
+        Cells { connection }
+    }
+
     pub fn new(client: Client, id: String) -> Self {
         Self { id, client, is_alive }
     }

@@ -220,6 +220,16 @@ impl Cluster {
         .await;
     }
 
+    /// Returns when so many replicas have ended their actors.
+    pub async fn hibernating(&self, replicas: usize, patience: Duration) {
+        holds("the replicas hibernate", patience, async || {
+            tokio::time::sleep(Duration::from_millis(200 + replicas as u64)).await;
+            let tree = self.client().get("/api/cluster/tree", SHORT).await;
+            tree.is_ok_and(|tree| tree.to_string().matches("hibernating replica").count() == replicas)
+        })
+        .await;
+    }
+
     /// A client of all gateways.
     pub fn client(&self) -> Client {
         self.client_first_at("h1")

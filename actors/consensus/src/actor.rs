@@ -109,6 +109,9 @@ impl Running {
             replica.recall(&raft).await;
             loop {
                 replica.drowsy().await;
+                if let Err(error) = replica.fold_log(&raft).await {
+                    tracing::info!(group = %replica.group(), %error, "the log of a dormant replica stays in memory");
+                }
                 let _ = myself.cast(Message::Drowsy);
             }
         });

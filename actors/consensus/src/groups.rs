@@ -14,12 +14,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
+use crate::absence::{Absence, Absences};
 use crate::actor::RaftGroup;
 use crate::dormancy::Dormancy;
 use crate::error::Error;
 use crate::founding::{self, Age};
 use crate::group::Group;
-use crate::id::{GroupId, ReplicaId};
+use crate::id::{GroupId, LogIndex, ReplicaId};
 use crate::machine::Machine;
 use crate::options::GroupOptions;
 use crate::recall::Past;
@@ -49,6 +50,7 @@ struct Inner {
     transport: Arc<dyn Transport>,
     supervisor: SupervisorHandle,
     running: Mutex<BTreeMap<GroupId, Arc<Replica>>>,
+    absences: Absences,
     requests: Semaphore,
 }
 
@@ -114,6 +116,7 @@ impl Groups {
             transport,
             supervisor,
             running,
+            absences: Absences::default(),
             requests,
         });
         if inner.log.is_young() {
@@ -219,6 +222,16 @@ impl Groups {
         self.inner.log.known()
     }
 
+    /// The last entry in the log of a replica, running or not.
+    pub fn last_log(&self, group: &GroupId, replica: ReplicaId) -> Option<LogIndex> {
+        self.inner.log.last_index(&(group.clone(), replica)).map(LogIndex)
+    }
+
+    /// Announces that a replica stops for a while. Each request of another replica calls `summon`, and waits for the end of the absence.
+    pub fn absence(&self, group: GroupId, summon: impl Fn() + Send + Sync + 'static) -> Absence {
+        self.inner.absences.begin(group, Arc::new(summon))
+    }
+
     /// Stops a replica. Its log stays.
     pub async fn stop(&self, group: &GroupId) -> Result<(), Error> {
         if self.inner.running.lock().remove(group).is_some() {
@@ -266,6 +279,7 @@ impl Groups {
             return Err(refused(Code::TooManyMessages, "too many requests at once".into()));
         };
         let envelope: RpcEnvelope = codec::decode(body).map_err(|error| refused(error.code(), error.to_string()))?;
+        self.inner.absences.summon(&envelope.group).await;
         let replica = self.inner.running.lock().get(&envelope.group).cloned();
         let Some(replica) = replica.filter(|replica| replica.me() == envelope.to) else {
             let error = Error::NotMember {

@@ -7,6 +7,7 @@
 //!
 //! No type of openraft leaves this crate.
 
+mod absence;
 mod actor;
 mod campaigns;
 mod dormancy;
@@ -49,6 +50,7 @@ mod succession_tests;
 #[cfg(test)]
 mod testing;
 
+pub use absence::Absence;
 pub use error::Error;
 pub use group::{Group, MAX_COMMAND};
 pub use groups::Groups;

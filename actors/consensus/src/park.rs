@@ -18,7 +18,7 @@ use crate::wire::{Ask, Reply, RpcEnvelope};
 /// Longest wait for a member to agree. A member that does not answer keeps the group awake.
 const AGREE: Duration = Duration::from_millis(500);
 /// Longest wait for the snapshot before a rest.
-const SNAPSHOT: Duration = Duration::from_secs(10);
+pub(crate) const SNAPSHOT: Duration = Duration::from_secs(10);
 /// Before a rest the replica makes a snapshot if it has applied more than this since the last one. It replays a shorter log as fast as it
 /// reads a snapshot.
 const WORTH_ENTRIES: u64 = 64;

@@ -1,6 +1,9 @@
 //! The host actor: keeps the replicas that the control state wants here, and tells about them.
 
+mod hibernation;
+
 use std::collections::BTreeMap;
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -12,10 +15,11 @@ use nbos_objects::SWEEP_GRACE;
 use nbos_protocol::{Code, GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, Refusal};
 use nbos_scheduler::ControlHandle;
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
-use crate::garbage::{Collection, collect};
+use crate::garbage::{Collection, Source, collect};
 use crate::plan::{Change, Running, plan};
+use crate::stand_in::Hibernating;
 
 /// A replica answers at once or is hung.
 const INFO_WITHIN: Duration = Duration::from_millis(400);
@@ -28,6 +32,9 @@ const COLLECT_EVERY: Duration = Duration::from_secs(600);
 
 /// The chunks of a kernel that is gone are swept when their grace is over, together with those of others that went in the same seconds.
 const SWEEP_TOGETHER: Duration = Duration::from_secs(3);
+
+/// How often a collection is repeated that a replica has disturbed by hibernating or waking.
+const COLLECT_AGAIN: u8 = 3;
 
 /// What could not be started is tried again after this.
 const RETRY: Duration = Duration::from_millis(500);
@@ -56,7 +63,10 @@ impl Host {
 
 pub struct State {
     arguments: Arguments,
+    myself: ActorRef<Message>,
     running: Running,
+    /// Those of `running` that have no actors.
+    hibernating: BTreeMap<KernelId, Hibernating>,
     foreign: Keeper,
     /// When the last sweep was ordered.
     sweep_ordered: Option<Instant>,
@@ -67,7 +77,12 @@ pub enum Message {
     Delivery(Delivery),
     /// The control state changed, or something is to be tried again.
     Reconcile,
-    CollectGarbage(Collection),
+    /// With the number of further attempts.
+    CollectGarbage(Collection, u8),
+    /// The replica is ready to end its actors. The answer asks for the next offer.
+    Hibernate(KernelId, RpcReplyPort<()>),
+    /// A request waits for the hibernating replica.
+    Wake(KernelId),
 }
 
 impl ractor::Message for Message {}
@@ -84,7 +99,7 @@ impl TryFrom<Message> for Delivery {
     fn try_from(message: Message) -> Result<Self, ()> {
         match message {
             Message::Delivery(delivery) => Ok(delivery),
-            Message::Reconcile | Message::CollectGarbage(_) => Err(()),
+            Message::Reconcile | Message::CollectGarbage(..) | Message::Hibernate(..) | Message::Wake(_) => Err(()),
         }
     }
 }
@@ -99,9 +114,12 @@ impl Actor for Host {
         // An actor that was restarted finds its replicas running: they live under a supervisor of their own. Which they are
         // and with which members is told to them anew.
         let running = Running::new();
-        myself.send_interval(COLLECT_EVERY, || Message::CollectGarbage(Collection::Old));
+        myself.send_interval(COLLECT_EVERY, || {
+            Message::CollectGarbage(Collection::Old, COLLECT_AGAIN)
+        });
         let background = vec![
-            watch_control(&arguments.control, myself),
+            watch_control(&arguments.control, myself.clone()),
+            hibernation::watch_offers(&arguments.services, myself.clone()),
             register(&arguments),
             tokio::spawn(crate::load::report(
                 arguments.services.gpus.clone(),
@@ -117,7 +135,9 @@ impl Actor for Host {
         Ok(State {
             foreign: Keeper::new(services, arguments.tree.clone(), supervisor),
             arguments,
+            myself,
             running,
+            hibernating: BTreeMap::new(),
             sweep_ordered: None,
             background,
         })
@@ -131,7 +151,12 @@ impl Actor for Host {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Reconcile => state.reconcile(&myself).await,
-            Message::CollectGarbage(collection) => state.collect_garbage(collection),
+            Message::CollectGarbage(collection, again) => state.collect_garbage(collection, again),
+            Message::Hibernate(kernel, done) => {
+                state.hibernate(kernel).await;
+                let _ = done.send(());
+            }
+            Message::Wake(kernel) => state.wake(kernel).await,
             Message::Delivery(delivery) => state.deliver(delivery),
         }
         Ok(())
@@ -160,7 +185,7 @@ impl State {
             if stops && self.sweep_ordered.is_none_or(|at| at.elapsed() >= SWEEP_TOGETHER) {
                 self.sweep_ordered = Some(Instant::now());
                 myself.send_after(SWEEP_GRACE + 2 * SWEEP_TOGETHER, || {
-                    Message::CollectGarbage(Collection::Sweep)
+                    Message::CollectGarbage(Collection::Sweep, COLLECT_AGAIN)
                 });
             }
         }
@@ -172,9 +197,13 @@ impl State {
 
     async fn carry_out(&mut self, change: Change) -> Result<(), ()> {
         match change {
+            Change::Start(identity) if self.goes_on_hibernating(&identity) => Ok(()),
             Change::Start(identity) => self.start(identity).await,
             Change::Stop { kernel, replica } => {
                 self.running.remove(&kernel);
+                if self.hibernating.remove(&kernel).is_some() {
+                    self.arguments.tree.forget(&self.path_of(kernel));
+                }
                 if let Err(error) = self.arguments.replicas.remove(&kernel.to_string()).await {
                     tracing::warn!(%error, %kernel, "replica not stopped in time");
                 }
@@ -193,6 +222,7 @@ impl State {
                 Ok(())
             }
             Change::Members { kernel, membership } => {
+                self.wake(kernel).await;
                 if let Some(replica) = self.replica(kernel) {
                     replica.set_membership(membership.clone());
                 }
@@ -206,6 +236,10 @@ impl State {
 
     async fn start(&mut self, identity: Identity) -> Result<(), ()> {
         let (kernel, replica, membership) = (identity.kernel, identity.replica, identity.membership.clone());
+        if identity.spec.home().is_some() && !self.arguments.services.options.is_isolated() {
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| tracing::warn!("cells of named users run under this node's account and can read its secrets; set `[kernel] isolation`"));
+        }
         let name = kernel.to_string();
         if self.arguments.replicas.child(&name).is_some() {
             // Left by an earlier life of this actor; it may be of an older placement.
@@ -213,7 +247,9 @@ impl State {
         }
         let services = self.arguments.services.clone();
         let tree = self.arguments.tree.clone();
-        let path = format!("{}/{name}", self.arguments.replicas.path());
+        let path = self.path_of(kernel);
+        services.sleepers.forget_summary(kernel, replica);
+        tree.forget(&path);
         let spec = ChildSpec::new(name, "replica", Restart::Permanent, move |supervisor| {
             let (identity, services, tree, path) = (identity.clone(), services.clone(), tree.clone(), path.clone());
             async move { nbos_kernel::spawn(identity, services, tree, path, supervisor).await }
@@ -230,6 +266,10 @@ impl State {
         }
     }
 
+    fn path_of(&self, kernel: KernelId) -> String {
+        format!("{}/{kernel}", self.arguments.replicas.path())
+    }
+
     fn replica(&self, kernel: KernelId) -> Option<ReplicaHandle> {
         self.arguments
             .replicas
@@ -237,17 +277,25 @@ impl State {
             .map(ReplicaHandle::from)
     }
 
-    fn collect_garbage(&self, collection: Collection) {
+    fn collect_garbage(&self, collection: Collection, again: u8) {
         let services = self.arguments.services.clone();
         let changes = plan(&self.arguments.control.view(), services.mesh.local(), &self.running);
         let replicas: Option<Vec<_>> = self
             .running
             .keys()
-            .map(|kernel| Some((*kernel, self.replica(*kernel)?)))
+            .map(|kernel| match self.hibernating.get(kernel) {
+                Some(replica) => Some(Source::Summary(replica.summary.clone())),
+                None => Some(Source::Replica(*kernel, self.replica(*kernel)?)),
+            })
             .collect();
         // The chunks of a replica that does not run are not known.
         if let Some(replicas) = replicas.filter(|_| !changes.iter().any(|change| matches!(change, Change::Start(_)))) {
-            tokio::spawn(collect(services, replicas, collection));
+            let myself = self.myself.clone();
+            tokio::spawn(async move {
+                if !collect(services, replicas, collection).await && again > 0 {
+                    myself.send_after(RETRY, move || Message::CollectGarbage(collection, again - 1));
+                }
+            });
         }
     }
 
@@ -296,11 +344,16 @@ impl State {
 
     fn infos(&self, responder: Responder) {
         let replicas: Vec<ReplicaHandle> = self.running.keys().filter_map(|kernel| self.replica(*kernel)).collect();
+        let hibernating: Vec<_> = self
+            .hibernating
+            .values()
+            .map(|replica| replica.summary.info.clone())
+            .collect();
         let foreign = self.foreign.infos(INFO_WITHIN);
         tokio::spawn(async move {
             let asked = join_all(replicas.iter().map(|replica| replica.info(INFO_WITHIN)));
             let (infos, foreign) = tokio::join!(asked, foreign);
-            let infos = infos.into_iter().flatten().chain(foreign).collect();
+            let infos = infos.into_iter().flatten().chain(hibernating).chain(foreign).collect();
             responder.send(Ok(codec::to_bytes(&HostReply::Infos(infos))));
         });
     }

@@ -1,10 +1,11 @@
 //! Drops the chunks that no session and no file on this host refers to.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_consensus::GroupId;
-use nbos_kernel::{HostServices, ReplicaHandle};
+use nbos_kernel::{HostServices, ReplicaHandle, Summary};
 use nbos_protocol::KernelId;
 
 /// A replica answers, and applies what its log has, at once or is hung.
@@ -18,8 +19,14 @@ pub enum Collection {
     Sweep,
 }
 
-/// A replica that does not answer may refer to any chunk: then nothing is dropped this time.
-pub(crate) async fn collect(services: HostServices, replicas: Vec<(KernelId, ReplicaHandle)>, collection: Collection) {
+/// Knows the chunks of a session.
+pub(crate) enum Source {
+    Replica(KernelId, ReplicaHandle),
+    Summary(Arc<Summary>),
+}
+
+/// A replica that does not answer, or has woken meanwhile, may refer to any chunk: then nothing is dropped, and the result is false.
+pub(crate) async fn collect(services: HostServices, sessions: Vec<Source>, collection: Collection) -> bool {
     let mut sweep = match collection {
         Collection::Sweep => services.objects.prepare_sweep(&services.mesh).await,
         Collection::Old => None,
@@ -29,12 +36,20 @@ pub(crate) async fn collect(services: HostServices, replicas: Vec<(KernelId, Rep
         files.keep().await;
         live = files.chunks();
     }
-    for (kernel, replica) in replicas {
+    for source in sessions {
+        let (kernel, replica) = match source {
+            Source::Replica(kernel, replica) => (kernel, replica),
+            Source::Summary(summary) if summary.is_current(&services.groups) => {
+                live.extend(&summary.blobs);
+                continue;
+            }
+            Source::Summary(_) => return false,
+        };
         if sweep.is_some() && !applies_its_log(&services, kernel).await {
             sweep = None;
         }
         let Some(blobs) = replica.blobs(WITHIN).await else {
-            return;
+            return false;
         };
         live.extend(blobs);
     }
@@ -47,6 +62,7 @@ pub(crate) async fn collect(services: HostServices, replicas: Vec<(KernelId, Rep
         Ok(dropped) => tracing::info!(dropped, kept = live.len(), "objects dropped"),
         Err(error) => tracing::warn!(%error, "objects not dropped"),
     }
+    true
 }
 
 /// Waits until the replica has been given all that its log has now; a replica that has just started knows only a part of its chunks.

@@ -11,6 +11,7 @@ mod load;
 mod memory;
 mod node;
 mod plan;
+mod stand_in;
 
 pub use actor::{Arguments, Host};
 pub use holders::holders;

@@ -56,16 +56,20 @@ pub(crate) fn plan(state: &ControlState, host: &NodeName, running: &Running) -> 
                     });
                 }
             }
-            Some(_) | None => changes.push(Change::Start(Identity {
-                kernel: record.id,
-                replica,
-                spec: record.spec.clone(),
-                membership,
-                founders: founders(record),
-            })),
+            Some(_) | None => changes.push(Change::Start(identity(record, replica))),
         }
     }
     changes
+}
+
+pub(crate) fn identity(record: &KernelRecord, replica: u64) -> Identity {
+    Identity {
+        kernel: record.id,
+        replica,
+        spec: record.spec.clone(),
+        membership: record.membership(),
+        founders: founders(record),
+    }
 }
 
 fn placed_here(record: Option<&KernelRecord>, host: &NodeName) -> Option<u64> {

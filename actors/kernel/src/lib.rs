@@ -11,4 +11,4 @@ mod replica;
 mod state;
 
 pub use outbox::Outbox;
-pub use replica::{Holder, Holders, HostServices, Identity, KernelLimits, ReplicaHandle, Sleepers, spawn};
+pub use replica::{Holder, Holders, HostServices, Identity, KernelLimits, ReplicaHandle, Sleepers, Summary, spawn};

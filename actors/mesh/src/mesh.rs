@@ -20,7 +20,8 @@ use crate::send::Refused;
 use crate::shared::Shared;
 use crate::wire::{Kind, Large, MAX_MESSAGE, MAX_PATH, MAX_WHOLE, Request};
 use crate::{
-    Delivery, Error, Incarnation, NodeName, Options, Peer, PeerState, Secret, StartError, actors, codec, socket, tls,
+    Delivery, Error, Hold, Incarnation, NodeName, Options, Peer, PeerState, Secret, StartError, actors, codec, socket,
+    tls,
 };
 
 /// The age at which a receiver drops a cast that a partition or a stopped process has held up. Longer than the default `down_after_ms`, so
@@ -124,6 +125,12 @@ impl Mesh {
     /// Removes the actor that is registered at the path.
     pub fn unregister(&self, path: &str) {
         self.0.unregister(path);
+    }
+
+    /// Makes the messages for a path wait until the hold is dropped. `screen` sees each first and may answer it instead of giving it back; it
+    /// must not block or call this node.
+    pub fn hold(&self, path: &str, screen: impl Fn(Delivery) -> Option<Delivery> + Send + Sync + 'static) -> Hold {
+        Hold::new(self.0.clone(), path, Box::new(screen))
     }
 
     /// Asks an endpoint and waits for its answer, for at most `within`. A call is sent at most once, and never again.

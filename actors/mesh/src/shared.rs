@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use parking_lot::{Mutex, RwLock};
 use ractor::{ActorRef, ActorStatus, DerivedActorRef};
@@ -13,6 +13,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::hold::Holds;
 use crate::link::Link;
 use crate::mesh::PeerStatus;
 use crate::presence::Presence;
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     /// When each peer last showed over any link that it hears this node, in microseconds of this node's clock.
     heard: Mutex<HashMap<NodeName, Arc<AtomicU64>>>,
     endpoints: RwLock<HashMap<String, DerivedActorRef<Delivery>>>,
+    pub holds: RwLock<Holds>,
     start: Instant,
     /// Tells peers on this machine that this process runs.
     _presence: Option<Presence>,
@@ -54,6 +56,9 @@ impl Shared {
         let presence = Presence::show(me.incarnation)
             .inspect_err(|error| tracing::warn!(%error, "peers on this machine cannot see at once when this node ends"))
             .ok();
+        // Nodes whose clocks agree then send their heartbeats at the same moments, and each wakes once to send and to answer.
+        let period = u128::from(options.heartbeat_ms.max(1)) * 1_000_000;
+        let phase = Duration::from_nanos_u128(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() % period);
         Self {
             me,
             options,
@@ -68,7 +73,8 @@ impl Shared {
             heard: Mutex::default(),
             _presence: presence,
             endpoints: RwLock::default(),
-            start: Instant::now(),
+            holds: RwLock::default(),
+            start: Instant::now().checked_sub(phase).unwrap_or_else(Instant::now),
             next: AtomicU64::new(1),
         }
     }
@@ -139,6 +145,17 @@ impl Shared {
 
     /// Hands a message to the endpoint at the path. Returns the message when no actor is there.
     pub(crate) fn deliver(&self, path: &str, delivery: Delivery) -> Result<(), Delivery> {
+        // The lock lasts until the message is in a mailbox, so that no message gets there after a hold has begun.
+        let holds = self.holds.read();
+        let Some(held) = holds.get(path) else {
+            return self.pass(path, delivery);
+        };
+        held.take(delivery);
+        Ok(())
+    }
+
+    /// As [`Self::deliver`], past a hold.
+    pub(crate) fn pass(&self, path: &str, delivery: Delivery) -> Result<(), Delivery> {
         let target = self.endpoints.read().get(path).cloned();
         let Some(target) = target else { return Err(delivery) };
         // For an actor that has ended, `send_message` would rely on the endpoint's `TryFrom`. This check avoids that.

@@ -50,5 +50,6 @@ mod t63_worst_cell;
 mod t65_people;
 mod t66_limits;
 mod t67_sleep;
+mod t68_hibernation;
 mod t70_corpus;
 mod t90_issue_02;

@@ -54,7 +54,6 @@ pub(crate) struct Movable {
 /// The state of one replica's log.
 /// A method that changes the log returns the places that no longer count. The caller must drop them only when the change itself is on disk:
 /// until then a crash needs what lies there.
-/// until then a crash needs what lies there.
 #[derive(Debug, Default)]
 pub(crate) struct GroupLog {
     vote: Option<Value<Vote>>,

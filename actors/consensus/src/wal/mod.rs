@@ -190,6 +190,11 @@ impl Log {
         Store::new(self.clone(), cell.clone())
     }
 
+    pub(crate) fn last_index(&self, owner: &Owner) -> Option<u64> {
+        let cell = self.inner.cells.lock().get(owner).cloned()?;
+        cell.log.lock().last().map(|last| last.index)
+    }
+
     /// Forgets a replica. Returns when that is durable.
     pub(crate) async fn forget(&self, owner: &Owner) -> Result<(), Error> {
         let Some(cell) = self.inner.cells.lock().remove(owner) else {

@@ -40,6 +40,7 @@ impl Core {
             used_at: since,
             slept_after: Some(cells),
         };
+        self.clients.note_activity(since);
         self.process.rest(&mut self.step);
     }
 

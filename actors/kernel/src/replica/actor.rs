@@ -16,6 +16,7 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use super::cuda::{Cuda, Offspring};
 use super::files::Workplace;
 use super::gpus::Leases;
+use super::hibernation::Drowsiness;
 use super::log::LogMachine;
 use super::members::reshape;
 use super::message::Message;
@@ -67,6 +68,7 @@ pub(super) struct State {
     pub(super) offspring: Option<Offspring>,
     pub(super) usage: GpuUsage,
     pub(super) bedtime: Bedtime,
+    pub(super) drowsiness: Drowsiness,
     pub(super) storage: Storage,
     /// The owner's limit on memory was near before the last cell.
     pub(super) is_short_of_memory: bool,
@@ -165,10 +167,18 @@ impl Actor for Replica {
             .mesh
             .register(&replica_path(identity.kernel), myself.get_derived());
         let span = CellSpan::new(identity.kernel);
-        let background = vec![watch_peers(&services, myself.clone())];
+        let mut background = vec![watch_peers(&services, myself.clone())];
+        if identity.membership.has(identity.replica) && services.groups.last_log(group.id(), replica).is_none() {
+            let members = identity.membership.members.iter();
+            let members = members.map(|member| (ReplicaId(member.replica), member.host.clone()));
+            background.push(nbos_supervision::spawn(
+                group.clone().call_for_leader(members.collect()),
+            ));
+        }
         let mut state = State {
             storage: Storage::new(services.meter.storage_limit(&identity.spec.person())),
             bedtime: Bedtime::default(),
+            drowsiness: Drowsiness::default(),
             core,
             identity,
             services,
@@ -235,6 +245,10 @@ impl Actor for Replica {
             }
             Message::Tick => state.tick(),
             Message::Bedtime => state.bedtime(),
+            Message::Drowsy => state.drowsy(),
+            Message::Summary(port) => {
+                let _ = port.send(state.summary());
+            }
             Message::Leased { asked, msg_id, lease } => state.leased(asked, msg_id, lease),
             Message::FilesHere(process) => state.files_are_here(process),
             Message::GpusWanted(process) => state.gpus_wanted(process),
@@ -277,6 +291,7 @@ impl State {
         self.flush_outbox();
         self.schedule_tick();
         self.watch_idleness();
+        self.watch_drowsiness();
         self.count_stored();
     }
 
@@ -317,6 +332,7 @@ impl State {
                 nbos_supervision::spawn(async move { responder.send(Ok(to_bytes(&ReplicaReply::Place(place.await)))) });
             }
             Ok(request) => {
+                self.drowsiness.asked = Some(Instant::now());
                 self.next_ticket += 1;
                 self.tickets.insert(self.next_ticket, responder);
                 let ticket = Ticket(self.next_ticket);
@@ -413,8 +429,8 @@ impl State {
     fn schedule_tick(&mut self) {
         let pause = if self.core.is_busy() || self.outbox_stalled {
             BUSY_TICK
-        } else if self.outbox.has_subscribers() {
-            IDLE_TICK
+        } else if self.outbox.has_subscribers() && self.next_tick.is_none() {
+            nbos_supervision::on_the_beat(IDLE_TICK)
         } else {
             return;
         };

@@ -26,6 +26,11 @@ impl ReplicaHandle {
         self.ask(Message::Blobs, within).await
     }
 
+    /// `None` unless the replica may hibernate now.
+    pub async fn summary(&self, within: Duration) -> Option<super::Summary> {
+        self.ask(Message::Summary, within).await?
+    }
+
     /// The control state moved replicas. A replica that is stopping need not know.
     pub fn set_membership(&self, membership: Membership) {
         let _ = self.0.cast(Message::Members(membership));

@@ -24,6 +24,10 @@ pub(super) enum Message {
     Tick,
     /// The session may have been idle long enough to sleep.
     Bedtime,
+    /// The sleeping replica may be able to hibernate.
+    Drowsy,
+    /// The host wants to end this actor, and holds its requests.
+    Summary(RpcReplyPort<Option<super::Summary>>),
     /// What a request for GPUs came to.
     Leased {
         asked: u64,
@@ -72,6 +76,8 @@ impl TryFrom<Message> for Delivery {
             | Message::PeersChanged
             | Message::Tick
             | Message::Bedtime
+            | Message::Drowsy
+            | Message::Summary(_)
             | Message::Leased { .. }
             | Message::FilesHere(_)
             | Message::GpusWanted(_)

@@ -8,6 +8,7 @@ mod files;
 mod gpus;
 mod handle;
 mod heap;
+mod hibernation;
 mod holders;
 mod limits;
 mod log;
@@ -35,6 +36,7 @@ use crate::state::ReplicaNumber;
 
 pub use actor::spawn;
 pub use handle::ReplicaHandle;
+pub use hibernation::Summary;
 pub use holders::{Holder, Holders};
 pub use limits::KernelLimits;
 pub use sleep::Sleepers;

@@ -1,15 +1,21 @@
 //! Puts an idle session to sleep, and notes that on the disk: a node that starts again must not start the Python of a thousand sleepers.
 
 use std::fs;
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use nbos_protocol::{CellSeq, KernelId};
+use tokio::sync::broadcast;
 
 use super::actor::{State, now};
+use super::hibernation::Summary;
 use super::message::Message;
 use crate::core::Event;
 use crate::state::ReplicaNumber;
+
+/// Offers that wait for the host. A replica repeats an offer that was lost.
+const OFFERS: usize = 256;
 
 /// When the sessions of a host sleep, and which do.
 #[derive(Clone, Debug)]
@@ -17,6 +23,7 @@ pub struct Sleepers {
     /// Has a note for each sleeping replica. A note that is lost costs one start of Python.
     dir: PathBuf,
     after: Option<Duration>,
+    offers: broadcast::Sender<KernelId>,
 }
 
 /// One replica's part.
@@ -31,13 +38,46 @@ impl Sleepers {
     pub fn new(dir: PathBuf, after_seconds: u64) -> Self {
         Self {
             dir,
+            offers: broadcast::Sender::new(OFFERS),
             after: (after_seconds > 0).then(|| Duration::from_secs(after_seconds)),
         }
     }
 
     /// The replica is awake, or gone.
     pub fn forget(&self, kernel: KernelId, replica: ReplicaNumber) {
+        self.forget_summary(kernel, replica);
         let _ = fs::remove_file(self.note(kernel, replica));
+    }
+
+    /// The kernels whose replicas are ready to hibernate.
+    pub fn offers(&self) -> broadcast::Receiver<KernelId> {
+        self.offers.subscribe()
+    }
+
+    pub(super) fn offer(&self, kernel: KernelId) {
+        let _ = self.offers.send(kernel);
+    }
+
+    /// A replica has ended its actors, and the next start of the node need not start them.
+    pub fn keep_summary(&self, summary: &Summary) {
+        super::heap::trim_soon();
+        let file = nbos_private::create(&self.summary_file(summary.info.kernel, summary.info.replica));
+        if let Err(error) = file.and_then(|mut file| file.write_all(&serde_json::to_vec(summary)?)) {
+            tracing::warn!(%error, "the replica will read its log when this node starts again");
+        }
+    }
+
+    /// The file is not synced: after a crash it may be cut, or older than the log.
+    pub fn summary(&self, kernel: KernelId, replica: ReplicaNumber) -> Option<Summary> {
+        serde_json::from_slice(&fs::read(self.summary_file(kernel, replica)).ok()?).ok()
+    }
+
+    pub fn forget_summary(&self, kernel: KernelId, replica: ReplicaNumber) {
+        let _ = fs::remove_file(self.summary_file(kernel, replica));
+    }
+
+    fn summary_file(&self, kernel: KernelId, replica: ReplicaNumber) -> PathBuf {
+        self.note(kernel, replica).with_extension("summary")
     }
 
     fn note(&self, kernel: KernelId, replica: ReplicaNumber) -> PathBuf {
@@ -79,7 +119,7 @@ impl State {
                 );
                 let file = nbos_private::make_dir(&sleepers.dir)
                     .and_then(|()| nbos_private::create(&sleepers.note(kernel, replica)));
-                if let Err(error) = file.and_then(|mut file| std::io::Write::write_all(&mut file, note.as_bytes())) {
+                if let Err(error) = file.and_then(|mut file| file.write_all(note.as_bytes())) {
                     tracing::warn!(%error, "the session will wake when this node starts again");
                 }
             }

@@ -38,6 +38,10 @@ struct Gap {
 }
 
 impl Spill {
+    pub(super) fn is_empty(&self) -> bool {
+        self.gaps.is_empty()
+    }
+
     pub(super) fn add(&mut self, dir: &Path, notice: &JupyterMessage, outputs: &[JupyterMessage]) {
         let id = id_of(notice);
         let mut gap = self.gaps.pop_back_if(|gap| gap.id == id).unwrap_or_else(|| Gap {
