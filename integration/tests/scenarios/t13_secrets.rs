@@ -72,6 +72,7 @@ async fn secrets_that_protect_nothing_are_refused() {
     let short = cluster.nbos(&[&up[..], &["--token", "a"]].concat()).await;
     assert_eq!(short.code, Some(1));
     assert!(short.stderr.contains("error NB0126"), "{}", short.stderr);
+    assert!(short.stderr.contains("list of processes"), "{}", short.stderr);
     let secrets = cluster.state_dir().join("secrets");
     fs::create_dir_all(&secrets).expect("a directory");
     fs::write(secrets.join("mesh"), "abc").expect("a mesh secret");

@@ -42,6 +42,11 @@ impl Up {
         log_to_stderr("warn,nbos=info");
         let state = StateDir::open(&self.state_dir)?;
         let lock = state.lock_up()?;
+        if self.token.is_some() {
+            tracing::warn!(
+                "every account of this machine can read --token in the list of processes; NBOS_TOKEN does not show there"
+            );
+        }
         let token = token(self.token.as_ref());
         let wanted = Wanted {
             source: Source::find(self.config.as_deref()),
