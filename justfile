@@ -38,10 +38,10 @@ disks:
     cargo build -p nbos
     NBOS_DISKS=1 cargo nextest run -p nbos-integration -E 'test(t30_failover::) | test(t52_migration::)'
 
-# times of one user's cells beside another user's worst ones, on a cluster under a cap; needs root and cgroups
+# times of one user's cells beside another user's worst ones, on a cluster held to one processor, or to NBTEST_CAP=150 hundredths; needs root and cgroups
 worst-cell:
     cargo build --release -p nbos
-    NBOS_ROUNDS=15 cargo test --release -p nbos-integration --test scenarios -- --nocapture one_users_worst_cell
+    NBOS_ROUNDS=15 cargo test --release -p nbos-integration --test scenarios -- --nocapture --test-threads 1 one_users_worst_cell a_cell_that_fills_the_disk
 
 # the fault scenarios with ten runs of the main one, and its figures
 faults:

@@ -74,6 +74,14 @@ impl Walled {
         Some(walled)
     }
 
+    /// Whether notebooks are on ext4. Without loop devices they are in memory, where Linux does not count what a process writes.
+    pub fn has_disks() -> bool {
+        let tried = Command::new("sh")
+            .args(["-ec", r#"command -v mkfs.ext4; : < "$(losetup -f)""#])
+            .output();
+        tried.is_ok_and(|tried| tried.status.success())
+    }
+
     pub fn admin(&self) -> Client {
         self.client(TOKEN)
     }
@@ -213,9 +221,15 @@ impl Walled {
             }
         }
         let (account, notebooks, covered) = (Self::ACCOUNT, self.path("notebooks"), String::from_iter(covered));
-        format!(
-            "{kept}{covered}{back}mount -n -t tmpfs -o size=64m,mode=755,uid={account},gid={account} none {notebooks:?}\nexec \"$@\"\n"
-        )
+        let disk = if Self::has_disks() {
+            format!(
+                "truncate -s 1G \"$0.disk\"\nmkfs.ext4 -q -m 0 -O ^has_journal -E root_owner={account}:{account} \"$0.disk\"\n\
+                 mount -n -o loop \"$0.disk\" {notebooks:?}\nrmdir {notebooks:?}/lost+found"
+            )
+        } else {
+            format!("mount -n -t tmpfs -o size=64m,mode=755,uid={account},gid={account} none {notebooks:?}")
+        };
+        format!("{kept}{covered}{back}{disk}\nexec \"$@\"\n")
     }
 
     /// Runs a line of the shell under the cap, in a cgroup of its own as a service manager would.
@@ -229,7 +243,10 @@ impl Walled {
         let status = fs::read_to_string("/proc/self/status").expect("this process's status");
         let allowed = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
         let processor = allowed
-            .and_then(|list| list.trim().rsplit([',', '-']).next())
+            .and_then(|list| match percent() {
+                Some(_) => Some(list.trim()),
+                None => list.trim().rsplit([',', '-']).next(),
+            })
             .expect("a processor");
         let child = Command::new("sh")
             .args([
@@ -271,6 +288,13 @@ impl Drop for Walled {
     }
 }
 
+/// `NBTEST_CAP` gives the cluster so many hundredths of a processor, on all processors.
+fn percent() -> Option<u32> {
+    std::env::var("NBTEST_CAP")
+        .ok()
+        .map(|percent| percent.parse().expect("a number"))
+}
+
 fn cap(name: &str) -> Option<Cgroup> {
     let made = Cgroup::own().and_then(|own| {
         let cap = own.child(name);
@@ -278,6 +302,7 @@ fn cap(name: &str) -> Option<Cgroup> {
             cap.make()?;
             cap.delegate()?;
             cap.limit_memory(Some(MEMORY))?;
+            percent().map_or(Ok(()), |percent| cap.limit_processors(percent))?;
             cap.limit_processes(PROCESSES)
         };
         limit().inspect_err(|_| cap.destroy())?;

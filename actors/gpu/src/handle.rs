@@ -237,6 +237,11 @@ impl Gpus {
         named.map(|device| device.index).collect()
     }
 
+    /// Bytes that a process may keep on a device that is lent to others.
+    pub fn context(&self) -> u64 {
+        self.context
+    }
+
     /// How many devices the host has.
     pub fn installed(&self) -> u32 {
         u32::try_from(self.hardware.len()).expect("invariant: a host has few devices")

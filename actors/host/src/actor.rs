@@ -117,7 +117,7 @@ impl Actor for Host {
         myself.send_interval(COLLECT_EVERY, || {
             Message::CollectGarbage(Collection::Old, COLLECT_AGAIN)
         });
-        let background = vec![
+        let mut background = vec![
             watch_control(&arguments.control, myself.clone()),
             hibernation::watch_offers(&arguments.services, myself.clone()),
             register(&arguments),
@@ -131,6 +131,10 @@ impl Actor for Host {
                 arguments.replicas.clone(),
             )),
         ];
+        if arguments.services.options.is_isolated() {
+            let watch = crate::trespass::watch(arguments.services.clone(), arguments.control.clone());
+            background.push(tokio::spawn(watch));
+        }
         let (services, supervisor) = arguments.foreign.clone();
         Ok(State {
             foreign: Keeper::new(services, arguments.tree.clone(), supervisor),

@@ -12,6 +12,7 @@ mod memory;
 mod node;
 mod plan;
 mod stand_in;
+mod trespass;
 
 pub use actor::{Arguments, Host};
 pub use holders::holders;

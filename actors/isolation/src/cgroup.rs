@@ -44,6 +44,13 @@ pub fn is_isolated(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|groups| groups.contains(USERS))
 }
 
+/// The user for whom a helper has started this process or one of its ancestors, on this host.
+pub fn user_of(pid: u32, host: &str) -> Option<String> {
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    let (its_host, user) = groups.split_once(USERS)?.1.split('/').nth(1)?.split_once('=')?;
+    (its_host == host).then(|| user.to_owned())
+}
+
 impl Cgroup {
     /// The cgroup that this process is in.
     pub fn own() -> io::Result<Self> {
@@ -114,6 +121,17 @@ impl Cgroup {
 
     pub fn limit_processes(&self, most: u32) -> io::Result<()> {
         self.pids.set("pids.max", most)
+    }
+
+    /// To so many hundredths of a processor, counted over 10 ms.
+    pub fn limit_processors(&self, percent: u32) -> io::Result<()> {
+        match self.cpu.version {
+            Version::One => self
+                .cpu
+                .set("cpu.cfs_period_us", 10_000)
+                .and_then(|()| self.cpu.set("cpu.cfs_quota_us", percent * 100)),
+            Version::Two => self.cpu.set("cpu.max", format!("{} 10000", percent * 100)),
+        }
     }
 
     /// On the scale of v2, where 100 is the default.

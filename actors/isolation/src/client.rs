@@ -54,6 +54,11 @@ impl Helper {
         self.job(&Request::Adopt { parent, pid }).await
     }
 
+    /// Ends the job of a process that uses a GPU without a lease. The helper refuses a process that is in none of its jobs.
+    pub async fn evict(&self, pid: u32, gpu: u32) -> Result<(), String> {
+        self.ask(&Request::Evict { pid, gpu }).await.map(drop)
+    }
+
     /// Orders the end of a job and does not wait for it. The guard calls this, which has no runtime.
     pub fn kill(&self, pid: u32) -> std::io::Result<()> {
         std::os::unix::net::UnixStream::connect(&self.socket)?.write_all(&line(&Request::Kill { pid })?)

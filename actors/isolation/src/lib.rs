@@ -12,7 +12,7 @@ mod links;
 mod protocol;
 mod sys;
 
-pub use cgroup::{Cgroup, is_isolated};
+pub use cgroup::{Cgroup, is_isolated, user_of};
 pub use client::{Helper, Interrupter, Job};
 pub use links::{Anchored, Links};
-pub use protocol::{Access, Ended, Level, Limits, OutOfMemory, Start, Tenant, View};
+pub use protocol::{Access, Ended, Level, Limits, Offence, OutOfMemory, Start, Tenant, View};

@@ -48,6 +48,9 @@ pub struct Limits {
     pub processes: u32,
     /// Of all users together, beside other cgroups, which have 100. Users share it equally.
     pub cpu_weight: u32,
+    /// The last bytes on the disk of the home, of which no user gets all.
+    #[serde(default)]
+    pub disk_reserve: u64,
 }
 
 /// Directories that a process sees otherwise than the machine has them. Parents sort first, so an entry overrides those above it.
@@ -96,6 +99,11 @@ pub(crate) enum Request {
     Kill {
         pid: u32,
     },
+    /// Ends the job of a process that uses this GPU without a lease.
+    Evict {
+        pid: u32,
+        gpu: u32,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -116,6 +124,15 @@ pub struct Ended {
     pub status: Option<i32>,
     /// Linux has ended a process of the job for want of memory.
     pub out_of_memory: Option<OutOfMemory>,
+    pub offence: Option<Offence>,
+}
+
+/// Why the helper has ended a job for the sake of other users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Offence {
+    NoLease { gpu: u32 },
+    FilledDisk { room: u64 },
 }
 
 /// Bytes, as far as they are known.
@@ -182,6 +199,7 @@ mod tests {
 
     fn start() -> Start {
         let limits = Limits {
+            disk_reserve: 0,
             memory: None,
             processes: 10,
             cpu_weight: 100,

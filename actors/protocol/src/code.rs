@@ -248,6 +248,10 @@ codes! {
     OutOfMemory = "NB0440",
     /// a kernel's process cannot be isolated
     NotIsolated = "NB0441",
+    /// a kernel used a GPU without a lease
+    GpuWithoutLease = "NB0442",
+    /// a kernel was filling the disk of the homes
+    DiskReserveTaken = "NB0443",
     /// the gateway cannot listen on its address
     GatewayAddressUnusable = "NB0501",
     /// token missing or wrong

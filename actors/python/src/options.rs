@@ -51,7 +51,7 @@ pub struct Options {
     pub store_within: u64,
     /// Seconds that a cell waits for GPUs that others use, at all hosts of its kernel at once.
     pub gpu_wait: u64,
-    /// How far the kernels of different users are kept apart. The next four keys count only where they are.
+    /// How far the kernels of different users are kept apart. The next five keys count only where they are.
     pub isolation: Level,
     /// The socket of `nbos helper`.
     pub helper: PathBuf,
@@ -59,6 +59,8 @@ pub struct Options {
     pub max_processes: u32,
     /// The share of busy processors that all users have together, where other cgroups beside theirs have 100.
     pub cpu_weight: u32,
+    /// The last bytes on the disk of the homes: a user who has taken more of them than is left loses the processes that go on writing.
+    pub disk_reserve: u64,
     /// Directories that kernels can read although a sandbox leaves them out, or a directory above them is closed.
     pub visible: Vec<PathBuf>,
     /// The node says its name.
@@ -100,6 +102,7 @@ impl Default for Options {
             helper: Self::HELPER.into(),
             max_processes: 4_096,
             cpu_weight: 50,
+            disk_reserve: 4 << 30,
             visible: Vec::new(),
             host: String::new(),
             state: PathBuf::new(),
@@ -130,6 +133,7 @@ impl Options {
             memory,
             processes: self.max_processes,
             cpu_weight: self.cpu_weight,
+            disk_reserve: self.disk_reserve,
         }
     }
 

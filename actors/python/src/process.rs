@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use nbos_isolation::{Cgroup, Interrupter, Job, OutOfMemory, lineage};
+use nbos_isolation::{Cgroup, Interrupter, Job, Offence, OutOfMemory, lineage};
 use nbos_protocol::Code;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::io::unix::AsyncFd;
@@ -167,6 +167,7 @@ impl Process {
         if let Some(status) = &self.status {
             return status.clone();
         }
+        let mut offence = None;
         let (mut status, mut memory) = match &mut self.hold {
             Hold::Child(child) => {
                 if let Some(Ok(process)) = child.id().map(|pid| lineage::hold(pid).and_then(watched)) {
@@ -185,7 +186,10 @@ impl Process {
                 (None, self.remote.shortage())
             }
             Hold::Isolated(job, _) => match job.wait().await {
-                Ok(ended) => (ended.status.map(ExitStatus::from_raw), ended.out_of_memory),
+                Ok(ended) => {
+                    offence = ended.offence;
+                    (ended.status.map(ExitStatus::from_raw), ended.out_of_memory)
+                }
                 Err(why) => return why,
             },
         };
@@ -198,7 +202,8 @@ impl Process {
                 ..memory
             });
         }
-        self.status.insert(describe(status, memory)).clone()
+        let told = offence.map_or_else(|| describe(status, memory), describe_offence);
+        self.status.insert(told).clone()
     }
 
     /// Ends it and all that it has started.
@@ -269,6 +274,20 @@ fn describe(status: Option<ExitStatus>, memory: Option<OutOfMemory>) -> String {
         |bytes| format!("all your kernels on a host may have {} MiB", bytes >> 20),
     );
     format!("{}: it ran out of memory{had}; {limit}", Code::OutOfMemory)
+}
+
+fn describe_offence(offence: Offence) -> String {
+    match offence {
+        Offence::NoLease { gpu } => format!(
+            "{}: it used GPU {gpu} without a lease; ask for GPUs with %%gpu",
+            Code::GpuWithoutLease
+        ),
+        Offence::FilledDisk { room } => format!(
+            "{}: it was filling the disk, and the last {} MiB are kept for other users; delete files",
+            Code::DiskReserveTaken,
+            room >> 20
+        ),
+    }
 }
 
 #[cfg(test)]

@@ -217,6 +217,34 @@ async fn a_session_and_its_files_go_to_another_host_and_links_lead_the_node_nowh
 }
 
 #[tokio::test]
+async fn a_kernel_that_uses_the_gpu_of_another_user_is_ended() {
+    let Some(walled) = Walled::start(1, "user", "").await else {
+        return;
+    };
+    // Isolated kernels cannot reach a simulated GPU, so the test lists their processes there as a driver would.
+    let takes_memory =
+        |pid: u32| fs::write(walled.path(&format!("h1/nodes/h1/gpus/0/{pid}")), "4000000000").expect("a simulated GPU");
+    let (_, mut ada) = walled.session(&walled.user("ada").await, "python3").await;
+    let (his, mut bob) = walled.session(&walled.user("bob").await, "python3").await;
+    let holder = pid(&mut bob).await;
+    let request = Execute::new("%%gpu 1\nimport time; display(0); time.sleep(300)").request(bob.connection.session());
+    bob.connection.send(&request).await.expect("sent");
+    next(&mut bob, "display_data").await;
+    takes_memory(holder);
+
+    ada.ok("x = 'kept'").await;
+    let script = daemon(&mut ada).await;
+    begin_to_sleep(&mut ada).await;
+    takes_memory(script);
+    let reply = next(&mut ada, "execute_reply").await;
+    assert!(reply["evalue"].to_string().contains("NB0442: it used GPU 0"), "{reply}");
+    ends("her script", script).await;
+    assert_eq!(ada.value("x").await, "kept");
+    his.interrupt().await;
+    assert_eq!(next(&mut bob, "execute_reply").await["ename"], "KeyboardInterrupt");
+}
+
+#[tokio::test]
 async fn no_process_outlives_its_helper_or_its_node() {
     let Some(mut walled) = Walled::start(1, "user", "").await else {
         return;
@@ -280,6 +308,7 @@ async fn the_helper_refuses_other_accounts_and_requests_that_are_not_its_job() {
         (start("ada", "uids", "read"), "Permission denied"),
         (start("ada", "", "own"), "does not belong to the node's account"),
         (json!({"kill": {"pid": node}}), "is no job"),
+        (json!({"evict": {"pid": node, "gpu": 0}}), "is in no job"),
         (json!({"adopt": {"parent": job, "pid": node}}), "was not forked"),
         (json!({"kill": {"pid": job, "signal": 19}}), "does not understand"),
     ] {
@@ -331,6 +360,15 @@ async fn without_isolation_too_a_daemon_ends_with_its_kernel_and_kernels_go_befo
 #[tokio::test]
 async fn a_kernel_that_has_opened_all_the_files_it_may_still_answers() {
     let cluster = Cluster::shaped(alone("")).await;
+    // A new kernel has yet to open what it needs for its first output and its first variables.
+    for opens in ["open('/dev/null')", "os.open('/dev/null', 0)", "socket.socket()"] {
+        let mut cells = cluster.kernel().await.open(Framing::V1).await;
+        let code = format!(
+            "import os, resource, socket; resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024)); files = []\n\
+             try:\n    while True: files.append({opens})\nexcept OSError as error: print(error.errno)"
+        );
+        assert_eq!(cells.ok(&code).await, "24\n", "{opens}");
+    }
     let mut cells = cluster.kernel().await.open(Framing::V1).await;
     cells
         .ok("import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256)); files = []")

@@ -12,8 +12,8 @@ const LIMITS: &str = "max_processes = 150\n[[users.limits]]\nuser = 'ada'\nmemor
 /// Each says when it is at its worst, and goes on until its kernel is deleted.
 const WORST: [(&str, &str); 5] = [
     (
-        "40 busy processes",
-        "for _ in range(40): subprocess.Popen(['sh', '-c', 'while :; do :; done'])\nworst(); time.sleep(600)",
+        "40 busy processes a core",
+        "for _ in range(40 * len(os.sched_getaffinity(0))): subprocess.Popen(['sh', '-c', 'while :; do :; done'])\nworst(); time.sleep(600)",
     ),
     (
         "fork loop",
@@ -25,16 +25,15 @@ const WORST: [(&str, &str); 5] = [
     ),
     ("endless output", "worst()\nwhile True: print('x' * 999)"),
     (
-        "full disks",
-        "for name in ('/tmp/full', '.full'): assert 'No space' in subprocess.getoutput(f'LC_ALL=C head -c 1G /dev/zero > {name}')\n\
-         worst(); time.sleep(600)",
+        "full /tmp",
+        "assert 'No space' in subprocess.getoutput('LC_ALL=C head -c 1G /dev/zero > /tmp/full')\nworst(); time.sleep(600)",
     ),
 ];
 
-/// The first needs a thread, a process and room for chunks; the second needs the processor alone.
+/// The first needs a thread, a process and room for chunks; the second needs 200 ms of a processor, whose speed may vary meanwhile.
 const ORDINARY: [&str; 2] = [
     "threading.Thread(target=int).start(); subprocess.run('true', check=True); x = os.urandom(800_000)",
-    "x = sum(range(10_000_000))",
+    "end = time.thread_time() + 0.2\nwhile time.thread_time() < end: x = sum(range(50_000))",
 ];
 
 const IMPORTS: &str = "import functools, os, subprocess, sys, threading, time";
@@ -94,6 +93,39 @@ async fn one_users_worst_cell_makes_no_cell_of_another_fail() {
         holds("her processes end with her kernel", SHORT, is_calm).await;
     }
     assert_eq!(cells.value("os.getpid()").await, process);
+}
+
+#[tokio::test]
+async fn a_cell_that_fills_the_disk_is_ended_and_leaves_room_for_others() {
+    let Some(walled) = Walled::start(3, "user", "").await.filter(|_| Walled::has_disks()) else {
+        return println!("skipped: it needs isolation and loop devices");
+    };
+    let (his, mut bob) = walled.session(&walled.user("bob").await, "python3").await;
+    let (hers, mut ada) = walled.session(&walled.user("ada").await, "python3").await;
+    for cells in [&mut ada, &mut bob] {
+        cells.ok(IMPORTS).await;
+    }
+    hers.settled().await;
+    hers.handover(Some(&his.executor().await)).await;
+    his.settled().await;
+    let alone = work(&mut bob).await;
+    for fills in [
+        "subprocess.run('cat /dev/zero > full', shell=True)",
+        "with open('more', 'wb') as file:\n    while True: file.write(os.urandom(1 << 16))",
+        "os.mkdir('many')\nfor name in range(1 << 20): subprocess.run(f'head -c 256K /dev/zero > many/{name}', shell=True)",
+    ] {
+        let told = ada.fails(fills).await.evalue;
+        assert!(told.contains("NB0443"), "{fills}: {told}");
+        bob.ok("with open('model', 'ab') as file: file.write(os.urandom(2 << 20))")
+            .await;
+    }
+    println!("full disk: alone {alone:.0?}, beside it {:.0?}", work(&mut bob).await);
+    ada.ok(
+        "subprocess.run('rm -r full more many && head -c 200M /dev/zero > again && rm again', shell=True, check=True)",
+    )
+    .await;
+    his.handover(None).await;
+    assert_eq!(bob.value("os.path.getsize('model')").await, 6 << 20);
 }
 
 /// Runs out of memory; gives the message.

@@ -15,11 +15,12 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 
+use super::disks::Disk;
 use super::enter::{Plan, entrance};
 use super::sandbox;
 use crate::cgroup::Cgroup;
 use crate::lineage::{hold, offer_to_oom_killer};
-use crate::protocol::{Ended, INTERRUPT, Level, OutOfMemory, Tenant, line};
+use crate::protocol::{Ended, INTERRUPT, Level, Offence, OutOfMemory, Tenant, line};
 
 /// A start takes milliseconds, but shares the processor with all that its user runs.
 const START_WITHIN: Duration = Duration::from_secs(15);
@@ -36,9 +37,18 @@ pub(super) struct Jobs {
 
 #[derive(Default)]
 struct Table {
-    running: BTreeMap<u32, (Tenant, Cgroup)>,
+    running: BTreeMap<u32, Entry>,
     made: u64,
     closed: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct Entry {
+    pub(super) tenant: Tenant,
+    pub(super) cgroup: Cgroup,
+    /// None where no reserve is kept.
+    pub(super) disk: Option<Disk>,
+    offence: Option<Offence>,
 }
 
 pub(super) struct Job<'a> {
@@ -91,12 +101,16 @@ impl Jobs {
             pid,
             "process started"
         );
-        Ok(slot.runs(pid, process, Some(plan.start.level)))
+        let reserve = Some(plan.start.tenant.limits.disk_reserve).filter(|bytes| *bytes > 0);
+        let disk = reserve.map(|bytes| Disk::of(&plan.start.home, bytes)).transpose()?;
+        Ok(slot.runs(pid, process, Some(plan.start.level), disk))
     }
 
     /// The number comes from a zygote, which its user controls.
     pub(super) fn adopt(&self, parent: u32, pid: u32) -> io::Result<Job<'_>> {
-        let (tenant, cgroup) = self.find(parent)?;
+        let Entry {
+            tenant, cgroup, disk, ..
+        } = self.find(parent)?;
         let slot = self.slot(&tenant)?;
         let process = hold(pid)?;
         if pid == parent || !cgroup.members().contains(&pid) || has_ended(&process) {
@@ -105,11 +119,46 @@ impl Jobs {
             )));
         }
         slot.cgroup.add(pid)?;
-        Ok(slot.runs(pid, process, None))
+        Ok(slot.runs(pid, process, None, disk))
     }
 
     pub(super) fn kill(&self, pid: u32) -> io::Result<()> {
-        self.find(pid).map(|(_, cgroup)| cgroup.kill())
+        self.find(pid).map(|entry| entry.cgroup.kill())
+    }
+
+    /// Ends the job that a process belongs to.
+    pub(super) fn evict(&self, pid: u32, gpu: u32) -> io::Result<()> {
+        let found = self
+            .all()
+            .into_iter()
+            .find(|(_, entry)| entry.cgroup.members().contains(&pid));
+        let (job, _) = found.ok_or_else(|| io::Error::other(format!("process {pid} is in no job of the helper")))?;
+        self.stop(job, Offence::NoLease { gpu });
+        Ok(())
+    }
+
+    /// Ends a job, and tells its node why.
+    pub(super) fn stop(&self, job: u32, offence: Offence) {
+        let noted = self.table.lock().running.get_mut(&job).map(|entry| {
+            entry.offence.get_or_insert(offence);
+            entry.clone()
+        });
+        if let Some(entry) = noted {
+            entry.cgroup.kill();
+            tracing::warn!(user = entry.tenant.user, pid = job, ?offence, "process ended");
+        }
+    }
+
+    pub(super) fn all(&self) -> BTreeMap<u32, Entry> {
+        self.table.lock().running.clone()
+    }
+
+    /// Each disk once.
+    pub(super) fn disks(&self) -> Vec<Disk> {
+        let table = self.table.lock();
+        let disks = table.running.values().filter_map(|entry| entry.disk.as_ref());
+        let by_device: BTreeMap<_, _> = disks.map(|disk| (disk.device, disk)).collect();
+        by_device.into_values().cloned().collect()
     }
 
     /// Ends all jobs and takes no more.
@@ -118,7 +167,7 @@ impl Jobs {
         self.users.destroy();
     }
 
-    fn find(&self, pid: u32) -> io::Result<(Tenant, Cgroup)> {
+    fn find(&self, pid: u32) -> io::Result<Entry> {
         let found = self.table.lock().running.get(&pid).cloned();
         found.ok_or_else(|| io::Error::other(format!("process {pid} is no job of the helper")))
     }
@@ -186,17 +235,24 @@ impl Job<'_> {
             Some(Level::Sandbox) => sandbox::status_of_program(status),
             Some(Level::None | Level::User) | None => status.into_raw(),
         });
-        Ended { status, out_of_memory }
+        let offence = self.slot.jobs.find(self.pid).ok().and_then(|entry| entry.offence);
+        Ended {
+            status,
+            out_of_memory,
+            offence,
+        }
     }
 }
 
 impl<'a> Slot<'a> {
-    fn runs(self, pid: u32, process: OwnedFd, level: Option<Level>) -> Job<'a> {
-        self.jobs
-            .table
-            .lock()
-            .running
-            .insert(pid, (self.tenant.clone(), self.cgroup.clone()));
+    fn runs(self, pid: u32, process: OwnedFd, level: Option<Level>, disk: Option<Disk>) -> Job<'a> {
+        let entry = Entry {
+            tenant: self.tenant.clone(),
+            cgroup: self.cgroup.clone(),
+            disk,
+            offence: None,
+        };
+        self.jobs.table.lock().running.insert(pid, entry);
         Job {
             pid,
             process,
@@ -215,7 +271,7 @@ impl Drop for Slot<'_> {
             let _ = child.wait();
         }
         let mut table = self.jobs.table.lock();
-        table.running.retain(|_, (_, cgroup)| *cgroup != self.cgroup);
+        table.running.retain(|_, entry| entry.cgroup != self.cgroup);
         self.jobs.cgroup_of(&self.tenant).remove();
     }
 }

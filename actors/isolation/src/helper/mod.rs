@@ -5,9 +5,11 @@
 //! runs no program but itself as root.
 
 mod accounts;
+mod disks;
 mod enter;
 mod jobs;
 mod mounts;
+mod reserve;
 mod sandbox;
 mod server;
 

@@ -104,6 +104,8 @@ pub fn serve(options: Options) -> Result<(), Error> {
     });
     let accepting = Arc::clone(&server);
     std::thread::spawn(move || accepting.accept(&listener));
+    let watching = Arc::clone(&server);
+    std::thread::spawn(move || super::disks::watch(&watching.jobs));
     tracing::info!(socket = %server.options.socket.display(), uid = server.options.node_uid, "helper started");
     while signals.wait() == Ok(Signal::SIGCHLD) {
         reap_orphans();
@@ -229,6 +231,7 @@ impl Server {
         match serde_json::from_slice(&request).map_err(unknown)? {
             Request::Hello => Ok(None),
             Request::Kill { pid } => self.jobs.kill(pid).map(|()| None),
+            Request::Evict { pid, gpu } => self.jobs.evict(pid, gpu).map(|()| None),
             Request::Adopt { parent, pid } => self.jobs.adopt(parent, pid).map(Some),
             Request::Start(start) => {
                 start.check().map_err(io::Error::other)?;
