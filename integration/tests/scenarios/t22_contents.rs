@@ -81,5 +81,6 @@ async fn there_are_no_terminals_unless_the_configuration_allows_them() {
     let cluster = Cluster::start().await;
     let http = Http::new(cluster.node("h1").gateway_address(), &cluster.connection().token);
     assert_eq!(http.send("POST", "/api/terminals", b"").await.status, 403);
-    assert_eq!(http.send("GET", "/api/terminals", b"").await.body, json!([]));
+    let listed = cluster.client().get("/api/terminals", nbos_integration::SHORT).await;
+    assert_eq!(listed.expect("a list"), json!([]));
 }
