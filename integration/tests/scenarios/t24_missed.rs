@@ -92,7 +92,10 @@ const NIGHT: &str = "/api/contents/night.ipynb";
 impl Night {
     /// The page is closed as soon as the cell has begun.
     async fn falls(code: &str) -> Self {
-        let cluster = Cluster::start().await;
+        Self::falls_on(Cluster::start().await, code).await
+    }
+
+    async fn falls_on(cluster: Cluster, code: &str) -> Self {
         let http = Http::new(cluster.node("h1").gateway_address(), &cluster.connection().token);
         let cell = json!({"cell_type": "code", "id": "long", "metadata": {}, "source": code, "outputs": [], "execution_count": null});
         let notebook = json!({"nbformat": 4, "nbformat_minor": 5, "metadata": {}, "cells": [cell]});
@@ -240,4 +243,24 @@ async fn a_cell_that_shows_more_than_the_log_keeps_is_whole_in_the_morning() {
     assert!(text.starts_with(&lines) && text.ends_with("x\nthe result\n"));
     assert_eq!(text.matches("NB0515").count(), 1);
     assert!(text_of(&night.http.send("GET", NIGHT, b"").await.body["content"]) == all);
+}
+
+#[tokio::test]
+async fn a_hibernating_session_has_the_outputs_of_the_night() {
+    let extra = "[idle]\nsleep_after = 1\n[gateway]\nkept_seconds = 1\n".to_owned();
+    let night = Night::falls_on(
+        Cluster::shaped(Shape {
+            extra,
+            ..Shape::default()
+        })
+        .await,
+        LINES,
+    )
+    .await;
+    night.cluster.hibernating(3, LONG).await;
+    assert_eq!(
+        text_of(&night.http.send("GET", NIGHT, b"").await.body["content"]),
+        all_lines()
+    );
+    assert_eq!(night.followed().await, all_lines());
 }
