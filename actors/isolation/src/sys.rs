@@ -32,6 +32,18 @@ pub(crate) fn hear_signals() {
     }
 }
 
+/// Adds a filter of system calls to this thread: seccomp(2). Without the flag, Linux before 5.16 would also slow the thread down.
+pub(crate) fn filter_calls(filter: &mut [libc::sock_filter]) -> io::Result<()> {
+    let program = libc::sock_fprog {
+        len: filter.len().try_into().map_err(io::Error::other)?,
+        filter: filter.as_mut_ptr(),
+    };
+    let (mode, flag) = (libc::SECCOMP_SET_MODE_FILTER, libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW);
+    // SAFETY: the call copies `program` and its `len` instructions, which outlive it.
+    Errno::result(unsafe { libc::syscall(libc::SYS_seccomp, mode, flag, &raw const program) })?;
+    Ok(())
+}
+
 pub(crate) fn in_new_user_namespace(command: &mut Command) -> &mut Command {
     // SAFETY: the closure makes one system call and allocates nothing.
     unsafe { command.pre_exec(|| Ok(Errno::result(libc::unshare(libc::CLONE_NEWUSER)).map(drop)?)) }

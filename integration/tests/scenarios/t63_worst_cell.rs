@@ -110,7 +110,8 @@ async fn a_cell_that_fills_the_disk_is_ended_and_leaves_room_for_others() {
     his.settled().await;
     let alone = work(&mut bob).await;
     for fills in [
-        "subprocess.run('cat /dev/zero > full', shell=True)",
+        // `numpy.save` also asks for the room first, and writes where that is not supported.
+        "subprocess.run('touch full; fallocate --keep-size --length 2G full; cat /dev/zero >> full', shell=True)",
         "with open('more', 'wb') as file:\n    while True: file.write(os.urandom(1 << 16))",
         "os.mkdir('many')\nfor name in range(1 << 20): subprocess.run(f'head -c 256K /dev/zero > many/{name}', shell=True)",
     ] {

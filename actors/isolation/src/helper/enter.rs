@@ -14,7 +14,7 @@ use nix::unistd::{Gid, setgroups, setresgid, setresuid, setsid};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 
-use super::{mounts, sandbox};
+use super::{mounts, preallocation, sandbox};
 use crate::cgroup::at;
 use crate::protocol::{Level, Start};
 use crate::sys;
@@ -66,6 +66,10 @@ fn become_program(plan: &Plan) -> io::Result<Infallible> {
     setresuid(uid, uid, uid)?;
     set_no_new_privs()?;
     // From here on the process has the rights of the user alone.
+    if start.tenant.limits.disk_reserve > 0 {
+        preallocation::limit()
+            .map_err(|error| io::Error::other(format!("`[kernel] disk_reserve` needs seccomp: {error}")))?;
+    }
     SigSet::empty().thread_set_mask()?;
     sys::hear_signals();
     let maximum = getrlimit(Resource::Nofile).maximum;

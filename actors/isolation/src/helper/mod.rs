@@ -9,6 +9,7 @@ mod disks;
 mod enter;
 mod jobs;
 mod mounts;
+mod preallocation;
 mod reserve;
 mod sandbox;
 mod server;
