@@ -108,7 +108,7 @@ bench-start:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench start
 
-# measures a thousand sleeping sessions, in a release build, ten minutes; writes docs/results/idle.md
+# measures a thousand sleeping sessions, in a release build, a quarter of an hour; writes docs/results/idle.md
 bench-idle:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench idle

@@ -6,9 +6,11 @@ use futures_util::{StreamExt, stream};
 use nbos::client::{Framing, StartOptions};
 use nbos_integration::{Cluster, Effort, Kernel, LONG, Sample, Shape, facts, millis, private_kib, write_results};
 
-/// Groups are parked after 30 s without work.
-const SETTLES: Duration = Duration::from_secs(35);
-const WATCHED: Duration = Duration::from_secs(15);
+/// The scheduler writes down new sessions within a minute, and its group is parked ten seconds later.
+const SETTLES: Duration = Duration::from_secs(75);
+
+/// Long enough for the chores that come once a minute.
+const WATCHED: Duration = Duration::from_secs(60);
 
 /// Sessions that are woken, with time between them for the hosts to start the next Python ahead.
 const WOKEN: usize = 10;
@@ -23,7 +25,7 @@ async fn main() {
     let mut text = format!(
         "# Sleeping sessions, measured\n\nThree nodes on one machine. Each session has run twenty cells with outputs and has fallen asleep; pages are open in the last row only. \
          Processor time and private memory are those of the three nodes together. A first cell is timed from before its WebSocket opens.\n\n{}\n\
-         | sessions | % of a core | memory, MiB | KB for each session since the row above | first cell, median / longest ms |\n|---|---|---|---|---|\n",
+         | sessions | % of a core | memory, MiB | KB for each session | first cell, median / longest ms |\n|---|---|---|---|---|\n",
         facts("just bench-idle")
     );
     let mut cluster = Cluster::shaped(Shape {
@@ -32,7 +34,7 @@ async fn main() {
     })
     .await;
     let (mut kernels, mut before) = (Vec::new(), 0);
-    for count in [0, most / 10, most] {
+    for count in [0, most] {
         let more = count - kernels.len();
         kernels.extend(
             stream::iter(0..more)

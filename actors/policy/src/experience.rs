@@ -22,3 +22,11 @@ pub struct Manner {
     /// How long hosts take to start.
     pub(crate) host_start: Micros,
 }
+
+impl Manner {
+    /// Whether only the seconds of rest can differ, which grow for hours after the last cell.
+    pub fn has_seen_as_much(&self, other: &Self) -> bool {
+        let cells = |manner: &Self| manner.rests.iter().map(|(_, cells)| *cells).collect::<Vec<_>>();
+        cells(self) == cells(other) && self.caution == other.caution && self.host_start == other.host_start
+    }
+}

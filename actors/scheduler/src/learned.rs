@@ -1,10 +1,14 @@
 //! What the scheduling policy has learned, kept in the control state: it outlives the processes of all control nodes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use nbos_policy::{Demand, Experience, KernelNo, Manner};
 use nbos_protocol::KernelId;
 use serde::{Deserialize, Serialize};
+
+/// A write wakes the control group, so an idle cluster writes no more often than this.
+const RESTS_EVERY: Duration = Duration::from_secs(3_600);
 
 /// Some hundred bytes, and fifty for each kernel that there is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +28,14 @@ impl Learned {
             manner,
             demands: named.collect(),
         }
+    }
+
+    /// Whether this should replace what was written so long ago.
+    pub(crate) fn is_news(&self, written: Option<&Self>, age: Duration) -> bool {
+        written.is_none_or(|written| {
+            let only_rested = self.manner.has_seen_as_much(&written.manner) && self.demands == written.demands;
+            self != written && (!only_rested || age >= RESTS_EVERY)
+        })
     }
 
     pub(crate) fn experience(&self, number: impl Fn(&KernelId) -> Option<KernelNo>) -> Experience {
@@ -66,6 +78,25 @@ mod tests {
             policy.step(0, &event, &mut Vec::new());
         }
         policy
+    }
+
+    #[test]
+    fn a_cell_is_news_at_once_and_rest_only_after_an_hour() {
+        let (kernel, mut policy) = (KernelId::random(), policy(&[0]));
+        let mut after = |seconds: u64, event| {
+            policy.step(seconds * 1_000_000, &event, &mut Vec::new());
+            Learned::new(policy.experience().expect("it learns"), |_| Some(kernel))
+        };
+        let (written, rested) = (after(0, Event::Tick), after(100, Event::Tick));
+        let cell = Event::CellWaits {
+            kernel: KernelNo(0),
+            gpus: 2,
+        };
+        assert!(written.is_news(None, Duration::ZERO));
+        assert!(!written.is_news(Some(&written), RESTS_EVERY));
+        assert!(!rested.is_news(Some(&written), RESTS_EVERY / 2));
+        assert!(rested.is_news(Some(&written), RESTS_EVERY));
+        assert!(after(101, cell).is_news(Some(&written), Duration::ZERO));
     }
 
     #[test]

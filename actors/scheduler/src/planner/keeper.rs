@@ -19,7 +19,7 @@ use crate::state::{Command, Duty, KernelRecord, Outcome};
 /// Between two looks, when nothing changes meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// What the policy has learned is written down this often.
+/// What the policy has learned is written down this often at most.
 const LEARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Changes that come in a row are looked at together.
@@ -35,7 +35,7 @@ const HANDOVER_WITHIN: Duration = Duration::from_secs(35);
 pub(crate) async fn keep(around: Arguments) {
     let mut view = around.view.clone();
     let mut commands = None;
-    let mut learned_at = Instant::now();
+    let (mut learned_at, mut written_at) = (Instant::now(), Instant::now());
     loop {
         tokio::select! {
             () = tokio::time::sleep(nbos_supervision::until_next(LOOK_EVERY)) => {}
@@ -59,8 +59,9 @@ pub(crate) async fn keep(around: Arguments) {
             let learned = around
                 .planner
                 .learned()
-                .filter(|learned| state.learned.as_ref() != Some(learned));
+                .filter(|learned| learned.is_news(state.learned.as_ref(), written_at.elapsed()));
             if let Some(learned) = learned {
+                written_at = learned_at;
                 propose(&around, Command::Learn(learned)).await;
             }
         }
