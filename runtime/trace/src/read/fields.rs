@@ -46,6 +46,13 @@ impl Fields {
         result == ReadRecordResult::Record
     }
 
+    /// Makes one field of this column and so many after it.
+    pub(super) fn join(&mut self, column: usize, more: usize) {
+        if more > 0 {
+            self.ends.drain(column..column + more);
+        }
+    }
+
     pub(super) fn count(&self) -> usize {
         self.ends.len()
     }

@@ -260,6 +260,25 @@ fn jobs_of_slurm_with_gpus_are_sessions() {
 }
 
 #[test]
+fn pipes_in_what_users_write_move_no_column() {
+    // As `sacct --parsable` of Slurm 22.05 printed it.
+    let printed = "JobID|JobName|Start|End|AllocTRES|
+3|a|b, `c`|2026-12-25T18:37:17|2026-12-25T18:37:25|billing=1,cpu=1,gres/gpu:a100=4,gres/gpu=4,node=1|
+3.batch|batch|2026-12-25T18:37:17|2026-12-25T18:37:25|cpu=1,gres/gpu:a100=4,gres/gpu=4,mem=0,node=1|
+";
+    for text in [
+        printed,
+        &printed.replace("|\n", "\n"),
+        "JobID|Start|ElapsedRaw|JobName|Constraints|AllocTRES|\n3|1790000000|8|a|b|a100|v100|gres/gpu=4|\n",
+        "JobID|Start|ElapsedRaw|AllocTRES|SubmitLine\n3|1790000000|8|gres/gpu=4|sbatch --wrap 'a || b'\n",
+    ] {
+        assert_eq!(figures(text), [[(4, 0.0, 8.0)]], "{text}");
+    }
+    let unclear = trace("JobID|JobName|Start|Comment|ElapsedRaw|AllocTRES\n3|a|b|1790000000||8|gres/gpu=4\n");
+    assert!(unclear.unwrap_err().contains("line 2: 7 columns"));
+}
+
+#[test]
 fn leases_of_a_kernel_are_the_cells_of_a_session() {
     assert_eq!(
         figures(LEASES),

@@ -27,6 +27,8 @@ const MAX_ROW: u64 = 100;
 pub(super) struct Rows {
     lines: Lines,
     header: Header,
+    /// The column that takes the fields which a row has too many.
+    free_text: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -62,13 +64,21 @@ impl Rows {
                 continue;
             };
             if signs.iter().any(|sign| header.place(sign).is_some()) {
-                return Ok(Self { lines, header });
+                return Ok(Self {
+                    lines,
+                    header,
+                    free_text: None,
+                });
             }
             first.get_or_insert(header);
             titles += 1;
         }
         match first {
-            Some(header) => Ok(Self { lines, header }),
+            Some(header) => Ok(Self {
+                lines,
+                header,
+                free_text: None,
+            }),
             None => Err(Error::Empty { path: lines.path }),
         }
     }
@@ -91,6 +101,14 @@ impl Rows {
         Ok(places)
     }
 
+    /// Allows pipes without quotes in these columns. Where a column that is `used` lies between two of them, its place would be a guess.
+    pub(super) fn allow_pipes(&mut self, columns: &[&str], used: impl IntoIterator<Item = usize>) {
+        let places = columns.iter().filter_map(|column| self.column(column));
+        let (first, last) = (places.clone().min(), places.max());
+        let is_clear = !used.into_iter().any(|used| first < Some(used) && Some(used) < last);
+        self.free_text = first.filter(|_| is_clear && self.header.delimiter == b'|');
+    }
+
     pub(super) fn lacks(&self, column: &'static str, needed: String) -> Error {
         Error::NoColumn {
             path: self.lines.path.clone(),
@@ -102,7 +120,11 @@ impl Rows {
 
     /// Hands every row to `each`, which may say what is wrong with it.
     pub(super) fn read(self, mut each: impl FnMut(Row<'_>) -> Result<(), String>) -> Result<PathBuf, Error> {
-        let Self { mut lines, header } = self;
+        let Self {
+            mut lines,
+            header,
+            free_text,
+        } = self;
         let (mut fields, decimals) = (
             Fields::new(header.delimiter),
             Decimals::new(header.delimiter, header.width()),
@@ -118,6 +140,9 @@ impl Rows {
             // Files that were joined have their header more than once.
             if fields.iter().all(str::is_empty) || fields.iter().eq(&header.names) || TOTALS.contains(&fields.get(0)) {
                 continue;
+            }
+            if let Some(column) = free_text.filter(|_| !is_comment) {
+                fields.join(column, fields.count().saturating_sub(most));
             }
             let count = fields.count();
             if count < least || fields.iter().skip(most).any(|field| !field.is_empty()) {

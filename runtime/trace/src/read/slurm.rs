@@ -16,14 +16,27 @@ use crate::session::Session;
 const NEEDED: &str = "JobID, Start, End and AllocTRES, as `sacct --allusers --allocations --parsable2 --starttime now-30days \
                       --format JobID,Submit,Eligible,Start,End,ElapsedRaw,AllocTRES` prints them";
 
+/// Users write these, and `sacct` does not escape the pipes in them; `--constraint 'a100|v100'` has one.
+const FREE_TEXTS: [&str; 8] = [
+    "JobName",
+    "Constraints",
+    "Comment",
+    "AdminComment",
+    "SystemComment",
+    "Extra",
+    "SubmitLine",
+    "WorkDir",
+];
+
 /// More nodes than any job has.
 const MAX_NODES: u32 = 20_000;
 
 /// `sacct` prints local time, which goes back by so much when summer time ends.
 const SUMMER: Duration = Duration::from_secs(3_600);
 
-pub(super) fn read(rows: Rows) -> Result<Vec<Session>, Error> {
+pub(super) fn read(mut rows: Rows) -> Result<Vec<Session>, Error> {
     let columns = Columns::of(&rows)?;
+    rows.allow_pipes(&FREE_TEXTS, columns.all());
     // `sacct` lists a job for every period that it touches; a job that was requeued has the same id and another start.
     let mut jobs = BTreeMap::new();
     // `7.0` is the first step of job 7, unless a program has written all ids as numbers with a point.
@@ -82,6 +95,23 @@ impl Columns {
             elapsed: rows.column("Elapsed"),
             seconds: rows.column("ElapsedRaw"),
         })
+    }
+
+    fn all(&self) -> impl Iterator<Item = usize> {
+        let Self {
+            id,
+            start,
+            resources,
+            cluster,
+            nodes,
+            submit,
+            eligible,
+            end,
+            elapsed,
+            seconds,
+        } = *self;
+        let optional = [cluster, nodes, submit, eligible, end, elapsed, seconds];
+        [id, start, resources].into_iter().chain(optional.into_iter().flatten())
     }
 
     /// A job with all its GPUs, and the number of its nodes. `None` for a row that is left out.
