@@ -18,7 +18,7 @@ pub(super) struct Target {
     /// Gateway of a cluster elsewhere; may be given several times
     #[arg(long, value_name = "URL")]
     pub(super) url: Vec<String>,
-    /// Its token (also NBOS_TOKEN)
+    /// Its token. Default: NBOS_TOKEN with --url, else the admin's from the state directory
     #[arg(long, value_name = "T")]
     pub(super) token: Option<String>,
 }
