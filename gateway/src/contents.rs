@@ -10,6 +10,7 @@ mod outputs;
 mod path;
 mod place;
 mod read;
+mod reserve;
 mod save;
 mod trash;
 mod trust;

@@ -207,7 +207,7 @@ fn status_of_code(code: Code) -> StatusCode {
         | Code::NotReplicated
         | Code::GpuNotSimulated => StatusCode::CONFLICT,
         Code::LimitReached => StatusCode::FORBIDDEN,
-        Code::EnvironmentsFull => StatusCode::INSUFFICIENT_STORAGE,
+        Code::EnvironmentsFull | Code::DiskReserveTaken => StatusCode::INSUFFICIENT_STORAGE,
         _ if code.is_of_replica() => StatusCode::CONFLICT,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     }

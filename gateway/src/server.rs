@@ -57,6 +57,8 @@ pub struct GatewayOptions {
     /// Where hosts have disks of their own: what is changed here gets to the others.
     pub files: Option<Files>,
     pub users: Arc<Users>,
+    /// The last bytes on the disk of the homes, of which no user's uploads get all; 0 keeps none.
+    pub disk_reserve: u64,
     pub accounts: Accounts,
     pub prices: Prices,
     pub audit: AuditOptions,
@@ -89,6 +91,7 @@ impl Gateway {
             closed,
             files,
             users,
+            disk_reserve,
             accounts,
             prices,
             audit,
@@ -111,7 +114,7 @@ impl Gateway {
         let (options, metrics, registry) = (Arc::new(options), Arc::<Metrics>::default(), Arc::<Registry>::default());
         let supervisor = Arc::new(OnceLock::new());
         let cluster = Arc::new(Cluster::new(mesh.clone(), control.clone()));
-        let homes = Arc::new(Homes::new(&options, &users, &token, &closed));
+        let homes = Arc::new(Homes::new(&options, &users, &token, &closed, disk_reserve));
         let keeper = Keeper::new(Arc::clone(&cluster), Arc::clone(&homes), files.clone());
         let context = BridgeContext {
             mesh: mesh.clone(),

@@ -136,6 +136,18 @@ impl Walled {
         &self.cap
     }
 
+    /// The weight of a user who has processes on the host, on the scale of cgroup v2.
+    pub fn weight(&self, host: &str, user: &str) -> u64 {
+        let service = self.cap.child(&format!("helper-{host}"));
+        let mut below = service.dirs().into_iter().flat_map(fs::read_dir).flatten().flatten();
+        let found = below.find_map(|users| {
+            let dir = users.path().join(format!("{host}={user}"));
+            let number = |file| fs::read_to_string(dir.join(file)).ok()?.trim().parse::<u64>().ok();
+            number("cpu.weight").or_else(|| Some(number("cpu.shares")? * 100 / 1_024))
+        });
+        found.expect("the user's cgroup")
+    }
+
     /// Kills a host's helper and starts another.
     pub async fn replace_helper(&mut self, host: &str) {
         let mut helper = self.running.remove(&format!("helper-{host}")).expect("it runs");

@@ -472,6 +472,7 @@ impl Boot<'_> {
         control: &ControlHandle,
         files: Option<Files>,
     ) -> anyhow::Result<nbos_gateway::GatewayHandle> {
+        let kernel = &self.config.kernel;
         let options = GatewayOptions {
             listen,
             token: self.secrets.token.expose().to_owned(),
@@ -482,6 +483,7 @@ impl Boot<'_> {
             },
             lab: crate::python::lab::files(&self.paths.python),
             users: Arc::new(self.config.users.clone()),
+            disk_reserve: if kernel.is_isolated() { kernel.disk_reserve } else { 0 },
             accounts: self.accounts(mesh),
             prices: self.config.prices.clone(),
             audit: self.config.audit,

@@ -169,6 +169,20 @@ impl Cgroup {
             .collect()
     }
 
+    /// Its own, without those of the cgroups below it.
+    pub(crate) fn threads(&self) -> Vec<u32> {
+        let list = self.pids.get(match self.pids.version {
+            Version::One => "tasks",
+            Version::Two => "cgroup.threads",
+        });
+        list.lines().filter_map(|thread| thread.parse().ok()).collect()
+    }
+
+    /// With those of the cgroups below it.
+    pub(crate) fn thread_count(&self) -> usize {
+        self.pids.get("pids.current").trim().parse().unwrap_or(0)
+    }
+
     pub(crate) fn is_unified(&self) -> bool {
         self.places().iter().any(|place| place.version == Version::Two)
     }

@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines, 
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-use crate::protocol::{Answer, Ended, INTERRUPT, MAX_LINE, Request, Start, line};
+use crate::protocol::{Answer, Ended, FLOOD, INTERRUPT, MAX_LINE, Request, Start, line};
 
 /// Longer than the helper itself waits for a start.
 const ANSWER_WITHIN: Duration = Duration::from_secs(40);
@@ -30,9 +30,9 @@ pub struct Job {
     ended: Option<Result<Ended, String>>,
 }
 
-/// Sends `SIGINT` to the process group of a job.
+/// Reaches the helper about a job while another task waits for its end.
 #[derive(Clone)]
-pub struct Interrupter(Weak<OwnedWriteHalf>);
+pub struct JobHandle(Weak<OwnedWriteHalf>);
 
 struct Connection {
     answers: Lines<BufReader<Take<OwnedReadHalf>>>,
@@ -101,8 +101,8 @@ impl Job {
         self.pid
     }
 
-    pub fn interrupter(&self) -> Interrupter {
-        Interrupter(Arc::downgrade(&self.connection.orders))
+    pub fn handle(&self) -> JobHandle {
+        JobHandle(Arc::downgrade(&self.connection.orders))
     }
 
     pub fn has_ended(&self) -> bool {
@@ -132,12 +132,22 @@ impl Job {
     }
 }
 
-impl Interrupter {
+impl JobHandle {
+    /// Sends `SIGINT` to the process group of the job.
     pub fn interrupt(&self) {
+        self.send(INTERRUPT);
+    }
+
+    /// The job's user gets less of busy processors for some seconds.
+    pub fn report_flood(&self) {
+        self.send(FLOOD);
+    }
+
+    fn send(&self, order: u8) {
         if let Some(orders) = self.0.upgrade() {
             let socket: &UnixStream = (*orders).as_ref();
             // The job may have ended a moment ago.
-            let _ = send(socket.as_raw_fd(), &[INTERRUPT], MsgFlags::MSG_NOSIGNAL);
+            let _ = send(socket.as_raw_fd(), &[order], MsgFlags::MSG_NOSIGNAL);
         }
     }
 }

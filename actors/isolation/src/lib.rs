@@ -13,6 +13,6 @@ mod protocol;
 mod sys;
 
 pub use cgroup::{Cgroup, is_isolated, user_of};
-pub use client::{Helper, Interrupter, Job};
+pub use client::{Helper, Job, JobHandle};
 pub use links::{Anchored, Links};
 pub use protocol::{Access, Ended, Level, Limits, Offence, OutOfMemory, Start, Tenant, View};

@@ -14,6 +14,9 @@ pub(crate) const MAX_LINE: u64 = 8 << 20;
 /// The byte that interrupts the job of a connection.
 pub(crate) const INTERRUPT: u8 = b'i';
 
+/// The byte that says that the job of a connection floods the node with outputs.
+pub(crate) const FLOOD: u8 = b'f';
+
 const MAX_NAME: usize = 64;
 const MAX_MOUNTS: usize = 256;
 
@@ -46,7 +49,7 @@ pub struct Limits {
     pub memory: Option<u64>,
     /// Threads count as processes.
     pub processes: u32,
-    /// Of all users together, beside other cgroups, which have 100. Users share it equally.
+    /// Of all users together, beside other cgroups, which have 100. Users share it equally, but for those whom the helper restrains.
     pub cpu_weight: u32,
     /// The last bytes on the disk of the home, of which no user gets all.
     #[serde(default)]

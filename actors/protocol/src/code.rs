@@ -250,7 +250,7 @@ codes! {
     NotIsolated = "NB0441",
     /// a kernel used a GPU without a lease
     GpuWithoutLease = "NB0442",
-    /// a kernel was filling the disk of the homes
+    /// a user was filling the disk of the homes
     DiskReserveTaken = "NB0443",
     /// the gateway cannot listen on its address
     GatewayAddressUnusable = "NB0501",

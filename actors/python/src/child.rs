@@ -16,6 +16,7 @@ use crate::boot::{Booted, NUDGE_PREFIX, Sockets};
 use crate::buffers::Buffers;
 use crate::chunks::Chunks;
 use crate::event::ChildEvent;
+use crate::flood::Gauge;
 use crate::launch::KernelEnv;
 use crate::process::Remote;
 use crate::process_dir::ProcessDir;
@@ -174,6 +175,7 @@ struct Outlet {
     flow: Arc<Semaphore>,
     sink: Sink,
     id: ChildId,
+    remote: Arc<std::sync::OnceLock<Remote>>,
 }
 
 impl Outlet {
@@ -208,8 +210,8 @@ impl Life {
             remote,
             inboxes,
         } = self;
-        let outlet = Outlet { flow, sink, id };
-        let why = match run(start, &outlet, &killed, &remote, inboxes).await {
+        let outlet = Outlet { flow, sink, id, remote };
+        let why = match run(start, &outlet, &killed, inboxes).await {
             Ok(why) | Err(why) => why,
         };
         (outlet.sink)(Flow {
@@ -221,13 +223,7 @@ impl Life {
 }
 
 /// Runs the process to its end; both results say why it ended.
-async fn run(
-    start: Start,
-    outlet: &Outlet,
-    killed: &CancellationToken,
-    remote: &std::sync::OnceLock<Remote>,
-    inboxes: Inboxes,
-) -> Result<String, String> {
+async fn run(start: Start, outlet: &Outlet, killed: &CancellationToken, inboxes: Inboxes) -> Result<String, String> {
     let began = Instant::now();
     let Booted {
         mut process,
@@ -242,7 +238,7 @@ async fn run(
     };
     let id = process.id();
     tracing::debug!(pid = id, took = ?began.elapsed(), "python process ready");
-    let _ = remote.set(process.remote());
+    let _ = outlet.remote.set(process.remote());
     outlet.put(ChildEvent::Ready { pid: id }, 0).await;
     let pumps = pump(
         stream,
@@ -323,12 +319,19 @@ async fn pump_dealer(
 }
 
 async fn pump_iopub(mut socket: SubSocket, dir: &ProcessDir, signer: Signer, outlet: Outlet) -> String {
+    let (began, mut gauge) = (Instant::now(), Gauge::default());
     loop {
         dir.trim_log();
-        match socket.recv().await {
-            Ok(zmq) => emit(&signer, zmq, Channel::Iopub, &outlet).await,
+        let zmq = match socket.recv().await {
+            Ok(zmq) => zmq,
             Err(error) => return format!("its iopub socket broke: {error}"),
+        };
+        if gauge.step(began.elapsed(), zmq.iter().map(Bytes::len).sum())
+            && let Some(remote) = outlet.remote.get()
+        {
+            remote.report_flood();
         }
+        emit(&signer, zmq, Channel::Iopub, &outlet).await;
     }
 }
 

@@ -13,6 +13,7 @@ mod connection;
 mod enclosure;
 mod environment;
 mod event;
+mod flood;
 mod guard;
 mod keeper;
 mod launch;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use nbos_isolation::{Cgroup, Interrupter, Job, Offence, OutOfMemory, lineage};
+use nbos_isolation::{Cgroup, Job, JobHandle, Offence, OutOfMemory, lineage};
 use nbos_protocol::Code;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::io::unix::AsyncFd;
@@ -60,7 +60,7 @@ enum Hold {
 pub struct Remote {
     pid: u32,
     /// The node may not signal the process of another account.
-    helper: Option<Interrupter>,
+    helper: Option<JobHandle>,
     /// Processes that the node's cgroup had lost for want of memory when this one last got work.
     kills_before: Arc<AtomicU64>,
 }
@@ -109,7 +109,7 @@ impl Process {
 
     fn new(pid: u32, hold: Hold) -> Self {
         let helper = match &hold {
-            Hold::Isolated(job, _) => Some(job.interrupter()),
+            Hold::Isolated(job, _) => Some(job.handle()),
             Hold::Child(_) | Hold::Forked(_) => {
                 lineage::mark(pid);
                 None
@@ -231,6 +231,13 @@ impl Drop for Process {
 }
 
 impl Remote {
+    /// Only an isolated process has a user who can be restrained.
+    pub(crate) fn report_flood(&self) {
+        if let Some(helper) = &self.helper {
+            helper.report_flood();
+        }
+    }
+
     pub fn pid(&self) -> u32 {
         self.pid
     }

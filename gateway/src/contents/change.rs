@@ -60,6 +60,7 @@ impl Contents {
         if !known.is_dir() && !known.is_file() {
             return Err(Error::BadRequest(format!("{from} is not a file that can be copied")));
         }
+        let mut bytes = 0;
         if known.is_dir() {
             if fs::canonicalize(within)
                 .and_then(|within| Ok(within.starts_with(fs::canonicalize(&source)?)))
@@ -67,7 +68,8 @@ impl Contents {
             {
                 return Err(Error::BadRequest(format!("{from} cannot be copied into itself")));
             }
-            if size(&source).map_err(failed(from))? > MAX_COPY {
+            bytes = size(&source).map_err(failed(from))?;
+            if bytes > MAX_COPY {
                 return Err(Error::BadRequest(format!(
                     "Can't copy folders larger than 500MB: {from}"
                 )));
@@ -87,14 +89,13 @@ impl Contents {
         };
         let target = self.place(&path)?;
         let copied = match known.is_dir() {
-            true => copy_tree(&source, &target),
-            false => copy(&source, &target),
+            true => self
+                .claim_room(&path, &target, bytes)
+                .and_then(|()| copy_tree(&source, &target).map_err(failed(&path))),
+            false => self.copy_file(&path, &source, &target),
         };
-        copied.map_err(|error| {
-            // Half a copy is of no use.
-            let _ = remove(&target);
-            failed(&path)(error)
-        })?;
+        // Half a copy is of no use.
+        copied.inspect_err(|_| drop(remove(&target)))?;
         self.get(&path, Asked::default())
     }
 

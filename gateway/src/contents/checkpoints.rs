@@ -37,14 +37,14 @@ impl Contents {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             made => made.map_err(failed(path))?,
         }
-        copy(&source, &kept).map_err(failed(path))?;
+        self.copy_file(path, &source, &kept)?;
         Ok(describe(&fs::metadata(kept).map_err(failed(path))?))
     }
 
     /// Puts the checkpoint in the file's place.
     pub(crate) fn restore_checkpoint(&self, path: &ApiPath, id: &str) -> Result<(), Error> {
         let (kept, target) = (self.existing_checkpoint(path, id)?, self.place(path)?);
-        copy(&kept, &target).map_err(failed(path))
+        self.copy_file(path, &kept, &target)
     }
 
     pub(crate) fn delete_checkpoint(&self, path: &ApiPath, id: &str) -> Result<(), Error> {
@@ -76,6 +76,11 @@ impl Contents {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn copy_file(&self, path: &ApiPath, from: &Path, to: &Path) -> Result<(), Error> {
+        self.claim_room(path, to, fs::metadata(from).map_err(failed(path))?.len())?;
+        copy(from, to).map_err(failed(path))
     }
 
     pub(super) fn existing_file(&self, path: &ApiPath) -> Result<PathBuf, Error> {

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::Contents;
 use super::place::real;
+use super::reserve::Reserve;
 use super::trust::Signer;
 use crate::error::Error;
 use crate::options::Options;
@@ -27,10 +28,11 @@ pub(crate) struct Homes {
     all: Arc<Contents>,
     below: PathBuf,
     token: String,
+    reserve: Option<Arc<Reserve>>,
 }
 
 impl Homes {
-    pub(crate) fn new(options: &Options, users: &Users, token: &str, closed: &[PathBuf]) -> Self {
+    pub(crate) fn new(options: &Options, users: &Users, token: &str, closed: &[PathBuf], reserve: u64) -> Self {
         let all = Arc::new(Contents::new(options, token, closed));
         let below = real(
             &all.root
@@ -41,6 +43,7 @@ impl Homes {
             all,
             below,
             token: token.to_owned(),
+            reserve: (reserve > 0).then(|| Arc::new(Reserve::new(reserve))),
         }
     }
 
@@ -55,6 +58,7 @@ impl Homes {
         let home = Arc::new(Contents {
             root: self.below.join(user),
             home: Some(Semaphore::new(AT_ONCE)),
+            reserve: self.reserve.clone(),
             closed: self.all.closed.clone(),
             // Scripts in a notebook that one user trusts must not run in another user's page.
             signer: Signer::new(&format!("{user}/{}", self.token)),
@@ -138,7 +142,7 @@ mod tests {
             notebooks: Some(dir.path().to_owned()),
             ..Options::default()
         };
-        let home = Homes::new(&options, &Users::default(), "t", &[]).of("ada");
+        let home = Homes::new(&options, &Users::default(), "t", &[], 0).of("ada");
         let read = home.enter(|home| {
             let place = home.place(&crate::contents::ApiPath::parse("a")?)?;
             std::os::unix::fs::symlink(&secret, &place).unwrap();

@@ -62,6 +62,7 @@ impl Contents {
             return Ok(false);
         }
         let text = nbos_notebook::write(&notebook).map_err(|error| unreadable(error.to_string()))?;
+        self.claim_room(path, &place, text.len() as u64)?;
         self.note_hashes(path, &saved, &text)?;
         let is_trusted = self.is_signed(path, &saved);
         let written = nbos_notebook::replace_with(&place, |file| {

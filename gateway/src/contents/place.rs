@@ -5,10 +5,12 @@ use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
 use super::ApiPath;
+use super::reserve::Reserve;
 use super::trust::Signer;
 use crate::error::Error;
 use crate::options::Options;
@@ -21,6 +23,8 @@ pub(crate) struct Contents {
     pub(super) closed: Vec<PathBuf>,
     /// Where it is one user's, that user's turns at the disk. No link leads out of such a home, and it has a trash of its own.
     pub(super) home: Option<Semaphore>,
+    /// The last room on the disk, which all homes share.
+    pub(super) reserve: Option<Arc<Reserve>>,
     /// Largest file that is shown or taken in one piece, in bytes.
     pub(super) max_bytes: u64,
     /// Whether deleted files go to the account's trash.
@@ -40,6 +44,7 @@ impl Contents {
             root,
             closed,
             home: None,
+            reserve: None,
             max_bytes: options.max_contents_bytes as u64,
             trash: options.trash,
             signer: Signer::new(token),

@@ -111,7 +111,7 @@ impl Contents {
                 let model = self.get(path, of_kind(kind))?;
                 return Ok((Model { message, ..model }, saved));
             }
-            (None, _) => nbos_notebook::replace(&place, &bytes(path, &upload)?).map_err(failed(path))?,
+            (None, _) => self.replace(path, &place, &bytes(path, &upload)?)?,
         }
         Ok((self.get(path, of_kind(kind))?, saved))
     }
@@ -159,13 +159,18 @@ impl Contents {
         }
     }
 
+    fn replace(&self, path: &ApiPath, place: &Path, content: &[u8]) -> Result<(), Error> {
+        self.claim_room(path, place, content.len() as u64)?;
+        nbos_notebook::replace(place, content).map_err(failed(path))
+    }
+
     /// Says what is wrong with a notebook that is saved all the same.
     fn put_notebook(&self, path: &ApiPath, place: &Path, content: Value) -> Result<Option<String>, Error> {
         let is_trusted = nbos_notebook::is_trusted(&content);
         let unusable = |why: String| Error::BadRequest(format!("{path} is not saved, it is {why}"));
         let notebook = nbos_notebook::in_file_form(content).map_err(unusable)?;
         let text = nbos_notebook::write(&notebook).map_err(|error| unusable(error.to_string()))?;
-        nbos_notebook::replace(place, &text).map_err(failed(path))?;
+        self.replace(path, place, &text)?;
         if is_trusted && let Err(error) = self.sign(path, &text) {
             tracing::debug!(%error, "a notebook is not signed");
         }
@@ -184,19 +189,20 @@ impl Contents {
         let partial = target.with_file_name(format!("{PARTIAL}{}", digest(path.name())));
         if chunk == 1 {
             remove_abandoned(&target);
-            nbos_notebook::replace(&partial, content).map_err(failed(path))?;
+            self.replace(path, &partial, content)?;
         } else {
             let file = fs::File::options().append(true).open(&partial);
             let mut file = file.map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => Error::BadRequest(format!("no upload of {path} has begun with chunk 1")),
                 _ => failed(path)(error),
             })?;
-            let written = io::Write::write_all(&mut file, content).and_then(|()| file.sync_data());
-            written.map_err(|error| {
-                // A full disk is not to stay full.
-                let _ = fs::remove_file(&partial);
-                failed(path)(error)
-            })?;
+            let size = file.metadata().map_err(failed(path))?.len() + content.len() as u64;
+            let written = self.claim_room(path, &partial, size).and_then(|()| {
+                let appended = io::Write::write_all(&mut file, content).and_then(|()| file.sync_data());
+                appended.map_err(failed(path))
+            });
+            // A full disk is not to stay full.
+            written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
         }
         if chunk != -1 {
             return Ok(Model::new(

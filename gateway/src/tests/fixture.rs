@@ -90,6 +90,7 @@ impl Fixture {
                     prefix: Some(lab.path().to_owned()),
                     extensions: vec![lab.path().join("extensions")],
                 },
+                disk_reserve: 0,
                 closed: vec![fs::canonicalize(notebooks.path()).unwrap().join("state")],
                 files: None,
                 users: Arc::default(),

@@ -2,30 +2,38 @@
 
 use std::time::{Duration, Instant};
 
-use nbos::client::Execute;
-use nbos_integration::{Cells, SHORT, Walled, holds};
+use nbos::client::{Client, Execute};
+use nbos_integration::{Cells, LONG, SHORT, Walled, holds};
+use serde_json::json;
 
 use super::t62_isolation::next;
 
-const LIMITS: &str = "max_processes = 150\n[[users.limits]]\nuser = 'ada'\nmemory = 419430400";
+const LIMITS: &str = "max_processes = 150\n[[users.limits]]\nmemory = 419430400";
 
-/// Each says when it is at its worst, and goes on until its kernel is deleted.
-const WORST: [(&str, &str); 5] = [
+/// One for each worst cell, since a restraint outlasts its cell.
+const NEIGHBOURS: [&str; 5] = ["ada", "carl", "dora", "eve", "finn"];
+
+/// Each says when it is at its worst, and goes on until its kernel is deleted. The number is the weight that the helper leaves its user.
+const WORST: [(&str, u64, &str); 5] = [
     (
         "40 busy processes a core",
+        25,
         "for _ in range(40 * len(os.sched_getaffinity(0))): subprocess.Popen(['sh', '-c', 'while :; do :; done'])\nworst(); time.sleep(600)",
     ),
     (
         "fork loop",
+        25,
         "while True:\n    try: os.posix_spawnp('sleep', ['sleep', '600'], {})\n    except BlockingIOError: worst()",
     ),
     (
         "memory",
+        25,
         "while True:\n    if subprocess.run([sys.executable, '-Sc', 'b\"x\" * (1 << 30)']).returncode == -9: worst()",
     ),
-    ("endless output", "worst()\nwhile True: print('x' * 999)"),
+    ("endless output", 25, "worst()\nwhile True: print('x' * 999)"),
     (
         "full /tmp",
+        100,
         "assert 'No space' in subprocess.getoutput('LC_ALL=C head -c 1G /dev/zero > /tmp/full')\nworst(); time.sleep(600)",
     ),
 ];
@@ -66,13 +74,13 @@ async fn one_users_worst_cell_makes_no_cell_of_another_fail() {
     else {
         return;
     };
-    let (ada, bob) = (walled.user("ada").await, walled.user("bob").await);
+    let bob = walled.user("bob").await;
     let (his, mut cells) = walled.session(&bob, "python3").await;
     cells.ok(IMPORTS).await;
     his.settled().await;
     let (host, process) = (his.executor().await, cells.value("os.getpid()").await);
-    for (what, code) in WORST {
-        let (hers, mut worst) = walled.session(&ada, "python3").await;
+    for ((what, weight, code), name) in WORST.into_iter().zip(NEIGHBOURS) {
+        let (hers, mut worst) = walled.session(&walled.user(name).await, "python3").await;
         worst.ok(IMPORTS).await;
         hers.settled().await;
         hers.handover(Some(&host)).await;
@@ -84,6 +92,8 @@ async fn one_users_worst_cell_makes_no_cell_of_another_fail() {
         let reader = tokio::spawn(async move { while worst.connection.recv().await.is_ok() {} });
         let beside = work(&mut cells).await;
         println!("{what}: alone {alone:.0?}, beside it {beside:.0?}");
+        holds(what, SHORT, async || walled.weight(&host, name) == weight).await;
+        assert_eq!(walled.weight(&host, "bob"), 100);
         let (new, mut first) = walled.session(&bob, "python3").await;
         first.ok("pass").await;
         new.delete().await;
@@ -93,6 +103,9 @@ async fn one_users_worst_cell_makes_no_cell_of_another_fail() {
         holds("her processes end with her kernel", SHORT, is_calm).await;
     }
     assert_eq!(cells.value("os.getpid()").await, process);
+    // Her zygote keeps her cgroup.
+    let is_released = async || walled.weight(&host, NEIGHBOURS[0]) == 100;
+    holds("her weight comes back", LONG, is_released).await;
 }
 
 #[tokio::test]
@@ -127,6 +140,52 @@ async fn a_cell_that_fills_the_disk_is_ended_and_leaves_room_for_others() {
     .await;
     his.handover(None).await;
     assert_eq!(bob.value("os.path.getsize('model')").await, 6 << 20);
+}
+
+#[tokio::test]
+async fn uploads_and_copies_leave_room_for_others_too() {
+    const MIB: u64 = 1 << 20;
+    let Some(walled) = Walled::start(1, "user", "").await else {
+        return;
+    };
+    let (ada, bob) = (walled.user("ada").await, walled.user("bob").await);
+    let disk = walled.path_on("h1", "notebooks");
+    let room = || {
+        let found = nix::sys::statvfs::statvfs(&disk).expect("the disk");
+        found.blocks_available() * found.fragment_size()
+    };
+    let ballast = std::fs::File::create(disk.join("ballast")).expect("a file");
+    nix::fcntl::posix_fallocate(&ballast, 0, (room() - 14 * MIB).cast_signed()).expect("a nearly full disk");
+    let mib = "AAAA".repeat(MIB as usize / 3);
+    let is_refused = |error: nbos::client::Error| {
+        let is_told = error.to_string().contains("MiB of the disk are kept for other users");
+        assert!(error.status() == Some(507) && is_told, "{error}");
+    };
+    let copy = async |user: &Client, from: &str| user.post("/api/contents", &json!({"copy_from": from}), SHORT).await;
+
+    let mut chunk = 1;
+    is_refused(loop {
+        match ada.upload("large", &mib, Some(chunk)).await {
+            Ok(_) => chunk += 1,
+            Err(error) => break error,
+        }
+    });
+    assert!((6..=8).contains(&chunk) && room() > 13 * MIB, "{chunk}, {}", room());
+    ada.upload("small", &mib, None)
+        .await
+        .expect("the refused upload has given its room back");
+    is_refused(loop {
+        if let Err(error) = copy(&ada, "small").await {
+            break error;
+        }
+    });
+    is_refused(ada.upload("more", &mib, None).await.expect_err("she has her half"));
+    ada.upload("small", &mib, None).await.expect("it does not grow");
+    ada.upload("work.ipynb", &mib, None)
+        .await
+        .expect("she can save her work");
+    bob.upload("his", &mib, None).await.expect("he has room");
+    copy(&bob, "his").await.expect("he has room");
 }
 
 /// Runs out of memory; gives the message.

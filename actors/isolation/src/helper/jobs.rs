@@ -1,6 +1,6 @@
 //! The processes that the helper has started. Each has a cgroup below that of its tenant, and all in that cgroup ends with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
 use std::os::fd::{AsFd, OwnedFd};
@@ -20,7 +20,7 @@ use super::enter::{Plan, entrance};
 use super::sandbox;
 use crate::cgroup::Cgroup;
 use crate::lineage::{hold, offer_to_oom_killer};
-use crate::protocol::{Ended, INTERRUPT, Level, Offence, OutOfMemory, Tenant, line};
+use crate::protocol::{Ended, FLOOD, INTERRUPT, Level, Offence, OutOfMemory, Tenant, line};
 
 /// A start takes milliseconds, but shares the processor with all that its user runs.
 const START_WITHIN: Duration = Duration::from_secs(15);
@@ -38,6 +38,8 @@ pub(super) struct Jobs {
 #[derive(Default)]
 struct Table {
     running: BTreeMap<u32, Entry>,
+    /// The hosts and users whose floods of outputs were reported since the last look.
+    floods: BTreeSet<(String, String)>,
     made: u64,
     closed: bool,
 }
@@ -153,6 +155,15 @@ impl Jobs {
         self.table.lock().running.clone()
     }
 
+    pub(super) fn take_floods(&self) -> BTreeSet<(String, String)> {
+        std::mem::take(&mut self.table.lock().floods)
+    }
+
+    /// Neither a name nor a file of a cgroup has a `=`.
+    pub(super) fn cgroup_of(&self, host: &str, user: &str) -> Cgroup {
+        self.users.child(&format!("{host}={user}"))
+    }
+
     /// Each disk once.
     pub(super) fn disks(&self) -> Vec<Disk> {
         let table = self.table.lock();
@@ -173,7 +184,7 @@ impl Jobs {
     }
 
     fn slot(&self, tenant: &Tenant) -> io::Result<Slot<'_>> {
-        let shared = self.cgroup_of(tenant);
+        let shared = self.cgroup_of(&tenant.host, &tenant.user);
         let cgroup = {
             let mut table = self.table.lock();
             if table.closed {
@@ -196,11 +207,6 @@ impl Jobs {
         self.users.weigh(tenant.limits.cpu_weight)?;
         Ok(slot)
     }
-
-    /// Neither a name nor a file of a cgroup has a `=`.
-    fn cgroup_of(&self, tenant: &Tenant) -> Cgroup {
-        self.users.child(&format!("{}={}", tenant.host, tenant.user))
-    }
 }
 
 impl Job<'_> {
@@ -208,7 +214,7 @@ impl Job<'_> {
         self.pid
     }
 
-    /// Passes interrupts on until the process ends or the node closes the connection; then ends all of the job.
+    /// Obeys the node's orders until the process ends or the node closes the connection; then ends all of the job.
     pub(super) fn attend(mut self, mut node: &UnixStream) -> Ended {
         loop {
             let mut both = [self.process.as_fd(), node.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
@@ -216,11 +222,20 @@ impl Job<'_> {
                 continue;
             }
             let mut order = [0];
-            if has_ended(&self.process) || node.read_exact(&mut order).is_err() || order != [INTERRUPT] {
+            if has_ended(&self.process) || node.read_exact(&mut order).is_err() {
                 break;
             }
-            if self.slot.cgroup.members().contains(&self.pid) {
-                let _ = killpg(Pid::from_raw(self.pid.cast_signed()), Signal::SIGINT);
+            match order {
+                [INTERRUPT] => {
+                    if self.slot.cgroup.members().contains(&self.pid) {
+                        let _ = killpg(Pid::from_raw(self.pid.cast_signed()), Signal::SIGINT);
+                    }
+                }
+                [FLOOD] => {
+                    let Tenant { host, user, .. } = self.slot.tenant.clone();
+                    self.slot.jobs.table.lock().floods.insert((host, user));
+                }
+                _ => break,
             }
         }
         let Slot {
@@ -272,7 +287,7 @@ impl Drop for Slot<'_> {
         }
         let mut table = self.jobs.table.lock();
         table.running.retain(|_, entry| entry.cgroup != self.cgroup);
-        self.jobs.cgroup_of(&self.tenant).remove();
+        self.jobs.cgroup_of(&self.tenant.host, &self.tenant.user).remove();
     }
 }
 

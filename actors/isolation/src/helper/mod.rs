@@ -10,7 +10,9 @@ mod enter;
 mod jobs;
 mod mounts;
 mod preallocation;
+mod processors;
 mod reserve;
+mod restraint;
 mod sandbox;
 mod server;
 

@@ -106,6 +106,8 @@ pub fn serve(options: Options) -> Result<(), Error> {
     std::thread::spawn(move || accepting.accept(&listener));
     let watching = Arc::clone(&server);
     std::thread::spawn(move || super::disks::watch(&watching.jobs));
+    let weighing = Arc::clone(&server);
+    std::thread::spawn(move || super::processors::watch(&weighing.jobs));
     tracing::info!(socket = %server.options.socket.display(), uid = server.options.node_uid, "helper started");
     while signals.wait() == Ok(Signal::SIGCHLD) {
         reap_orphans();
