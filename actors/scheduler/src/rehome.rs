@@ -24,6 +24,9 @@ const SILENT_FOR: Duration = Duration::from_secs(15);
 /// Hosts read a few small files for their answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
+/// Hosts are asked again with this patience before a kernel is refused, since a busy host or a slow disk may have the kernelspec too.
+const SLOW_ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
 /// Runs until it is aborted.
 pub(crate) async fn keep_rehoming(around: Arguments) {
     loop {
@@ -79,15 +82,27 @@ impl Arguments {
         })
     }
 
-    /// The host with the fewest replicas of those that have the kernelspec and enough GPUs.
     async fn host_with(&self, state: &ControlState, spec: &KernelSpec) -> Result<NodeName, Refusal> {
+        match self.choose_host(state, spec, ANSWER_WITHIN).await {
+            Ok(host) => Ok(host),
+            Err(_) => self.choose_host(state, spec, SLOW_ANSWER_WITHIN).await,
+        }
+    }
+
+    /// The host with the fewest replicas of those that have the kernelspec and enough GPUs.
+    async fn choose_host(
+        &self,
+        state: &ControlState,
+        spec: &KernelSpec,
+        within: Duration,
+    ) -> Result<NodeName, Refusal> {
         let replicas = state.replicas_by_host();
         let fits = state.hosts.iter().filter(|(host, record)| {
             record.duty == Duty::Serving && record.gpus >= spec.gpus && self.standing(host) == Standing::Up
         });
         let asks = fits.map(|(host, _)| async move {
             let request = HostRequest::Kernelspecs;
-            match self.mesh.ask(host, HOST_PATH, &request, ANSWER_WITHIN).await {
+            match self.mesh.ask(host, HOST_PATH, &request, within).await {
                 Ok(HostReply::Kernelspecs(kernels)) if kernels.contains_key(&spec.name) => Some(host),
                 _ => None,
             }

@@ -1,14 +1,18 @@
 //! Kernels in other languages, which are installed on the hosts.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use nbos_protocol::{HostReply, HostRequest, InstalledKernel, KernelId, KernelSpec, NodeName};
+use nbos_protocol::{HOST_PATH, HostReply, HostRequest, InstalledKernel, KernelId, KernelSpec, NodeName};
 use nbos_scheduler::KernelRecord;
 
-use super::Cluster;
 use super::kernels::CREATE_WITHIN;
+use super::{ASK_HOST_WITHIN, Cluster};
 use crate::error::Error;
+
+/// Hosts are asked again with this patience before a kernelspec counts as unknown, since a busy host or a slow disk may have it too.
+const SLOW_HOST_WITHIN: Duration = Duration::from_secs(5);
 
 /// A kernelspec, and the hosts that have it.
 pub(crate) struct Installed {
@@ -19,9 +23,20 @@ pub(crate) struct Installed {
 impl Cluster {
     /// All of them by name. Where hosts differ, the first host's is shown.
     pub(crate) async fn installed(&self) -> BTreeMap<String, Installed> {
+        self.ask_for_kernelspecs(ASK_HOST_WITHIN).await
+    }
+
+    pub(crate) async fn find_installed(&self, name: &str) -> Option<Installed> {
+        match self.installed().await.remove(name) {
+            None => self.ask_for_kernelspecs(SLOW_HOST_WITHIN).await.remove(name),
+            found => found,
+        }
+    }
+
+    async fn ask_for_kernelspecs(&self, within: Duration) -> BTreeMap<String, Installed> {
         let view = self.view();
         let asks = view.hosts.keys().map(async |host| {
-            let answer = self.ask_host(host, &HostRequest::Kernelspecs).await;
+            let answer = self.mesh.ask(host, HOST_PATH, &HostRequest::Kernelspecs, within).await;
             (host.clone(), answer)
         });
         let mut found: BTreeMap<String, Installed> = BTreeMap::new();

@@ -80,7 +80,7 @@ pub(super) async fn find(app: &App, name: &str) -> Result<Found, Error> {
     if let Some(shown) = display_name(app, &app.cluster.view(), name) {
         return Ok(Found::Own(shown));
     }
-    if let Some(installed) = app.cluster.installed().await.remove(name) {
+    if let Some(installed) = app.cluster.find_installed(name).await {
         return Ok(Found::Installed(Box::new(installed)));
     }
     let mut view = app.cluster.watch();

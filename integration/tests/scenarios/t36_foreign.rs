@@ -109,6 +109,30 @@ async fn a_kernel_of_an_installed_kernelspec_is_used_like_the_others() {
 }
 
 #[tokio::test]
+async fn hosts_that_read_their_kernelspecs_slowly_still_have_them() {
+    let cluster = Cluster::start().await;
+    let argv = [&python(&cluster), "-m", "ipykernel_launcher", "-f", "{connection_file}"];
+    install(&cluster, "plain", &argv);
+    // A pipe holds its readers as a slow file server does, until its writer closes it.
+    let slow = cluster.path("jupyter/kernels/slow/kernel.json");
+    fs::create_dir(slow.with_file_name("")).expect("a directory");
+    nix::unistd::mkfifo(&slow, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
+    let writer = fs::File::options()
+        .read(true)
+        .write(true)
+        .open(&slow)
+        .expect("its writer");
+    let recovers = async {
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        fs::remove_file(&slow).expect("the pipe is removed");
+        drop(writer);
+    };
+    let options = StartOptions::default();
+    let (kernel, ()) = tokio::join!(kernel_of(&cluster, "plain", &options), recovers);
+    assert_eq!(kernel.open(nbos::client::Framing::V1).await.ok("print(1)").await, "1\n");
+}
+
+#[tokio::test]
 async fn it_begins_anew_elsewhere_when_its_host_is_lost() {
     let cluster = Cluster::start().await;
     let python = python(&cluster);
