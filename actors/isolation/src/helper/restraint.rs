@@ -11,6 +11,10 @@ pub(super) const RESTRAINED: u32 = 25;
 /// A user is restrained for this long after the last excess.
 const LASTS: Duration = Duration::from_secs(10);
 
+/// Threads count as busy when every look for this long has found them so. All threads of a kernel want to run for a moment when it is
+/// started or ended.
+const BUSY_FOR: Duration = Duration::from_secs(1);
+
 /// Libraries start one thread a processor. Several of them at once stay below this; a pool of processes that each do so does not.
 pub(super) const THREADS_A_PROCESSOR: usize = 8;
 
@@ -32,28 +36,42 @@ pub(super) enum Change<User> {
     Release(User),
 }
 
-/// The restrained users, each with the time of their last excess.
-pub(super) struct Restraints<User>(BTreeMap<User, Duration>);
+pub(super) struct Restraints<User> {
+    /// The restrained users, each with the time of their last excess.
+    restrained: BTreeMap<User, Duration>,
+    /// The users who had too many busy threads at the last look, and since when they have.
+    busy: BTreeMap<User, Duration>,
+}
 
 impl<User: Ord + Clone> Restraints<User> {
     pub(super) fn new() -> Self {
-        Self(BTreeMap::new())
+        Self {
+            restrained: BTreeMap::new(),
+            busy: BTreeMap::new(),
+        }
     }
 
     pub(super) fn step(&mut self, now: Duration, found: Vec<(User, Excess)>) -> Vec<Change<User>> {
-        let mut changes = Vec::new();
+        let (was_busy, mut changes) = (std::mem::take(&mut self.busy), Vec::new());
         for (user, excess) in found {
-            if self.0.insert(user.clone(), now).is_none() {
+            if excess == Excess::BusyThreads {
+                let since = was_busy.get(&user).copied().unwrap_or(now);
+                self.busy.insert(user.clone(), since);
+                if now < since + BUSY_FOR {
+                    continue;
+                }
+            }
+            if self.restrained.insert(user.clone(), now).is_none() {
                 changes.push(Change::Restrain(user, excess));
             }
         }
-        let over = self.0.extract_if(.., |_, last| now >= *last + LASTS);
+        let over = self.restrained.extract_if(.., |_, last| now >= *last + LASTS);
         changes.extend(over.map(|(user, _)| Change::Release(user)));
         changes
     }
 
     pub(super) fn users(&self) -> impl Iterator<Item = &User> {
-        self.0.keys()
+        self.restrained.keys()
     }
 }
 
@@ -70,11 +88,32 @@ mod tests {
             [Change::Restrain("ada", Excess::Memory)]
         );
         assert_eq!(
-            step(5, &[("ada", Excess::Processes), ("bob", Excess::BusyThreads)]),
-            [Change::Restrain("bob", Excess::BusyThreads)]
+            step(5, &[("ada", Excess::Processes), ("bob", Excess::Outputs)]),
+            [Change::Restrain("bob", Excess::Outputs)]
         );
         assert_eq!(step(14, &[]), []);
         assert_eq!(step(15, &[("bob", Excess::Memory)]), [Change::Release("ada")]);
         assert_eq!(restraints.users().collect::<Vec<_>>(), [&"bob"]);
+    }
+
+    /// One character for each look, four a second, and `#` where it finds busy threads. Gives the looks that change the user's weight.
+    fn changes(looks: &str) -> Vec<usize> {
+        let mut restraints = Restraints::new();
+        let changing = looks.char_indices().filter(|(look, sign)| {
+            let found = Vec::from_iter((*sign == '#').then_some(("bob", Excess::BusyThreads)));
+            !restraints
+                .step(Duration::from_millis(250) * *look as u32, found)
+                .is_empty()
+        });
+        changing.map(|(look, _)| look).collect()
+    }
+
+    #[test]
+    fn threads_that_are_busy_for_a_moment_neither_begin_nor_prolong_a_restraint() {
+        for moments in ["#", "####", "####.####.####", "#........#"] {
+            assert_eq!(changes(moments), [0; 0], "{moments}");
+        }
+        assert_eq!(changes("#.#####"), [6]);
+        assert_eq!(changes(&format!("######{}", "...##".repeat(10))), [4, 45]);
     }
 }
