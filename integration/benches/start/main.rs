@@ -1,7 +1,7 @@
-//! A kernel from nothing to its first reply, from the warm pool, forked and started the ordinary way, beside jupyter_server, and what a
-//! standby's Python process keeps for itself: `just bench-start`. Writes `docs/results/start.md`.
+//! A kernel from nothing to its first reply, from the warm pool, forked, started the ordinary way and isolated, beside jupyter_server, and
+//! what a standby's Python process keeps for itself: `just bench-start`. Writes `docs/results/start.md`.
 //!
-//! All four run at once on this machine and start their kernels in turns, so that all see the same noise.
+//! All ways run at once on this machine and start their kernels in turns, so that all see the same noise.
 
 #[path = "../main_job/jupyter.rs"]
 mod jupyter;
@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use crate::jupyter::Jupyter;
 use crate::report::Report;
-use crate::way::Way;
+use crate::way::{WARM, Way};
 
 /// Kernels started each way.
 const RUNS: usize = 15;
@@ -30,12 +30,19 @@ async fn run() {
     let began = Instant::now();
     jupyter::prepare();
     let jupyter = Jupyter::start().await;
-    let mut ways = [
-        Way::cluster("warm pool", "pool = { policy = \"minimum\", size = 1 }").await,
+    let mut ways = vec![
+        Way::cluster("warm pool", WARM).await,
         Way::cluster("zygote", "pool = { policy = \"minimum\", size = 0 }").await,
         Way::cluster("ordinary", "zygote = false\npool = { policy = \"minimum\", size = 0 }").await,
         Way::jupyter(&jupyter),
     ];
+    for (name, level) in [
+        ("one core, isolation `none`", "none"),
+        ("one core, isolation `user`", "user"),
+        ("one core, isolation `sandbox`", "sandbox"),
+    ] {
+        ways.extend(Way::isolated(name, level).await);
+    }
     for run in 1..=RUNS {
         for way in &mut ways {
             way.start().await;

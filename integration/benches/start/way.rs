@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use nbos::client::{Channel, Client, Framing, StartOptions};
-use nbos_integration::{Cluster, Kernel, LONG, Sample, Shape, eventually, within};
+use nbos_integration::{Cluster, Kernel, LONG, Sample, Shape, Walled, eventually, within};
 use serde_json::json;
 
 use crate::jupyter::{Jupyter, TOKEN};
@@ -11,12 +11,16 @@ use crate::jupyter::{Jupyter, TOKEN};
 /// Before each start the machine has nothing else to do for so long: the pool is full again, deleted kernels are gone.
 const REST: Duration = Duration::from_millis(500);
 
-#[derive(Debug)]
+pub(crate) const WARM: &str = "pool = { policy = \"minimum\", size = 1 }";
+
 pub(crate) struct Way {
     pub(crate) name: &'static str,
     client: Client,
     cluster: Option<Cluster>,
+    walled: Option<Walled>,
     pooled: bool,
+    /// The time to the first reply of a user who had no process on any host. The samples leave this start out.
+    pub(crate) first: Option<Duration>,
     /// Since `POST /api/kernels` was sent: its 201, the WebSocket, the reply to `kernel_info_request`, that to the first cell.
     pub(crate) created: Sample,
     pub(crate) opened: Sample,
@@ -39,6 +43,19 @@ impl Way {
         way
     }
 
+    /// None where the machine allows no isolation.
+    pub(crate) async fn isolated(name: &'static str, level: &str) -> Option<Self> {
+        let walled = Walled::start(3, level, WARM).await?;
+        let client = walled.user("ada").await;
+        let mut newcomer = Self::of(name, client.clone());
+        newcomer.start().await;
+        Some(Self {
+            walled: Some(walled),
+            first: Some(newcomer.executed.median()),
+            ..Self::of(name, client)
+        })
+    }
+
     pub(crate) fn jupyter(jupyter: &Jupyter) -> Self {
         let client = Client::at(&format!("http://{}", jupyter.address), TOKEN).expect("an address");
         Self::of("jupyter_server", client)
@@ -49,7 +66,9 @@ impl Way {
             name,
             client,
             cluster: None,
+            walled: None,
             pooled: false,
+            first: None,
             created: Sample::default(),
             opened: Sample::default(),
             info: Sample::default(),
@@ -80,7 +99,7 @@ impl Way {
         self.executed
             .add(began.elapsed() - (outcome.ended_after - outcome.replied_after));
         drop(connection);
-        if self.cluster.is_some() {
+        if self.cluster.is_some() || self.walled.is_some() {
             self.weigh(&id).await;
         }
         self.client.delete_kernel(&id).await.expect("deleted");
