@@ -404,7 +404,10 @@ impl Core {
             if msg_type == "execute_reply" && !self.clients.has_listener() {
                 actions.push(Action::Save);
             }
-            self.pending.answered(client, &asked);
+            if self.pending.answered(client, &asked).is_some() {
+                // The kernel works, so the next failure is a new one and begins with short pauses.
+                self.repeats.changed();
+            }
             if Kind::is_tracked_reply(&msg_type) && !self.clients.answer(client, &asked) {
                 return;
             }

@@ -2,6 +2,7 @@
 //!
 //! While a kernel fails over, its replicas change their answers within milliseconds, so the bridge asks them again almost at once.
 //! Replicas without a quorum give the same answers until other hosts come back, so the pauses grow with the time since the last change.
+//! A reply to a request counts as a change.
 
 use super::event::Millis;
 
