@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::jupyter::{Jupyter, TOKEN};
 
 /// Before each start the machine has nothing else to do for so long: the pool is full again, deleted kernels are gone.
-const REST: Duration = Duration::from_millis(500);
+const REST: Duration = Duration::from_millis(1_500);
 
 pub(crate) const WARM: &str = "pool = { policy = \"minimum\", size = 1 }";
 
