@@ -103,7 +103,7 @@ bench-state:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench state
 
-# measures how fast a kernel starts beside jupyter_server, in a release build; writes docs/results/start.md
+# measures how fast a kernel starts beside jupyter_server, and as root also under isolation, in a release build; writes docs/results/start.md
 bench-start:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench start
