@@ -7,6 +7,10 @@ fn answered_at(core: &mut Core, began: Millis, away: Millis, msg_type: &str, num
     let id = number.to_string();
     let (mut now, mut actions) = (began, send(core, began, &id, &format!("{msg_type}_request")));
     while !(now >= began + away && submits(&actions).iter().any(|(_, to, _)| *to == host(0))) {
+        assert!(
+            now < began + limits().patience,
+            "request {id} is never sent to the executor"
+        );
         let answer = |asked: &NodeName| match (*asked == host(0), now < began + away) {
             (true, true) => Answer::Lost,
             (true, false) => hello(1),
