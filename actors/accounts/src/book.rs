@@ -31,6 +31,8 @@ pub(crate) struct Use {
     pub(crate) began_us: u64,
     /// Its end, or when the host last named it.
     pub(crate) until_us: u64,
+    /// The time in which its GPUs did no work, summed over them.
+    pub(crate) rested_us: u64,
 }
 
 /// What a host has to tell. Uses have numbers that are unique within the source.
@@ -78,7 +80,7 @@ pub(crate) type Verdict = Result<Option<String>, Refusal>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Book {
     /// The last report of each source, and when it came.
-    serials: BTreeMap<Source, (u64, u64)>,
+    pub(crate) serials: BTreeMap<Source, (u64, u64)>,
     /// With the time at which the group last heard of each.
     pub(crate) open: BTreeMap<(Source, u64), (Use, u64)>,
     pub(crate) ended: VecDeque<(NodeName, Use)>,

@@ -31,6 +31,7 @@ fn lease(kernel: KernelId, gpus: u32, began_us: u64, until_us: u64) -> Use {
         asked_us: began_us,
         began_us,
         until_us,
+        rested_us: 0,
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod accountant;
 mod book;
+mod format1;
 mod handle;
 mod machine;
 mod meter;

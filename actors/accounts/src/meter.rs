@@ -86,6 +86,7 @@ impl Meter {
             asked_us,
             began_us: asked_us,
             until_us: asked_us,
+            rested_us: 0,
         };
         let number = {
             let mut notes = self.0.notes.lock();
@@ -210,6 +211,14 @@ impl Metered {
     pub fn lent(&mut self, devices: impl Iterator<Item = u32>) {
         if self.wanted.devices.is_empty() {
             (self.wanted.devices, self.wanted.began_us) = (devices.collect(), unix_us());
+            self.note();
+        }
+    }
+
+    /// Its GPUs have done no work for this long, summed over them.
+    pub fn rested(&mut self, time: Duration) {
+        if !time.is_zero() && !self.wanted.devices.is_empty() {
+            self.wanted.rested_us += time.as_micros() as u64;
             self.note();
         }
     }

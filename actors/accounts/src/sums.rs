@@ -44,6 +44,8 @@ pub struct Sum {
     pub leases: u64,
     pub gpu_us: u64,
     pub waited_us: u64,
+    /// The part of `gpu_us` in which the GPUs did no work.
+    pub rested_us: u64,
 }
 
 impl AddAssign for Sum {
@@ -51,6 +53,7 @@ impl AddAssign for Sum {
         self.leases += other.leases;
         self.gpu_us += other.gpu_us;
         self.waited_us += other.waited_us;
+        self.rested_us += other.rested_us;
     }
 }
 
@@ -58,9 +61,14 @@ impl Use {
     pub(crate) fn sum(&self, since_us: u64, until_us: u64) -> Sum {
         let leases = u64::from(!self.devices.is_empty() && (since_us..until_us).contains(&self.began_us));
         let held_us = self.until_us.min(until_us).saturating_sub(self.began_us.max(since_us));
+        let gpu_us = held_us * self.devices.len() as u64;
+        // The book does not know when in a lease its GPUs rested, so a part of the lease gets its share.
+        let whole_us = self.until_us.saturating_sub(self.began_us).max(1);
+        let rested_us = u128::from(self.rested_us) * u128::from(held_us) / u128::from(whole_us);
         Sum {
             leases,
-            gpu_us: held_us * self.devices.len() as u64,
+            gpu_us,
+            rested_us: u64::try_from(rested_us).unwrap_or(u64::MAX).min(gpu_us),
             waited_us: leases * self.began_us.saturating_sub(self.asked_us),
         }
     }
@@ -94,6 +102,7 @@ impl Book {
                 Detail::Device => lease.devices.iter().map(|index| Some(index.to_string())).collect(),
             };
             sum.gpu_us /= details.len() as u64;
+            sum.rested_us /= details.len() as u64;
             for detail in details {
                 *sums.entry((&lease.person, host, detail)).or_default() += sum;
             }

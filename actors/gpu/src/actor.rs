@@ -95,9 +95,9 @@ impl Actor for LedgerActor {
     ) -> Result<(), ActorProcessingErr> {
         state.withdraw_gone(&myself);
         match message {
-            message::Ledger::Lease { request, reply } => {
+            message::Ledger::Lease { request, among, reply } => {
                 let ticket = state.owe(Port::Lease(reply));
-                state.step(&myself, Event::Request { ticket, request });
+                state.step(&myself, Event::Request { ticket, request, among });
             }
             message::Ledger::Renew { lease, reply } => {
                 let ticket = state.owe(Port::Renew(reply));

@@ -1,5 +1,6 @@
 //! The answer to a request for devices, for a caller that may stop waiting at any moment.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ractor::{ActorRef, concurrency};
@@ -15,11 +16,15 @@ pub(crate) struct Awaited {
 }
 
 impl Awaited {
-    pub(crate) fn ask(ledger: ActorRef<Ledger>, request: LeaseRequest) -> Result<Self, Error> {
+    pub(crate) fn ask(
+        ledger: ActorRef<Ledger>,
+        request: LeaseRequest,
+        among: Option<BTreeSet<u32>>,
+    ) -> Result<Self, Error> {
         let (reply, answer) = concurrency::oneshot();
         let reply = reply.into();
         ledger
-            .cast(Ledger::Lease { request, reply })
+            .cast(Ledger::Lease { request, among, reply })
             .map_err(|_| Error::Silent)?;
         Ok(Self { answer, ledger })
     }

@@ -1,12 +1,14 @@
 //! The actor of one device: the only place that waits for its driver.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nbos_supervision::{SupervisorHandle, until_next};
+use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::task::JoinHandle;
 
+use crate::activity::Activity;
 use crate::actor::LEDGER;
 use crate::hardware::{Hardware, Look, Occupancy};
 use crate::{Error, Health, message};
@@ -24,12 +26,14 @@ pub(crate) struct GpuDevice;
 #[derive(Clone)]
 pub(crate) struct Arguments {
     pub(crate) hardware: Arc<Hardware>,
+    pub(crate) activity: Arc<Mutex<Activity>>,
     /// Finds the ledger, which may restart on its own.
     pub(crate) supervisor: SupervisorHandle,
 }
 
 pub(crate) struct State {
     hardware: Arc<Hardware>,
+    activity: Arc<Mutex<Activity>>,
     supervisor: SupervisorHandle,
     /// A look the driver has not answered; no second one is started behind it, so a dead card costs one thread.
     stuck: Option<JoinHandle<Result<Look, Error>>>,
@@ -41,10 +45,15 @@ impl Actor for GpuDevice {
     type Arguments = Arguments;
 
     async fn pre_start(&self, myself: ActorRef<Self::Msg>, args: Arguments) -> Result<State, ActorProcessingErr> {
-        let Arguments { hardware, supervisor } = args;
+        let Arguments {
+            hardware,
+            activity,
+            supervisor,
+        } = args;
         myself.send_after(until_next(CHECK_EVERY), || message::Device::Check);
         Ok(State {
             hardware,
+            activity,
             supervisor,
             stuck: None,
         })
@@ -94,7 +103,10 @@ impl State {
     async fn look(&mut self) -> Result<Look, Error> {
         let look = self.ask_driver().await;
         let health = match &look {
-            Ok(_) => Health::Healthy,
+            Ok(look) => {
+                self.activity.lock().note(look, Instant::now());
+                Health::Healthy
+            }
             Err(error) => Health::Failed {
                 why: match error {
                     Error::Device { reason, .. } => reason.clone(),

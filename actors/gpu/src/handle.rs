@@ -1,24 +1,27 @@
 //! How others use the host's GPUs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use nbos_protocol::GpuKind;
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
+use parking_lot::Mutex;
 use ractor::rpc::CallResult;
 use ractor::{Actor, ActorRef, RpcReplyPort};
 use tokio::sync::watch;
 
+use crate::activity::Activity;
 use crate::actor::{Arguments, LEDGER, LedgerActor, device_name};
 use crate::awaited::Awaited;
 use crate::device::{self, GpuDevice};
 use crate::hardware::{self, Hardware, Look};
 use crate::ledger::{Bounds, Installed, Wanted};
 use crate::{
-    Error, Fault, GpuInfo, GpuOptions, Lease, LeaseId, LeaseInfo, LeaseRequest, Line, Options, Place, Release, message,
-    nvml, process,
+    Device, Error, Fault, GpuInfo, GpuOptions, Lease, LeaseId, LeaseInfo, LeaseRequest, Line, Options, Place, Release,
+    message, nvml, process,
 };
 
 /// Longest wait for the ledger itself. It answers in microseconds; a restart with back-off takes about this long.
@@ -32,6 +35,7 @@ const LOOK_DEADLINE: Duration = Duration::from_millis(300);
 pub struct Gpus {
     supervisor: SupervisorHandle,
     hardware: Arc<[Arc<Hardware>]>,
+    activity: Arc<BTreeMap<u32, Arc<Mutex<Activity>>>>,
     release: Release,
     /// Bytes that a session's process may keep on a device for as long as it lives.
     context: u64,
@@ -94,13 +98,15 @@ impl Gpus {
         let (found, release) = found.expect("invariant: discovery does not panic")?;
         let hardware: Arc<[Arc<Hardware>]> = found.into_iter().map(Arc::new).collect();
 
+        let mut activity = BTreeMap::new();
         for hardware in hardware.iter().map(Arc::clone) {
-            let name = device_name(hardware.about().device.index);
+            let index = hardware.about().device.index;
             let arguments = device::Arguments {
                 hardware,
+                activity: Arc::clone(activity.entry(index).or_default()),
                 supervisor: supervisor.clone(),
             };
-            supervisor.add(device(name, arguments)).await?;
+            supervisor.add(device(device_name(index), arguments)).await?;
         }
 
         let installed = |it: &Arc<Hardware>| Installed {
@@ -114,6 +120,7 @@ impl Gpus {
         let gpus = Self {
             supervisor: supervisor.clone(),
             hardware,
+            activity: Arc::new(activity),
             release,
             context,
             wanted,
@@ -134,8 +141,35 @@ impl Gpus {
     /// # Errors
     /// [`Error::Refused`] with the reason, [`Error::Silent`].
     pub async fn lease(&self, request: LeaseRequest) -> Result<Lease, Error> {
+        self.lease_among(request, None).await
+    }
+
+    /// As [`Self::lease`]; with `among`, only devices of these indices will do.
+    ///
+    /// # Errors
+    /// As [`Self::lease`].
+    pub async fn lease_among(&self, request: LeaseRequest, among: Option<BTreeSet<u32>>) -> Result<Lease, Error> {
         let within = request.within.saturating_add(ASK_DEADLINE);
-        Awaited::ask(self.child(LEDGER)?, request)?.wait(within).await
+        Awaited::ask(self.child(LEDGER)?, request, among)?.wait(within).await
+    }
+
+    /// The devices of a kind, by index.
+    pub fn of_kind(&self, kind: &GpuKind) -> BTreeSet<u32> {
+        let about = self.hardware.iter().map(|it| it.about());
+        let admitted = about.filter(|it| kind.admits(&it.name, it.memory_total));
+        admitted.map(|it| it.device.index).collect()
+    }
+
+    /// Whether a device has done no work since then. Devices are looked at every two seconds, so a shorter time may give false.
+    pub fn has_rested_since(&self, device: &Device, since: Instant) -> bool {
+        let activity = self.activity.get(&device.index);
+        activity.is_some_and(|activity| activity.lock().has_rested_since(since))
+    }
+
+    /// The uuids of the devices that are not simulated.
+    pub fn real_uuids(&self) -> impl Iterator<Item = &str> {
+        let devices = self.hardware.iter().map(|it| &it.about().device);
+        devices.filter(|it| it.path.is_none()).map(|it| it.uuid.as_str())
     }
 
     /// Gives a lease another term and tells the new deadline.

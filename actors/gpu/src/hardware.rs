@@ -3,6 +3,7 @@
 //! What is here outlives the actor that drives it, as a card outlives its driver.
 
 use std::path::Path;
+use std::time::Duration;
 
 use crate::fault::Fault;
 use crate::{Device, Error, GpuOptions, GpuProcess, LeaseId, nvml, simulated};
@@ -56,6 +57,16 @@ pub(crate) fn discover(
         }
         GpuOptions::Nvml => Ok(nvml::discover(residue)?.into_iter().map(Hardware::Nvml).collect()),
     }
+}
+
+/// The product name of each NVIDIA GPU that a node of this machine could lend; none without a driver. Blocks while the driver starts.
+pub fn models_of_machine() -> Vec<String> {
+    let residue = nvml::Residue {
+        context: 0,
+        ends_within: Duration::ZERO,
+    };
+    let found = nvml::discover(residue).unwrap_or_default();
+    found.iter().map(|gpu| gpu.about().name.clone()).collect()
 }
 
 impl Hardware {

@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::model;
-use crate::{DeviceState, Health, Lease, LeaseId, LeaseRequest, Place, Refusal, Terms, Vacated};
+use crate::{DeviceState, Health, LeaseId, Place, Refusal, Vacated};
 
 mod event;
+mod grant;
 mod line;
 mod pick;
 mod slot;
@@ -24,7 +25,6 @@ mod tests;
 pub(crate) use event::{Action, Event, HeldView, Ticket, View, Why};
 pub(crate) use line::Bounds;
 use line::{Line, Waiting};
-use pick::{Pick, pick};
 pub(crate) use slot::Installed;
 use slot::{Slot, SlotState};
 
@@ -118,7 +118,19 @@ impl GpuLedger {
         let mut actions = Vec::new();
         self.expire(now, &mut actions);
         match event {
-            Event::Request { ticket, request } => self.request(now, ticket, request, &mut actions),
+            Event::Request { ticket, request, among } => {
+                let until = now + request.within.clamp(self.least_wait(), MAX_WAIT);
+                self.request(
+                    now,
+                    Waiting {
+                        ticket,
+                        request,
+                        among,
+                        until,
+                    },
+                    &mut actions,
+                );
+            }
             Event::Withdraw { ticket } => drop(self.line.take_out(|it| it.ticket == ticket)),
             Event::Renew { ticket, lease } => actions.push(self.renew(now, ticket, lease)),
             Event::Release { ticket, lease, stays } => {
@@ -212,15 +224,15 @@ impl GpuLedger {
 
     /// Where a holder's request stands, if one waits.
     pub(crate) fn place(&self, holder: &str) -> Option<Place> {
-        let (position, request) = self.line.place(holder)?;
+        let (position, waiting) = self.line.place(holder)?;
         let count = |states: &[DeviceState]| {
-            let suits = |slot: &&Slot| slot.installed.memory >= request.memory && states.contains(&slot.device_state());
+            let suits = |slot: &&Slot| waiting.suits(slot) && states.contains(&slot.device_state());
             small(self.slots.values().filter(suits).count())
         };
         Some(Place {
             position: small(position),
             waiting: small(self.line.len()),
-            wanted: request.count,
+            wanted: waiting.request.count,
             free: count(&[DeviceState::Free]),
             lent: count(&[DeviceState::Leased]),
             clearing: count(&[DeviceState::Clearing]),
@@ -242,9 +254,9 @@ impl GpuLedger {
         self.refuse_waiting(actions, |it| it.until < now, no_room);
     }
 
-    fn request(&mut self, now: Instant, ticket: Ticket, request: LeaseRequest, actions: &mut Vec<Action>) {
-        let suit = self.slots.values().filter(|it| it.installed.memory >= request.memory);
-        let installed = small(suit.count());
+    fn request(&mut self, now: Instant, waiting: Waiting, actions: &mut Vec<Action>) {
+        let (ticket, request) = (waiting.ticket, &waiting.request);
+        let installed = small(self.slots.values().filter(|slot| waiting.suits(slot)).count());
         if request.count == 0 || request.count > installed {
             let refusal = Refusal::Impossible {
                 asked: request.count,
@@ -256,7 +268,7 @@ impl GpuLedger {
         match self.newest_epoch(&request.holder) {
             Some(newest) if newest > request.epoch => {
                 let refusal = Refusal::StaleEpoch {
-                    holder: request.holder,
+                    holder: request.holder.clone(),
                     epoch: request.epoch,
                     newest,
                 };
@@ -265,16 +277,18 @@ impl GpuLedger {
             Some(older) if older < request.epoch => self.supersede(now, &request.holder, request.epoch, actions),
             Some(_) | None => {}
         }
-        // What another holder has left on a device is gone in milliseconds, which is "at once" too.
-        let kept = |slot: &Slot| matches!(slot.state, SlotState::Kept { .. });
-        let least = if self.slots.values().any(kept) {
+        if let Err((ticket, refusal)) = self.line.join(waiting) {
+            actions.push(Action::Refused(ticket, refusal));
+        }
+    }
+
+    /// What another holder has left on a device is gone in milliseconds, which is "at once" too.
+    fn least_wait(&self) -> Duration {
+        let is_kept = |slot: &Slot| matches!(slot.state, SlotState::Kept { .. });
+        if self.slots.values().any(is_kept) {
             VACATE_WITHIN
         } else {
             Duration::ZERO
-        };
-        let until = now + request.within.clamp(least, MAX_WAIT);
-        if let Err((ticket, refusal)) = self.line.join(Waiting { ticket, request, until }) {
-            actions.push(Action::Refused(ticket, refusal));
         }
     }
 
@@ -464,56 +478,6 @@ impl GpuLedger {
                 *reported = true;
                 actions.push(Action::Quarantined { device });
             }
-        }
-    }
-
-    /// Serves the line from its head until a request must wait.
-    fn grant(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        while let Some(head) = self.line.head() {
-            let devices = match pick(&self.slots, &head.request, now, head.until) {
-                Pick::Now(devices) => devices,
-                Pick::Later { vacate } => {
-                    for index in &vacate {
-                        let slot = self.slots.get_mut(index).expect("invariant: picked from the slots");
-                        slot.clear_for_others(now);
-                    }
-                    // The first look finds a device clear whose last holder is gone.
-                    return self.look_again(now, actions);
-                }
-            };
-            let Waiting { ticket, request, .. } = self.line.serve_head().expect("invariant: just seen");
-            self.last_lease = LeaseId(self.last_lease.0 + 1);
-            let id = self.last_lease;
-            let deadline = now
-                + match request.terms {
-                    Terms::Firm => LEASE_TERM,
-                    Terms::Conditional => CONDITIONAL_TERM,
-                };
-            let mut granted = Vec::new();
-            for &index in &devices {
-                let slot = self.slots.get_mut(&index).expect("invariant: picked from the slots");
-                slot.state = SlotState::Leased(id);
-                granted.push(slot.installed.device.clone());
-            }
-            let LeaseRequest { holder, epoch, .. } = request;
-            self.leases.insert(
-                id,
-                Held {
-                    holder,
-                    epoch,
-                    devices,
-                    since: now,
-                    deadline,
-                },
-            );
-            actions.push(Action::Granted(
-                ticket,
-                Lease {
-                    id,
-                    devices: granted,
-                    deadline,
-                },
-            ));
         }
     }
 

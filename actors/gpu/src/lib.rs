@@ -8,8 +8,10 @@
 
 pub mod checkpoint;
 
+mod activity;
 mod actor;
 mod awaited;
+mod claim;
 mod device;
 mod error;
 mod fault;
@@ -28,9 +30,11 @@ mod release;
 mod simulated;
 mod xid;
 
+pub use claim::{Claim, lent_twice};
 pub use error::{Error, Refusal};
 pub use fault::Fault;
 pub use handle::Gpus;
+pub use hardware::models_of_machine;
 pub use lease::{Device, Lease, LeaseId, LeaseRequest, Terms};
 pub use line_info::{Line, Place};
 pub use nbos_protocol::{DeviceState, GpuInfo, GpuProcess, Health, LeaseInfo, Vacated};

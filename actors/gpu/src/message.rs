@@ -1,5 +1,7 @@
 //! What the actors of this crate tell each other.
 
+use std::collections::BTreeSet;
+
 use ractor::RpcReplyPort;
 
 use crate::hardware::Look;
@@ -11,6 +13,7 @@ use crate::{Error, Health, Lease, LeaseId, LeaseRequest, Line, Place, Refusal};
 pub(crate) enum Ledger {
     Lease {
         request: LeaseRequest,
+        among: Option<BTreeSet<u32>>,
         reply: RpcReplyPort<Result<Lease, Refusal>>,
     },
     Renew {

@@ -57,7 +57,11 @@ impl Ledger {
 
     pub fn request(&mut self, ticket: u64, request: LeaseRequest) -> Vec<Answer> {
         let ticket = Ticket(ticket);
-        self.step(Event::Request { ticket, request })
+        self.step(Event::Request {
+            ticket,
+            request,
+            among: None,
+        })
     }
 
     /// Its caller no longer waits.

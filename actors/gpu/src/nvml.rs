@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use nvml_wrapper::Nvml;
+use nvml_wrapper::enum_wrappers::device::ComputeMode;
 use nvml_wrapper::enums::device::UsedGpuMemory;
 use nvml_wrapper::error::NvmlError;
 use parking_lot::Mutex;
@@ -107,7 +108,14 @@ impl Gpu {
             let reason = "it was divided into instances (MIG): restart the node to lend them";
             return Err(failed(reason.to_owned()));
         }
-        self.read(&device).map_err(|error| failed(error.to_string()))
+        // An admin can change the mode at any time, and a slice has none.
+        let mode = device.compute_mode().unwrap_or(ComputeMode::Default);
+        if mode == ComputeMode::Prohibited {
+            return Err(failed(
+                "its compute mode is PROHIBITED: `nvidia-smi -c DEFAULT` lets CUDA use it".to_owned(),
+            ));
+        }
+        self.read(&device, mode).map_err(|error| failed(error.to_string()))
     }
 
     /// The device as the library knows it now.
@@ -134,7 +142,7 @@ impl Gpu {
         )
     }
 
-    fn read(&self, device: &nvml_wrapper::Device<'_>) -> Result<Look, NvmlError> {
+    fn read(&self, device: &nvml_wrapper::Device<'_>, mode: ComputeMode) -> Result<Look, NvmlError> {
         let used = where_supported(device.memory_info())?.map(|it| it.used);
         let listed = where_supported(device.running_compute_processes())?.unwrap_or_default();
         let mut processes: Vec<GpuProcess> = listed
@@ -150,11 +158,18 @@ impl Gpu {
         processes.sort_unstable();
         let since_release = self.released.lock().map(|(_, at)| at.elapsed());
         let own = used.filter(|_| !self.shares_memory);
+        // In this mode a device has one context, so one that stays keeps the next holder out. An MPS server shares its context with all.
+        let is_exclusive = mode == ComputeMode::ExclusiveProcess && !processes.iter().any(|it| is_mps_server(it.pid));
+        let context = if is_exclusive { 0 } else { self.residue.context };
+        let residue = Residue {
+            context,
+            ..self.residue
+        };
         Ok(Look {
             memory_used: used.unwrap_or_else(|| processes.iter().filter_map(|it| it.memory).sum()),
             // Not every product measures it, and none does for slices.
             utilisation: device.utilization_rates().ok().map(|it| it.gpu),
-            occupancy: self.residue.judge(own, &processes, self.memory_idle, since_release),
+            occupancy: residue.judge(own, &processes, self.memory_idle, since_release),
             processes,
         })
     }
@@ -184,6 +199,11 @@ fn search<'a>(
 /// Whether a GPU is in MIG mode: then CUDA uses its instances only.
 fn is_divided(gpu: &nvml_wrapper::Device<'_>) -> bool {
     gpu.mig_mode().is_ok_and(|mode| mode.current == 1)
+}
+
+/// Linux cuts the name `nvidia-cuda-mps-server` to 15 characters.
+fn is_mps_server(pid: u32) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with("nvidia-cuda-mps"))
 }
 
 /// None for what this product or this machine does not measure.

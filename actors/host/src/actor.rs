@@ -129,6 +129,7 @@ impl Actor for Host {
                 arguments.services.mesh.local().clone(),
                 arguments.control.clone(),
                 arguments.replicas.clone(),
+                arguments.services.gpus.clone(),
             )),
         ];
         if arguments.services.options.is_isolated() {

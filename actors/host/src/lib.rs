@@ -4,6 +4,7 @@
 //! not what to do, so that a lost order does not exist. The node actor, on every node, answers for the supervision tree.
 
 mod actor;
+mod contexts;
 mod garbage;
 mod holders;
 mod limits;
@@ -11,6 +12,7 @@ mod load;
 mod memory;
 mod node;
 mod plan;
+mod rivals;
 mod stand_in;
 mod trespass;
 
@@ -18,3 +20,4 @@ pub use actor::{Arguments, Host};
 pub use holders::holders;
 pub use limits::kernel_limits;
 pub use node::NodeActor;
+pub use rivals::find_rival;

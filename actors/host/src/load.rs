@@ -6,7 +6,7 @@ use std::time::Duration;
 use nbos_gpu::memory::Memory;
 use nbos_gpu::{DeviceState, GpuInfo, Gpus, Line};
 use nbos_protocol::KernelId;
-use nbos_scheduler::{ControlHandle, HostLoad};
+use nbos_scheduler::{ControlHandle, GpuModel, HostLoad};
 
 /// A decision that is a second old is checked by the ledger anyway.
 const EVERY: Duration = Duration::from_secs(1);
@@ -48,6 +48,11 @@ fn load(devices: &[GpuInfo], line: Line, memory: Memory) -> HostLoad {
         waiting: line.requests,
         waiting_gpus: line.devices,
         cells: cells(devices),
+        models: devices
+            .iter()
+            .filter(|device| device.state != DeviceState::Failed)
+            .map(GpuModel::from)
+            .collect(),
     }
 }
 

@@ -1,16 +1,20 @@
 //! The host ends Python processes of idle sessions before it runs out of memory: their state is in the log, and the next request
-//! for such a session starts a process that has it. Without this the kernel would kill a process of its own choice.
+//! for such a session starts a process that has it. Without this the kernel would kill a process of its own choice. The same is done
+//! where their CUDA contexts take too much of a GPU.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join_all;
+use nbos_gpu::Gpus;
 use nbos_gpu::memory::Memory;
 use nbos_kernel::ReplicaHandle;
 use nbos_mesh::NodeName;
 use nbos_protocol::{KernelId, ReplicaInfo};
 use nbos_scheduler::{ControlHandle, KernelRecord};
 use nbos_supervision::SupervisorHandle;
+
+use crate::contexts::{self, Idle};
 
 /// How often to look. A process that reads a large file takes some gigabytes in this time.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -38,12 +42,18 @@ fn choose(now: SystemTime, idle: impl Iterator<Item = (SystemTime, KernelId)>) -
         .map(|(_, kernel)| kernel)
 }
 
-/// Looks at the host's memory now and then, and has one process end whenever there is too little.
-pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: SupervisorHandle) {
+/// Looks at the host's memory and at its real GPUs now and then, and has processes end whenever there is too little.
+pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: SupervisorHandle, gpus: Gpus) {
+    let has_real_gpus = gpus.real_uuids().next().is_some();
     loop {
         tokio::time::sleep(nbos_supervision::until_next(LOOK_EVERY)).await;
         let memory = Memory::of_host();
-        if !is_short(memory) {
+        let mut crowded = match has_real_gpus {
+            true => gpus.inventory().await.unwrap_or_default(),
+            false => Vec::new(),
+        };
+        crowded.retain(|gpu| contexts::is_crowded(gpu, gpus.context()));
+        if !is_short(memory) && crowded.is_empty() {
             continue;
         }
         let view = control.view();
@@ -55,25 +65,45 @@ pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: Supe
             .filter_map(|kernel| Some((kernel.id, replicas.child(&kernel.id.to_string())?.into())))
             .collect();
         let asked = here.values().map(|replica| replica.info(INFO_WITHIN));
-        let idle = join_all(asked).await.into_iter().flatten().filter_map(can_end);
-        if let Some(kernel) = choose(SystemTime::now(), idle) {
+        let infos: Vec<ReplicaInfo> = join_all(asked).await.into_iter().flatten().collect();
+        let idle: Vec<Idle> = infos.iter().filter_map(can_end).collect();
+        let mut ending = Vec::new();
+        let oldest = choose(SystemTime::now(), idle.iter().map(|idle| (idle.since, idle.kernel)));
+        if let Some(kernel) = oldest.filter(|_| is_short(memory)) {
             let available = memory.available >> 20;
             tracing::warn!(%kernel, available_mib = available, "memory is short, the python process of an idle session ends");
-            if let Some(replica) = here.get(&kernel) {
-                replica.unload();
+            ending.push(kernel);
+        }
+        for gpu in &crowded {
+            let holder = gpu.lease.as_ref().map(|lease| &lease.holder).or(gpu.kept_by.as_ref());
+            let holder = holder.and_then(|holder| KernelId::parse(holder));
+            let holder = infos
+                .iter()
+                .find(|info| Some(info.kernel) == holder)
+                .and_then(|info| info.pid);
+            for kernel in contexts::surplus(gpu, gpus.context(), holder, &idle) {
+                tracing::info!(%kernel, gpu = gpu.index, "a gpu has too many contexts, the python process of an idle session ends");
+                ending.push(kernel);
             }
         }
+        ending
+            .iter()
+            .filter_map(|kernel| here.get(kernel))
+            .for_each(ReplicaHandle::unload);
     }
 }
 
 /// Since when the replica has a process that could end.
-fn can_end(info: ReplicaInfo) -> Option<(SystemTime, KernelId)> {
+fn can_end(info: &ReplicaInfo) -> Option<Idle> {
     let has_pins = info
         .pinned
         .iter()
         .any(|pinned| pinned.home == info.host.as_str() && !pinned.is_file());
-    let since = info.idle_since_us.filter(|_| info.pid.is_some() && !has_pins)?;
-    Some((UNIX_EPOCH + Duration::from_micros(since), info.kernel))
+    Some(Idle {
+        since: UNIX_EPOCH + Duration::from_micros(info.idle_since_us.filter(|_| !has_pins)?),
+        kernel: info.kernel,
+        pid: info.pid?,
+    })
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ pub mod lineage;
 mod links;
 mod protocol;
 mod sys;
+pub mod uvm;
 
 pub use cgroup::{Cgroup, is_isolated, user_of};
 pub use client::{Helper, Job, JobHandle};

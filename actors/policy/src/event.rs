@@ -34,6 +34,17 @@ pub struct Need {
     pub memory: u64,
 }
 
+impl Need {
+    /// The need of a replica that only stands by: its cells run on another host.
+    pub(crate) fn of_standby(self) -> Self {
+        Self {
+            gpus: 0,
+            vram: 0,
+            ..self
+        }
+    }
+}
+
 /// The capacity of a host. Bytes that are not known yet are 0 and limit nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {

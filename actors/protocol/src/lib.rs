@@ -22,6 +22,7 @@ pub mod time;
 mod tree;
 pub mod usage;
 pub mod users;
+mod wish;
 
 pub use code::Code;
 pub use environment::{EnvironmentInfo, EnvironmentSpec, EnvironmentState, NAME_MAX, is_name, is_python_version};
@@ -42,3 +43,4 @@ pub use replica::{
 pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
 pub use spec::KernelSpec;
 pub use tree::{Status, TreeNode};
+pub use wish::{GpuKind, GpuWish};

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Epoch, JupyterMessage, KernelId, NodeName, Origin};
+use crate::{Epoch, GpuKind, JupyterMessage, KernelId, NodeName, Origin};
 
 /// Mesh path at which control nodes hear of cells without room.
 pub const RELOCATE_PATH: &str = "relocate";
@@ -21,18 +21,23 @@ pub struct GpuReservation {
     pub election: ElectionId,
     pub msg_id: String,
     pub gpus: u32,
+    pub kind: GpuKind,
     /// How long to stand in the host's line for them.
     pub within_us: u64,
 }
 
 /// Cast by an executor to every control node: a cell stands in the lines of all of its kernel's hosts and none has room. The leader that
 /// schedules may move a replica to a host that has; the cell's election asks that host as soon as the replica there is a member.
+///
+/// As a call it moves nothing. It asks whether any host has such GPUs, and the answer is a `Result<(), Refusal>`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relocate {
     pub kernel: KernelId,
     pub gpus: u32,
     /// Bytes of memory that each of them must have.
     pub vram: u64,
+    /// Their model, if the cell names one.
+    pub model: Option<String>,
     /// How long the cell has stood in line.
     pub waited_us: u64,
 }

@@ -32,6 +32,12 @@ impl KernelSpec {
     pub const GROUPS: &str = "NBOS_GROUPS";
     pub const HOME: &str = "NBOS_HOME";
     pub const MEMORY_LIMIT: &str = "NBOS_MEMORY_LIMIT";
+    pub const KERNELSPEC: &str = "NBOS_KERNELSPEC";
+
+    /// The kernelspec that the client chose. Several of them share the Python that `name` names, and differ in their GPUs.
+    pub fn kernelspec(&self) -> &str {
+        self.env.get(Self::KERNELSPEC).unwrap_or(&self.name)
+    }
 
     /// The user who created the kernel, as a gateway has proven it.
     pub fn owner(&self) -> &str {

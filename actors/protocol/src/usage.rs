@@ -16,7 +16,7 @@ pub struct NamedToken {
     pub token: Option<String>,
 }
 
-/// `GET /api/cluster/usage`
+/// `GET /api/cluster/usage`, without the time in use that [`MeasuredUsage`] has.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Usage {
     pub by: String,
@@ -33,6 +33,27 @@ pub struct UsageRow {
     pub gpu_seconds: f64,
     pub waited_seconds: f64,
     pub cost: f64,
+}
+
+/// The whole answer of `GET /api/cluster/usage`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MeasuredUsage {
+    pub by: String,
+    pub since: String,
+    pub until: String,
+    pub currency: String,
+    pub rows: Vec<MeasuredRow>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MeasuredRow {
+    #[serde(flatten)]
+    pub held: UsageRow,
+    /// The part of `gpu_seconds` in which the GPUs worked. GPUs that do not measure their work count as in use.
+    #[serde(default)]
+    pub in_use_seconds: f64,
 }
 
 /// A row of `GET /api/cluster/usage/records`: a lease that has ended. Times are Unix seconds.

@@ -75,7 +75,22 @@ pub(crate) fn choose(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) 
             message: format!("a replica of kernel {} is moving already", kernel.id),
         });
     }
-    Ok((replica(cluster, kernel, wish)?, target(cluster, kernel, wish)?))
+    let replica = replica(cluster, kernel, wish)?;
+    let target = target(cluster, kernel, wish).or_else(|refusal| {
+        // A standby needs no GPUs as long as another replica's host has them.
+        let mut others = kernel.replicas.iter().filter(|other| other.replica != replica);
+        let is_served = others.any(|other| lacks_gpus(cluster, wish.need, &other.host).is_none());
+        if wish.when == When::Now || !is_served {
+            return Err(refusal);
+        }
+        let need = Need {
+            gpus: 0,
+            vram: 0,
+            ..wish.need
+        };
+        target(cluster, kernel, &Wish { need, ..wish.clone() })
+    })?;
+    Ok((replica, target))
 }
 
 fn replica(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<u64, Refusal> {
@@ -158,9 +173,6 @@ fn objection(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish, host: &N
     if record.duty == Duty::Draining {
         return Some("is being drained".to_owned());
     }
-    if record.gpus < gpus {
-        return Some(format!("has {} GPUs of {gpus}", record.gpus));
-    }
     let load = cluster.loads.get(host);
     if wish.when == When::Now {
         let (free, available) = load.map_or((0, 0), |load| (load.free, load.memory_available));
@@ -175,12 +187,20 @@ fn objection(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish, host: &N
             return Some(format!("has {available} free bytes of memory of {memory}"));
         }
     }
-    let load = load?;
-    let large = load.vrams.of(vram);
-    if vram > 0 && large < gpus {
-        return Some(format!("has {large} GPUs of {gpus} with {vram} bytes of memory"));
+    lacks_gpus(cluster, wish.need, host).or_else(|| {
+        let total = load?.memory;
+        (total < memory).then(|| format!("has {total} bytes of memory of {memory}"))
+    })
+}
+
+/// Why a host cannot run the cells of a kernel, whatever its GPUs do now.
+fn lacks_gpus(cluster: &Cluster<'_>, Need { gpus, vram, .. }: Need, host: &NodeName) -> Option<String> {
+    let installed = cluster.state.hosts.get(host).map_or(0, |record| record.gpus);
+    if installed < gpus {
+        return Some(format!("has {installed} GPUs of {gpus}"));
     }
-    (load.memory < memory).then(|| format!("has {} bytes of memory of {memory}", load.memory))
+    let large = cluster.loads.get(host)?.vrams.of(vram);
+    (vram > 0 && large < gpus).then(|| format!("has {large} GPUs of {gpus} with {vram} bytes of memory"))
 }
 
 #[cfg(test)]

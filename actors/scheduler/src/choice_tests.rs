@@ -1,6 +1,7 @@
-use nbos_protocol::{Code, KernelId, KernelSpec};
+use nbos_protocol::{Code, GpuKind, GpuWish, KernelId, KernelSpec};
 
 use super::*;
+use crate::load::GpuModel;
 use crate::moves::{Step, Why};
 use crate::state::Command;
 
@@ -164,6 +165,13 @@ fn a_host_without_what_is_needed_is_never_chosen() {
     });
     assert_eq!(scene.choose(Wish::default()).expect("room").1, host(5));
     scene.load(5).vrams = [7, 7].into_iter().collect();
+    assert_eq!(
+        scene.choose(Wish::default()).expect("a standby needs no GPU").1,
+        host(5)
+    );
+    // The replica that moves is now the only one whose host can run the cells.
+    scene.load(2).vrams = [7].into_iter().collect();
+    scene.load(3).vrams = [7].into_iter().collect();
     let refusal = scene.choose(Wish::default()).expect_err("too small");
     assert!(
         refusal
@@ -233,4 +241,48 @@ fn what_is_asked_for_by_name_is_taken_or_refused() {
         });
     }
     assert_eq!(scene.choose(wish(Some(4), None)), Ok((4, host(1))), "there and back");
+}
+
+#[test]
+fn a_cell_that_names_a_model_is_sent_to_it_or_told_what_there_is() {
+    let mut scene = Scene::new();
+    let gpu = |name: &str, gigabytes: u64, is_free| GpuModel {
+        name: name.to_owned(),
+        memory: gigabytes * 1_000_000_000,
+        is_free,
+    };
+    for number in 1..=3 {
+        scene.load(number).models = vec![gpu("Tesla T4", 16, number == 3); 2];
+    }
+    scene.load(4).models = vec![gpu("NVIDIA A100", 80, false), gpu("Tesla T4", 16, true)];
+    scene.load(5).models = vec![gpu("NVIDIA A100", 40, true)];
+    let cluster = Cluster {
+        state: &scene.state,
+        loads: &scene.loads,
+        up: &scene.up,
+    };
+    let kernel = scene.state.kernels.values().next().expect("a kernel");
+    let wish = |count, gigabytes: u64, model: &str| {
+        GpuWish::new(count, GpuKind::new(gigabytes * 1_000_000_000, Some(model.to_owned())))
+    };
+    assert_eq!(
+        cluster.host_for(kernel, &wish(1, 0, "A100")),
+        Some(host(5)),
+        "it is free there"
+    );
+    assert_eq!(
+        cluster.host_for(kernel, &wish(1, 80, "A100")),
+        Some(host(4)),
+        "it has to wait there"
+    );
+    assert_eq!(cluster.host_for(kernel, &wish(1, 0, "T4")), None, "h3 has a replica");
+    assert_eq!(cluster.supplies(&wish(1, 80, "A100")), Ok(()));
+    assert_eq!(
+        cluster
+            .supplies(&wish(2, 0, "A100"))
+            .expect_err("one on each")
+            .to_string(),
+        "NB0701: no host has 2 GPUs of the model A100; a host has at most 1 × NVIDIA A100 (40 GB), or 1 × NVIDIA A100 (80 GB), or \
+         2 × Tesla T4 (16 GB)"
+    );
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use nbos_mesh::NodeName;
 use nbos_policy::Vrams;
-use nbos_protocol::KernelId;
+use nbos_protocol::{DeviceState, GpuInfo, KernelId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,28 @@ pub struct HostLoad {
     pub memory_available: u64,
     /// Kernels whose cells hold GPUs here, and how many.
     pub cells: Vec<(KernelId, u32)>,
+    /// Each GPU that has not failed.
+    pub models: Vec<GpuModel>,
+}
+
+/// A GPU, for cells that choose among unlike ones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GpuModel {
+    pub name: String,
+    /// Bytes.
+    pub memory: u64,
+    pub is_free: bool,
+}
+
+impl From<&GpuInfo> for GpuModel {
+    fn from(gpu: &GpuInfo) -> Self {
+        Self {
+            name: gpu.name.clone(),
+            memory: gpu.memory_total,
+            is_free: gpu.state == DeviceState::Free,
+        }
+    }
 }
 
 /// The newest load of every host, as a control node has heard it. A cheap clone.

@@ -1,5 +1,6 @@
 //! What the ledger hears and what it wants done.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use crate::{DeviceState, Health, Vacated};
@@ -18,6 +19,8 @@ pub(crate) enum Event {
         ticket: Ticket,
         /// What is asked.
         request: LeaseRequest,
+        /// The only devices that will do; none where all do that have the memory.
+        among: Option<BTreeSet<u32>>,
     },
     /// The caller of a request no longer waits.
     Withdraw {

@@ -2,12 +2,13 @@
 //!
 //! Next is the user who was served least recently; ties go to the earlier request. A user who has become next stays next until
 //! served or gone, and no other user is served meanwhile: a large request collects its devices, it is not overtaken by small
-//! ones.
+//! ones. Only devices that it cannot use go to those behind it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
 use super::event::Ticket;
+use super::slot::Slot;
 use crate::{LeaseRequest, Refusal};
 
 /// Users whose last turn is remembered while they do not wait. A host's replicas belong to some tens of users; one that
@@ -27,7 +28,16 @@ pub(crate) struct Bounds {
 pub(crate) struct Waiting {
     pub(crate) ticket: Ticket,
     pub(crate) request: LeaseRequest,
+    pub(crate) among: Option<BTreeSet<u32>>,
     pub(crate) until: Instant,
+}
+
+impl Waiting {
+    /// Whether the request can use a device, whatever that device does now.
+    pub(super) fn suits(&self, slot: &Slot) -> bool {
+        let is_among = |among: &BTreeSet<u32>| among.contains(&slot.installed.device.index);
+        slot.installed.memory >= self.request.memory && self.among.as_ref().is_none_or(is_among)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -127,7 +137,7 @@ impl Line {
     }
 
     /// A holder's first request and how many are served up to it, itself included, if no request joins or leaves.
-    pub(crate) fn place(&self, holder: &str) -> Option<(usize, &LeaseRequest)> {
+    pub(crate) fn place(&self, holder: &str) -> Option<(usize, &Waiting)> {
         let mut turns: BTreeMap<&str, (u64, VecDeque<&Waiting>)> = self
             .queues
             .iter()
@@ -144,7 +154,7 @@ impl Line {
             let (last, queue) = turns.get_mut(user.as_str())?;
             let served = queue.pop_front()?;
             if served.request.holder == holder {
-                return Some((position, &served.request));
+                return Some((position, served));
             }
             turn += 1;
             *last = turn;
@@ -205,6 +215,7 @@ mod tests {
                 within: Duration::from_secs(1),
                 terms: Terms::Firm,
             },
+            among: None,
             until: Instant::now(),
         }
     }

@@ -1,10 +1,10 @@
 //! Which devices a request gets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::{Slot, SlotState};
-use crate::{Health, LeaseRequest};
+use super::{Slot, SlotState, Waiting};
+use crate::Health;
 
 /// A device that is being cleared is worth this wait. A holder takes its copies away in milliseconds, and a process that ends has let go of
 /// its devices some hundred milliseconds later.
@@ -43,13 +43,13 @@ enum Ready {
 }
 
 /// The best devices for a request. Of equal ones the smallest that suffice come first, so that larger ones stay free for those who need
-/// them, and of devices with copies those that were given back first. The request can wait until then.
-pub(super) fn pick(slots: &BTreeMap<u32, Slot>, request: &LeaseRequest, now: Instant, until: Instant) -> Pick {
+/// them, and of devices with copies those that were given back first. Devices in `reserved` are for requests before it.
+pub(super) fn pick(slots: &BTreeMap<u32, Slot>, waiting: &Waiting, reserved: &BTreeSet<u32>, now: Instant) -> Pick {
+    let (request, until) = (&waiting.request, waiting.until);
     let wanted = request.count as usize;
-    let suits = |slot: &Slot| slot.health == Health::Healthy && slot.installed.memory >= request.memory;
     let mut candidates: Vec<_> = slots
         .iter()
-        .filter(|(_, slot)| suits(slot))
+        .filter(|(index, slot)| slot.health == Health::Healthy && waiting.suits(slot) && !reserved.contains(index))
         .filter_map(|(&index, slot)| {
             let is_preferred = request.prefers.contains(&slot.installed.device.uuid);
             let (rank, ready, since) = judge(slot, &request.holder, is_preferred, (now, until))?;

@@ -1,6 +1,8 @@
+use super::pick::{Pick, pick};
 use super::*;
-use crate::Device;
+use crate::{Device, Lease, LeaseRequest, Terms};
 
+mod among;
 mod kept;
 mod random;
 
@@ -58,6 +60,7 @@ fn request_on(terms: Terms, ticket: u64, holder: &str, epoch: u64, count: u32, w
     Event::Request {
         ticket: Ticket(ticket),
         request,
+        among: None,
     }
 }
 
@@ -416,11 +419,16 @@ fn lends_only_devices_with_enough_memory_and_the_smallest_of_these() {
     let devices = installed(3, |index| memory[index as usize] * GIB);
     let (mut ledger, now) = (GpuLedger::new(devices, BOUNDS), Instant::now());
     let ask = |ledger: &mut GpuLedger, ticket, holder: &str, count, gib: u64| {
-        let Event::Request { ticket, mut request } = request(ticket, holder, 1, count, Duration::ZERO) else {
+        let Event::Request {
+            ticket,
+            mut request,
+            among,
+        } = request(ticket, holder, 1, count, Duration::ZERO)
+        else {
             unreachable!()
         };
         request.memory = gib * GIB;
-        ledger.step(now, Event::Request { ticket, request })
+        ledger.step(now, Event::Request { ticket, request, among })
     };
     assert_eq!(indexes(&granted(&ask(&mut ledger, 1, "a", 1, 24))[0].1), [2]);
     assert_eq!(indexes(&granted(&ask(&mut ledger, 2, "b", 1, 0))[0].1), [1]);

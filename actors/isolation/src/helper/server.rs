@@ -78,6 +78,8 @@ pub fn serve(options: Options) -> Result<(), Error> {
         return Err(Error::Uids);
     }
     umask(Mode::from_bits_truncate(0o022));
+    // A node with GPUs checks the result, and says what to do.
+    crate::uvm::provide();
     let maximum = getrlimit(Resource::Nofile).maximum;
     // Each job takes two descriptors. A refusal only means fewer jobs.
     let _ = setrlimit(

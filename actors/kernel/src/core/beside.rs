@@ -112,7 +112,8 @@ impl Core {
             };
             let starts = !blocked.contains(&cell.subshell)
                 && self.may_run_beside(&cell.subshell)
-                && Needs::of(request, 0).is_ok_and(|needs| needs.gpus() == 0)
+                && Needs::are_none(request)
+                && !self.reaches_gpus_unleased()
                 && self
                     .subshells
                     .provide(self.process.number(), &cell.subshell, &mut self.step);

@@ -4,7 +4,7 @@ use nbos_protocol::{CellSeq, Origin, Refusal};
 use nbos_python::{Captured, RawDelta, Released};
 
 use super::event::Arrival;
-use super::gpus::{Needs, for_python, with_lost_homes};
+use super::gpus::{Needs, Preference, for_python, with_lost_homes};
 use super::process::Subshells;
 use super::turn::{Cell, Missing, Phase};
 use super::{Action, ChildCommand, Clients, Core, Micros};
@@ -45,11 +45,15 @@ impl Core {
         self.fail_queue_without_child();
     }
 
-    pub(super) fn delta_captured(&mut self, arrival: Arrival, delta: RawDelta) {
+    pub(super) fn delta_captured(&mut self, arrival: Arrival, mut delta: RawDelta) {
         let Captured::Cell { msg_id } = &delta.of else {
             return;
         };
         if let Some(cell) = self.turn.cell_mut().filter(|cell| cell.msg_id() == msg_id) {
+            let (before, cuda) = (Preference::of(self.log.state()), self.residue.cuda_gpus(&self.process));
+            delta
+                .groups
+                .extend(cell.needs().new_preference(&before, cuda, self.spec.gpus));
             cell.hear_change(arrival, delta, self.step.now);
             // A process that does not say when its GPUs are free has freed them by now.
             self.gpus.give_back(&mut self.step);
@@ -197,7 +201,7 @@ impl Core {
             self.replay_to_all(seq, &queued.msg_id, &queued.origins);
             return self.start_next_cell();
         }
-        match Needs::of(&queued.message, self.spec.gpus) {
+        match Needs::of(&queued.message, self.spec.gpus, Preference::of(self.log.state())) {
             Ok(needs) => self.place_cell(Cell::new(queued, needs, self.step.now)),
             Err(why) => {
                 let cell = Cell::new(queued, Needs::asked(0), self.step.now);
@@ -211,15 +215,26 @@ impl Core {
     pub(super) fn begin_cell(&mut self, mut cell: Cell) {
         self.gpus.cancel(&mut self.step);
         self.return_claimed();
-        if let Some(gpus) = self.residue.gpus_left(&self.process) {
-            cell.needs_mut().include_memory_aside(gpus);
+        if let Some(gpus) = self.residue.cuda_gpus(&self.process)
+            && cell.needs().may_trespass()
+        {
+            // Only a new process cannot reach the GPUs. The cell gets one if its user wants no GPU and nothing is lost by it.
+            if cell.needs().are_declined() && !self.process_is_kept() && !self.residue.has_left_memory(&self.process) {
+                self.residue.cannot_follow(&self.process);
+                return self.turn.requeue(cell, self.step.now);
+            }
+            let because = match self.residue.gpus_left(&self.process) {
+                Some(_) => "memory of this session was put aside while others used its GPUs, and the cell may need it",
+                None => "CUDA runs in this session's process, and the cell may use it",
+            };
+            cell.needs_mut().lease_anyway(gpus, because);
         }
-        let gpus = cell.needs().gpus();
-        if gpus > 0 {
+        if cell.needs().gpus() > 0 {
             cell.enter(Phase::AwaitingGpus, self.step.now);
             let epoch = self.log.state().epoch();
             let here_for = if self.is_at_work() { STAYS_US } else { 0 };
-            self.gpus.find(epoch, cell.msg_id(), gpus, here_for, &mut self.step);
+            self.gpus
+                .find(epoch, cell.msg_id(), cell.needs(), here_for, &mut self.step);
             self.turn.begin(cell);
         } else {
             self.turn.begin(cell);

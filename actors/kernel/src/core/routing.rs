@@ -9,7 +9,7 @@ use nbos_mesh::NodeName;
 use nbos_protocol::{ElectionId, GpuReservation, LentCell, Refusal, ReplicaReply};
 use nbos_python::GpuUse;
 
-use super::gpus::{Lost, NOT_READY, Needs, Neighbour, Outcome, code_of, for_python};
+use super::gpus::{Lost, NOT_READY, Needs, Neighbour, Outcome, Preference, code_of, for_python};
 use super::turn::{Cell, Phase, Queued};
 use super::{Action, Core, Liveness, Micros, Ticket};
 
@@ -22,13 +22,21 @@ const MOVE_DEADLINE_US: Micros = 35_000_000;
 impl Core {
     /// The next cell came to the front: where it must run is asked first, if it can matter.
     pub(super) fn place_cell(&mut self, mut cell: Cell) {
-        let must_not_call_cuda = cell.needs().gpus() == 0 && self.residue.gpus_left(&self.process).is_some();
-        if cell.needs().are_in_doubt() || must_not_call_cuda || self.may_belong_elsewhere(&cell) {
+        let code_matters = match cell.needs().gpus() {
+            0 => self.reaches_gpus_unleased(),
+            _ => cell.needs().are_in_doubt() || self.pins_here(),
+        };
+        if code_matters || self.may_belong_elsewhere(&cell) {
             cell.enter(Phase::Asking { asked: None }, self.step.now);
             self.turn.begin(cell);
         } else {
             self.begin_cell(cell);
         }
+    }
+
+    /// Code that runs in the process now could use GPUs that are not lent to it.
+    pub(super) fn reaches_gpus_unleased(&self) -> bool {
+        self.gpus.lease().is_none() && self.residue.cuda_gpus(&self.process).is_some()
     }
 
     /// Moves on the question where the cell at hand runs.
@@ -67,6 +75,10 @@ impl Core {
             return;
         };
         cell.needs_mut().learn(gpu);
+        let (here, mut pinned) = (self.members.host().as_str(), self.log.state().pinned().iter());
+        if pinned.any(|pinned| pinned.home == here && names.contains(&pinned.name)) {
+            cell.needs_mut().stay_here();
+        }
         let msg_id = cell.msg_id().to_owned();
         match self.may_be_sent_on(&msg_id).then(|| self.home_of(names)).flatten() {
             Some(to) => {
@@ -311,8 +323,8 @@ impl Core {
         };
         // Its clients have heard that it is busy, from the executor in whose lines it stood.
         self.clients.heard_busy(&queued.msg_id);
-        self.turn
-            .begin(Cell::new(queued, Needs::asked(lent.gpus), self.step.now));
+        let needs = Needs::lent(&queued.message, lent.gpus, Preference::of(self.log.state()));
+        self.turn.begin(Cell::new(queued, needs, self.step.now));
         self.gpus.start_claimed();
         self.propose_start();
     }

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use nbos_accounts::Metered;
-use nbos_gpu::{Device, Lease, LeaseId, LeaseRequest, Terms};
-use nbos_mesh::codec::to_bytes;
-use nbos_protocol::{JupyterMessage, Place, RELOCATE_PATH, Refusal, Relocate};
+use nbos_gpu::{Device, Gpus, Lease, LeaseId, LeaseRequest, Terms};
+use nbos_protocol::{Code, GpuWish, JupyterMessage, Place, Refusal};
 use nbos_supervision::spawn;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -16,6 +15,7 @@ use super::actor::{State, now};
 use super::cuda::Place as ProcessPlace;
 use super::holders::describe;
 use super::message::Message;
+use super::waste::Waste;
 use crate::core::{Event, Micros};
 
 /// Three times within the ledger's term of ten seconds.
@@ -46,13 +46,26 @@ struct Held {
     devices: Vec<Device>,
     /// When the lease was granted or last renewed.
     renewed: Instant,
+    waste: Waste,
+}
+
+impl Held {
+    /// Books the time since the last call for each device that has done no work in it.
+    fn note_rest(&mut self, gpus: &Gpus) {
+        let rested = |device: &Device| gpus.has_rested_since(device, self.waste.noted());
+        let rested: Vec<bool> = self.devices.iter().map(rested).collect();
+        self.metered.rested(self.waste.note(&rested, Instant::now()));
+    }
 }
 
 impl State {
     /// Asks the host's ledger for GPUs, in place of an earlier request that still waits.
-    pub(super) fn lease(&mut self, msg_id: String, count: u32, within: Micros, on_condition: bool) {
+    pub(super) fn lease(&mut self, msg_id: String, wish: &GpuWish, within: Micros, on_condition: bool) {
         let gpus = self.services.gpus.clone();
         let myself = self.myself.clone();
+        let (count, among) = (wish.count, self.devices_for(wish));
+        // The executor alone decides whether its cell goes on waiting.
+        let elsewhere = (!on_condition).then(|| self.ask_other_hosts(wish));
         let request = LeaseRequest {
             holder: self.identity.kernel.to_string(),
             user: self.identity.spec.user().to_owned(),
@@ -85,10 +98,13 @@ impl State {
                 if let Some(warning) = warning.filter(|_| is_first) {
                     let _ = myself.cast(Message::Event(Event::Warning(warning)));
                 }
-                let lease = gpus
-                    .lease(request)
-                    .await
-                    .map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+                let lease = match (gpus.lease_among(request, Some(among)).await, elsewhere) {
+                    (Ok(lease), _) => lease,
+                    (Err(error), Some(elsewhere)) if error.code() == Code::GpusImpossible => {
+                        return Err(elsewhere.await);
+                    }
+                    (Err(error), _) => return Err(Refusal::new(error.code(), error.to_string())),
+                };
                 // A conditional lease counts once the cell has come to it.
                 if !on_condition {
                     metered.lent(lease.devices.iter().map(|device| device.index));
@@ -128,6 +144,7 @@ impl State {
                     metered,
                     devices: lease.devices,
                     renewed: Instant::now(),
+                    waste: Waste::new(Instant::now()),
                 };
                 self.leases.held.insert(lease.id, held);
                 if is_elsewhere {
@@ -165,15 +182,20 @@ impl State {
 
     /// Renews each lease that is due.
     pub(super) fn renew_leases(&mut self) {
-        let mut due = Vec::new();
+        let (mut due, mut notice) = (Vec::new(), None);
         for (lease, held) in &mut self.leases.held {
             if held.renewed.elapsed() >= RENEW_EVERY {
                 held.renewed = Instant::now();
+                held.note_rest(&self.services.gpus);
+                notice = notice.or_else(|| held.waste.notice(self.core.runs_cell()));
                 due.push(*lease);
             }
         }
         for lease in due {
             self.renew(lease);
+        }
+        if let Some(notice) = notice {
+            self.step(Event::Warning(notice));
         }
     }
 
@@ -197,7 +219,8 @@ impl State {
     }
 
     pub(super) fn release_lease(&mut self, lease: LeaseId) {
-        if let Some(held) = self.leases.held.remove(&lease) {
+        if let Some(mut held) = self.leases.held.remove(&lease) {
+            held.note_rest(&self.services.gpus);
             self.usage.given_back();
             let stays = self.stays_on(&held.devices);
             let gpus = self.services.gpus.clone();
@@ -260,21 +283,6 @@ impl State {
                 waiting: place.waiting,
                 reason,
             })
-        }
-    }
-
-    /// Tells all control nodes of a cell without room. Their leader acts on it; the core says it again if that had no effect.
-    pub(super) fn ask_relocation(&self, gpus: u32, waited_us: Micros) {
-        let relocate = to_bytes(&Relocate {
-            kernel: self.identity.kernel,
-            gpus,
-            vram: self.identity.spec.vram,
-            waited_us,
-        });
-        for node in &self.services.control {
-            if let Err(error) = self.services.mesh.cast(node, RELOCATE_PATH, relocate.clone()) {
-                tracing::debug!(%error, %node, "a control node does not hear of a cell without room");
-            }
         }
     }
 }

@@ -41,7 +41,18 @@ impl Own {
             None
         };
         let to = room.or_else(|| self.steady(&kernel.need, &kernel.hosts, None));
-        if let Some(to) = to {
+        // A standby needs no GPUs as long as another replica's host has them.
+        let has_gpus = |host: &HostId| {
+            self.board
+                .host(*host)
+                .is_some_and(|it| it.capacity.has_gpus_for(&kernel.need))
+        };
+        let is_served = || kernel.hosts.iter().any(|host| *host != from && has_gpus(host));
+        let standby = || {
+            self.steady(&kernel.need.of_standby(), &kernel.hosts, None)
+                .filter(|_| is_served())
+        };
+        if let Some(to) = to.or_else(standby) {
             self.order_move(now, number, (from, to), why, actions);
         }
     }

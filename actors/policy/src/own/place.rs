@@ -31,11 +31,12 @@ impl Own {
             let away = self.board.hosts().filter(|(_, host)| host.stage == Stage::Away).count();
             let lacking = refusal.lacking().saturating_sub(away);
             let more = lacking > 0 && could_help(&self.board, &self.bounds, ordered, need);
-            if (more || away > 0) && !self.patience.is_over(now, kernel) {
+            let is_complete = self.with_standbys(hosts, need, wanted).len() == wanted;
+            if (more || (away > 0 && !is_complete)) && !self.patience.is_over(now, kernel) {
                 self.missing(now, lacking, need.gpus, actions);
                 return actions.push(Action::Refuse { kernel, refusal });
             }
-            hosts = self.choose(need, None);
+            hosts = self.with_standbys(self.choose(need, None), need, wanted);
             if hosts.len() < wanted {
                 return actions.push(Action::Refuse { kernel, refusal });
             }
@@ -64,6 +65,20 @@ impl Own {
             let away = self.board.hosts().filter(|(_, host)| host.stage == Stage::Away);
             let fits = away.map(|(host, _)| host).filter(|host| self.board.fits(*host, need));
             hosts.extend(fits.take(wanted - hosts.len()));
+        }
+        hosts
+    }
+
+    /// Completes the hosts that can run a kernel's cells, if there is one, with hosts that lack its GPUs. A standby needs none.
+    fn with_standbys(&self, mut hosts: Hosts, need: &Need, wanted: usize) -> Hosts {
+        let away = self.board.hosts().filter(|(_, host)| host.stage == Stage::Away);
+        let candidates = self.board.open.by_crowd().chain(away.map(|(host, _)| host));
+        let suits = |host: &HostId| !self.board.fits(*host, need) && self.board.fits(*host, &need.of_standby());
+        let lacking = wanted.min(MAX_REPLICAS).saturating_sub(hosts.len());
+        let standbys: Hosts = candidates.filter(suits).take(lacking).collect();
+        let is_up = |host: &&HostId| self.board.host(**host).is_some_and(|host| host.stage == Stage::Up);
+        if !hosts.is_empty() && hosts.iter().chain(&standbys).filter(is_up).count() * 2 > wanted {
+            hosts.extend(standbys);
         }
         hosts
     }

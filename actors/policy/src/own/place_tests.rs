@@ -217,3 +217,48 @@ fn a_cell_that_waits_for_a_large_gpu_goes_where_one_is_idle() {
     });
     assert!(matches!(orders[..], [Action::Move { to: HostId(4), .. }]), "{orders:?}");
 }
+
+/// Host 2 has a GPU, and the others have none.
+fn with_one_gpu_host(hosts: u32) -> Scene {
+    let mut scene = Scene::new(hosts, hosts, 7_000);
+    for host in (0..hosts).filter(|host| *host != 2).map(HostId) {
+        let (capacity, origin) = (Capacity::default(), Origin::Configured);
+        scene.step(&Event::HostUp { host, capacity, origin });
+    }
+    scene
+}
+
+#[test]
+fn standbys_live_on_hosts_without_gpus_where_too_few_have_them() {
+    let mut scene = with_one_gpu_host(3);
+    for kernel in 0..30 {
+        assert_eq!(
+            hosts(&scene.want(kernel)),
+            [2, 0, 1],
+            "also beyond the limit of subscription"
+        );
+    }
+    let mut scene = with_one_gpu_host(3);
+    scene.step(&Event::HostAway { host: HostId(0) });
+    assert_eq!(hosts(&scene.want(0)), [2, 1, 0], "a majority is there");
+    scene.step(&Event::HostAway { host: HostId(2) });
+    assert!(
+        matches!(scene.want(1).last(), Some(Action::Refuse { .. })),
+        "no host could run its cells"
+    );
+}
+
+#[test]
+fn a_lost_standby_is_replaced_without_gpus_and_the_only_replica_with_gpus_is_not() {
+    let moves = |lost| {
+        let mut scene = with_one_gpu_host(4);
+        assert_eq!(hosts(&scene.want(0)), [2, 0, 1]);
+        scene.step(&Event::HostLost { host: HostId(lost) })
+    };
+    assert!(
+        matches!(moves(0)[..], [Action::Move { to: HostId(3), .. }]),
+        "{:?}",
+        moves(0)
+    );
+    assert_eq!(moves(2), []);
+}

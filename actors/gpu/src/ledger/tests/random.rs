@@ -285,7 +285,7 @@ fn run(installed: u32, ops: Vec<Op>) {
                 "a tick leaves nothing due"
             );
             let waits = Pick::Later { vacate: Vec::new() };
-            let picked = |it: &Waiting| pick(&ledger.slots, &it.request, now, it.until);
+            let picked = |it: &Waiting| pick(&ledger.slots, it, &BTreeSet::new(), now);
             let head = ledger.line.head().map_or_else(|| waits.clone(), picked);
             assert_eq!(head, waits, "nobody waits for what is there, or could be vacated");
             let mut places: Vec<u32> = ledger

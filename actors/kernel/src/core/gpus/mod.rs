@@ -3,7 +3,9 @@
 //!
 //! "Why does this cell wait?" is answered in [`search`]. Each lease has an owner here, so that the end of one never ends another.
 
+mod magics;
 mod needs;
+mod preference;
 mod reservation;
 mod search;
 #[cfg(test)]
@@ -18,6 +20,8 @@ use reservation::Reservation;
 use search::Search;
 
 pub(super) use needs::{Needs, code_of, for_python, with_lost_homes};
+pub(crate) use preference::KEY as PREFERENCE_KEY;
+pub(super) use preference::Preference;
 
 /// A replica's code for "not here, or not now".
 pub(super) const NOT_READY: Code = Code::GpusNotHeld;
@@ -57,6 +61,14 @@ pub(super) enum Outcome {
     Refused(String),
 }
 
+/// The hosts in whose lines a cell stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scope {
+    AnyHost,
+    /// Only this one, if it has such GPUs at all.
+    ThisHost,
+}
+
 /// The host of another replica, which may have GPUs for the cell at hand.
 pub(super) struct Neighbour {
     pub(super) host: NodeName,
@@ -90,13 +102,13 @@ impl Gpus {
     }
 
     /// Begins the search for the GPUs of the cell at hand: at this host first, and for so long at this one alone.
-    pub(super) fn find(&mut self, epoch: Epoch, msg_id: &str, gpus: u32, here_for: Micros, step: &mut Step) {
+    pub(super) fn find(&mut self, epoch: Epoch, msg_id: &str, needs: &Needs, here_for: Micros, step: &mut Step) {
         self.searches += 1;
         let id = ElectionId {
             epoch,
             round: self.searches,
         };
-        self.search = Some(Search::begin(id, msg_id, gpus, here_for, step));
+        self.search = Some(Search::begin(id, msg_id, needs, here_for, step));
     }
 
     /// This host's ledger has answered a request.

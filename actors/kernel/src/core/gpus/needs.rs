@@ -1,24 +1,29 @@
-//! How many GPUs a cell needs: what its request's metadata say, else its first line (`%%gpu n`), else its kernel.
+//! Which GPUs a cell needs: what its request's metadata say, else its `%%gpu`, else the notebook's `%gpu`, else its kernel.
 
-use nbos_protocol::JupyterMessage;
-use nbos_python::GpuUse;
+use nbos_protocol::{GpuKind, GpuWish, JupyterMessage};
+use nbos_python::{GpuUse, Group};
 use serde_json::{Value, json};
 
-const MAGIC: &str = "%%gpu";
+use super::Scope;
+use super::magics::{Magics, without_magics};
+use super::preference::Preference;
 
-/// How many GPUs a cell gets, and why.
+/// Which GPUs a cell gets, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::core) struct Needs {
-    gpus: u32,
+    wish: GpuWish,
     source: Source,
     /// What the Python process has said of the cell's code.
     used: Option<GpuUse>,
+    /// The wish of the cell's `%gpu`.
+    chooses: Option<GpuWish>,
+    scope: Scope,
 }
 
 /// Where the number of a cell's GPUs comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Source {
-    /// The cell's request says it.
+    /// The cell's request says it, or `%gpu 0` has.
     Request,
     /// The kernel asks for so many, and the cell's code was not looked at, or not understood.
     Kernel,
@@ -32,31 +37,66 @@ impl Needs {
     /// So many as its request says.
     pub(in crate::core) fn asked(gpus: u32) -> Self {
         Self {
-            gpus,
+            wish: GpuWish::any(gpus),
             source: Source::Request,
             used: None,
+            chooses: None,
+            scope: Scope::AnyHost,
         }
     }
 
     /// What a request needs in a kernel that asks for so many. An error says what is wrong with the request.
-    pub(in crate::core) fn of(message: &JupyterMessage, kernel: u32) -> Result<Self, String> {
-        Ok(gpus_of(message)?.map_or(
-            Self {
-                gpus: kernel,
-                source: Source::Kernel,
-                used: None,
+    pub(in crate::core) fn of(message: &JupyterMessage, kernel: u32, preference: Preference) -> Result<Self, String> {
+        let Magics { cell, notebook } = Magics::of(&code_of(message).unwrap_or_default())?;
+        let chosen = notebook.clone().or(preference.chosen);
+        let declines = chosen.as_ref().is_some_and(|wish| wish.count == 0);
+        let usual = chosen.or(preference.of_cuda).unwrap_or_else(|| GpuWish::any(kernel));
+        let count = count_in_metadata(message)?.or_else(|| Some(cell.as_ref()?.count));
+        let own_kind = cell.map(|wish| wish.kind).filter(|kind| *kind != GpuKind::default());
+        Ok(Self {
+            wish: GpuWish::new(count.unwrap_or(usual.count), own_kind.unwrap_or(usual.kind)),
+            source: if count.is_some() || declines {
+                Source::Request
+            } else {
+                Source::Kernel
             },
-            Self::asked,
-        ))
+            chooses: notebook,
+            ..Self::asked(0)
+        })
+    }
+
+    /// What a request needs that another replica has handed over with so many GPUs.
+    pub(in crate::core) fn lent(message: &JupyterMessage, gpus: u32, preference: Preference) -> Self {
+        let mut needs = Self::of(message, gpus, preference).unwrap_or_else(|_| Self::asked(gpus));
+        (needs.wish.count, needs.source) = (gpus, Source::Request);
+        needs
+    }
+
+    /// Whether a request neither asks for GPUs itself nor chooses some for later cells.
+    pub(in crate::core) fn are_none(message: &JupyterMessage) -> bool {
+        Self::of(message, 0, Preference::default()).is_ok_and(|needs| needs.gpus() == 0 && needs.chooses.is_none())
     }
 
     pub(in crate::core) fn gpus(&self) -> u32 {
-        self.gpus
+        self.wish.count
+    }
+
+    pub(super) fn wish(&self) -> &GpuWish {
+        &self.wish
+    }
+
+    pub(super) fn scope(&self) -> Scope {
+        self.scope
+    }
+
+    /// The cell touches what is pinned on this host, so GPUs of another host are of no use to it.
+    pub(in crate::core) fn stay_here(&mut self) {
+        self.scope = Scope::ThisHost;
     }
 
     /// The kernel would give the cell GPUs, and the Python process may know that it uses none.
     pub(in crate::core) fn are_in_doubt(&self) -> bool {
-        self.gpus > 0 && self.source == Source::Kernel
+        self.gpus() > 0 && self.source == Source::Kernel
     }
 
     /// The Python process has looked at the cell's code.
@@ -68,23 +108,38 @@ impl Needs {
         if used.may {
             self.source = used.why.map_or(Source::Kernel, Source::Used);
         } else {
-            self.gpus = 0;
+            self.wish.count = 0;
             self.source = Source::Unused;
         }
     }
 
-    /// Memory that the session has on so many GPUs was put aside, and whatever calls CUDA waits until it is back. Only a cell that provably
-    /// uses no GPU does without.
-    pub(in crate::core) fn include_memory_aside(&mut self, gpus: u32) {
-        let may_use = self.used.as_ref().is_none_or(|used| used.may);
-        if self.gpus == 0 && may_use {
-            let why = self.used.as_ref().and_then(|used| used.why.as_deref());
-            let why = why.unwrap_or("the cell's code was not looked at");
-            self.gpus = gpus;
-            self.source = Source::Used(format!(
-                "memory of this session was put aside while others used its GPUs, and the cell may need it: {why}"
-            ));
-        }
+    /// The cell would run without a lease, and nothing proves that it leaves GPUs alone.
+    pub(in crate::core) fn may_trespass(&self) -> bool {
+        self.gpus() == 0 && self.used.as_ref().is_none_or(|used| used.may)
+    }
+
+    /// The user has asked for no GPU.
+    pub(in crate::core) fn are_declined(&self) -> bool {
+        self.gpus() == 0 && self.source == Source::Request
+    }
+
+    /// The cell gets so many GPUs, because its process can reach them whether they are lent or not.
+    pub(in crate::core) fn lease_anyway(&mut self, gpus: u32, because: &str) {
+        let why = self.used.as_ref().and_then(|used| used.why.as_deref());
+        let why = why.unwrap_or("the cell's code was not looked at");
+        self.wish.count = gpus;
+        self.source = Source::Used(format!("{because}: {why}"));
+    }
+
+    /// The group that the cell's change gets when the cell has changed the session's preference. `cuda`: CUDA has so many GPUs in the cell's
+    /// process. `kernel`: the kernel asks for so many.
+    pub(in crate::core) fn new_preference(&self, before: &Preference, cuda: Option<u32>, kernel: u32) -> Option<Group> {
+        let ran = (kernel == 0 && cuda == Some(self.gpus())).then(|| self.wish.clone());
+        let after = Preference {
+            chosen: self.chooses.clone().or_else(|| before.chosen.clone()),
+            of_cuda: ran.or_else(|| before.of_cuda.clone()),
+        };
+        (after != *before).then(|| after.group())
     }
 
     /// Says in the reply's metadata how many GPUs the cell had, and why.
@@ -96,7 +151,7 @@ impl Needs {
         if !metadata["nbos"].is_object() {
             metadata["nbos"] = json!({});
         }
-        metadata["nbos"]["gpus"] = json!(self.gpus);
+        metadata["nbos"]["gpus"] = json!(self.gpus());
         metadata["nbos"]["why"] = json!(self.source.why());
         reply.metadata = metadata.to_string().into();
     }
@@ -114,30 +169,16 @@ impl Source {
     }
 }
 
-/// GPUs that a request asks for itself; none when it leaves that to its kernel. An error says what is wrong with it.
-fn gpus_of(message: &JupyterMessage) -> Result<Option<u32>, String> {
+/// The number of GPUs in a request's metadata. An error says what is wrong with it.
+fn count_in_metadata(message: &JupyterMessage) -> Result<Option<u32>, String> {
     let metadata = serde_json::from_slice::<Value>(&message.metadata).unwrap_or_default();
-    if let Some(gpus) = metadata.get("nbos").and_then(|nbos| nbos.get("gpus")) {
-        let count = gpus.as_u64().and_then(|gpus| u32::try_from(gpus).ok());
-        return match count {
-            Some(count) => Ok(Some(count)),
-            None => Err(format!(
-                "the cell's metadata asks for {gpus} GPUs, which is not a number of GPUs"
-            )),
-        };
-    }
-    let code = code_of(message).unwrap_or_default();
-    match magic(&code) {
-        None => Ok(None),
-        Some((_, "")) => Ok(Some(1)),
-        Some((line, count)) => match count.parse() {
-            Ok(count) => Ok(Some(count)),
-            Err(_) => Err(format!(
-                "`{}` does not say how many GPUs: write `%%gpu 1`",
-                line.trim_end()
-            )),
-        },
-    }
+    let Some(gpus) = metadata.get("nbos").and_then(|nbos| nbos.get("gpus")) else {
+        return Ok(None);
+    };
+    let count = gpus.as_u64().and_then(|gpus| u32::try_from(gpus).ok());
+    count
+        .map(Some)
+        .ok_or_else(|| format!("the cell's metadata asks for {gpus} GPUs, which is not a number of GPUs"))
 }
 
 /// The code of an `execute_request`.
@@ -146,7 +187,7 @@ pub(in crate::core) fn code_of(message: &JupyterMessage) -> Option<String> {
     content.get("code")?.as_str().map(str::to_owned)
 }
 
-/// The request as Python is to see it: the line for this system is a comment there, so that lines keep their numbers.
+/// The request as Python is to see it, without the magics that the replica has read.
 pub(in crate::core) fn for_python(message: &JupyterMessage) -> JupyterMessage {
     let mut message = message.clone();
     let Ok(mut content) = serde_json::from_slice::<Value>(&message.content) else {
@@ -155,8 +196,8 @@ pub(in crate::core) fn for_python(message: &JupyterMessage) -> JupyterMessage {
     let Some(code) = content.get("code").and_then(Value::as_str) else {
         return message;
     };
-    if let Some((line, _)) = magic(code) {
-        content["code"] = Value::from(code.replacen(line, &format!("# {line}"), 1));
+    if let Some(code) = without_magics(code) {
+        content["code"] = Value::from(code);
         message.content = content.to_string().into();
     }
     message
@@ -178,13 +219,6 @@ pub(in crate::core) fn with_lost_homes(mut message: JupyterMessage, hosts: &[Str
     message
 }
 
-/// The line and what it says, if the first line that is not empty is the magic.
-fn magic(code: &str) -> Option<(&str, &str)> {
-    let line = code.lines().find(|line| !line.trim().is_empty())?;
-    let rest = line.strip_prefix(MAGIC)?;
-    (rest.is_empty() || rest.starts_with(char::is_whitespace)).then(|| (line, rest.trim()))
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -195,6 +229,12 @@ mod tests {
         let mut message = JupyterMessage::build(&json!({}), "{}".into(), &json!({"code": code, "silent": false}));
         message.metadata = metadata.to_string().into();
         message
+    }
+
+    /// The GPUs that a request asks for itself.
+    fn gpus_of(request: &JupyterMessage) -> Result<Option<u32>, String> {
+        let needs = Needs::of(request, 7, Preference::default())?;
+        Ok((!needs.are_in_doubt()).then(|| needs.gpus()))
     }
 
     #[test]
@@ -217,21 +257,46 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_that_may_need_memory_that_was_put_aside_gets_its_gpus() {
-        let used = |may| GpuUse {
-            may,
-            why: may.then(|| "'x' leads to cupy".to_owned()),
-        };
-        let gpus = |asked, used: Option<GpuUse>| {
+    fn only_a_cell_without_a_lease_and_without_a_proof_may_trespass() {
+        let may_trespass = |asked, may: Option<bool>| {
             let mut needs = Needs::asked(asked);
-            used.into_iter().for_each(|used| needs.learn(used));
-            needs.include_memory_aside(2);
-            needs.gpus()
+            may.into_iter().for_each(|may| needs.learn(GpuUse { may, why: None }));
+            needs.may_trespass()
         };
-        assert_eq!(gpus(0, Some(used(false))), 0);
-        assert_eq!(gpus(0, Some(used(true))), 2);
-        assert_eq!(gpus(0, None), 2, "nothing is known of it");
-        assert_eq!(gpus(1, Some(used(true))), 1, "it has said how many");
+        assert!(!may_trespass(0, Some(false)));
+        assert!(may_trespass(0, Some(true)));
+        assert!(may_trespass(0, None), "nothing is known of it");
+        assert!(!may_trespass(1, Some(true)), "it has said how many");
+    }
+
+    /// Runs cells one after the other in a kernel with so many GPUs. Each that has some starts CUDA. Gives what they get.
+    fn wishes(kernel: u32, cells: &[&str]) -> Vec<String> {
+        let mut preference = Preference::default();
+        let run = |code: &&str| {
+            let needs = Needs::of(&request(code, &json!({})), kernel, preference.clone()).unwrap();
+            let cuda = Some(needs.gpus()).filter(|gpus| *gpus > 0);
+            if let Some(group) = needs.new_preference(&preference, cuda, kernel) {
+                preference = serde_json::from_slice(&group.inline).unwrap();
+            }
+            needs.wish.to_string()
+        };
+        cells.iter().map(run).collect()
+    }
+
+    #[test]
+    fn later_cells_follow_the_line_magic_and_cuda() {
+        let (one, two) = ("1 GPU of the model A100", "2 GPUs of the model A100");
+        assert_eq!(
+            wishes(
+                1,
+                &["x", "%%gpu 4\nx", "x", "%gpu 2 --model A100", "x", "%%gpu 1\nx", "x"]
+            ),
+            ["1 GPU", "4 GPUs", "1 GPU", two, two, one, two]
+        );
+        assert_eq!(
+            wishes(0, &["x", "%%gpu 2\nx", "x", "%%gpu 0\nx", "x", "%gpu 0", "x"]),
+            ["0 GPUs", "2 GPUs", "2 GPUs", "0 GPUs", "2 GPUs", "0 GPUs", "0 GPUs"]
+        );
     }
 
     #[test]

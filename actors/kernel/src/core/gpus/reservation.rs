@@ -39,6 +39,7 @@ impl Gpus {
         step.push(Action::Lease {
             msg_id: room.msg_id,
             gpus: room.gpus,
+            kind: room.kind,
             within: room.within_us,
             on_condition: true,
         });

@@ -3,7 +3,8 @@
 //! The executor asks its own host first. If that has no room, the cell joins the lines of all hosts that live, at once: the first
 //! to grant wins, and the cell leaves the other lines, so that no cell waits for a silent host. Another host keeps the GPUs for two
 //! seconds, until the cell is handed to it or not. Replicas come and go meanwhile: a new one is asked like the others. When no host
-//! has room, the control nodes are told, which may move a replica to a host that has.
+//! has room, the control nodes are told, which may move a replica to a host that has. A cell that touches what is pinned here waits for
+//! this host alone.
 //!
 //! A cell whose user has reached a limit stands in no line: it asks its own host again until the limit has room, or fails if no wait helps.
 //!
@@ -12,9 +13,9 @@
 use std::collections::BTreeMap;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Awaited, Code, ElectionId, GpuReservation, Place, Refusal};
+use nbos_protocol::{Awaited, Code, ElectionId, GpuReservation, GpuWish, Place, Refusal};
 
-use super::{NOT_READY, Neighbour};
+use super::{NOT_READY, Needs, Neighbour, Scope};
 use crate::core::{Action, Micros, Step};
 
 /// A host that refused, or did not answer, is asked again after this.
@@ -44,7 +45,7 @@ const ASK_PLACES_AFTER_US: Micros = 1_500_000;
 
 const ASK_PLACES_EVERY_US: Micros = 2_000_000;
 
-/// The ledger's code for "this host does not have that many devices".
+/// The ledger's code for "this host does not have such devices". From this replica's own host it means that no host has.
 const IMPOSSIBLE: Code = Code::GpusImpossible;
 
 /// The ledger's code for "no GPU became free in time".
@@ -54,7 +55,8 @@ const NO_ROOM: Code = Code::NoRoomForGpus;
 pub(super) struct Search {
     id: ElectionId,
     msg_id: String,
-    gpus: u32,
+    wish: GpuWish,
+    scope: Scope,
     since: Micros,
     /// None while this host alone was asked.
     lines: Option<Lines>,
@@ -97,17 +99,18 @@ struct Told {
 
 impl Search {
     /// Asks this host, which answers within this time.
-    pub(super) fn begin(id: ElectionId, msg_id: &str, gpus: u32, within: Micros, step: &mut Step) -> Self {
+    pub(super) fn begin(id: ElectionId, msg_id: &str, needs: &Needs, within: Micros, step: &mut Step) -> Self {
         let search = Self {
             id,
             msg_id: msg_id.to_owned(),
-            gpus,
+            wish: needs.wish().clone(),
+            scope: needs.scope(),
             since: step.now,
             lines: None,
             limit: None,
             has_told_limit: false,
         };
-        step.push(request(msg_id, gpus, within));
+        step.push(request(msg_id, needs.wish(), within));
         search
     }
 
@@ -126,6 +129,9 @@ impl Search {
     /// This host has no room. The first time, that sends the cell into the lines of all hosts.
     pub(super) fn refused_here(&mut self, now: Micros, patience: Micros, why: Refusal) {
         self.limit = matches!(why.code, Code::LimitReached | Code::LimitInUse).then(|| why.clone());
+        if matches!(why.code, IMPOSSIBLE | NOT_READY) {
+            self.scope = Scope::AnyHost;
+        }
         match &mut self.lines {
             Some(lines) => lines.here = Line::out(why, now + ASK_AGAIN_US),
             None => {
@@ -159,16 +165,20 @@ impl Search {
         step: &mut Step,
     ) -> Option<String> {
         let (now, since) = (step.now, self.since);
-        let (election, gpus) = (self.id, self.gpus);
+        let (election, wish, gpus) = (self.id, &self.wish, self.wish.count);
+        let neighbours = match self.scope {
+            Scope::AnyHost => neighbours,
+            Scope::ThisHost => &[],
+        };
         let Some(lines) = &mut self.lines else {
             let late = now.saturating_sub(since) > ANSWER_US;
             return late.then(|| "NB0407: no answer to the request for GPUs".to_owned());
         };
         lines.leave_gone(election, neighbours, step);
-        if lines.are_hopeless(neighbours) {
-            return Some(format!(
-                "{IMPOSSIBLE}: no host of this kernel has {gpus} GPUs; ask for fewer"
-            ));
+        if let Line::Out { why, .. } = &lines.here
+            && lines.are_hopeless(neighbours)
+        {
+            return Some(why.to_string());
         }
         let left = lines.until.saturating_sub(now);
         if left == 0 {
@@ -180,13 +190,13 @@ impl Search {
             }
             if lines.here.is_due(now) {
                 lines.here = Line::Waiting;
-                step.push(request(&self.msg_id, gpus, 0));
+                step.push(request(&self.msg_id, wish, 0));
             }
             return None;
         }
         if lines.here.is_due(now) {
             lines.here = Line::Waiting;
-            step.push(request(&self.msg_id, gpus, left));
+            step.push(request(&self.msg_id, wish, left));
         }
         for neighbour in neighbours.iter().filter(|neighbour| neighbour.is_up) {
             let host = neighbour.host.clone();
@@ -196,15 +206,19 @@ impl Search {
                     election,
                     msg_id: self.msg_id.clone(),
                     gpus,
+                    kind: wish.kind.clone(),
                     within_us: left,
                 };
                 step.push(Action::ReserveGpus { host, room });
             }
         }
-        if lines.relocate_at <= now {
+        if lines.relocate_at <= now && self.scope == Scope::AnyHost {
             lines.relocate_at = now + RELOCATE_AGAIN_US;
             let waited = now - since;
-            step.push(Action::AskRelocation { gpus, waited });
+            step.push(Action::AskRelocation {
+                wish: wish.clone(),
+                waited,
+            });
         }
         lines.ask_places(since, election, myself, step);
         None
@@ -224,13 +238,13 @@ impl Search {
             let is_due = now >= self.since + TELL_AFTER_US && !std::mem::replace(&mut self.has_told_limit, true);
             return is_due.then(|| format!("[{code}] waiting for GPUs: {message}\n"));
         }
-        self.lines.as_mut()?.standing.words(self.gpus, self.since, now)
+        self.lines.as_mut()?.standing.words(self.wish.count, self.since, now)
     }
 
     pub(super) fn awaited(&self) -> Awaited {
         let nearest = self.lines.as_ref().and_then(|lines| lines.standing.nearest());
         Awaited {
-            gpus: self.gpus,
+            gpus: self.wish.count,
             since_us: self.since,
             nearest: nearest.map(|(host, place)| (host.clone(), place.clone())),
         }
@@ -345,10 +359,11 @@ impl Standing {
 }
 
 /// Asks this host's ledger.
-fn request(msg_id: &str, gpus: u32, within: Micros) -> Action {
+fn request(msg_id: &str, wish: &GpuWish, within: Micros) -> Action {
     Action::Lease {
         msg_id: msg_id.to_owned(),
-        gpus,
+        gpus: wish.count,
+        kind: wish.kind.clone(),
         within,
         on_condition: false,
     }

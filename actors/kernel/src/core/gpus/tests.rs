@@ -4,7 +4,7 @@ use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_protocol::{Code, ElectionId, Epoch, GpuReservation, Refusal, ReplicaReply};
 
-use super::{Gpus, Lost, NOT_READY, Neighbour, Outcome};
+use super::{Gpus, Lost, NOT_READY, Needs, Neighbour, Outcome};
 use crate::core::{Action, Micros, Step, Ticket};
 
 const PATIENCE: Micros = 60_000_000;
@@ -30,12 +30,29 @@ fn neighbours() -> [Neighbour; 1] {
 fn waiting() -> Gpus {
     let mut gpus = Gpus::new(NodeName::from("h1"), PATIENCE);
     let mut step = step(0);
-    gpus.find(EPOCH, "a", 1, 0, &mut step);
+    gpus.find(EPOCH, "a", &Needs::asked(1), 0, &mut step);
     let outcome = gpus.leased("a", Err(failure(Code::NoRoomForGpus)), &mut step);
     assert_eq!((outcome, gpus.is_in_line()), (None, true));
     let asked = step.end();
     assert!(matches!(asked[..], [Action::Lease { within: 0, .. }]), "{asked:?}");
     gpus
+}
+
+#[test]
+fn a_cell_that_touches_what_is_pinned_here_waits_for_this_host_if_it_has_such_gpus() {
+    let looks_elsewhere = |code| {
+        let (mut gpus, mut needs) = (Gpus::new(NodeName::from("h1"), PATIENCE), Needs::asked(1));
+        needs.stay_here();
+        gpus.find(EPOCH, "a", &needs, 0, &mut step(0));
+        gpus.leased("a", Err(failure(code)), &mut step(0));
+        let mut step = step(1_000_000);
+        assert_eq!(gpus.advance(&neighbours(), &mut step), None);
+        let is_elsewhere =
+            |action: &Action| matches!(action, Action::ReserveGpus { .. } | Action::AskRelocation { .. });
+        step.end().iter().any(is_elsewhere)
+    };
+    let codes = [Code::NoRoomForGpus, Code::GpusImpossible, NOT_READY];
+    assert_eq!(codes.map(looks_elsewhere), [false, true, true]);
 }
 
 /// When h2 is asked within this time, while it always answers so.
@@ -63,6 +80,7 @@ fn reserves(gpus: &mut Gpus, lease: LeaseId) -> ElectionId {
         election,
         msg_id: "b".to_owned(),
         gpus: 1,
+        kind: Default::default(),
         within_us: 1_000,
     };
     gpus.reserve(Ticket(1), room, &mut step);
@@ -146,7 +164,7 @@ fn a_cell_that_waits_as_long_as_it_may_is_refused() {
 fn a_cell_that_no_host_can_serve_is_refused_at_once() {
     let mut gpus = Gpus::new(NodeName::from("h1"), PATIENCE);
     let mut step = step(0);
-    gpus.find(EPOCH, "a", 9, 0, &mut step);
+    gpus.find(EPOCH, "a", &Needs::asked(9), 0, &mut step);
     gpus.leased("a", Err(failure(Code::GpusImpossible)), &mut step);
     assert_eq!(gpus.advance(&neighbours(), &mut step), None, "h2 may have them");
     let election = ElectionId { epoch: EPOCH, round: 1 };

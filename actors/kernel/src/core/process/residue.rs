@@ -44,6 +44,10 @@ pub(in crate::core) struct Residue {
     asked: Option<(u64, Micros)>,
     /// The process that was to leave them as it is, and how far that is.
     aside: Option<(u64, Way)>,
+    /// The process in which CUDA has started, and with how many GPUs.
+    cuda: Option<(u64, u32)>,
+    /// The process whose last cell with GPUs left memory on them.
+    has_left: Option<u64>,
 }
 
 /// How far a process is on its way off its GPUs, with all that it has there.
@@ -95,12 +99,15 @@ impl Residue {
             told: 0,
             asked: None,
             aside: None,
+            cuda: None,
+            has_left: None,
         }
     }
 
     /// The process says what it could not take off the GPUs of its cell. `pins`: it holds variables that cannot leave it, so that it has to
     /// stay. Returns what the cell's client is to read, if anything.
     pub(in crate::core) fn remains(&mut self, left: &[LeftOnDevice], pins: bool, process: &Process) -> Option<String> {
+        self.has_left = (!left.is_empty()).then(|| process.number());
         let ends = self.policy == GpuResiduePolicy::Ends;
         if ends {
             self.replace(process, After::Another);
@@ -113,6 +120,23 @@ impl Residue {
         }
         self.told = process.number();
         Some(words(left, pins))
+    }
+
+    /// CUDA has started in the process with these GPUs, and sees them for as long as the process lives.
+    pub(in crate::core) fn cuda_started(&mut self, shown: &[String], process: &Process) {
+        let gpus = u32::try_from(shown.len()).ok().filter(|gpus| *gpus > 0);
+        self.cuda = gpus.map(|gpus| (process.number(), gpus));
+    }
+
+    /// How many GPUs the process can reach through CUDA, with a lease or without.
+    pub(in crate::core) fn cuda_gpus(&self, process: &Process) -> Option<u32> {
+        let (of, gpus) = self.cuda?;
+        (of == process.number() && process.is_live()).then_some(gpus)
+    }
+
+    /// The process has memory on GPUs that no other process would have.
+    pub(in crate::core) fn has_left_memory(&self, process: &Process) -> bool {
+        self.has_left == Some(process.number()) || self.gpus_left(process).is_some()
     }
 
     /// Another session needs a device that the process has used: what it is to take away. When it was asked before and still keeps the device
@@ -218,7 +242,7 @@ impl Residue {
         self.asked = None;
     }
 
-    /// CUDA started in the process with other GPUs than those that the next cell gets, and does not look again.
+    /// CUDA started in the process with other GPUs than those that the next cell gets, if it gets any, and does not look again.
     pub(in crate::core) fn cannot_follow(&mut self, process: &Process) {
         self.replace(process, After::Another);
     }

@@ -1,0 +1,38 @@
+//! What a session remembers about its GPUs from cell to cell. It is a group of the session's state, so it moves with the session and ends with
+//! a restart. Python never sees it.
+
+use nbos_protocol::GpuWish;
+use nbos_python::Group;
+use serde::{Deserialize, Serialize};
+
+use crate::state::KernelState;
+
+pub(crate) const KEY: &str = "@gpus";
+
+/// Stored as JSON, so that later versions can add fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::core) struct Preference {
+    /// The wish of the last `%gpu`.
+    pub(super) chosen: Option<GpuWish>,
+    /// The GPUs on which CUDA ran last, in a kernel that has none by default. The session's tensors belong there in every later process.
+    pub(super) of_cuda: Option<GpuWish>,
+}
+
+impl Preference {
+    pub(in crate::core) fn of(state: &KernelState) -> Self {
+        let entry = state.manifest().get(KEY);
+        let read = entry.and_then(|entry| serde_json::from_slice(&entry.group.inline).ok());
+        read.unwrap_or_default()
+    }
+
+    pub(super) fn group(&self) -> Group {
+        Group {
+            key: KEY.to_owned(),
+            names: Vec::new(),
+            rank: 0,
+            inline: serde_json::to_vec(self).expect("invariant: numbers and texts").into(),
+            buffers: Vec::new(),
+        }
+    }
+}
