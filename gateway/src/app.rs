@@ -11,6 +11,7 @@ use crate::auth::{Caller, Door};
 use crate::bridge::Bridges;
 use crate::cluster::Cluster;
 use crate::contents::Homes;
+use crate::defaults::KernelDefaults;
 use crate::events::Feed;
 use crate::keeper::Keeper;
 use crate::metrics::Metrics;
@@ -27,6 +28,7 @@ pub(crate) struct App {
     pub(crate) accounts: Accounts,
     pub(crate) prices: Prices,
     pub(crate) options: Arc<Options>,
+    pub(crate) defaults: KernelDefaults,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) lab: Lab,
     pub(crate) terminals: Terminals,

@@ -13,6 +13,7 @@ mod bridge;
 mod clock;
 mod cluster;
 mod contents;
+mod defaults;
 mod error;
 mod events;
 mod framing;
@@ -32,6 +33,7 @@ mod tests;
 mod tls;
 
 pub use audit::AuditOptions;
+pub use defaults::KernelDefaults;
 pub use error::Error;
 pub use options::Options;
 pub use pages::LabFiles;

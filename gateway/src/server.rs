@@ -23,6 +23,7 @@ use crate::bridge::{BridgeContext, Bridges, Endpoint, EndpointArguments, Registr
 use crate::clock::unix_micros;
 use crate::cluster::Cluster;
 use crate::contents::Homes;
+use crate::defaults::KernelDefaults;
 use crate::error::Error;
 use crate::events::{Feed, Watcher, WatcherArguments};
 use crate::http::{Http, HttpArguments};
@@ -83,6 +84,20 @@ impl Gateway {
     /// # Errors
     /// [`Error::Bind`] when the port cannot be used, [`Error::Refused`] when supervision fails.
     pub async fn start(
+        options: GatewayOptions,
+        mesh: Mesh,
+        control: ControlHandle,
+        tree: &Tree,
+        parent: &SupervisorHandle,
+    ) -> Result<GatewayHandle, Error> {
+        Self::start_with(options, KernelDefaults::default(), mesh, control, tree, parent).await
+    }
+
+    /// As [`Self::start`], for a gateway whose new kernels have GPUs without asking.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_with(
         GatewayOptions {
             listen,
             token,
@@ -97,6 +112,7 @@ impl Gateway {
             audit,
             audit_file,
         }: GatewayOptions,
+        defaults: KernelDefaults,
         mesh: Mesh,
         control: ControlHandle,
         tree: &Tree,
@@ -138,6 +154,7 @@ impl Gateway {
             files,
             room: Room::new(options.max_contents_bytes),
             options,
+            defaults,
             cluster,
             bridges: Bridges::new(context, Arc::clone(&supervisor), Handle::current()),
             feed: feed.clone(),

@@ -26,10 +26,11 @@ const LOCK_POLL: Duration = Duration::from_millis(50);
 
 /// What a cluster keeps here, and beside it a configuration that was put there and what a file system of its own has.
 const DIRECTORIES: [&str; 5] = ["environments", "nodes", "projects", "python", "secrets"];
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
     "up.lock",
     "connection.json",
     "running.toml",
+    "one-machine.toml",
     "ports.json",
     "python.json",
     "cluster.toml",
@@ -126,6 +127,11 @@ impl StateDir {
 
     pub(crate) fn ports_file(&self) -> PathBuf {
         self.root.join("ports.json")
+    }
+
+    /// The configuration of a cluster that found real GPUs and no `cluster.toml`.
+    pub(crate) fn layout_file(&self) -> PathBuf {
+        self.root.join("one-machine.toml")
     }
 
     pub fn python_file(&self) -> PathBuf {

@@ -82,11 +82,11 @@ pub(super) async fn create(
         }
         None => KernelId::random(),
     };
-    let mut spec = spec(create)?;
+    let (mut spec, gpus) = spec(create)?;
     if let Some(path) = spec.path.take() {
         spec.path = Some(working_directory(&disk, path).await);
     }
-    let model = start(&app, &caller.person, id, spec).await?;
+    let model = start(&app, &caller.person, id, spec, gpus).await?;
     audit::concerns(&request, id);
     Ok(HttpResponse::Created()
         .insert_header((LOCATION, format!("/api/kernels/{id}")))
@@ -110,8 +110,8 @@ async fn working_directory(disk: &Disk, path: String) -> String {
     found.unwrap_or(path)
 }
 
-/// Creates a kernel; its model says `starting`.
-pub(super) async fn start(app: &App, person: &Person, id: KernelId, mut spec: KernelSpec) -> Result<Value, Error> {
+/// Creates a kernel; its model says `starting`. Without `gpus` it has those of its kernelspec.
+pub(super) async fn start(app: &App, person: &Person, id: KernelId, mut spec: KernelSpec, gpus: Option<u32>) -> Result<Value, Error> {
     let (limit, view) = (app.options.max_kernels, app.cluster.view());
     if limit > 0 && view.kernels.len() >= limit && !view.kernels.contains_key(&id) {
         return Err(Error::TooManyKernels { limit });
@@ -122,9 +122,18 @@ pub(super) async fn start(app: &App, person: &Person, id: KernelId, mut spec: Ke
         // The first work in a home makes it.
         on_disk(&disk, |_| Ok(())).await?;
     }
-    let record = match kernelspecs::is_own(app, &spec.name) {
-        true => app.cluster.create_kernel(id, spec).await?,
-        false => app.cluster.create_foreign(id, spec).await?,
+    let own = kernelspecs::find_own(app, &view, &spec.name);
+    // A kernel in another language holds its GPUs for as long as it lives, so it gets none without asking.
+    spec.gpus = gpus.or_else(|| Some(own.as_ref()?.gpus)).unwrap_or(0);
+    let record = match own {
+        Some(own) => {
+            if own.environment != spec.name {
+                let chosen = std::mem::replace(&mut spec.name, own.environment);
+                spec.env.insert(KernelSpec::KERNELSPEC.to_owned(), chosen);
+            }
+            app.cluster.create_kernel(id, spec).await?
+        }
+        None => app.cluster.create_foreign(id, spec).await?,
     };
     if record.spec.owner() != person.name {
         return Err(Error::BadRequest(format!("kernel_id {id} is taken")));
@@ -183,8 +192,8 @@ pub(super) async fn restart(
     Ok(HttpResponse::Ok().json(model::kernel(&record, &infos)))
 }
 
-/// What a request asks for, checked. Pure.
-fn spec(create: Create) -> Result<KernelSpec, Error> {
+/// What a request asks for, checked, with its number of GPUs if it names one. Pure.
+fn spec(create: Create) -> Result<(KernelSpec, Option<u32>), Error> {
     let name = create.name.unwrap_or_else(|| kernelspecs::DEFAULT.to_owned());
     let env = environment(create.env)?;
     let from_env = env.get("KERNEL_GPUS").map(|text| {
@@ -192,19 +201,16 @@ fn spec(create: Create) -> Result<KernelSpec, Error> {
             .parse::<u32>()
             .map_err(|_| bad("KERNEL_GPUS", "it must be a number of GPUs"))
     });
-    let gpus = match (create.resources.gpus, from_env) {
-        (Some(gpus), _) => gpus,
-        (None, Some(gpus)) => gpus?,
-        (None, None) => 0,
-    };
-    Ok(KernelSpec {
+    let gpus = create.resources.gpus.map(Ok).or(from_env).transpose()?;
+    let spec = KernelSpec {
         name,
         env,
         path: create.path.filter(|path| !path.is_empty()),
-        gpus,
+        gpus: gpus.unwrap_or(0),
         vram: create.resources.vram.unwrap_or(0),
         memory: create.resources.memory.unwrap_or(0),
-    })
+    };
+    Ok((spec, gpus))
 }
 
 /// Only `KERNEL_*` and the notebook's name pass, as in kernel_gateway; values that a shell would expand are refused, as in Enterprise
@@ -252,7 +258,8 @@ mod tests {
     use super::*;
 
     fn parse(body: Value) -> Result<KernelSpec, Error> {
-        spec(serde_json::from_value(body).map_err(|error| Error::BadRequest(error.to_string()))?)
+        let create = serde_json::from_value(body).map_err(|error| Error::BadRequest(error.to_string()))?;
+        Ok(spec(create)?.0)
     }
 
     #[test]

@@ -28,10 +28,19 @@ const LOGOS: [(&str, &str, &str); 3] = [
 
 /// Where kernels of a kernelspec run.
 pub(super) enum Found {
-    /// In a Python that the cluster provides, replicated; with what front ends show.
-    Own(String),
+    /// In a Python that the cluster provides, replicated.
+    Own(Own),
     /// In one process on a host that has the kernelspec.
     Installed(Box<Installed>),
+}
+
+/// A kernelspec of a Python that the cluster provides.
+pub(super) struct Own {
+    display_name: String,
+    /// Several kernelspecs may share it, and differ in their GPUs.
+    pub(super) environment: String,
+    /// GPUs of a kernel whose client names no number.
+    pub(super) gpus: u32,
 }
 
 pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
@@ -39,22 +48,23 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
     let installed = app.cluster.installed().await;
     let installed = installed
         .iter()
-        .filter(|(name, _)| display_name(&app, &view, name).is_none());
+        .filter(|(name, _)| find_own(&app, &view, name).is_none());
     let mut specs: BTreeMap<String, Value> = installed
         .map(|(name, installed)| (name.clone(), foreign(name, installed)))
         .collect();
-    let added = view.environments().map(|(name, _)| name);
-    let configured = app.options.kernelspecs.keys().map(String::as_str);
-    for name in added.chain(configured).chain([DEFAULT]) {
-        let shown = display_name(&app, &view, name).unwrap_or_default();
-        specs.insert(name.to_owned(), own(&app, name, &shown));
+    let added = view.environments().map(|(name, _)| name.to_owned());
+    let configured = app.options.kernelspecs.keys().cloned();
+    let others = app.defaults.others(most_gpus(&view)).map(|(name, _)| name);
+    for name in added.chain(configured).chain(others).chain([DEFAULT.to_owned()]) {
+        let spec = find_own(&app, &view, &name).map(|found| own(&app, &name, &found));
+        specs.extend(spec.map(|spec| (name, spec)));
     }
     Ok(HttpResponse::Ok().json(json!({"default": DEFAULT, "kernelspecs": specs})))
 }
 
 pub(super) async fn get(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     Ok(HttpResponse::Ok().json(match find(&app, &path).await? {
-        Found::Own(shown) => own(&app, &path, &shown),
+        Found::Own(found) => own(&app, &path, &found),
         Found::Installed(installed) => foreign(&path, &installed),
     }))
 }
@@ -77,43 +87,57 @@ pub(super) async fn resource(path: web::Path<(String, String)>, app: web::Data<A
 }
 
 pub(super) async fn find(app: &App, name: &str) -> Result<Found, Error> {
-    if let Some(shown) = display_name(app, &app.cluster.view(), name) {
-        return Ok(Found::Own(shown));
+    if let Some(found) = find_own(app, &app.cluster.view(), name) {
+        return Ok(Found::Own(found));
     }
     if let Some(installed) = app.cluster.find_installed(name).await {
         return Ok(Found::Installed(Box::new(installed)));
     }
     let mut view = app.cluster.watch();
-    let known = view.wait_for(|view| display_name(app, view, name).is_some());
+    let known = view.wait_for(|view| find_own(app, view, name).is_some());
     let is_known = tokio::time::timeout(SHOWN_WITHIN, known)
         .await
         .is_ok_and(|known| known.is_ok());
-    let shown = display_name(app, &app.cluster.view(), name).filter(|_| is_known);
-    shown
+    let found = find_own(app, &app.cluster.view(), name).filter(|_| is_known);
+    found
         .map(Found::Own)
         .ok_or_else(|| Error::NoSuchKernelSpec(name.to_owned()))
 }
 
-/// Whether its kernels run in a Python that the cluster provides.
-pub(super) fn is_own(app: &App, name: &str) -> bool {
-    display_name(app, &app.cluster.view(), name).is_some()
-}
-
-fn display_name(app: &App, view: &ControlState, name: &str) -> Option<String> {
+/// None for a kernelspec whose kernels do not run in a Python that the cluster provides.
+pub(super) fn find_own(app: &App, view: &ControlState, name: &str) -> Option<Own> {
+    let common = |gpus| Own {
+        display_name: app.defaults.display_name(gpus),
+        environment: DEFAULT.to_owned(),
+        gpus,
+    };
     if name == DEFAULT {
-        return Some("Python 3 (nbos)".to_owned());
+        return Some(common(app.defaults.gpus));
     }
     let configured = app.options.kernelspecs.get(name).cloned();
-    configured.or_else(|| Some(view.environment(name)?.shown_as(name)))
+    let Some(display_name) = configured.or_else(|| Some(view.environment(name)?.shown_as(name))) else {
+        let other = app.defaults.others(most_gpus(view)).find(|(other, _)| other == name);
+        return other.map(|(_, gpus)| common(gpus));
+    };
+    Some(Own {
+        display_name,
+        environment: name.to_owned(),
+        gpus: app.defaults.gpus_of(name),
+    })
+}
+
+/// GPUs of the largest host.
+fn most_gpus(view: &ControlState) -> u32 {
+    view.hosts.values().map(|host| host.gpus).max().unwrap_or(0)
 }
 
 /// JupyterLab drops a spec without `argv`, `display_name` or `language`.
-fn own(app: &App, name: &str, shown: &str) -> Value {
+fn own(app: &App, name: &str, found: &Own) -> Value {
     json!({
         "name": name,
         "spec": {
             "argv": app.options.kernel_argv,
-            "display_name": shown,
+            "display_name": found.display_name,
             "language": "python",
             "interrupt_mode": "signal",
             "env": {},

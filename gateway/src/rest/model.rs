@@ -16,7 +16,7 @@ pub(super) fn kernel(record: &KernelRecord, infos: &[ReplicaInfo]) -> Value {
         .fold(record.created_us, u64::max);
     json!({
         "id": record.id.to_string(),
-        "name": record.spec.name,
+        "name": record.spec.kernelspec(),
         "last_activity": iso8601(activity),
         "execution_state": state(leading).name(),
         "connections": leading.map_or(0, |info| info.connections),

@@ -243,7 +243,7 @@ async fn kernel_for(
         ..KernelSpec::default()
     };
     let id = KernelId::random();
-    kernels::start(app, &caller.person, id, spec).await?;
+    kernels::start(app, &caller.person, id, spec, None).await?;
     Ok(Some(id))
 }
 

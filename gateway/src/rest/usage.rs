@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use actix_web::{HttpResponse, web};
 use nbos_accounts::{Detail, Selection};
 use nbos_protocol::time::iso8601;
-use nbos_protocol::usage::{LimitInUse, Usage, UsageRow};
+use nbos_protocol::usage::{LimitInUse, MeasuredRow, MeasuredUsage};
 use nbos_protocol::users::{Person, Resource};
 use serde::Deserialize;
 
@@ -72,13 +72,12 @@ impl Asked {
 
 pub(super) async fn sums(asked: web::Query<Asked>, app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
     let selection = asked.selection(&caller)?;
-    Ok(HttpResponse::Ok().json(Usage {
-        by: format!("{:?}", asked.by).to_lowercase(),
-        since: iso8601(selection.since_us),
-        until: iso8601(selection.until_us),
-        currency: app.prices.currency.clone(),
-        rows: rows(&app, selection, asked.by).await?,
-    }))
+    let mut usage = MeasuredUsage::default();
+    usage.by = format!("{:?}", asked.by).to_lowercase();
+    (usage.since, usage.until) = (iso8601(selection.since_us), iso8601(selection.until_us));
+    usage.currency.clone_from(&app.prices.currency);
+    usage.rows = rows(&app, selection, asked.by).await?;
+    Ok(HttpResponse::Ok().json(usage))
 }
 
 pub(super) async fn records(
@@ -126,33 +125,34 @@ pub(super) async fn expose(app: &App, text: &mut Exposition) {
     let Ok(Ok(rows)) = tokio::time::timeout(EXPOSE_WITHIN, rows(app, all, By::User)).await else {
         return;
     };
-    let mut counter = |name, help, value: fn(&UsageRow) -> f64| {
+    let mut counter = |name, help, value: fn(&MeasuredRow) -> f64| {
         text.head(name, help, "counter");
         rows.iter()
-            .for_each(|row| text.sample(name, &[("user", &row.name)], value(row)));
+            .for_each(|row| text.sample(name, &[("user", &row.held.name)], value(row)));
     };
-    counter("nbos_gpu_leases_total", "Leases of GPUs.", |row| row.leases as f64);
+    counter("nbos_gpu_leases_total", "Leases of GPUs.", |row| row.held.leases as f64);
     counter("nbos_gpu_seconds_total", "Seconds of leases times their GPUs.", |row| {
-        row.gpu_seconds
+        row.held.gpu_seconds
     });
+    counter("nbos_gpu_in_use_seconds_total", "The part of those seconds in which the GPUs worked.", |row| row.in_use_seconds);
     counter(
         "nbos_gpu_wait_seconds_total",
         "Seconds that cells waited for their leases.",
-        |row| row.waited_seconds,
+        |row| row.held.waited_seconds,
     );
     counter("nbos_gpu_cost_total", "What the leases cost by [prices].", |row| {
-        row.cost
+        row.held.cost
     });
 }
 
 /// The largest first.
-async fn rows(app: &App, selection: Selection, by: By) -> Result<Vec<UsageRow>, Error> {
+async fn rows(app: &App, selection: Selection, by: By) -> Result<Vec<MeasuredRow>, Error> {
     let detail = match by {
         By::User | By::Group | By::Host => Detail::Nothing,
         By::Gpu => Detail::Device,
         By::Kernel => Detail::Kernel,
     };
-    let mut rows: BTreeMap<String, UsageRow> = BTreeMap::new();
+    let mut rows: BTreeMap<String, MeasuredRow> = BTreeMap::new();
     for (key, sum) in app.accounts.sums(selection, detail).await.map_err(Error::Refused)? {
         let detail = key.detail.as_deref().unwrap_or(UNNAMED);
         let mut names = match by {
@@ -166,15 +166,17 @@ async fn rows(app: &App, selection: Selection, by: By) -> Result<Vec<UsageRow>, 
             names.push(UNNAMED.to_owned());
         }
         for name in names {
-            let (row, gpu_seconds) = (rows.entry(name).or_default(), sum.gpu_us as f64 / 1e6);
-            row.leases += sum.leases;
-            row.gpu_seconds += gpu_seconds;
-            row.waited_seconds += sum.waited_us as f64 / 1e6;
-            row.cost += app.prices.cost(key.host.as_str(), gpu_seconds);
+            let (row, gpu_seconds) = (rows.entry(name.clone()).or_default(), sum.gpu_us as f64 / 1e6);
+            row.held.name = name;
+            row.held.leases += sum.leases;
+            row.held.gpu_seconds += gpu_seconds;
+            row.held.waited_seconds += sum.waited_us as f64 / 1e6;
+            row.held.cost += app.prices.cost(key.host.as_str(), gpu_seconds);
+            row.in_use_seconds += sum.gpu_us.saturating_sub(sum.rested_us) as f64 / 1e6;
         }
     }
-    let mut rows: Vec<UsageRow> = rows.into_iter().map(|(name, row)| UsageRow { name, ..row }).collect();
-    rows.sort_by(|one, other| other.gpu_seconds.total_cmp(&one.gpu_seconds));
+    let mut rows: Vec<MeasuredRow> = rows.into_values().collect();
+    rows.sort_by(|one, other| other.held.gpu_seconds.total_cmp(&one.held.gpu_seconds));
     Ok(rows)
 }
 

@@ -43,5 +43,5 @@ pub use self::people::UsageQuery;
 pub use self::session::KernelSession;
 pub use nbos_notebook::{DisplayUpdate, Outputs};
 pub use nbos_protocol::Health;
-pub use nbos_protocol::usage::{LimitInUse, NamedToken, Usage, UsageRecord, UsageRow};
+pub use nbos_protocol::usage::{LimitInUse, MeasuredRow, MeasuredUsage, NamedToken, Usage, UsageRecord, UsageRow};
 pub use nbos_protocol::users::{Access, Resource, UserRole};

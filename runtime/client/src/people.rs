@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hyper::Method;
-use nbos_protocol::usage::{LimitInUse, NamedToken, Usage, UsageRecord};
+use nbos_protocol::usage::{LimitInUse, MeasuredUsage, NamedToken, Usage, UsageRecord};
 use nbos_protocol::users::{Access, UserRole};
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde::de::DeserializeOwned;
@@ -54,8 +54,12 @@ impl Client {
 
     /// Sums by `user`, `group`, `host`, `gpu` or `kernel`.
     pub async fn usage(&self, by: &str, query: &UsageQuery) -> Result<Usage, Error> {
-        self.read(&format!("/api/cluster/usage?by={}{}", quoted(by), query.text()))
-            .await
+        self.read(&query.sums_by(by)).await
+    }
+
+    /// As [`Self::usage`], with the time in which the GPUs worked.
+    pub async fn measured_usage(&self, by: &str, query: &UsageQuery) -> Result<MeasuredUsage, Error> {
+        self.read(&query.sums_by(by)).await
     }
 
     /// The leases that have ended, as far as the cluster keeps them one by one.
@@ -85,6 +89,10 @@ impl Client {
 }
 
 impl UsageQuery {
+    fn sums_by(&self, by: &str) -> String {
+        format!("/api/cluster/usage?by={}{}", quoted(by), self.text())
+    }
+
     fn text(&self) -> String {
         let parts = [("since", &self.since), ("until", &self.until), ("user", &self.user)].into_iter();
         parts

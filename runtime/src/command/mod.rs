@@ -11,6 +11,7 @@ mod kernel;
 mod kernel_id;
 mod kernels;
 mod kernelspec;
+mod layout;
 mod limits;
 mod load;
 mod migrate;

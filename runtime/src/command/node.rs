@@ -66,7 +66,8 @@ impl Node {
         if self.supervised {
             handle.fire_at_stdin_eof();
         }
-        let mut config = load(&Source::find(self.config.as_deref()), &environment(), Ports::AsWritten)?.config;
+        let loaded = load(&Source::find(self.config.as_deref()), &environment(), Ports::AsWritten)?;
+        let (settings, mut config) = (loaded.settings(), loaded.config);
         if let Some(mesh) = self.mesh.filter(|_| config.node(&self.name).is_none()) {
             config.add_host(&self.name, mesh);
         }
@@ -107,7 +108,7 @@ impl Node {
             stop: stop.clone(),
         };
 
-        let running = node::run(Arc::new(config), &self.name, paths, secrets);
+        let running = node::run_with(Arc::new(config), &settings, &self.name, paths, secrets);
         let overdue = async {
             stop.wait().await;
             tokio::time::sleep(ENDS_WITHIN).await;

@@ -91,7 +91,7 @@ pub(super) struct Run {
     /// Kernelspec to run in; by default the notebook's own where the cluster has it, else python3
     #[arg(short, long, aliases = ["kernel-name", "kernel_name"], value_name = "NAME")]
     kernel: Option<String>,
-    /// GPUs that each cell leases
+    /// GPUs for each cell that may use one; by default as many as the cluster gives a new kernel
     #[arg(long, value_name = "N")]
     gpus: Option<u32>,
     /// Configuration of the cluster that is started if none is running

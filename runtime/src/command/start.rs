@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Context;
-use nbos_protocol::Code;
+use nbos_gpu::GpuOptions;
+use nbos_protocol::{Code, Refusal};
 
 use crate::config::{ClusterConfig, Error, FoundPorts, Loaded, Ports, PythonTable, Source, load_here};
 use crate::program::program;
@@ -26,9 +27,21 @@ pub(super) struct Wanted<'a> {
 impl Wanted<'_> {
     /// Reads the configuration, makes the Python environment and the secrets. Blocks for minutes on the very first start. The turn is
     /// to be held until the nodes listen on their ports.
-    pub(super) fn prepare(&self, state: StateDir, lock: Lock) -> anyhow::Result<(Plan, Option<Turn>)> {
+    pub(super) fn prepare(mut self, state: StateDir, lock: Lock) -> anyhow::Result<(Plan, Option<Turn>)> {
+        if self.source == Source::BuiltIn {
+            self.source = super::layout::choose(&state)?;
+        }
         let mut found = last_found(&state);
         let mut loaded = self.load(&mut found)?;
+        // These nodes have one environment, so each of them would find the same GPUs.
+        let mut lenders = loaded.config.nodes.iter().filter(|node| node.gpus == Some(GpuOptions::Nvml));
+        if let (Some(first), Some(second)) = (lenders.next(), lenders.next()) {
+            let why = format!(
+                "nodes {} and {} would lend the same GPUs of this machine: keep `nvml = true` for one node, best with `replicas = 1`",
+                first.name, second.name
+            );
+            return Err(Refusal::new(Code::GpuLentTwice, why).into());
+        }
         let secrets = Secrets::open(&state, self.token)?;
         let python = python(&state, self.python, &loaded.config.python)?;
         environments(&state, &loaded.config);

@@ -18,7 +18,7 @@ use crate::up::Cluster;
 /// where the last run ended.
 #[derive(Debug, clap::Args)]
 pub(super) struct Up {
-    /// Configuration; ./cluster.toml if it exists, else three nodes on this machine
+    /// Configuration; ./cluster.toml if it exists, else one node with this machine's NVIDIA GPUs, else three nodes with simulated ones
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Where all state is kept

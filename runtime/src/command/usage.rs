@@ -8,7 +8,7 @@ use super::target::Target;
 use crate::client::UsageQuery;
 use crate::show;
 
-/// Show who has used GPUs, how long they waited, and what it cost
+/// Show who has held GPUs, how long these were in use, how long cells waited, and what it cost
 ///
 /// Admins see all users, users themselves.
 #[derive(Debug, clap::Args)]
@@ -50,7 +50,7 @@ impl Usage {
                 }),
             false => self
                 .output
-                .print(json!(client.usage(&self.by, &query).await?), show::usage),
+                .print(json!(client.measured_usage(&self.by, &query).await?), show::usage),
         }
     }
 }

@@ -11,10 +11,14 @@ use toml::Table;
 use super::check::check;
 use super::error::{Error, Problem};
 use super::ports::{self, FoundPorts, Movable, Ports};
+use super::settings::{Settings, parse};
 use super::table::ClusterConfig;
 
 /// The cluster that starts where no `cluster.toml` exists: the file shipped with the program.
 pub const BUILT_IN: &str = include_str!("../../../cluster.toml");
+
+/// The cluster that starts in its place on a machine with NVIDIA GPUs.
+pub(crate) const ONE_MACHINE: &str = include_str!("one-machine.toml");
 
 /// Where the configuration comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +47,13 @@ pub struct Loaded {
     pub effective: String,
 }
 
+impl Loaded {
+    /// The keys that `config` has no field for. Where `effective` is no valid configuration, they have their defaults.
+    pub fn settings(&self) -> Settings {
+        parse(&self.effective).map(|(_, settings)| settings).unwrap_or_default()
+    }
+}
+
 /// Reads `source`, lets `environment` override keys (`NBOS_CLUSTER__REPLICAS=1`: two underscores between table and key),
 /// sets ports, and checks the result.
 pub fn load(source: &Source, environment: &BTreeMap<String, String>, ports: Ports) -> Result<Loaded, Error> {
@@ -59,10 +70,11 @@ pub fn load_here(
 ) -> Result<Loaded, Error> {
     load_with(source, environment, |table, text| {
         ports::set(table, ports)?;
+        // The owner of an unchanged copy of the file chose no ports either.
+        let is_shipped = [BUILT_IN, ONE_MACHINE].contains(&text);
         let movable = match ports {
-            // The owner of an unchanged copy of the file chose no ports either.
-            Ports::AsWritten if text == BUILT_IN => Movable::All,
-            Ports::GatewaysFrom(_) if text == BUILT_IN => Movable::Mesh,
+            Ports::AsWritten if is_shipped => Movable::All,
+            Ports::GatewaysFrom(_) if is_shipped => Movable::Mesh,
             Ports::AsWritten | Ports::GatewaysFrom(_) => Movable::Missing,
             Ports::Free => {
                 *found = FoundPorts::default();
@@ -90,12 +102,12 @@ fn load_with(
         Source::BuiltIn => ("the built-in cluster.toml".to_owned(), BUILT_IN.to_owned()),
     };
     // Parsed alone first: only here is it known which line a mistake is on.
-    let _: ClusterConfig = toml::from_str(&text).map_err(|error| refuse(&origin, in_file(&text, &error)))?;
+    parse(&text).map_err(|error| refuse(&origin, in_file(&text, &error)))?;
 
     let mut table = overridden(&text, environment).map_err(|problem| refuse("environment", problem))?;
     set_ports(&mut table, &text).map_err(|problem| refuse(&origin, problem))?;
     let effective = table.to_string();
-    let config: ClusterConfig = table.try_into().map_err(|error: toml::de::Error| {
+    let (config, _) = parse(&effective).map_err(|error| {
         let place = "an NBOS_… environment variable".to_owned();
         refuse("environment", Problem::of_serde(place, error.message()))
     })?;

@@ -312,3 +312,19 @@ fn an_environment_is_a_python_that_is_there_or_one_to_make() {
         refused(&format!("{GOOD}\n{table}\n"), code, &[part]);
     }
 }
+
+#[test]
+fn new_kernels_have_a_gpu_where_hosts_have_real_ones() {
+    let gpus = |text: &str, environment: &[(&str, &str)]| {
+        let loaded = load_text(text, environment, Ports::AsWritten).unwrap();
+        let defaults = loaded.settings().kernel_defaults(&loaded.config);
+        (defaults.gpus, defaults.environments.get("text").copied())
+    };
+    assert_eq!(gpus(GOOD, &[]), (0, None));
+    assert_eq!(gpus(ONE_MACHINE, &[]), (1, None));
+    assert_eq!(gpus(ONE_MACHINE, &[("NBOS_KERNEL__GPUS", "0")]), (0, None));
+    let tables = "[kernel]\ngpus = 2\nzygote = false\n[environments.text]\npackages = ['spacy']\ngpus = 0";
+    assert_eq!(gpus(&format!("{GOOD}\n{tables}"), &[]), (2, Some(0)));
+    refused(&format!("{GOOD}\n[kernel]\ngpus = -1"), "NB0103", &["[kernel]", "`gpus`"]);
+    refused(&format!("{GOOD}\n[kernel]\ngpus = 1\ngpu = 1"), "NB0102", &["[kernel]", "`gpu`"]);
+}

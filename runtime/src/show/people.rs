@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::table::table;
-use crate::client::{Access, LimitInUse, NamedToken, Resource, Usage, UsageRecord};
+use crate::client::{Access, LimitInUse, MeasuredUsage, NamedToken, Resource, UsageRecord};
 
 pub(crate) fn tokens(tokens: &[NamedToken]) -> String {
     let rows = tokens.iter().map(|token| {
@@ -20,21 +20,23 @@ pub(crate) fn shares(shares: &BTreeMap<String, Access>) -> String {
     table_or("the kernel is not shared", ["USER", "MAY"], rows)
 }
 
-pub(crate) fn usage(usage: &Usage) -> String {
+pub(crate) fn usage(usage: &MeasuredUsage) -> String {
     let hours = |seconds: f64| Resource::GpuSeconds.amount(seconds.round() as u64);
-    let rows = usage.rows.iter().map(|row| {
+    let rows = usage.rows.iter().map(|measured| {
+        let row = &measured.held;
         let cost = format!("{:.2} {}", row.cost, usage.currency);
         [
             row.name.clone(),
             row.leases.to_string(),
             hours(row.gpu_seconds),
+            hours(measured.in_use_seconds),
             hours(row.waited_seconds),
             cost,
         ]
     });
     table_or(
         "no GPU was lent in this time",
-        [&usage.by.to_uppercase(), "LEASES", "GPU-HOURS", "WAITED", "COST"],
+        [&usage.by.to_uppercase(), "LEASES", "GPU-HOURS", "IN USE", "WAITED", "COST"],
         rows,
     )
 }

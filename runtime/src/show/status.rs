@@ -1,5 +1,7 @@
 //! Hosts and kernels.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::notebooks::NamedKernel;
@@ -24,6 +26,7 @@ pub(crate) fn hosts(hosts: &[Host]) -> String {
             host.subscription_ratio
                 .map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}")),
             host.memory.map_or_else(|| "-".into(), memory),
+            models(&host.gpus),
             host.gpus.iter().filter_map(lease).collect::<Vec<_>>().join(", "),
         ]
     });
@@ -36,6 +39,7 @@ pub(crate) fn hosts(hosts: &[Host]) -> String {
         "WARM",
         "SUBSCRIBED",
         "MEMORY",
+        "MODELS",
         "LEASES",
     ];
     let mut text = table(header, &rows.collect::<Vec<_>>());
@@ -67,6 +71,13 @@ fn gpus(gpus: &[Gpu]) -> String {
         }
     }
     text
+}
+
+/// `Tesla T4 (16 GB)`, each kind once, with the memory as `%%gpu --memory` counts it.
+fn models(gpus: &[Gpu]) -> String {
+    let known = gpus.iter().filter(|gpu| gpu.memory_total > 0);
+    let kinds: BTreeSet<String> = known.map(|gpu| format!("{} ({} GB)", gpu.name, gpu.memory_total / 1_000_000_000)).collect();
+    Vec::from_iter(kinds).join(", ")
 }
 
 /// A GPU that is in use, has a session's memory, or is out of order.
@@ -306,8 +317,8 @@ mod tests {
             {"name": "h2", "status": "suspected", "replicas": [], "subscription_ratio": null, "gpus": []},
         ]);
         let expected = "\
-HOST  STATUS     GPUS                        WAITING  REPLICAS  WARM  SUBSCRIBED  MEMORY             LEASES
-h1    up         1 free, 1 leased, 1 failed  3        2         1     0.50        12 of 64 GiB free  0:12345678
+HOST  STATUS     GPUS                        WAITING  REPLICAS  WARM  SUBSCRIBED  MEMORY             MODELS       LEASES
+h1    up         1 free, 1 leased, 1 failed  3        2         1     0.50        12 of 64 GiB free  sim (85 GB)  0:12345678
 h2    suspected  0 free                      -        0         -     -           -
 
 GPU   STATE   KERNEL              MEMORY        TAKEN BACK              NOTE

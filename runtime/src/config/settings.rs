@@ -1,0 +1,65 @@
+//! Keys of `cluster.toml` that have no field in [`ClusterConfig`](super::ClusterConfig). Programs build those structs by literals, so they
+//! cannot grow; these can.
+
+use std::collections::BTreeMap;
+
+use nbos_gateway::KernelDefaults;
+use nbos_gpu::GpuOptions;
+use nbos_scheduler::Provider;
+use serde::Deserialize;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::table::ClusterConfig;
+
+/// The part of a configuration that [`ClusterConfig`] does not hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Settings {
+    /// Of `[kernel]`.
+    pub kernel: KernelSettings,
+    /// Of `[environments.NAME]`, by name.
+    pub environments: BTreeMap<String, KernelSettings>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct KernelSettings {
+    /// GPUs of a new kernel whose client names no number. None: for an environment as `[kernel]` says, and there one where a host has real
+    /// GPUs.
+    pub gpus: Option<u32>,
+}
+
+impl Settings {
+    /// The GPUs that gateways give to new kernels.
+    pub(crate) fn kernel_defaults(&self, config: &ClusterConfig) -> KernelDefaults {
+        let hosts = &config.scheduler.hosts;
+        let added = (hosts.provider != Provider::None).then_some(hosts.gpus);
+        let mut gpus = config.nodes.iter().filter_map(|node| node.gpus).chain(added);
+        let are_real = gpus.any(|gpus| gpus == GpuOptions::Nvml);
+        let mut defaults = KernelDefaults::default();
+        defaults.gpus = self.kernel.gpus.unwrap_or_else(|| are_real.into());
+        defaults.offers_others = are_real || defaults.gpus > 0;
+        let environments = self.environments.iter();
+        defaults.environments = environments.filter_map(|(name, it)| Some((name.clone(), it.gpus?))).collect();
+        defaults
+    }
+}
+
+/// Reads both parts of a configuration. An error knows its place in the text.
+pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::Error> {
+    let mut document = DeTable::parse(text)?;
+    let settings = Settings::deserialize(toml::Deserializer::from(document.clone()))?;
+    let forget = |table: &mut Spanned<DeValue<'_>>| {
+        if let DeValue::Table(table) = table.get_mut() {
+            table.remove("gpus");
+        }
+    };
+    document.get_mut().get_mut("kernel").into_iter().for_each(forget);
+    if let Some(DeValue::Table(environments)) = document.get_mut().get_mut("environments").map(Spanned::get_mut) {
+        environments.iter_mut().for_each(|(_, table)| forget(table));
+    }
+    Ok((ClusterConfig::deserialize(toml::Deserializer::from(document))?, settings))
+}
