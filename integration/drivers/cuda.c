@@ -8,6 +8,7 @@
 #include <pthread.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
+#include <time.h>
 
 typedef int CUresult;
 typedef int CUdevice;
@@ -35,6 +36,7 @@ enum {
     INVALID_VALUE = 1,
     OUT_OF_MEMORY = 2,
     NOT_INITIALIZED = 3,
+    DEVICE_UNAVAILABLE = 46,
     NO_DEVICE = 100,
     INVALID_DEVICE = 101,
     INVALID_CONTEXT = 201,
@@ -207,6 +209,24 @@ CUresult cuDeviceGetUuid(CUuuid *uuid, CUdevice device) {
     return SUCCESS;
 }
 
+CUresult cuDeviceGetName(char *name, int length, CUdevice device) {
+    char text[MAX_TEXT];
+    USE();
+    if (!name || length <= 0) return INVALID_VALUE;
+    if (device < 0 || device >= shown_count) return INVALID_DEVICE;
+    if (!read_text(AT("gpus/%s/name", NAME(shown[device])), text)) return UNKNOWN;
+    snprintf(name, (size_t)length, "%s", text);
+    return SUCCESS;
+}
+
+CUresult cuDeviceTotalMem_v2(size_t *bytes, CUdevice device) {
+    USE();
+    if (!bytes) return INVALID_VALUE;
+    if (device < 0 || device >= shown_count) return INVALID_DEVICE;
+    *bytes = (size_t)read_number(AT("gpus/%s/memory", NAME(shown[device])), 0);
+    return SUCCESS;
+}
+
 /* Adds to what this process has on a device. */
 static CUresult account(int device, long long bytes) {
     CUresult result = SUCCESS;
@@ -228,12 +248,65 @@ CUresult cuCtxCreate_v2(CUcontext *context, unsigned int flags, CUdevice device)
     (void)flags;
     if (!context) return INVALID_VALUE;
     if (device < 0 || device >= shown_count) return INVALID_DEVICE;
+    int mode = compute_mode(shown[device]);
+    int is_taken = used_on(shown[device]) > read_number(AT("processes/%s/%s", own_name, NAME(shown[device])), 0);
+    if (mode == PROHIBITED || (mode == EXCLUSIVE_PROCESS && is_taken)) return DEVICE_UNAVAILABLE;
     CUresult result = account(shown[device], CONTEXT);
     if (result) return result;
     if (!(*context = malloc(sizeof **context))) return OUT_OF_MEMORY;
     (*context)->number = device;
     current = *context;
     return SUCCESS;
+}
+
+/* The one context of each device that the runtime uses. It stays for as long as the process lives. */
+static CUcontext primary[MAX_DEVICES];
+
+CUresult cuDevicePrimaryCtxRetain(CUcontext *context, CUdevice device) {
+    static pthread_mutex_t making = PTHREAD_MUTEX_INITIALIZER;
+    USE();
+    if (!context) return INVALID_VALUE;
+    if (device < 0 || device >= shown_count) return INVALID_DEVICE;
+    CUcontext before = current;
+    pthread_mutex_lock(&making);
+    CUresult result = primary[device] ? SUCCESS : cuCtxCreate_v2(&primary[device], 0, device);
+    pthread_mutex_unlock(&making);
+    current = before;
+    *context = primary[device];
+    return result;
+}
+
+/* Torch asks before every change of the device, so this reads no file. */
+CUresult cuDevicePrimaryCtxGetState(CUdevice device, unsigned int *flags, int *active) {
+    if (owner != getpid()) return NOT_INITIALIZED;
+    if (device < 0 || device >= shown_count) return INVALID_DEVICE;
+    *flags = 0;
+    *active = primary[device] != NULL;
+    return SUCCESS;
+}
+
+CUresult cuCtxGetCurrent(CUcontext *context) {
+    if (owner != getpid()) return NOT_INITIALIZED;
+    *context = current;
+    return SUCCESS;
+}
+
+CUresult cuCtxSetCurrent(CUcontext context) {
+    if (owner != getpid()) return NOT_INITIALIZED;
+    current = context;
+    return SUCCESS;
+}
+
+/* Not NVIDIA's: the stand-in for the runtime says that a device computes or copies now. */
+CUresult standInWork(CUdevice device) {
+    struct timespec now;
+    USE();
+    if (device < 0 || device >= shown_count) return INVALID_DEVICE;
+    FILE *file = fopen(AT("gpus/%s/work", NAME(shown[device])), "ae");
+    if (!file) return UNKNOWN;
+    clock_gettime(CLOCK_REALTIME, &now);
+    fprintf(file, "%d %lld\n", getpid(), now.tv_sec * 1000000LL + now.tv_nsec / 1000);
+    return fclose(file) ? UNKNOWN : SUCCESS;
 }
 
 CUresult cuCtxDestroy_v2(CUcontext context) {
@@ -270,6 +343,14 @@ CUresult cuMemAlloc_v2(CUdeviceptr *pointer, size_t bytes) {
     *made = (struct allocation){current->number, (long long)bytes};
     *pointer = (CUdeviceptr)(uintptr_t)made;
     return SUCCESS;
+}
+
+/* The memory has no content, so this is only work. */
+CUresult cuMemsetD8_v2(CUdeviceptr pointer, unsigned char value, size_t count) {
+    USE();
+    (void)value;
+    if (!current) return INVALID_CONTEXT;
+    return pointer && count ? standInWork(current->number) : INVALID_VALUE;
 }
 
 /* Managed memory is a mapping of the device `nvidia-uvm`. NVML counts it for no process. */

@@ -116,6 +116,13 @@ static int is_lost(int device) {
     return is_there(AT("gpus/%d/lost", gpu_of(device)));
 }
 
+/* `nvmlComputeMode_t`: who may have a context on a device. */
+enum { PROHIBITED = 2, EXCLUSIVE_PROCESS = 3 };
+
+static int compute_mode(int device) {
+    return (int)read_number(AT("gpus/%s/compute_mode", NAME(device)), 0);
+}
+
 /* In MIG mode, with slices or without: then it cannot be used as a whole. */
 static int is_divided(int device) {
     return !is_slice(device) && is_there(AT("gpus/%d/divided", device));

@@ -4,6 +4,9 @@
  */
 #include "machine.h"
 
+#include <sys/stat.h>
+#include <time.h>
+
 typedef int nvmlReturn_t;
 typedef const char *nvmlDevice_t;
 typedef struct { unsigned int version; unsigned long long total, reserved, free, used; } nvmlMemory_v2_t;
@@ -75,6 +78,24 @@ nvmlReturn_t nvmlInit_v2(void) {
     int code = fault(-1, __func__);
     if (!code) starts++;
     return code;
+}
+
+/* The name that torch calls. */
+nvmlReturn_t nvmlInit(void) {
+    return nvmlInit_v2();
+}
+
+/* Torch looks these up when it starts CUDA, and calls them only for links between GPUs and for the text of an error. */
+nvmlReturn_t nvmlDeviceGetHandleByPciBusId_v2(void) { return NOT_SUPPORTED; }
+nvmlReturn_t nvmlDeviceGetNvLinkRemoteDeviceType(void) { return NOT_SUPPORTED; }
+nvmlReturn_t nvmlDeviceGetNvLinkRemotePciInfo_v2(void) { return NOT_SUPPORTED; }
+nvmlReturn_t nvmlDeviceGetComputeRunningProcesses(void) { return NOT_SUPPORTED; }
+nvmlReturn_t nvmlDeviceGetGpuFabricInfoV(void) { return NOT_SUPPORTED; }
+
+nvmlReturn_t nvmlSystemGetCudaDriverVersion_v2(int *version) {
+    if (!version) return INVALID_ARGUMENT;
+    *version = (int)read_number(AT("cuda_version"), 0);
+    return SUCCESS;
 }
 
 nvmlReturn_t nvmlShutdown(void) {
@@ -153,13 +174,26 @@ nvmlReturn_t nvmlDeviceGetMemoryInfo(nvmlDevice_t device, nvmlMemory_t *memory) 
     return code;
 }
 
-/* Neither a divided GPU is measured nor its slices. */
+/* A GPU is fully used when it has worked in the last second, NVML's longest sample period. Neither a divided GPU is measured nor its slices. */
 nvmlReturn_t nvmlDeviceGetUtilizationRates(nvmlDevice_t device, nvmlUtilization_t *utilization) {
     int asked = index_of(device);
     ASK(asked);
     if (is_divided(asked) || is_slice(asked)) return NOT_SUPPORTED;
     if (!utilization) return INVALID_ARGUMENT;
-    *utilization = (nvmlUtilization_t){0};
+    struct stat work;
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    int is_used = stat(AT("gpus/%s/work", NAME(asked)), &work) == 0
+        && (now.tv_sec - work.st_mtim.tv_sec) * 1000000000LL + now.tv_nsec - work.st_mtim.tv_nsec < 1000000000LL;
+    *utilization = (nvmlUtilization_t){.gpu = is_used ? 100 : 0};
+    return SUCCESS;
+}
+
+nvmlReturn_t nvmlDeviceGetComputeMode(nvmlDevice_t device, int *mode) {
+    int asked = index_of(device);
+    ASK(asked);
+    if (!mode) return INVALID_ARGUMENT;
+    *mode = compute_mode(asked);
     return SUCCESS;
 }
 

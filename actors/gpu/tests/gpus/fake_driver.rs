@@ -45,7 +45,8 @@ impl FakeDriver {
     }
 
     /// Runs a test where these are the system's libraries, which a process finds where it was told to look when it started: so the
-    /// test is run again in a process of its own, with this `CUDA_VISIBLE_DEVICES`. The first one gets none and has nothing more to do.
+    /// test is run again in a process of its own, with this `CUDA_VISIBLE_DEVICES`, in which `{uuid}` stands for that of GPU 0.
+    /// The first process gets none and has nothing more to do.
     pub(crate) fn installed(test: &str, visible: Option<&str>) -> Option<Self> {
         if let Some(dir) = std::env::var_os(HERE) {
             return Some(Self {
@@ -57,8 +58,9 @@ impl FakeDriver {
         let mut again = Command::new(std::env::current_exe().expect("the path of this program"));
         again.args(["--exact", test, "--nocapture"]);
         again.env("LD_LIBRARY_PATH", driver.dir()).env(HERE, driver.dir());
+        let first = std::fs::read_to_string(driver.dir().join("gpus/0/uuid")).expect("the machine has a GPU");
         match visible {
-            Some(visible) => again.env("CUDA_VISIBLE_DEVICES", visible),
+            Some(visible) => again.env("CUDA_VISIBLE_DEVICES", visible.replace("{uuid}", first.trim())),
             None => again.env_remove("CUDA_VISIBLE_DEVICES"),
         };
         let ran = again.output().expect("this program starts");

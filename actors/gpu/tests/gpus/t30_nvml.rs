@@ -148,7 +148,7 @@ async fn slices_that_share_their_memory_are_judged_by_their_own_processes() {
 #[tokio::test]
 async fn the_nodes_own_variable_tells_what_it_may_lend() {
     let test = "t30_nvml::the_nodes_own_variable_tells_what_it_may_lend";
-    let Some(driver) = FakeDriver::installed(test, Some("1,GPU-5eed0000-0000-4000-8000-000000000000,7,2")) else {
+    let Some(driver) = FakeDriver::installed(test, Some("1,{uuid},7,2")) else {
         return;
     };
     let (supervisor, gpus) = start(&driver).await;
