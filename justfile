@@ -4,9 +4,9 @@
 default:
     @just --list
 
-# everything that must pass: style, build, all tests
-ci:
-    .ci/run
+# everything that must pass: style, build, the quick tier of tests; `just ci --all` runs the heavy ones too
+ci *tier:
+    .ci/run {{tier}}
 
 # formats the code; the formatter for Python is there after the first `just python`
 fmt:

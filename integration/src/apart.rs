@@ -30,6 +30,9 @@ const TEST: &str = "t32_files::nodes_have_disks_of_their_own";
 /// What sessions write, below the state directory.
 const DISKS: &str = "projects environments";
 
+/// A cluster with this file in its directory has its nodes started by it, and no disks of their own.
+pub(crate) const OWN_SCRIPT: &str = "own-node.sh";
+
 /// MiB of each disk.
 const SIZE: u32 = 400;
 
@@ -43,8 +46,10 @@ pub(crate) fn command(dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("the path of this program"));
     command
         .args([TEST, "--exact", "--nocapture", "--test-threads=1"])
-        .env(SERVES, dir)
-        .env("NBOS_KERNEL__TAKE_FILES", "true");
+        .env(SERVES, dir);
+    if !dir.join(OWN_SCRIPT).exists() {
+        command.env("NBOS_KERNEL__TAKE_FILES", "true");
+    }
     command
 }
 
@@ -79,14 +84,21 @@ pub async fn serves_as_up() -> bool {
 
 /// A script that mounts a node's disks, and becomes the node.
 fn node_program(dir: &Path) -> PathBuf {
+    if dir.join(OWN_SCRIPT).exists() {
+        return dir.join(OWN_SCRIPT);
+    }
     let (script, program, state) = (dir.join("node.sh"), program(), dir.join("state"));
     let (program, state) = (program.display(), state.display());
     let text = format!(
-        "#!/bin/sh\nexec unshare --mount sh -c 'for disk in {DISKS}; do mkdir -p \"$0/$disk\" && \
+        "exec unshare --mount sh -c 'for disk in {DISKS}; do mkdir -p \"$0/$disk\" && \
          mount -t tmpfs -o size={SIZE}m,mode=700 none \"$0/$disk\" || exit 1; done; exec \"$@\"' \
          \"{state}\" \"{program}\" \"$@\"\n"
     );
-    fs::write(&script, text).expect("a script");
-    fs::set_permissions(&script, fs::Permissions::from_mode(0o700)).expect("it can be run");
+    write_script(&script, &text);
     script
+}
+
+pub(crate) fn write_script(path: &Path, lines: &str) {
+    fs::write(path, format!("#!/bin/sh\n{lines}")).expect("a script");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o700)).expect("it can be run");
 }

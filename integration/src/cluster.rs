@@ -83,7 +83,7 @@ pub struct Cluster {
     names: Vec<String>,
     small_disks: Vec<(String, u64)>,
     pages: bool,
-    /// Each node has disks of its own for what sessions write.
+    /// Each node has disks of its own for what sessions write, or GPUs of its own.
     apart: bool,
     up: Option<Child>,
 }
@@ -115,6 +115,12 @@ impl Cluster {
             apart: shape.small_disks.is_empty() && apart::are_wanted(),
             up: None,
         }
+    }
+
+    /// Each node is started by a shell script with these lines, which know its name as `$2`.
+    pub(crate) fn start_nodes_after(&mut self, lines: &str) {
+        apart::write_script(&self.path(apart::OWN_SCRIPT), &format!("{lines}\nexec {:?} \"$@\"", program()));
+        self.apart = true;
     }
 
     /// Another configuration, before it runs.

@@ -56,12 +56,12 @@ impl Drivers {
         None
     }
 
-    /// A cluster of one node that has these GPUs; not started yet.
+    /// A cluster of one node that has these GPUs, for cells that say how many they need; not started yet.
     pub fn cluster(&self, extra: &str) -> Cluster {
         let cluster = Cluster::prepared(&Shape {
             nodes: 1,
             gpus: 1,
-            extra: format!("[cluster]\nreplicas = 1\n{extra}\n"),
+            extra: format!("[cluster]\nreplicas = 1\n[kernel]\ngpus = 0\n{extra}\n"),
             ..Shape::default()
         });
         let path = cluster.path("cluster.toml");
@@ -70,6 +70,72 @@ impl Drivers {
         assert_ne!(simulated, real, "the node has no GPUs to replace");
         fs::write(path, real).expect("cluster.toml is written");
         cluster
+    }
+
+    /// A running cluster with no setting for GPUs but `nvml = true`. Each host has the GPUs of its list. With a Python, its torch computes on them.
+    pub async fn hosts(&self, gpus: &[&[u32]], python: Option<&Path>) -> Cluster {
+        let mut cluster = Cluster::prepared(&Shape {
+            nodes: gpus.len(),
+            gpus: 1,
+            extra: format!("[cluster]\nreplicas = {}\n", gpus.len().min(3)),
+            interpreter: python.map(Path::to_owned),
+            ..Shape::default()
+        });
+        let path = cluster.path("cluster.toml");
+        let mut configuration = fs::read_to_string(&path).expect("cluster.toml is readable");
+        let variables = python.into_iter().flat_map(|python| self.with_torch(python));
+        let mut script: String = variables.map(|(name, value)| format!("export {name}={value:?}\n")).collect();
+        for (number, own) in (1..).zip(gpus) {
+            let key = if own.is_empty() { "" } else { "gpus = { nvml = true }" };
+            configuration = configuration.replacen("gpus = { simulated = 1 }", key, 1);
+            let own: Vec<String> = own.iter().map(u32::to_string).collect();
+            script += &format!("[ \"$2\" = h{number} ] && export CUDA_VISIBLE_DEVICES={}\n", own.join(","));
+        }
+        fs::write(path, configuration).expect("cluster.toml is written");
+        cluster.start_nodes_after(&script);
+        cluster.up().await;
+        cluster
+    }
+
+    /// The variables with which the torch of this Python computes on these GPUs.
+    pub fn with_torch(&self, python: &Path) -> [(&'static str, String); 3] {
+        let runtime = self.dir.join("libruntime.so");
+        if !runtime.exists() {
+            let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("drivers/torch");
+            let built = Command::new(script).arg(&self.dir).arg(python).status();
+            assert!(built.expect("bash is here").success(), "torch's stand-ins are not built");
+        }
+        [
+            ("LD_PRELOAD", runtime.display().to_string()),
+            ("USE_HUB_KERNELS", "NO".to_owned()),
+            ("OMP_NUM_THREADS", "1".to_owned()),
+        ]
+    }
+
+    /// Which process has worked on a GPU, and when, in Unix seconds.
+    pub fn work(&self, gpu: u32) -> Vec<(u32, f64)> {
+        let lines = fs::read_to_string(self.dir.join(format!("gpus/{gpu}/work"))).unwrap_or_default();
+        let read = |line: &str| {
+            let (pid, micros) = line.split_once(' ')?;
+            Some((pid.parse().ok()?, micros.parse::<f64>().ok()? / 1e6))
+        };
+        lines.lines().map(|line| read(line).expect("a process and a time")).collect()
+    }
+
+    /// Forgets the work on the first GPU.
+    pub(crate) fn forget_work(&self) {
+        self.set("gpus/0/work", "");
+    }
+
+    /// A GPU is of another product, with so many MiB.
+    pub fn model(&self, gpu: u32, name: &str, mib: u64) {
+        self.set(&format!("gpus/{gpu}/name"), name);
+        self.set(&format!("gpus/{gpu}/memory"), &(mib << 20).to_string());
+    }
+
+    /// A GPU is in the compute mode `EXCLUSIVE_PROCESS`.
+    pub fn make_exclusive(&self, gpu: u32) {
+        self.set(&format!("gpus/{gpu}/compute_mode"), "3");
     }
 
     /// The uuid of a GPU.

@@ -4,7 +4,7 @@
 //! user at a front end; [`Node`] is a machine that can be killed or frozen; [`Ledger`], [`Trace`] and [`failover`] know what must be
 //! true afterwards. A step that does not end panics with what it waited for, and a failed scenario shows the end of every
 //! node's log. The scenarios are in `tests/scenarios`: t00 the repository itself, t01 and t41 what released versions
-//! promised (`released/`), t10 to t14 a session and its front ends, t15 to t19 its state, t20 the command line, t30 to t45 faults, t50 to t58 GPUs,
+//! promised (`released/`), t10 to t14 a session and its front ends, t15 to t19 its state, t20 the command line, t30 to t45 faults, t50 to t59, t61 and t64 GPUs,
 //! moves, hosts, loads and starts, t60 bad input, t62 and t63 isolation, t70 the corpus, t90 regressions. `tests/model` is a model check.
 
 mod apart;
@@ -32,6 +32,7 @@ mod raw;
 mod sample;
 mod seed;
 mod trace;
+mod training;
 mod wait;
 mod walled;
 mod wire;
@@ -58,6 +59,7 @@ pub use raw::{Answer, Closed, Http, RawSocket};
 pub use sample::{Sample, facts, millis, root, write_results};
 pub use seed::Seed;
 pub use trace::Trace;
+pub use training::{Example, Training, assert_work_was_leased, python_with_torch};
 pub use wait::{LONG, SHORT, eventually, holds, within};
 pub use walled::Walled;
 pub use wire::{Heard, Wire, answer_to_plain_text};

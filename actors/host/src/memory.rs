@@ -98,7 +98,7 @@ fn can_end(info: &ReplicaInfo) -> Option<Idle> {
     let has_pins = info
         .pinned
         .iter()
-        .any(|pinned| pinned.home == info.host.as_str() && !pinned.is_file());
+        .any(|pinned| pinned.keeps_process_on(info.host.as_str()));
     Some(Idle {
         since: UNIX_EPOCH + Duration::from_micros(info.idle_since_us.filter(|_| !has_pins)?),
         kernel: info.kernel,

@@ -101,6 +101,9 @@ pub struct Pinned {
 /// Begins the names of files among them: no variable has such a name.
 const FILE: &str = "./";
 
+/// Begins the reason of a tensor whose value travels, and whose history does not (`kinds/torch.py` of the shim).
+const HISTORY: &str = "its history, through which gradients flow";
+
 impl Pinned {
     /// A file that is on one host alone is listed like a variable, by its path from the session's directory.
     pub fn name_of_file(path: &str) -> String {
@@ -110,6 +113,12 @@ impl Pinned {
     /// Whether it is a file, which needs its host and no process.
     pub fn is_file(&self) -> bool {
         self.name.starts_with(FILE)
+    }
+
+    /// Whether it is a reason to keep the Python process on this host. A file needs no process. The history of a tensor is not worth one,
+    /// because most are never used.
+    pub fn keeps_process_on(&self, host: &str) -> bool {
+        self.home == host && !self.is_file() && !self.why.starts_with(HISTORY)
     }
 }
 

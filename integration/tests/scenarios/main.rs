@@ -5,6 +5,7 @@
 mod t00_tidy;
 mod t01_released;
 mod t02_protocol_page;
+mod t03_released_types;
 mod t10_execute;
 mod t11_interrupts;
 mod t12_front_ends;

@@ -7,18 +7,21 @@ use std::path::{Path, PathBuf};
 use nbos::config::{Ports, Source, load};
 use nbos_integration::{Cluster, Shape};
 
-/// A file that describes the first released version.
-pub(crate) fn released(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("released/0b50b90")
-        .join(name)
+const VERSIONS: [&str; 2] = ["0b50b90", "74f5774"];
+
+/// A file that describes a released version.
+pub(crate) fn released(version: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(version).join(name)
 }
 
+/// A list of every released version, one after the other.
 pub(crate) fn lines(name: &str) -> Vec<String> {
-    let text = fs::read_to_string(released(name)).expect("the list is there");
-    let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-    assert!(lines.len() > 10, "{name} is cut off");
-    lines
+    let of = |version| {
+        let text = fs::read_to_string(released(version, name)).expect("the list is there");
+        assert!(text.lines().count() > 10, "{name} of {version} is cut off");
+        text.lines().map(str::to_owned).collect::<Vec<_>>()
+    };
+    VERSIONS.into_iter().flat_map(of).collect()
 }
 
 #[tokio::test]
@@ -40,9 +43,11 @@ async fn every_command_and_flag_is_there() {
 
 #[test]
 fn the_configuration_is_still_read() {
-    let file = Source::File(released("cluster.toml"));
-    let loaded = load(&file, &Default::default(), Ports::AsWritten).expect("a valid configuration");
-    assert_eq!(loaded.config.nodes.len(), 3);
+    for version in VERSIONS {
+        let file = Source::File(released(version, "cluster.toml"));
+        let loaded = load(&file, &Default::default(), Ports::AsWritten).expect("a valid configuration");
+        assert_eq!(loaded.config.nodes.len(), 3);
+    }
 }
 
 #[test]

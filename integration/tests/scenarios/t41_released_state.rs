@@ -1,31 +1,42 @@
-//! The state directory that a released version left: a later cluster goes on with its sessions.
+//! The state directories that released versions left: a later cluster goes on with its sessions.
 
 use std::fs;
 use std::process::{Command, Stdio};
 
-use nbos::client::Framing;
-use nbos_integration::{Cells, Cluster, Http, Kernel, Shape};
+use nbos::client::{Access, Client, Framing, UsageQuery};
+use nbos_integration::{Cells, Cluster, Http, Kernel, LONG, Shape};
 use serde_json::json;
 
 use super::t01_released::{lines, released};
 use super::t70_corpus::python;
 
-/// Its two sessions.
+/// The two sessions of 0b50b90.
 const ANALYSIS: &str = "1f5ab3cf-4234-4676-b6eb-ff6de0516707";
 const TRAINING: &str = "22d56a77-358c-4840-bb87-9c26a2650f27";
 
-/// A cluster on a copy of that directory.
-async fn restarted() -> Option<Cluster> {
+/// What `analysis.ipynb` has in both versions.
+const OF_ANALYSIS: [&str; 6] = [
+    "numbers == [1, 2, 3, 4] and numbers is same",
+    "big[0, 0] == -1 and big[399, 499] == 199_999 and np.shares_memory(big, view)",
+    "twice(p.x) == 14 and type(p) is Point and twice.__doc__ == 'doubles'",
+    "__import__('inspect').getsource(twice).startswith('def twice(x):')",
+    "os.environ['STAGE'] == 'released' and 'gone' not in globals()",
+    "random.getstate() == random.Random(5).getstate()",
+];
+
+/// A cluster on a copy of a version's directory. `extra` is more of `cluster.toml`.
+async fn restarted(version: &str, extra: &str) -> Option<Cluster> {
     let Some(python) = python() else {
         eprintln!("skipped: the sessions use numpy and scikit-learn; .ci/python makes the environment");
         return None;
     };
     let mut cluster = Cluster::prepared(&Shape {
         interpreter: Some(python),
+        extra: extra.to_owned(),
         ..Shape::default()
     });
     fs::create_dir(cluster.state_dir()).expect("a state directory");
-    let packed = fs::File::open(released("state.tar.zst")).expect("the released state");
+    let packed = fs::File::open(released(version, "state.tar.zst")).expect("the released state");
     let mut tar = Command::new("tar")
         .args(["-x", "-C"])
         .arg(cluster.state_dir())
@@ -48,7 +59,7 @@ async fn holds(cells: &mut Cells, facts: &[&str]) {
 
 #[tokio::test]
 async fn sessions_of_a_released_version_go_on() {
-    let Some(cluster) = restarted().await else { return };
+    let Some(cluster) = restarted("0b50b90", "").await else { return };
     let analysis = Kernel::new(cluster.client(), ANALYSIS.to_owned());
     let training = Kernel::new(cluster.client(), TRAINING.to_owned());
     for kernel in [&analysis, &training] {
@@ -60,15 +71,7 @@ async fn sessions_of_a_released_version_go_on() {
             kernel.settled().await;
             kernel.handover(Some(host)).await;
         }
-        let facts = [
-            "numbers == [1, 2, 3, 4] and numbers is same",
-            "big[0, 0] == -1 and big[399, 499] == 199_999 and np.shares_memory(big, view)",
-            "twice(p.x) == 14 and type(p) is Point and twice.__doc__ == 'doubles'",
-            "__import__('inspect').getsource(twice).startswith('def twice(x):')",
-            "os.environ['STAGE'] == 'released' and 'gone' not in globals()",
-            "random.getstate() == random.Random(5).getstate()",
-        ];
-        holds(&mut analysis.open(Framing::V1).await, &facts).await;
+        holds(&mut analysis.open(Framing::V1).await, &OF_ANALYSIS).await;
         let facts = [
             "model.predict([[3.0], [0.0]]).tolist() == [1, 0]",
             "epoch == 2 and history[0] == {'epoch': 0, 'loss': 1.0} and history[-1] == 'moved'",
@@ -84,6 +87,44 @@ async fn sessions_of_a_released_version_go_on() {
         .await;
 
     every_route_is_there(&cluster).await;
+}
+
+/// The kernel of a notebook that a client's user has open.
+async fn kernel_of(client: &Client, notebook: &str) -> Kernel {
+    let sessions = client.get("/api/sessions", LONG).await.expect("a list");
+    let mut sessions = sessions.as_array().into_iter().flatten();
+    let session = sessions.find(|session| session["path"] == notebook).expect("it has a session");
+    Kernel::new(client.clone(), session["kernel"]["id"].as_str().expect("an id").to_owned())
+}
+
+#[tokio::test]
+async fn sleepers_people_accounts_and_packages_of_a_released_version_go_on() {
+    let Some(cluster) = restarted("74f5774", "[kernel]\ntake_files = true").await else { return };
+    let admin = cluster.client();
+    let usage = admin.measured_usage("user", &UsageQuery::default()).await.expect("the accounts");
+    assert_eq!(usage.rows.iter().map(|row| row.held.leases).sum::<u64>(), 2);
+    assert!(usage.rows.iter().all(|row| row.in_use_seconds == row.held.gpu_seconds), "{usage:?}");
+    let (analysis, training) = (kernel_of(&admin, "analysis.ipynb").await, kernel_of(&admin, "training.ipynb").await);
+    for host in ["h1", "h2", "h3"] {
+        for kernel in [&analysis, &training] {
+            kernel.handover(Some(host)).await;
+        }
+        let mut cells = analysis.open(Framing::V1).await;
+        holds(&mut cells, &OF_ANALYSIS).await;
+        let facts = [
+            "frame.b.tolist() == ['x', 'y', 'z'] and __import__('pandas').get_option('display.max_rows') == 7",
+            "__import__('tinypackage').ANSWER == 42",
+        ];
+        holds(&mut cells, &facts).await;
+        holds(&mut training.open(Framing::V1).await, &["count == 600"]).await;
+    }
+
+    let token = fs::read_to_string(cluster.state_dir().join("secrets/ada")).expect("her token");
+    let ada = Client::at(&cluster.node("h1").gateway(), token.trim()).expect("a client");
+    let hers = kernel_of(&ada, "hers.ipynb").await;
+    holds(&mut hers.open(Framing::V1).await, &["secret == 'of ada'"]).await;
+    let shares = ada.shares(&hers.id).await.expect("her shares");
+    assert!(matches!(shares.get("bob"), Some(Access::Read | Access::Run)), "{shares:?}");
 }
 
 /// Wrong ids and bodies do no harm, and are told from a route that is gone.

@@ -31,6 +31,7 @@ mod usage;
 use std::process::ExitCode;
 
 use anyhow::Context;
+use nbos_protocol::Refusal;
 use clap::{Parser, Subcommand};
 
 use crate::{client, config, load as replay, notebook, python, relay, sim as simulation, state_dir, up as cluster};
@@ -131,7 +132,9 @@ impl Command {
 /// An error as it is shown: its code, what happened, and why as far as it is known.
 pub fn describe(error: &anyhow::Error) -> String {
     let mut told = String::new();
-    for cause in error.chain().map(ToString::to_string) {
+    for cause in error.chain() {
+        // A refusal would say its code a second time.
+        let cause = cause.downcast_ref::<Refusal>().map_or_else(|| cause.to_string(), |it| it.message.clone());
         // Some libraries repeat their cause in their own words.
         if told.is_empty() {
             told = cause;
@@ -163,6 +166,7 @@ fn code(error: &anyhow::Error) -> Option<&'static str> {
             .or_else(|| cause.downcast_ref::<simulation::Error>().map(simulation::Error::code))
             .or_else(|| helper::code(cause))
             // What keeps a node from starting.
+            .or_else(|| cause.downcast_ref::<Refusal>().map(|refusal| refusal.code.as_str()))
             .or_else(|| {
                 cause
                     .downcast_ref::<nbos_gateway::Error>()

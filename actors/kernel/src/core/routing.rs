@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
-use nbos_protocol::{ElectionId, GpuReservation, LentCell, Refusal, ReplicaReply};
+use nbos_protocol::{ElectionId, GpuReservation, LentCell, Pinned, Refusal, ReplicaReply};
 use nbos_python::GpuUse;
 
 use super::gpus::{Lost, NOT_READY, Needs, Neighbour, Outcome, Preference, code_of, for_python};
@@ -22,9 +22,10 @@ const MOVE_DEADLINE_US: Micros = 35_000_000;
 impl Core {
     /// The next cell came to the front: where it must run is asked first, if it can matter.
     pub(super) fn place_cell(&mut self, mut cell: Cell) {
+        let is_home = |pinned: &Pinned| pinned.home == self.members.host().as_str();
         let code_matters = match cell.needs().gpus() {
             0 => self.reaches_gpus_unleased(),
-            _ => cell.needs().are_in_doubt() || self.pins_here(),
+            _ => cell.needs().are_in_doubt() || self.log.state().pinned().iter().any(is_home),
         };
         if code_matters || self.may_belong_elsewhere(&cell) {
             cell.enter(Phase::Asking { asked: None }, self.step.now);
@@ -32,6 +33,11 @@ impl Core {
         } else {
             self.begin_cell(cell);
         }
+    }
+
+    /// The session or the cell at hand would lose something if the process were replaced.
+    pub(crate) fn needs_its_process(&self) -> bool {
+        self.process_is_kept() || self.turn.cell().is_some_and(|cell| cell.needs().stays_here())
     }
 
     /// Code that runs in the process now could use GPUs that are not lent to it.

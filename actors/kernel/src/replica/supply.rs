@@ -18,7 +18,7 @@ impl State {
     /// these.
     pub(super) fn devices_for(&self, wish: &GpuWish) -> BTreeSet<u32> {
         let of_kind = self.services.gpus.of_kind(&wish.kind);
-        let cuda = self.cuda().filter(|cuda| cuda.place == Place::There && self.core.process_is_kept());
+        let cuda = self.cuda().filter(|cuda| cuda.place == Place::There && self.core.needs_its_process());
         let own = cuda.map(|cuda| &cuda.devices);
         let own = own.filter(|own| own.len() == wish.count as usize && own.is_subset(&of_kind));
         own.cloned().unwrap_or(of_kind)

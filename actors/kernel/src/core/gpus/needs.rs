@@ -94,6 +94,10 @@ impl Needs {
         self.scope = Scope::ThisHost;
     }
 
+    pub(in crate::core) fn stays_here(&self) -> bool {
+        self.scope == Scope::ThisHost
+    }
+
     /// The kernel would give the cell GPUs, and the Python process may know that it uses none.
     pub(in crate::core) fn are_in_doubt(&self) -> bool {
         self.gpus() > 0 && self.source == Source::Kernel
