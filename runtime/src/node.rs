@@ -60,6 +60,7 @@ pub async fn run(config: Arc<ClusterConfig>, name: &str, paths: NodePaths, secre
     let sockets = socket_dir::make(&paths.dir).context("no directory for sockets can be made")?;
     let guard =
         Guard::start(&crate::program::program()?, sockets.path()).context("the guard process cannot be started")?;
+    guard.set_timing(nbos_mesh::Timing::of(&config.mesh)).await;
     let boot = Boot {
         config: &config,
         table,

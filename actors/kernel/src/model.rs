@@ -57,7 +57,7 @@ impl Session {
             Applied::Aborted { seq } => Verdict::Aborted { seq: seq.0 },
             Applied::Executor => Verdict::Executor,
             Applied::Restarted | Applied::Scrubbed { .. } => unreachable!("invariant: no entry restarts or scrubs"),
-            Applied::Stale => Verdict::Stale,
+            Applied::Stale | Applied::Outdated { .. } => Verdict::Stale,
         }
     }
 
@@ -107,6 +107,7 @@ fn command(entry: Entry) -> Command {
         Entry::CellFinished { seq, epoch } => Command::CellFinished(Box::new(CellFinished {
             seq: CellSeq(seq),
             epoch: Epoch(epoch),
+            base: None,
             reply: reply(),
             outputs: Vec::new(),
             delta: Delta::default(),

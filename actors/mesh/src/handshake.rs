@@ -20,12 +20,12 @@ use uuid::Uuid;
 use crate::clock::PeerClock;
 use crate::shared::Shared;
 use crate::socket::{Duplex, Socket};
-use crate::{NodeName, Peer, codec, socket};
+use crate::{NodeName, Peer, Timing, codec, socket};
 
 const MAGIC: &[u8; 4] = b"NBOS";
 /// Raised when nodes of different versions no longer understand each other.
-const VERSION: u16 = 2;
-/// A hello with two names of the largest size is under 200 bytes.
+const VERSION: u16 = 3;
+/// A hello with two names of the largest size is under 250 bytes.
 const MAX_FRAME: usize = 512;
 /// Longest refusal line. After a refusal, so much of a stranger's input is read before the connection is closed, so that the stranger can
 /// read the line.
@@ -41,6 +41,8 @@ struct Hello {
     to: NodeName,
     /// The sender's clock in microseconds. With it, the age of a message is known from the first one on.
     clock: u64,
+    /// The times by which the sender ends its cells.
+    timing: Timing,
     nonce: [u8; 32],
 }
 
@@ -51,6 +53,8 @@ pub(crate) struct Proved {
     pub epoch: u64,
     /// The peer's clock, seen once.
     pub clock: PeerClock,
+    /// The times by which the peer ends its cells.
+    pub timing: Timing,
     pub socket: Socket,
 }
 
@@ -59,6 +63,7 @@ struct Outcome {
     peer: Peer,
     epoch: u64,
     clock: PeerClock,
+    timing: Timing,
 }
 
 /// Why this node refused a connection, or the other side did.
@@ -141,10 +146,16 @@ pub(crate) async fn accept(shared: &Shared, stream: TcpStream, purpose: &str) ->
     let binding = bound(&socket, purpose)?;
     let result = tokio::time::timeout(shared.options.handshake(), accept_on(shared, socket.duplex(), &binding)).await;
     match result.unwrap_or(Err(Error::TooLate)) {
-        Ok(Outcome { peer, epoch, clock }) => Ok(Proved {
+        Ok(Outcome {
             peer,
             epoch,
             clock,
+            timing,
+        }) => Ok(Proved {
+            peer,
+            epoch,
+            clock,
+            timing,
             socket,
         }),
         Err(error) => {
@@ -170,11 +181,17 @@ pub(crate) async fn dial(shared: &Shared, stream: TcpStream, to: &NodeName, purp
             }
         };
         let binding = bound(&socket, purpose)?;
-        let Outcome { peer, epoch, clock } = dial_on(shared, socket.duplex(), to, &binding).await?;
+        let Outcome {
+            peer,
+            epoch,
+            clock,
+            timing,
+        } = dial_on(shared, socket.duplex(), to, &binding).await?;
         Ok(Proved {
             peer,
             epoch,
             clock,
+            timing,
             socket,
         })
     };
@@ -225,6 +242,7 @@ async fn accept_on(shared: &Shared, stream: &mut dyn Duplex, binding: &[u8]) -> 
         peer: theirs.from,
         epoch: epoch(shared, &transcript),
         clock,
+        timing: theirs.timing,
     })
 }
 
@@ -256,6 +274,7 @@ async fn dial_on(shared: &Shared, stream: &mut dyn Duplex, to: &NodeName, bindin
         peer: theirs.from,
         epoch: epoch(shared, &transcript),
         clock,
+        timing: theirs.timing,
     })
 }
 
@@ -267,6 +286,7 @@ fn hello(shared: &Shared, to: &NodeName) -> Result<Vec<u8>, Error> {
         from: shared.me.clone(),
         to: to.clone(),
         clock: shared.micros(),
+        timing: Timing::of(&shared.options),
         nonce,
     };
     Ok(codec::encode(&hello).map_err(io::Error::other)?.to_vec())

@@ -143,6 +143,7 @@ async fn a_proof_cannot_be_reflected() {
         let (mut stream, _) = listener.accept().await.unwrap();
         read_frame(&mut stream).await.unwrap();
         let hello = Hello {
+            timing: Timing::default(),
             from: Peer {
                 node: "a".into(),
                 incarnation: Incarnation::fresh(),

@@ -31,6 +31,7 @@ mod router;
 mod send;
 mod shared;
 mod socket;
+mod timing;
 mod tls;
 mod wire;
 
@@ -44,4 +45,5 @@ pub use nbos_protocol::NodeName;
 pub use options::{Options, Tls};
 pub use peer::PeerState;
 pub use socket::Duplex;
+pub use timing::Timing;
 pub use wire::MAX_MESSAGE;

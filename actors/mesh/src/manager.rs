@@ -20,7 +20,7 @@ use crate::mesh::PeerStatus;
 use crate::peer::{Action, Event, Failure, LinkId, Machine, Side};
 use crate::shared::Shared;
 use crate::wire::Kind;
-use crate::{Incarnation, NodeName, presence, socket};
+use crate::{Incarnation, NodeName, Timing, presence, socket};
 
 /// How often machines look at the clock while a peer is not up.
 const TICK: Duration = Duration::from_millis(100);
@@ -205,6 +205,10 @@ impl State {
         let node = proved.peer.node.clone();
         let Some(entry) = self.peers.get_mut(&node) else { return };
         let (link, incarnation) = (self.shared.number(), proved.peer.incarnation);
+        let own = &self.shared.options;
+        entry
+            .machine
+            .set_options(Timing::of(own).towards(proved.timing).applied_to(own));
         entry.waiting.insert(link, proved);
         self.owners.insert(link, node.clone());
         self.step(myself, &node, Event::Authenticated { link, incarnation });
@@ -306,6 +310,7 @@ impl State {
             epoch,
             clock,
             socket,
+            ..
         } = proved;
         let heard = self.shared.heard(&peer.node);
         let budget = self.shared.options.budget_bytes;

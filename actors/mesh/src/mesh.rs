@@ -20,8 +20,8 @@ use crate::send::Refused;
 use crate::shared::Shared;
 use crate::wire::{Kind, Large, MAX_MESSAGE, MAX_PATH, MAX_WHOLE, Request};
 use crate::{
-    Delivery, Error, Hold, Incarnation, NodeName, Options, Peer, PeerState, Secret, StartError, actors, codec, socket,
-    tls,
+    Delivery, Error, Hold, Incarnation, NodeName, Options, Peer, PeerState, Secret, StartError, Timing, actors, codec,
+    socket, tls,
 };
 
 /// The age at which a receiver drops a cast that a partition or a stopped process has held up. Longer than the default `down_after_ms`, so
@@ -88,6 +88,16 @@ impl Mesh {
         if let Some(complaint) = options.complaint() {
             return Err(StartError::Config(complaint.to_owned()));
         }
+        let safe = Timing::of(&options).applied_to(&options);
+        if safe != options {
+            tracing::warn!(
+                safe.heartbeat_ms,
+                safe.suspect_after_ms,
+                safe.down_after_ms,
+                "times in [mesh] are not safe, these are used instead"
+            );
+        }
+        let options = safe;
         let tls = options.tls.as_ref().map(tls::load).transpose()?;
         let listener = socket::listen(listen).map_err(|source| StartError::Bind {
             address: listen,
@@ -109,6 +119,11 @@ impl Mesh {
     /// This node's name.
     pub fn local(&self) -> &NodeName {
         &self.0.me.node
+    }
+
+    /// The times by which this node ends its cells and takes those of others over.
+    pub fn timing(&self) -> Timing {
+        Timing::of(&self.0.options)
     }
 
     /// This start of this node.

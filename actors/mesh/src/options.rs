@@ -9,9 +9,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Milliseconds between heartbeats on a link. Default 300: four are missed before a peer is suspected.
+    /// Milliseconds between heartbeats on a link. Default 300: four are missed before a peer is suspected. At most a quarter of
+    /// `suspect_after_ms` is used.
     pub heartbeat_ms: u64,
-    /// Milliseconds of silence after which a peer is suspected. Default 1200, so that it is reported within 1.5 s.
+    /// Milliseconds of silence after which a peer is suspected, and an executor ends its own cell. Default 1200, which is also the least
+    /// that is used: see [`Timing`](crate::Timing).
     pub suspect_after_ms: u64,
     /// Milliseconds of silence after which a peer counts as down and its link is closed. Default 5000.
     pub down_after_ms: u64,

@@ -152,6 +152,11 @@ impl Machine {
         }
     }
 
+    /// The peer has said by which times it lives, and is judged by these options from now on.
+    pub(crate) fn set_options(&mut self, options: Options) {
+        self.options = options;
+    }
+
     pub(crate) fn state(&self) -> PeerState {
         self.state
     }

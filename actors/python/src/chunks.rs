@@ -9,7 +9,7 @@ use nbos_mesh::NodeName;
 use nbos_objects::{BlobId, Error, Hold, Objects};
 use nbos_protocol::users::Limit;
 use nbos_protocol::{Code, Refusal, Replicating};
-use nbos_supervision::spawn;
+
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
@@ -34,8 +34,11 @@ const PULL_AFTER: Duration = Duration::from_secs(3);
 /// The same for chunks that a new replica waits for: as long as a handful of entries of the log take.
 const PULL_SOON: Duration = Duration::from_millis(50);
 
-/// Attempts to pull what hosts did not give: ten minutes at most, then the next change of the session tries again.
-const PULLS: usize = 200;
+/// Each attempt that failed doubles the pause before the next one, up to this.
+const PULL_LATEST: Duration = Duration::from_secs(10);
+/// A chunk that is not stored after this time waits for a disk that stands still. It is half of the time for which a replica waits for
+/// any news of a cell's end.
+const STALLED: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchFailure {
@@ -50,12 +53,11 @@ pub enum FetchFailure {
 pub struct Chunks {
     objects: Objects,
     peers: Arc<RwLock<Peers>>,
-    /// How long a full disk or a missing majority is waited for.
+    /// How long a full or stalled disk, or a missing majority, is waited for.
     within: Duration,
     /// No single change may be larger.
     limit: Option<Limit>,
     progress: Arc<Mutex<Progress>>,
-    wanted: Arc<Mutex<BTreeSet<BlobId>>>,
 }
 
 /// Who else keeps the kernel's chunks.
@@ -100,7 +102,6 @@ impl Chunks {
             within,
             limit: None,
             progress: Arc::default(),
-            wanted: Arc::default(),
         }
     }
 
@@ -130,7 +131,7 @@ impl Chunks {
         let deadline = Instant::now() + self.within;
         loop {
             let peers = self.peers.read().all();
-            match self.objects.ingest(id, raw.clone(), &peers).await {
+            match patiently(self.objects.ingest(id, raw.clone(), &peers), deadline, &waits).await? {
                 Ok(()) => break,
                 Err(error @ Error::NoSpace { .. }) if Instant::now() < deadline => waits(failure(&error)),
                 Err(error) => return Err(failure(&error)),
@@ -251,52 +252,51 @@ impl Chunks {
         }
     }
 
-    /// Makes this host's copy of the session complete when there is time. Returns at once.
-    pub fn pull(&self, ids: Vec<BlobId>) {
-        let mut wanted = self.wanted.lock();
-        let idle = wanted.is_empty();
-        wanted.extend(ids);
-        if idle {
-            let chunks = self.clone();
-            spawn(async move { chunks.pull_wanted().await });
-        }
-    }
-
-    /// How many of those are yet to come.
-    pub fn lacking(&self) -> u64 {
-        self.wanted.lock().len() as u64
-    }
-
-    async fn pull_wanted(&self) {
-        for _ in 0..PULLS {
-            let priority = self.peers.read().priority;
-            tokio::time::sleep(match priority {
-                FetchPriority::Background => PULL_AFTER,
-                FetchPriority::Awaited => PULL_SOON,
-            })
-            .await;
-            let asked: Vec<BlobId> = self.wanted.lock().iter().copied().collect();
-            for missing in self.objects.missing(&asked).chunks(BATCH) {
-                if let Err(error) = self.fetch_within(missing, FETCH_WITHIN).await {
-                    // No host keeps chunks that later changes have replaced.
-                    if let Error::NotFound(id) = error {
-                        self.wanted.lock().remove(&id);
-                    }
-                    tracing::debug!(%error, "objects not pulled yet");
+    /// Makes one attempt to bring chunks here, when there is time: the later, the more attempts have failed before. Returns those that are
+    /// still missing, except for chunks that no host has.
+    pub async fn pull(&self, ids: &[BlobId], failures: u32) -> Vec<BlobId> {
+        let pause = match self.peers.read().priority {
+            FetchPriority::Background => PULL_AFTER,
+            FetchPriority::Awaited => PULL_SOON,
+        };
+        tokio::time::sleep(pause.saturating_mul(2_u32.saturating_pow(failures)).min(PULL_LATEST)).await;
+        let mut nowhere = BTreeSet::new();
+        for batch in self.objects.missing(ids).chunks(BATCH) {
+            let mut batch = batch.to_vec();
+            while let Err(error) = self.fetch_within(&batch, FETCH_WITHIN).await {
+                tracing::debug!(%error, "objects not pulled yet");
+                match error {
+                    Error::NotFound(id) if nowhere.insert(id) => batch.retain(|other| *other != id),
+                    _ => break,
                 }
             }
-            let mut wanted = self.wanted.lock();
-            wanted.retain(|id| !self.objects.contains(id));
-            if wanted.is_empty() {
-                return;
-            }
         }
-        self.wanted.lock().clear();
+        self.objects.missing(ids.iter().filter(|id| !nowhere.contains(id)))
     }
 
     async fn fetch_within(&self, ids: &[BlobId], within: Duration) -> Result<(), Error> {
         let peers = self.peers.read().all();
         self.objects.fetch(ids, &peers, within, |_bytes| ()).await
+    }
+}
+
+/// Waits for a write until the deadline, and tells `waits` again and again that it takes long. Otherwise the replica would take the
+/// silence for a fault of its Python process.
+async fn patiently<T>(
+    write: impl Future<Output = T>,
+    deadline: Instant,
+    waits: impl Fn(Refusal),
+) -> Result<T, Refusal> {
+    tokio::pin!(write);
+    loop {
+        if let Ok(done) = tokio::time::timeout(STALLED, &mut write).await {
+            return Ok(done);
+        }
+        let stalled = Refusal::new(Code::ChunkLate, "a write to this host's disk has not ended yet");
+        if Instant::now() >= deadline {
+            return Err(stalled);
+        }
+        waits(stalled);
     }
 }
 

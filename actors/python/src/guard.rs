@@ -2,7 +2,7 @@
 //!
 //! A node that is killed or stopped leaves its Python processes running user code while another replica takes over. The
 //! guard prevents that (invariant 3): it reads a pipe from the node. End of file means that the node is gone: every
-//! process is killed, and the directory of their sockets removed. Silence for longer than [`SILENCE`] means that the node is stopped: every process that runs a
+//! process is killed, and the directory of their sockets removed. Silence for longer than [`Timing::silence`] means that the node is stopped: every process that runs a
 //! cell is killed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use nbos_isolation::{Helper, lineage};
+use nbos_mesh::Timing;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -23,10 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::process::Process;
 use crate::secrets::withhold;
 
-/// Equal to the silence after which a replica gives up its own cell, for the same reason.
-const SILENCE: Duration = Duration::from_millis(1_200);
-
-/// The node says that it is alive this often: five may be lost.
+/// The node says that it is alive this often: at least five may be lost.
 const BEAT: Duration = Duration::from_millis(200);
 
 /// Attempts to remove the sockets, half a second in all: a killed process is gone long before.
@@ -88,6 +86,11 @@ impl Guard {
         Ok(Self { orders, lost })
     }
 
+    /// The guard waits as long for a silent node as a replica waits for a quorum, for the same reason.
+    pub async fn set_timing(&self, timing: Timing) {
+        self.order(format!("silence {}\n", timing.silence().as_millis())).await;
+    }
+
     /// Kill this process group when the node is gone.
     pub async fn watch(&self, pid: u32) {
         self.order(format!("watch {pid}\n")).await;
@@ -145,7 +148,8 @@ pub fn run_guard<R: Read + AsFd>(mut input: R, sockets: &Path) -> std::io::Resul
     let mut text = String::new();
     let mut last_word = Instant::now();
     loop {
-        let wait = PollTimeout::try_from(SILENCE.saturating_sub(last_word.elapsed())).unwrap_or(PollTimeout::ZERO);
+        let silence = watched.silence.unwrap_or_else(|| Timing::default().silence());
+        let wait = PollTimeout::try_from(silence.saturating_sub(last_word.elapsed())).unwrap_or(PollTimeout::ZERO);
         let wait = if watched.armed.is_empty() {
             PollTimeout::NONE
         } else {
@@ -176,12 +180,17 @@ pub fn run_guard<R: Read + AsFd>(mut input: R, sockets: &Path) -> std::io::Resul
 struct Watched {
     all: BTreeMap<i32, Option<Helper>>,
     armed: BTreeSet<i32>,
+    silence: Option<Duration>,
 }
 
 impl Watched {
     fn obey(&mut self, line: &str) {
         let mut words = line.splitn(3, ' ');
         let order = words.next().unwrap_or_default();
+        if order == "silence" {
+            self.silence = words.next().and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
+            return;
+        }
         let Some(pid) = words
             .next()
             .and_then(|word| word.parse::<i32>().ok())

@@ -40,7 +40,7 @@ pub use idle::Idle;
 pub use left::RemainingReplica;
 pub use load::{HostLoad, Loads};
 pub use machine::ControlMachine;
-pub use moves::{Move, Phase, Step, Undone, Why};
+pub use moves::{Mark, Move, Phase, Step, Undone, Why};
 pub use options::{Hosts, Options, Policy, Provider};
 pub use people::{People, PeopleCommand, TokenHash, TokenRecord};
 pub use planner::{JournalPage, JournalRequest, Planner, ScalingInfo};

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::actor::{Arguments, unix_us};
-use crate::moves::{Move, Phase, Step, Why};
+use crate::moves::{Mark, Move, Phase, Step, Why};
 use crate::state::{Command, KernelRecord, Placement};
 
 /// Between two looks at the moves under way, when nothing changes meanwhile.
@@ -150,8 +150,7 @@ impl Mover {
         let _ = timeout(SEEN_WITHIN, moved).await;
     }
 
-    /// The new replica learns the log, and then is to be as far as the others were at that moment. Large variables may come later where
-    /// the old one is lost: the kernel is short of a voter until then.
+    /// The new replica learns the log, and then is to be as far as the others were at that moment.
     async fn join(&self, record: &KernelRecord, moving: &Move) -> Option<Step> {
         if let Some(why) = self.hopeless(moving) {
             return Some(Step::Undo { why });
@@ -160,21 +159,34 @@ impl Mover {
         self.info(&moving.to).await?;
         self.reshape(&record.replicas, &record.replicas, Some(&moving.to), Known::Nothing)
             .await?;
-        let others = self.infos(&record.replicas).await;
-        let log = others.iter().map(|info| info.log).max()?;
-        let cells = others.iter().map(|info| info.cells).max()?;
+        self.catch_up(record, moving, Move::has_joined)
+            .await
+            .map(|caught_up| caught_up.err().unwrap_or(Step::Leave))
+    }
+
+    /// Waits until the new replica is as far as the others are now. The error is the step that undoes the move.
+    async fn catch_up(
+        &self,
+        record: &KernelRecord,
+        moving: &Move,
+        is_there: fn(&Move, &ReplicaInfo, Mark) -> bool,
+    ) -> Option<Result<(), Step>> {
+        let mark = Mark::of(&self.infos(&record.replicas).await)?;
         let since = Instant::now();
         loop {
-            if let Some(info) = self.info(&moving.to).await
-                && info.pid.is_some()
-                && info.log >= log
-                && info.applied >= cells
-                && (info.lacks == 0 || moving.why == Why::Repair)
-            {
-                return Some(Step::Leave);
+            let info = self.info(&moving.to).await;
+            if info.as_ref().is_some_and(|info| is_there(moving, info, mark)) {
+                return Some(Ok(()));
             }
             if let Some(why) = self.hopeless(moving) {
-                return Some(Step::Undo { why });
+                let why = match info.map(|info| info.lacks) {
+                    Some(lacks @ 1..) => format!(
+                        "{lacks} objects did not reach {} in time; its disk may be full",
+                        moving.to.host
+                    ),
+                    Some(0) | None => why,
+                };
+                return Some(Err(Step::Undo { why }));
             }
             self.current()?;
             tokio::time::sleep(pause(since)).await;
@@ -199,6 +211,10 @@ impl Mover {
                 }
                 Some(_) | None => return None,
             }
+        }
+        // Changes since the new replica joined may be on the old one's host and not on its own.
+        if let Err(undo) = self.catch_up(record, moving, Move::has_copy).await? {
+            return Some(undo);
         }
         self.reshape(&staying, &staying, None, Known::Nothing).await?;
         Some(Step::Finish)

@@ -9,7 +9,7 @@
 //! who act on the same knowledge only the first changes anything.
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, KernelId, Member, Membership, Replacement};
+use nbos_protocol::{CellSeq, Code, KernelId, Member, Membership, Replacement, ReplicaInfo};
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ControlState, Duty, KernelRecord, Outcome, Placement, refused};
@@ -84,6 +84,37 @@ impl Why {
             Self::Room => "room",
             Self::Foresight => "foresight",
         }
+    }
+}
+
+/// How far a kernel's replicas were at one moment. A new replica has to get that far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Mark {
+    log: u64,
+    cells: CellSeq,
+}
+
+impl Mark {
+    /// None when no replica has answered.
+    pub fn of(replicas: &[ReplicaInfo]) -> Option<Self> {
+        Some(Self {
+            log: replicas.iter().map(|info| info.log).max()?,
+            cells: replicas.iter().map(|info| info.cells).max()?,
+        })
+    }
+}
+
+impl Move {
+    /// Whether the new replica's host has the session, so that the old copy can go. Large variables may come later where the old replica
+    /// is lost: the kernel is short of a voter until then.
+    pub fn has_copy(&self, new: &ReplicaInfo, mark: Mark) -> bool {
+        new.log >= mark.log && (new.lacks == 0 || self.why == Why::Repair)
+    }
+
+    /// Whether the new replica can become a member: it has the session, and so has its Python process.
+    pub fn has_joined(&self, new: &ReplicaInfo, mark: Mark) -> bool {
+        self.has_copy(new, mark) && new.pid.is_some() && new.applied >= mark.cells
     }
 }
 

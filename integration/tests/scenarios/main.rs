@@ -35,6 +35,7 @@ mod t40_restart;
 mod t41_released_state;
 mod t42_upgrade;
 mod t45_sigstop;
+mod t46_slow;
 mod t50_gpus;
 mod t51_faults;
 mod t52_migration;

@@ -1,14 +1,23 @@
 //! `nbos handover`.
 
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use nbos_protocol::Code;
 
 use super::kernel_id;
 use super::target::Target;
-use crate::show;
+use crate::client::{Error, Kernel};
+use crate::show::{self, MoveProgress};
+
+/// Between two looks at how far it is. Most hand-overs are over before the first.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A Python process that is still loading the session is waited for so long.
+const LOADS_WITHIN: Duration = Duration::from_secs(3_600);
 
 /// Make another replica of a kernel the one that runs its cells
 ///
-/// Returns when it can run a cell.
+/// Returns when it can run a cell. While it is loading the session, cells go on where they are.
 #[derive(Debug, clap::Args)]
 pub(super) struct Handover {
     /// The kernel's id, or the beginning of it
@@ -26,11 +35,56 @@ impl Handover {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
         let client = self.target.client()?;
         let id = kernel_id::resolve(&client, &self.id).await?;
-        let answer = client.handover(&id, self.to.as_deref()).await?;
+        let began = Instant::now();
+        let handing = async {
+            loop {
+                match client.handover(&id, self.to.as_deref()).await {
+                    // The replica has waited half a minute before it says this.
+                    Err(error) if is_loading(&error) && began.elapsed() < LOADS_WITHIN => {}
+                    answer => return answer,
+                }
+            }
+        };
+        tokio::pin!(handing);
+        let mut progress = MoveProgress::new();
+        let answer = loop {
+            tokio::select! {
+                answer = &mut handing => break answer,
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+            // What cannot be shown now is shown the next time.
+            if let Ok(kernel) = client.cluster_kernel(&id).await {
+                progress.say(describe(&kernel, self.to.as_deref()));
+            }
+        };
+        progress.finish();
+        let answer = answer?;
         let kernel = client.cluster_kernel(&id).await?;
         self.output.print(answer, |_: &serde_json::Value| {
             let executor = kernel.executor.as_deref().unwrap_or("no host yet");
             format!("kernel {id} runs its cells on {executor}\n")
         })
+    }
+}
+
+fn is_loading(error: &Error) -> bool {
+    matches!(error, Error::Refused { message, .. } if message.contains(Code::SessionLoading.as_str()))
+}
+
+/// What the hand-over waits for. Without `to` the cluster takes the first standby by name.
+fn describe(kernel: &Kernel, to: Option<&str>) -> String {
+    let executor = kernel.executor.as_deref().unwrap_or("no host");
+    let targets = kernel
+        .replicas
+        .iter()
+        .filter(|replica| to.map_or(replica.role == "standby", |to| replica.host == to));
+    match targets.min_by_key(|replica| &replica.host) {
+        Some(target) if target.applied < Some(kernel.cells) => format!(
+            "{} is loading the session, {} of {} cells so far; cells run on {executor}",
+            target.host,
+            target.applied.unwrap_or_default(),
+            kernel.cells
+        ),
+        Some(_) | None => format!("waiting for {executor} to end its cell and save the session"),
     }
 }

@@ -56,6 +56,10 @@ pub(crate) enum Action {
     /// The epoch changed: events are numbered anew.
     NewEpoch(nbos_protocol::Epoch),
     Child(ChildCommand),
+    /// Writes into the node's log why the Python process is being ended.
+    NoteKill {
+        why: String,
+    },
     /// Waits until the chunks of a change are in the object stores of a quorum; answered with `Stored`.
     Store {
         change: Arrival,
@@ -69,8 +73,12 @@ pub(crate) enum Action {
         key: String,
         chunks: Vec<BlobId>,
     },
-    /// Brings chunks to this host when there is time: a copy of the session is complete only with them.
-    Pull(Vec<BlobId>),
+    /// Brings chunks to this host when there is time: a copy of the session is complete only with them. Answered with `Pulled`.
+    Pull {
+        chunks: Vec<BlobId>,
+        /// Attempts before this one that failed. The more they are, the later it begins.
+        failures: u32,
+    },
     /// Asks the executor to commit what a scrub finds; answered with `Scrubbed`.
     AskScrub {
         asked: u64,

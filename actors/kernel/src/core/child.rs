@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use nbos_protocol::{Refusal, ReplicaReply};
-use nbos_python::{Captured, ChildEvent, LeftOnDevice, RawDelta};
+use nbos_protocol::{Code, Refusal, ReplicaReply};
+use nbos_python::{Captured, ChildEvent, Group, LeftOnDevice, RawDelta};
 
-use super::process::{After, Found, Pressure, Process, Wanted, keys_of, pass_takes_us};
+use super::process::{After, Found, Pressure, Process, Wanted, delta_of, keys_of, pass_takes_us};
+use super::role::YIELD_US;
 use super::turn::{Cell, Phase};
 use super::{Action, Arrival, Aside, ChildCommand, Clients, Core, Micros, Ticket};
 use crate::state::{Applied, Command};
 
-/// After a pass for another replica no cell starts for this long, so that the hand-over finds the way clear.
-const YIELD_US: Micros = 1_000_000;
+/// A cell that has waited this long for its process to load the session is told so. Large libraries take half of it on a busy machine.
+const TELL_LOADING_US: Micros = 20_000_000;
 
 impl Core {
     pub(super) fn start_child(&mut self) {
@@ -100,18 +101,53 @@ impl Core {
 
     /// The session's state changed by this command.
     pub(super) fn remember_change(&mut self, command: &Arc<Command>) {
-        self.process.remember(command, &self.log, &mut self.step);
+        if !self.is_executor() {
+            let groups = delta_of(command).map_or(&[][..], |delta| &delta.groups);
+            self.copies.want(groups.iter().flat_map(Group::chunks).copied());
+        }
+        self.process.remember(command, &self.log, self.step.now);
     }
 
     pub(super) fn check_deadlines(&mut self) {
         if let Some(why) = self.process.hangs(self.step.now) {
+            self.process.allow_more_time();
             self.end_child(why);
         }
         self.check_cell_deadline();
+        self.tell_loading();
+    }
+
+    /// Tells the client of a cell that waits for a process to load the session, once for each process.
+    fn tell_loading(&mut self) {
+        let (now, process) = (self.step.now, self.process.number());
+        let waits = |cell: &&mut Cell| {
+            matches!(cell.phase(), Phase::Asking { asked: None } | Phase::Ready { .. })
+                && now >= cell.phase_since() + TELL_LOADING_US
+        };
+        if self.is_loading()
+            && self
+                .turn
+                .cell_mut()
+                .filter(waits)
+                .is_some_and(|cell| cell.tell_loading(process))
+        {
+            self.tell_busy();
+            self.tell(&format!(
+                "[{}] the Python process on {} is still loading this session's modules and variables; the cell runs when that is done\n",
+                Code::SessionLoading,
+                self.members.host()
+            ));
+        }
+    }
+
+    /// The process applies a change of the session.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.process.is_live() && self.process.is_changing()
     }
 
     /// Ends the process for what it did, as if it had died.
     pub(super) fn end_child(&mut self, why: &str) {
+        self.step.push(Action::NoteKill { why: why.to_owned() });
         self.step.push(Action::Child(ChildCommand::Kill));
         self.child_exited(why.to_owned());
     }
@@ -131,20 +167,28 @@ impl Core {
     fn captured(&mut self, delta: RawDelta) {
         let arrival = self.passes.next_arrival();
         let Captured::Scrub { order } = delta.of else {
+            if self.turn.is_running() && self.turn.arrival().is_none() {
+                self.passes.cell_reported(&self.process);
+            }
             return self.delta_captured(arrival, delta);
         };
         // A process that was started while the log has yet to take a cell's result lacks that result, and so does all that it finds.
         let process = self.process.number();
         let lacks_cell = |cell: &Cell| cell.has_begun() && !cell.ran_in(process);
         // What a process found on top of an older state would undo what came since.
-        let is_behind = self.process.stands_by() && !self.child_is_current();
+        let is_behind = !self.process.holds_newest(&self.log);
         if self.is_executor() && !self.turn.cell().is_some_and(lacks_cell) && !is_behind {
             self.passes.found(arrival, delta, &self.process);
-        } else if is_behind || !self.is_executor() && (self.process.stands_by() || self.process_is_kept()) {
+        } else if (is_behind || !self.is_executor()) && (self.process.stands_by() || self.process_is_kept()) {
             self.process.stand_by(keys_of(&delta).collect(), &mut self.step);
         } else if !delta.groups.is_empty() || !delta.deleted.is_empty() {
             // Left from when this replica was the executor, or the doing of a thread that a cell started: it is not the session's, and
             // the process will not report it again.
+            let why = format!(
+                "{}: it changed a state that the session has left behind",
+                Code::DeltaOutdated
+            );
+            self.step.push(Action::NoteKill { why });
             self.kill_child();
             self.start_child();
         }
@@ -214,8 +258,8 @@ impl Core {
 
     /// Another replica is to become the executor: a full pass first, and no new cell meanwhile.
     pub(super) fn pass_for(&mut self, ticket: Ticket) {
-        // Without a process nothing is held here that the log does not have.
-        let holds_more = self.is_executor() && self.process.is_live();
+        // A process that is still loading the session has run nothing since, so it holds nothing that the log does not have.
+        let holds_more = self.is_executor() && self.process.holds_newest(&self.log);
         let passed = self.passes.have_passed_early(self.turn.arrival());
         if holds_more && !passed {
             let deadline = self.passes.wait_for(ticket, &self.log, &mut self.step);
@@ -362,6 +406,11 @@ impl Core {
         let is_idle = self.turn.is_idle() && !self.passes.have_finds() && !self.handovers.are_waiting();
         let quiet_since = is_idle.then_some(self.asked_at);
         self.process.advance_deferred(quiet_since, &self.log, &mut self.step);
+    }
+
+    /// Chunks of the session that this host is not known to have.
+    pub(crate) fn awaited_chunks(&self) -> Vec<nbos_objects::BlobId> {
+        self.copies.awaited(&self.log)
     }
 
     /// Chunks that no committed state refers to yet, for the garbage collection.

@@ -1,6 +1,6 @@
 //! How a cell ends on its executor: its change is stored and committed, or it is cut, refused or void; then its clients hear.
 
-use nbos_protocol::{CellSeq, Channel, ExecutionState, JupyterMessage, Refusal};
+use nbos_protocol::{CellSeq, Channel, Code, ExecutionState, JupyterMessage, Refusal};
 use nbos_python::Group;
 use serde_json::Value;
 
@@ -69,6 +69,22 @@ impl Core {
                 .flatten()
         };
         let cause = self.gpus.lost().map(str::to_owned).or_else(not_stored).or_else(died);
+        self.cut_cell(seq, reason, cause);
+    }
+
+    /// The log has refused the change of the cell at hand, because its process held an older version.
+    pub(super) fn cell_outdated(&mut self, seq: CellSeq) {
+        if self.turn.phase() == Some(&Phase::Committing { seq }) {
+            self.end_child(&format!("{}: it ran a cell on an older state", Code::DeltaOutdated));
+            self.cut_cell(seq, AbortReason::Outdated, None);
+        }
+    }
+
+    /// Ends the cell at hand with an error, and leaves the session as it was before the cell.
+    fn cut_cell(&mut self, seq: CellSeq, reason: AbortReason, cause: Option<String>) {
+        let Some(cell) = self.turn.cell() else {
+            return;
+        };
         if let Some(arrival) = cell.arrival() {
             // Found after the cell's own change, which is lost: no session has that.
             self.passes.drop_after(arrival);
@@ -175,6 +191,7 @@ impl Core {
         self.propose(Command::CellFinished(Box::new(CellFinished {
             seq,
             epoch: self.log.state().epoch(),
+            base: Some(self.passes.cell_base()),
             reply,
             outputs,
             delta,
@@ -185,6 +202,7 @@ impl Core {
         let Some(cell) = self.take_cell(seq) else {
             return;
         };
+        self.passes.cell_committed(self.log.state().version());
         if cell.ran_in(self.process.number()) {
             self.process.has_newest(&self.log);
         }

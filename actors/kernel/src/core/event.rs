@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
+use nbos_objects::BlobId;
 use nbos_protocol::{ElectionId, Membership, Place, Refusal, ReplicaRequest, Version};
 use nbos_python::{ChildEvent, FetchFailure};
 
@@ -56,6 +57,12 @@ pub(crate) enum Event {
         key: String,
         result: Result<(), FetchFailure>,
     },
+    /// These chunks of a `Pull` are not here yet. A chunk that no host has is not among them.
+    Pulled {
+        missing: Vec<BlobId>,
+    },
+    /// The Python process has shown that it works on the change that it applies.
+    Progress,
     /// The executor has committed all that its scrub found, up to this version; or it did not.
     Scrubbed {
         asked: u64,

@@ -11,6 +11,7 @@
 //!   answers beside its cells;
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
 //! - [`Turn`]: the cell at hand and the queue behind it; [`Beside`]: the cells of subshell consoles that pass this queue;
+//! - [`Copies`]: the chunks of the session that this host has yet to get;
 //! - [`Clients`]: who asked what, and what clients are told.
 //!
 //! What concerns several of them is decided in the `impl Core` blocks beside them, one subject a file. [`Core::advance`] says in which
@@ -22,6 +23,7 @@ mod beside;
 mod cell;
 mod child;
 mod clients;
+mod copies;
 mod ending;
 mod event;
 mod gpus;
@@ -39,14 +41,15 @@ mod takeover;
 mod turn;
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use nbos_mesh::NodeName;
-use nbos_objects::BlobId;
+use nbos_mesh::{NodeName, Timing};
 use nbos_protocol::{KernelId, KernelSpec, Membership, Refusal};
 
 use crate::state::{Applied, Command, Executor, KernelState};
 use beside::Beside;
 use clients::Clients;
+use copies::Copies;
 use gpus::Gpus;
 use idle::Idleness;
 use log::{Change, Log};
@@ -62,9 +65,6 @@ pub(crate) use process::GpuResiduePolicy;
 /// Unix time in microseconds.
 pub(crate) type Micros = u64;
 
-/// An executor whose last sign of a quorum is this old ends its own cell. Equal to the mesh's suspicion threshold.
-const FENCE_SILENCE_US: Micros = 1_200_000;
-
 /// A busy replica ticks some twenty times a second: after a longer pause this host itself stood still.
 const STANDSTILL_US: Micros = 1_000_000;
 
@@ -76,12 +76,16 @@ pub(crate) struct Settings {
     /// A cell waits this long for GPUs.
     pub gpu_wait: Micros,
     pub residue: GpuResiduePolicy,
+    /// When an executor without a quorum ends its cell, and when its successor may begin.
+    pub timing: Timing,
 }
 
 pub(crate) struct Core {
     kernel: KernelId,
     spec: KernelSpec,
+    timing: Timing,
     log: Log,
+    copies: Copies,
     members: Members,
     handovers: Handovers,
     restarts: Restarts,
@@ -118,7 +122,9 @@ impl Core {
             gpus: Gpus::new(host.clone(), settings.gpu_wait),
             kernel,
             spec,
+            timing: settings.timing,
             log: Log::new(me),
+            copies: Copies::default(),
             handovers: Handovers::default(),
             restarts: Restarts::default(),
             leadership: Leadership::default(),
@@ -157,6 +163,8 @@ impl Core {
             Event::Stored { change, result } => self.stored(change, result),
             Event::StoreWaits { change, failure } => self.store_waits(change, &failure),
             Event::Fetched { key, result } => self.process.fetched(&key, result, self.step.now),
+            Event::Pulled { missing } => self.copies.pulled(missing),
+            Event::Progress => self.process.progresses(self.step.now),
             Event::Scrubbed { asked, version } => self.handovers.pass_answered(asked, version, self.step.now),
             Event::Moved { msg_id, done, ended } => self.moved(&msg_id, done, ended),
             Event::Leased { msg_id, result } => self.leased(&msg_id, result),
@@ -225,6 +233,7 @@ impl Core {
         self.advance_beside();
         // The process gets what was left for later only when no cell needs it.
         self.advance_deferred();
+        self.copies.advance(&self.log, &mut self.step);
         // Another replica that waits for a pass hears of it when all that the pass found is in the log.
         self.settle_passes();
         if self.turn.cell().is_none() && !self.passes.have_finds() {
@@ -243,10 +252,7 @@ impl Core {
         self.log.restore(state);
         self.clients.set_generation(self.log.state().generation());
         self.passes.forget_finds();
-        let chunks: Vec<BlobId> = self.log.state().manifest().blobs().into_iter().collect();
-        if !chunks.is_empty() {
-            self.step.push(Action::Pull(chunks));
-        }
+        self.copies.want(self.log.state().manifest().blobs());
         self.process.restored(&mut self.step);
     }
 
@@ -272,6 +278,9 @@ impl Core {
             self.asked_at = self.step.now;
         }
         self.cell_applied(command, applied);
+        if let (true, Applied::Outdated { seq }) = (is_ours, applied) {
+            self.cell_outdated(seq);
+        }
         if is_ours && matches!(**command, Command::StateScrubbed(_)) {
             self.find_committed(applied);
         }
@@ -319,7 +328,7 @@ impl Core {
             cell.hear(self.step.now);
         }
         self.ticked = self.step.now;
-        if quorum_silent_us > FENCE_SILENCE_US {
+        if Duration::from_micros(quorum_silent_us) > self.timing.silence() {
             self.fence();
         }
         self.gpus.expire_reservation(&mut self.step);

@@ -4,15 +4,10 @@ use nbos_protocol::{Code, LentCell, Refusal, ReplicaReply};
 
 use super::ending::Cut;
 use super::process::pass_takes_us;
-use super::role::{Acting, Predecessor, Take, Wanted};
+use super::role::{Acting, Obstacle, Predecessor, Take, Wanted};
 use super::turn::Cell;
 use super::{Action, Core, Liveness, Micros, Ticket};
 use crate::state::{Command, Executor, ExecutorChanged, Restarted};
-
-/// A replica that takes over waits this long before it runs user code when the old executor's host is only silent, not known to be gone:
-/// the old one ends its own cell after [`FENCE_SILENCE_US`](super::FENCE_SILENCE_US) without a quorum. What the two heard last may be a
-/// heartbeat and a tick apart (0.4 s); as much again is for a busy machine.
-const TAKE_OVER_PAUSE_US: Micros = 800_000;
 
 impl Core {
     pub(super) fn acting(&self) -> Acting {
@@ -48,7 +43,9 @@ impl Core {
             Acting::Vacant if wanted => {
                 let host = self.members.executor_host(state);
                 if host.is_some_and(|host| self.members.liveness(host) == Liveness::Suspected) {
-                    self.turn.run_after(self.step.now + TAKE_OVER_PAUSE_US);
+                    // The old executor is only silent, not known to be gone: it needs time to end its own cell.
+                    let pause = Micros::try_from(self.timing.pause().as_micros()).unwrap_or(Micros::MAX);
+                    self.turn.run_after(self.step.now.saturating_add(pause));
                 }
                 self.propose_succession();
             }
@@ -120,7 +117,7 @@ impl Core {
             self.handovers.settle_all(&reply, &mut self.step);
         } else {
             let overtaken = self.turn.cell().is_none() && !self.log.is_proposing();
-            self.handovers.settle_late(overtaken, &mut self.step);
+            self.handovers.settle_late(overtaken, self.obstacle(), &mut self.step);
         }
         if !self.handovers.have_cell() {
             self.gpus.release_claimed(&mut self.step);
@@ -131,25 +128,45 @@ impl Core {
         if !self.handovers.are_waiting() {
             return;
         }
+        let (holds, newest) = (self.process.version(), self.log.state().version());
+        let for_cell = self.handovers.are_for_cell();
+        if !self.handovers.is_near(holds, newest, self.step.now) && !for_cell {
+            return self.handovers.forget_pass();
+        }
         // Asked while a cell runs, too: the old executor then starts no other one.
         let passed = self.predecessor_has_passed();
         let idle = !self.log.is_proposing() && self.log.state().running().is_none();
-        if passed && idle && self.turn.cell().is_none() {
+        if passed && idle && self.turn.cell().is_none() && (for_cell || self.child_is_current()) {
             self.take_role();
         }
     }
 
-    /// The old executor has committed what a full pass found, or cannot be waited for.
+    fn obstacle(&self) -> Obstacle {
+        if self.log.is_proposing() {
+            Obstacle::Log
+        } else if self.is_executor() {
+            Obstacle::LoadingAsExecutor
+        } else if !self.child_is_current() {
+            Obstacle::Loading
+        } else if self.log.state().running().is_some() {
+            Obstacle::Cell
+        } else {
+            Obstacle::Pass
+        }
+    }
+
+    /// The old executor has committed what a full pass found, or is lost.
     fn predecessor_has_passed(&mut self) -> bool {
         let state = self.log.state();
-        let (Acting::There(host), Some(_)) = (self.acting(), state.executor()) else {
+        let host = match self.acting() {
+            Acting::There(host) if self.members.executor_host(state) == Some(&host) => host,
             // No process runs there that could hold more than the log.
-            return true;
+            Acting::There(_) | Acting::Here | Acting::Vacant => return true,
         };
         let before = Predecessor {
             host,
             epoch: state.epoch(),
-            runs: state.running().is_some(),
+
             version: state.version(),
             patience: pass_takes_us(&self.log),
         };

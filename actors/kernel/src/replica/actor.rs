@@ -20,6 +20,7 @@ use super::hibernation::Drowsiness;
 use super::log::LogMachine;
 use super::members::reshape;
 use super::message::Message;
+use super::progress::Progress;
 use super::sleep::Bedtime;
 use super::span::CellSpan;
 use super::spill::Spill;
@@ -69,6 +70,7 @@ pub(super) struct State {
     pub(super) usage: GpuUsage,
     pub(super) bedtime: Bedtime,
     pub(super) drowsiness: Drowsiness,
+    pub(super) progress: Progress,
     pub(super) storage: Storage,
     /// The owner's limit on memory was near before the last cell.
     pub(super) is_short_of_memory: bool,
@@ -129,6 +131,7 @@ impl Actor for Replica {
             identity.membership.clone(),
             Settings {
                 defer_above: services.options.defer_above,
+                timing: services.mesh.timing(),
                 gpu_wait: services.options.gpu_wait.saturating_mul(1_000_000),
                 residue: match services.gpus.release_by() {
                     Release::Offload => GpuResiduePolicy::OnDemand,
@@ -179,6 +182,7 @@ impl Actor for Replica {
             storage: Storage::new(services.meter.storage_limit(&identity.spec.person())),
             bedtime: Bedtime::default(),
             drowsiness: Drowsiness::default(),
+            progress: Progress::default(),
             core,
             identity,
             services,
@@ -300,7 +304,7 @@ impl State {
         info.connections = self.outbox.connections();
         info.replicating = self.chunks.progress();
         info.log = self.group.status().applied.map_or(0, |applied| applied.0);
-        info.lacks = self.chunks.lacking();
+        info.lacks = self.services.objects.missing(&self.core.awaited_chunks()).len() as u64;
         info
     }
 
@@ -419,6 +423,7 @@ impl State {
         self.outbox.expire(now());
         self.outbox_retry();
         self.renew_leases();
+        self.watch_progress();
         // While this process stood still it read nothing from its peers; it reads what came meanwhile before the next tick.
         let silence = self.quorum_silence().saturating_sub(wall - due);
         let quorum_silent_us = Micros::try_from(silence.as_micros()).unwrap_or(Micros::MAX);
@@ -495,9 +500,13 @@ fn peers_of(identity: &Identity, local: &NodeName) -> Peers {
         let hosts = members.into_iter().map(|member| member.host.clone());
         hosts.filter(|host| host != local).collect()
     };
+    let is_new = identity
+        .membership
+        .change
+        .is_some_and(|change| change.staying == identity.replica);
     Peers {
         quorums: identity.membership.quorums().into_iter().map(others).collect(),
-        priority: if identity.membership.has(identity.replica) {
+        priority: if identity.membership.has(identity.replica) && !is_new {
             FetchPriority::Background
         } else {
             FetchPriority::Awaited

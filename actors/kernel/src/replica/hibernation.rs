@@ -68,6 +68,6 @@ impl State {
     fn may_hibernate(&self) -> bool {
         let is_quiet = self.tickets.is_empty() && self.drowsiness.asked.is_none_or(|at| at.elapsed() >= QUIET);
         let is_idle = self.core.idle_since().is_some() && !self.core.is_busy();
-        self.is_unattended() && is_quiet && is_idle && self.group.is_dormant() && self.chunks.lacking() == 0
+        self.is_unattended() && is_quiet && is_idle && self.group.is_dormant() && self.core.awaited_chunks().is_empty()
     }
 }

@@ -14,7 +14,7 @@ use super::message::Message;
 use crate::core::{Event, ProposalId};
 use crate::state::{Applied, Command, KernelState, ReplicaNumber};
 
-/// Of the log's commands and snapshots. A change of their structures needs a new number, and code that reads the old one.
+/// The format of the log's snapshots. A change of their structure needs a new number, and code that reads the old one.
 const FORMAT: u8 = 1;
 
 /// After this a proposal's fate counts as unknown and it is made again.
@@ -48,7 +48,7 @@ impl LogMachine {
 
 impl nbos_consensus::StateMachine for LogMachine {
     fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
-        let applied = match stored::decode::<Command>(FORMAT, command) {
+        let applied = match Command::decode(command) {
             Ok(command) => {
                 let applied = self.state.apply(&command);
                 self.tell(Event::Applied(Arc::new(command)));
@@ -76,7 +76,7 @@ impl nbos_consensus::StateMachine for LogMachine {
 
 impl State {
     pub(super) fn propose(&self, id: ProposalId, command: &Arc<Command>) {
-        let body = stored::encode(FORMAT, &**command);
+        let body = command.encode();
         // The other replicas have to act at once on a new executor, a cut cell or a restart.
         let is_routine = match &**command {
             Command::CellStarted(started) => started.epoch == self.core.state().epoch(),

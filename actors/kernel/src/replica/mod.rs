@@ -17,6 +17,7 @@ mod message;
 mod peers;
 mod perform;
 mod process;
+mod progress;
 mod sleep;
 mod span;
 mod spill;

@@ -29,10 +29,13 @@ impl State {
     /// Asks the executor to commit what a full pass finds.
     pub(super) fn ask_scrub(&self, asked: u64, host: NodeName, within: Micros) {
         let within = Duration::from_micros(within) + ANSWER_WITHIN;
+        let known = self.core.state().version();
         self.ask(host, &ReplicaRequest::Scrub, within, move |reply| Event::Scrubbed {
             asked,
             version: match reply {
                 Ok(ReplicaReply::Scrubbed { version }) => Some(version),
+                // Without a replica no process runs there that could hold more.
+                Err(Silence::NoReplica) => Some(known),
                 _ => None,
             },
         });

@@ -3,6 +3,7 @@
 
 use nbos_mesh::codec::to_bytes;
 use nbos_protocol::{Channel, EventBody, ReplicaReply, ReplicaRequest};
+use nbos_python::ChildHandle;
 
 use super::actor::{State, now};
 use crate::core::{Action, Recipients};
@@ -65,7 +66,12 @@ impl State {
                 }
             }
             Action::Fetch { key, chunks } => self.fetch(key, chunks),
-            Action::Pull(chunks) => self.chunks.pull(chunks),
+            Action::Pull { chunks, failures } => self.pull(chunks, failures),
+            Action::NoteKill { why } => tracing::warn!(
+                why,
+                pid = self.child.as_ref().and_then(ChildHandle::pid),
+                "python process is killed"
+            ),
 
             Action::AskScrub { asked, host, within } => self.ask_scrub(asked, host, within),
             Action::AskMove { host, msg_id, lent } => self.ask_move(host, msg_id, lent),

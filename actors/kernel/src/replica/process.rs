@@ -207,6 +207,15 @@ impl State {
         });
     }
 
+    /// Makes one attempt to complete this host's copy of the session.
+    pub(super) fn pull(&self, chunks: Vec<BlobId>, failures: u32) {
+        let (here, myself) = (self.chunks.clone(), self.myself.clone());
+        spawn(async move {
+            let missing = here.pull(&chunks, failures).await;
+            let _ = myself.cast(Message::Event(Event::Pulled { missing }));
+        });
+    }
+
     /// While user code runs, the guard ends it when this node falls silent.
     pub(super) fn update_guard(&mut self) {
         let runs = self.core.runs_cell();

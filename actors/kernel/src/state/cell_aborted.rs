@@ -26,6 +26,8 @@ pub(crate) enum AbortReason {
     KernelDied,
     /// What it changed could not be stored on a majority of the replicas' hosts in time.
     NotStored,
+    /// Its process did not hold the session's newest version.
+    Outdated,
 }
 
 impl AbortReason {
@@ -34,7 +36,7 @@ impl AbortReason {
         match self {
             Self::ExecutorLost => "ExecutorLost",
             Self::KernelDied => "KernelDied",
-            Self::NotStored => "StateNotStored",
+            Self::NotStored | Self::Outdated => "StateNotStored",
         }
     }
 
@@ -43,6 +45,7 @@ impl AbortReason {
             Self::ExecutorLost => Code::ExecutorLost,
             Self::KernelDied => Code::KernelDied,
             Self::NotStored => Code::StateNotStored,
+            Self::Outdated => Code::DeltaOutdated,
         }
     }
 
@@ -53,6 +56,9 @@ impl AbortReason {
             }
             Self::KernelDied => {
                 "the Python process died while it ran this cell; all variables are still there, as they were before the cell, which was not run again"
+            }
+            Self::Outdated => {
+                "this cell ran on an older state of the session, so its changes were not kept; all variables are as they were before the cell"
             }
             Self::NotStored => {
                 "what this cell changed could not be stored on a majority of the hosts in time; all variables are as they were before the cell"

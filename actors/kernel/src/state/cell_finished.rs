@@ -1,6 +1,6 @@
 //! `CellFinished`: the cell's reply, outputs and change of state become the session's, all or nothing.
 
-use nbos_protocol::{CellSeq, Epoch, JupyterMessage};
+use nbos_protocol::{CellSeq, Epoch, JupyterMessage, Version};
 use serde::{Deserialize, Serialize};
 
 use super::{Applied, Delta, KernelState, NumberedOutput, Outcome};
@@ -9,6 +9,8 @@ use super::{Applied, Delta, KernelState, NumberedOutput, Outcome};
 pub(crate) struct CellFinished {
     pub seq: CellSeq,
     pub epoch: Epoch,
+    /// The version that the cell's process held. None in entries of released versions, which did not say it.
+    pub base: Option<Version>,
     pub reply: JupyterMessage,
     pub outputs: Vec<NumberedOutput>,
     pub delta: Delta,
@@ -19,6 +21,9 @@ impl KernelState {
         let current = self.running.as_ref().is_some_and(|running| running.seq == command.seq);
         if !current || command.epoch != self.epoch {
             return Applied::Stale;
+        }
+        if command.base.is_some_and(|base| base != self.version) {
+            return Applied::Outdated { seq: command.seq };
         }
         let Some(running) = self.running.take() else {
             return Applied::Stale;

@@ -12,6 +12,7 @@ mod manifest;
 mod outcomes;
 mod restarted;
 mod state_scrubbed;
+mod stored;
 mod work;
 
 use nbos_protocol::{CellSeq, Epoch, Pinned, Version};
@@ -79,6 +80,10 @@ pub(crate) enum Applied {
     },
     /// An old epoch, another cell, or a cell in the way: nothing changed.
     Stale,
+    /// The cell's change was not made from the newest version and would undo what came since. Nothing changed: the cell has yet to be ended.
+    Outdated {
+        seq: CellSeq,
+    },
 }
 
 /// The cell that runs now.

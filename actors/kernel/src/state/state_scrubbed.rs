@@ -9,7 +9,7 @@ use super::{Applied, Delta, KernelState};
 pub(crate) struct StateScrubbed {
     /// The executor's epoch.
     pub epoch: Epoch,
-    /// The version it was found on top of: a repeat, or one that something overtook, changes nothing.
+    /// The version that the process held when it found the change. A repeat, or a change that something overtook, changes nothing.
     pub base: Version,
     pub delta: Delta,
 }

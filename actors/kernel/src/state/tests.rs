@@ -45,6 +45,7 @@ fn finished(seq: u64, epoch: u64, groups: &[(&str, &[&str])], deleted: &[&str]) 
     };
     let command = CellFinished {
         seq: CellSeq(seq),
+        base: None,
         epoch: Epoch(epoch),
         reply: JupyterMessage::default(),
         outputs: Vec::new(),
@@ -202,7 +203,7 @@ proptest! {
                     prop_assert!(outcomes.insert(seq, kind).is_none(), "invariant 2: two outcomes of one cell");
                 }
                 Applied::Started { seq } => prop_assert_eq!(seq, state.cells().next()),
-                Applied::AlreadyDone { .. } | Applied::Executor | Applied::Restarted | Applied::Scrubbed { .. } | Applied::Stale => {}
+                Applied::AlreadyDone { .. } | Applied::Executor | Applied::Restarted | Applied::Scrubbed { .. } | Applied::Stale | Applied::Outdated { .. } => {}
             }
             prop_assert!(state.epoch() >= epoch);
         }

@@ -6,8 +6,13 @@ use nbos_python::Group;
 use super::deferred::Deferred;
 use crate::core::{Log, Micros};
 
-/// An apply that takes longer has hung; more is given for what is large.
+/// An apply that shows no progress for so long may have hung; more is given for what is large.
 const APPLY_DEADLINE_US: Micros = 120_000_000;
+/// An import that waits for a network looks like one that hangs. Each process that was ended for it multiplies the time by this factor, so
+/// that the second one has 16 minutes.
+const MORE_TIME: Micros = 8;
+/// The time grows so often, to 17 hours.
+const MOST_RAISES: u32 = 3;
 
 /// A slow disk's reading speed: 30 MB/s.
 const APPLY_BYTES_PER_US: u64 = 30;
@@ -49,6 +54,7 @@ pub(super) struct Held {
 pub(super) struct Applying {
     pub(super) id: u64,
     pub(super) upto: Held,
+    /// When it last showed progress.
     pub(super) since: Micros,
     /// Bytes that go to the child.
     pub(super) bytes: u64,
@@ -106,7 +112,8 @@ impl Held {
 }
 
 impl Applying {
-    pub(super) fn deadline(&self) -> Micros {
-        self.since + APPLY_DEADLINE_US + self.bytes / APPLY_BYTES_PER_US
+    /// `hung`: so many processes before this one were ended at their deadline.
+    pub(super) fn deadline(&self, hung: u32) -> Micros {
+        self.since + APPLY_DEADLINE_US * MORE_TIME.pow(hung.min(MOST_RAISES)) + self.bytes / APPLY_BYTES_PER_US
     }
 }

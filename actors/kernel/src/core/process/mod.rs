@@ -24,6 +24,7 @@ use recent::Recent;
 
 pub(super) use passes::{Found, Passes, keys_of, pass_takes_us};
 pub(super) use pinned::complete_pinned;
+pub(super) use recent::delta_of;
 pub(crate) use residue::GpuResiduePolicy;
 pub(super) use residue::{After, Pressure, Residue, Wanted};
 pub(super) use subshells::Subshells;
@@ -37,7 +38,8 @@ const MAX_LAST_WORDS: usize = 200;
 /// Pause before a child that died is started again; multiplied by the failures so far.
 const RESTART_PAUSE_US: Micros = 200_000;
 
-/// A child that has not come up by then is started anew: a loaded machine takes a few seconds for eight at once.
+/// A child that has not come up by then is started anew: a loaded machine takes a few seconds for eight at once. Each
+/// failure doubles the time.
 const START_DEADLINE_US: Micros = 60_000_000;
 
 /// A standby waits this long for chunks of a change, which the executor sends to it anyway; then it goes on without them.
@@ -51,6 +53,8 @@ pub(super) struct Process {
     rests: bool,
     /// Processes started so far.
     started: u64,
+    /// Processes of this session that were ended because they showed no progress while they applied a change.
+    hung: u32,
     /// Changes that the child may have yet to apply.
     recent: Recent,
     pace: Pace,
@@ -67,6 +71,7 @@ impl Process {
             child: Child::Off,
             rests: false,
             started: 0,
+            hung: 0,
             recent: Recent::default(),
             pace: Pace::default(),
             applies: 0,
@@ -112,6 +117,19 @@ impl Process {
             Child::Live(live) => live.applying.is_none() && live.holds.version == log.state().version(),
             Child::Off | Child::Pausing { .. } | Child::Starting { .. } => false,
         }
+    }
+
+    /// The version that the child holds, if it is up.
+    pub(super) fn version(&self) -> Option<Version> {
+        match &self.child {
+            Child::Live(live) => Some(live.holds.version),
+            Child::Off | Child::Pausing { .. } | Child::Starting { .. } => None,
+        }
+    }
+
+    /// The child has applied the whole log. Only such a process may report a change.
+    pub(super) fn holds_newest(&self, log: &Log) -> bool {
+        self.version() == Some(log.state().version())
     }
 
     /// Why the child cannot be had, once it has been given up.
@@ -224,13 +242,29 @@ impl Process {
     /// Why the process counts as hung, if it does.
     pub(super) fn hangs(&self, now: Micros) -> Option<&'static str> {
         match &self.child {
-            Child::Starting { since, .. } => (now > since + START_DEADLINE_US).then_some("it did not come up in time"),
+            Child::Starting { since, failures } => {
+                (now > since + (START_DEADLINE_US << failures)).then_some("it did not come up in time")
+            }
             Child::Live(live) => live
                 .applying
                 .as_ref()
-                .is_some_and(|applying| now > applying.deadline())
-                .then_some("it did not apply a change in time"),
+                .is_some_and(|applying| now > applying.deadline(self.hung))
+                .then_some("it showed no progress while it loaded the session; the next one gets more time"),
             Child::Off | Child::Pausing { .. } => None,
+        }
+    }
+
+    /// The process is about to be ended as hung. It may only be slow, and then the next one needs more time for the same work.
+    pub(super) fn allow_more_time(&mut self) {
+        self.hung += u32::from(self.is_live());
+    }
+
+    /// The process works on the change that it applies.
+    pub(super) fn progresses(&mut self, now: Micros) {
+        if let Child::Live(live) = &mut self.child
+            && let Some(applying) = &mut live.applying
+        {
+            applying.since = now;
         }
     }
 
@@ -275,20 +309,14 @@ impl Process {
 
     /// The session is empty.
     pub(super) fn restarted(&mut self, step: &mut Step) {
+        self.hung = 0;
         self.recent.clear();
         self.kill(step);
     }
 
     /// The session's state changed by this command: keeps it for the child, which may have yet to apply it.
-    pub(super) fn remember(&mut self, command: &Arc<Command>, log: &Log, step: &mut Step) {
-        if !log.is_executor() {
-            let groups = recent::delta_of(command).map_or(&[][..], |delta| &delta.groups);
-            let chunks: Vec<_> = groups.iter().flat_map(Group::chunks).copied().collect();
-            if !chunks.is_empty() {
-                step.push(Action::Pull(chunks));
-            }
-        }
-        self.pace.changed(recent::delta_of(command), step.now);
+    pub(super) fn remember(&mut self, command: &Arc<Command>, log: &Log, now: Micros) {
+        self.pace.changed(delta_of(command), now);
         let child = &self.child;
         self.recent
             .push(Held::newest(log), command, |version| child.is_past(version));
@@ -372,7 +400,7 @@ impl Process {
             return;
         };
         applying.since = now;
-        if applying.upto == live.holds {
+        if applying.upto.version <= live.holds.version {
             return;
         }
         for entry in keys.iter().filter_map(|key| log.state().manifest().get(key)) {
@@ -387,7 +415,10 @@ impl Process {
         };
         live.deferred.applied(id);
         if let Some(done) = live.applying.take_if(|applying| applying.id == id) {
-            live.holds = done.upto;
+            // A change of its own may have reached the log while it took in groups that were left for later.
+            if done.upto.version > live.holds.version {
+                live.holds = done.upto;
+            }
             for (group, changed) in &done.left {
                 live.deferred.insert(group, *changed);
             }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
-use nbos_protocol::{Pinned, Refusal, ReplicaReply};
+use nbos_protocol::{Pinned, Refusal, ReplicaReply, Version};
 use nbos_python::{Group, RawDelta};
 
 use super::{Process, complete_pinned};
@@ -26,6 +26,8 @@ pub(in crate::core) struct Passes {
     host: NodeName,
     /// Finds of full passes, oldest first.
     finds: VecDeque<Find>,
+    /// What the change of the cell at hand was made from.
+    cell_base: Base,
     /// Changes that came from children so far.
     arrivals: Arrival,
     /// Chunks of the change that is being captured or stored.
@@ -51,8 +53,26 @@ struct Find {
     arrival: Arrival,
     delta: RawDelta,
     stage: Stage,
-    /// Which process made the change: a later one does not hold it.
-    found_in: u64,
+    base: Base,
+}
+
+/// What a change was made from. The log takes a change only on top of exactly this version.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Base {
+    /// The process that made the change: a later one does not hold it.
+    process: u64,
+    /// The version that this process held, with its own earlier changes as far as the log has taken them.
+    version: Version,
+}
+
+impl Base {
+    /// A process says in order what it has applied and what it has changed, so its report comes on top of what it has applied so far.
+    fn of(process: &Process) -> Self {
+        Self {
+            process: process.number(),
+            version: process.version().unwrap_or_default(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -89,6 +109,7 @@ impl Passes {
         Self {
             host,
             finds: VecDeque::new(),
+            cell_base: Base::default(),
             arrivals: Arrival(0),
             arriving: BTreeSet::new(),
             open_order: None,
@@ -127,8 +148,23 @@ impl Passes {
             arrival,
             delta,
             stage: Stage::Waiting,
-            found_in: process.number(),
+            base: Base::of(process),
         });
+    }
+
+    /// The process reports what the cell at hand has changed.
+    pub(in crate::core) fn cell_reported(&mut self, process: &Process) {
+        self.cell_base = Base::of(process);
+    }
+
+    /// The version that the change of the cell at hand was made from.
+    pub(in crate::core) fn cell_base(&self) -> Version {
+        self.cell_base.version
+    }
+
+    /// The log has made this version of the change of the cell at hand.
+    pub(in crate::core) fn cell_committed(&mut self, version: Version) {
+        self.rebase(self.cell_base, version);
     }
 
     /// The process has made a pass, that which was asked for under this number if there is one.
@@ -192,8 +228,11 @@ impl Passes {
         let Some(find) = self.finds.pop_front_if(|find| find.stage == Stage::Committing) else {
             return Found::IsGone;
         };
+        if let Applied::Scrubbed { version } = applied {
+            self.rebase(find.base, version);
+        }
         match applied {
-            _ if find.found_in != process.number() => Found::IsGone,
+            _ if find.base.process != process.number() => Found::IsGone,
             Applied::Scrubbed { .. } => Found::HasNewest,
             Applied::Stale => {
                 self.finds.clear();
@@ -209,7 +248,7 @@ impl Passes {
             step.push(Action::StopStoring);
         }
         let finds = std::mem::take(&mut self.finds);
-        let held = finds.iter().filter(|find| find.found_in == process.number());
+        let held = finds.iter().filter(|find| find.base.process == process.number());
         held.flat_map(|find| keys_of(&find.delta)).collect()
     }
 
@@ -315,6 +354,14 @@ impl Passes {
         self.arriving.iter()
     }
 
+    /// A change from this base has become a version. The later changes of the same process were made on top of that change.
+    fn rebase(&mut self, old: Base, version: Version) {
+        let bases = self.finds.iter_mut().map(|find| &mut find.base);
+        for base in bases.chain([&mut self.cell_base]).filter(|base| **base == old) {
+            base.version = version;
+        }
+    }
+
     /// The oldest find is what the log is to take next.
     fn is_next(&self, cell: Option<Arrival>, log: &Log) -> bool {
         let cell_first = |find: &Find| cell.is_some_and(|cell| cell < find.arrival);
@@ -349,7 +396,7 @@ impl Passes {
         };
         Some(Command::StateScrubbed(Box::new(StateScrubbed {
             epoch: log.state().epoch(),
-            base: log.state().version(),
+            base: find.base.version,
             delta,
         })))
     }

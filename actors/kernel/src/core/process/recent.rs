@@ -65,7 +65,7 @@ impl Change {
 }
 
 /// What a command changed in the session's variables.
-pub(super) fn delta_of(command: &Command) -> Option<&Delta> {
+pub(in crate::core) fn delta_of(command: &Command) -> Option<&Delta> {
     match command {
         Command::CellFinished(finished) => Some(&finished.delta),
         Command::StateScrubbed(scrubbed) => Some(&scrubbed.delta),

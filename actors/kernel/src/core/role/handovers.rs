@@ -1,5 +1,5 @@
 //! Requests that make this replica the executor. The old executor makes a last full pass over its process first, so that what only such a
-//! pass finds is not lost.
+//! pass finds is not lost. It goes on with its cells for as long as this replica's process is loading the session.
 
 use nbos_mesh::NodeName;
 use nbos_protocol::{Code, Epoch, LentCell, Refusal, ReplicaReply, Version};
@@ -9,6 +9,8 @@ use crate::core::{Action, Micros, Step, Ticket};
 /// A hand-over waits this long for a Python process and for the log.
 const HANDOVER_DEADLINE_US: Micros = 30_000_000;
 
+/// After its pass the old executor starts no cell for this long, so that the new one can apply the last change and finds the way clear.
+pub(in crate::core) const YIELD_US: Micros = 5_000_000;
 /// Pause before an old executor that had no time for a pass is asked again.
 const ASK_AGAIN_US: Micros = 200_000;
 
@@ -16,6 +18,10 @@ const ASK_AGAIN_US: Micros = 200_000;
 pub(in crate::core) struct Handovers {
     waiting: Vec<Handover>,
     pass: Option<LastPass>,
+    /// The version that this replica's process held at the last look.
+    held: Option<Version>,
+    /// When that process was last seen ready, or at the end of a change.
+    ready_at: Option<Micros>,
     /// Questions to old executors so far.
     asked: u64,
 }
@@ -43,11 +49,10 @@ pub(in crate::core) enum Wanted {
 
 /// The old executor's full pass before this replica takes its role.
 struct LastPass {
-    /// That of the old executor. Another replica may take the role meanwhile, and its process holds something else.
+    /// The old executor's epoch. Another replica may take the role meanwhile, and its process holds something else.
     epoch: Epoch,
     asked: u64,
-    /// The hand-over goes on without it then.
-    deadline: Micros,
+
     /// Its answer: all up to this version is committed.
     version: Option<Version>,
     /// Earliest time to ask the old executor again.
@@ -58,12 +63,55 @@ struct LastPass {
 pub(in crate::core) struct Predecessor {
     pub(in crate::core) host: NodeName,
     pub(in crate::core) epoch: Epoch,
-    /// It runs a cell, and makes its pass afterwards.
-    pub(in crate::core) runs: bool,
+
     /// The session's version here.
     pub(in crate::core) version: Version,
     /// How long a pass may take.
     pub(in crate::core) patience: Micros,
+}
+
+/// What keeps this replica from being an executor that can run a cell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::core) enum Obstacle {
+    /// Its process is loading the session.
+    Loading,
+    /// The same, and it is the executor already.
+    LoadingAsExecutor,
+    /// The old executor's process makes its pass.
+    Pass,
+    /// A cell runs.
+    Cell,
+    /// The log has yet to take what it has proposed.
+    Log,
+}
+
+impl Obstacle {
+    fn refusal(self) -> Refusal {
+        let (code, why) = match self {
+            Self::Loading => (
+                Code::SessionLoading,
+                "the Python process there is still loading the session; the executor has not changed",
+            ),
+            Self::LoadingAsExecutor => (
+                Code::SessionLoading,
+                "that replica is the executor, and its Python process is still loading the session",
+            ),
+            Self::Pass => (
+                Code::SessionLoading,
+                "the executor's Python process is still saving the session; the executor has not changed",
+            ),
+            Self::Cell => (
+                Code::HandoverLate,
+                "the hand-over did not finish in time, because a cell runs; the executor has not changed",
+            ),
+            Self::Log => (
+                Code::HandoverLate,
+                "the hand-over did not finish in time; it may still happen when most of the kernel's hosts answer",
+            ),
+        };
+        // A client gets only the message, and asks again when it finds the code of a process that is loading in it.
+        Refusal::new(code, format!("{code}: {why}"))
+    }
 }
 
 /// How this replica becomes the executor.
@@ -90,7 +138,7 @@ impl Handovers {
 
     /// Answers all requests alike.
     pub(in crate::core) fn settle_all(&mut self, reply: &ReplicaReply, step: &mut Step) {
-        self.pass = None;
+        self.forget();
         for handover in std::mem::take(&mut self.waiting) {
             let reply = reply.clone();
             let ticket = handover.ticket;
@@ -100,23 +148,44 @@ impl Handovers {
 
     /// Refuses the requests that waited too long. `overtaken`: no start is on its way, so that a cell whose start was proposed has not
     /// come to run here.
-    pub(in crate::core) fn settle_late(&mut self, overtaken: bool, step: &mut Step) {
+    pub(in crate::core) fn settle_late(&mut self, overtaken: bool, obstacle: Obstacle, step: &mut Step) {
         let is_late = |handover: &mut Handover| {
             let is_lost = overtaken && matches!(handover.wanted, Wanted::LentCell { lent: None, .. });
             is_lost || handover.deadline <= step.now
         };
         let late: Vec<Handover> = self.waiting.extract_if(.., is_late).collect();
         for Handover { ticket, .. } in late {
-            let why = "the hand-over did not finish in time";
-            let reply = ReplicaReply::Refused(Refusal::new(Code::HandoverLate, why));
+            let reply = ReplicaReply::Refused(obstacle.refusal());
             step.push(Action::Answer { ticket, reply });
         }
         if self.waiting.is_empty() {
-            self.pass = None;
+            self.forget();
         }
     }
 
-    /// This replica is the executor: it waits for no pass of another.
+    /// No request waits any more.
+    fn forget(&mut self) {
+        (self.pass, self.held, self.ready_at) = (None, None, None);
+    }
+
+    /// A cell has to run here, and waits for this replica's process wherever the role is.
+    pub(in crate::core) fn are_for_cell(&self) -> bool {
+        self.waiting
+            .iter()
+            .any(|handover| !matches!(handover.wanted, Wanted::Role))
+    }
+
+    /// Whether this replica's process is so near the newest state that the old executor should pause for it. It `holds` a version, which
+    /// may be the newest. One that has been at a single change for longer than that pause is not waited for.
+    pub(in crate::core) fn is_near(&mut self, holds: Option<Version>, newest: Version, now: Micros) -> bool {
+        let before = std::mem::replace(&mut self.held, holds);
+        if holds == Some(newest) || before.is_some() && holds > before {
+            self.ready_at = Some(now);
+        }
+        self.ready_at.is_some_and(|at| now < at + YIELD_US)
+    }
+
+    /// This replica waits for no pass now: it is the executor, or not ready to be it.
     pub(in crate::core) fn forget_pass(&mut self) {
         self.pass = None;
     }
@@ -136,21 +205,17 @@ impl Handovers {
         }
     }
 
-    /// The old executor has committed what a full pass found, or cannot be waited for. Asks it where needed.
+    /// The old executor has committed what a full pass found. Asks it where needed, and again as long as its pass takes.
     pub(in crate::core) fn has_passed(&mut self, before: Predecessor, step: &mut Step) -> bool {
-        let deadline = step.now + before.patience;
         self.pass.take_if(|pass| pass.epoch != before.epoch);
         let pass = self.pass.get_or_insert(LastPass {
             epoch: before.epoch,
             asked: 0,
-            deadline,
             version: None,
             again_at: 0,
         });
-        if before.runs {
-            pass.deadline = deadline;
-        }
-        if pass.version.is_some_and(|version| version >= before.version) || pass.deadline <= step.now {
+
+        if pass.version.is_some_and(|version| version >= before.version) {
             return true;
         }
         let is_stale = pass.version.take().is_some();

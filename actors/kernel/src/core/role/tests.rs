@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use nbos_mesh::NodeName;
 use nbos_protocol::{Epoch, Member, Membership, Replacement, ReplicaReply, Version};
 
-use super::{Acting, Handovers, Members, Predecessor, Restarts, Take, Wanted};
+use super::{Acting, Handovers, Members, Obstacle, Predecessor, Restarts, Take, Wanted};
 use crate::core::event::Liveness;
 use crate::core::{Action, Micros, Step, Ticket};
 use crate::state::{Command, Executor, ExecutorChanged, KernelState};
@@ -92,11 +92,10 @@ fn a_replica_that_leaves_takes_no_role() {
 }
 
 /// The executor on h1, whose session has version 3.
-fn predecessor(runs: bool) -> Predecessor {
+fn predecessor() -> Predecessor {
     Predecessor {
         epoch: Epoch(1),
         host: NodeName::from("h1"),
-        runs,
         version: Version(3),
         patience: 2_000_000,
     }
@@ -122,46 +121,42 @@ fn a_hand_over_waits_for_the_old_executors_pass() {
     let mut handovers = Handovers::default();
     let mut step = at(0);
     handovers.ask(Ticket(1), Wanted::Role, 0);
-    assert!(!handovers.has_passed(predecessor(false), &mut step));
-    assert!(!handovers.has_passed(predecessor(false), &mut step));
+    assert!(!handovers.has_passed(predecessor(), &mut step));
+    assert!(!handovers.has_passed(predecessor(), &mut step));
     assert_eq!(asked(&mut step), [1], "once");
     handovers.pass_answered(1, Some(Version(2)), 0);
-    assert!(
-        !handovers.has_passed(predecessor(false), &mut step),
-        "a cell ended since"
-    );
+    assert!(!handovers.has_passed(predecessor(), &mut step), "a cell ended since");
     assert_eq!(asked(&mut step), [2]);
     handovers.pass_answered(2, Some(Version(3)), 0);
-    assert!(handovers.has_passed(predecessor(false), &mut step));
+    assert!(handovers.has_passed(predecessor(), &mut step));
     // Before this replica takes the role, another one has: its process is to make a pass of its own.
     let another = Predecessor {
         epoch: Epoch(2),
-        ..predecessor(false)
+        ..predecessor()
     };
     assert!(!handovers.has_passed(another, &mut step));
     assert_eq!(asked(&mut step), [3]);
 }
 
 #[test]
-fn a_hand_over_goes_on_without_an_old_executor_that_is_silent_and_idle() {
+fn a_hand_over_waits_for_a_pass_however_long_it_takes() {
     let mut handovers = Handovers::default();
     handovers.ask(Ticket(1), Wanted::Role, 0);
-    assert!(!handovers.has_passed(predecessor(true), &mut at(0)));
-    assert!(
-        !handovers.has_passed(predecessor(true), &mut at(20_000_000)),
-        "it runs a cell"
-    );
-    assert!(handovers.has_passed(predecessor(false), &mut at(22_000_000)));
+    assert!(!handovers.has_passed(predecessor(), &mut at(0)));
+    handovers.pass_answered(1, None, 2_000_000);
+    let mut step = at(22_000_000);
+    assert!(!handovers.has_passed(predecessor(), &mut step));
+    assert_eq!(asked(&mut step), [2], "the old executor is asked again");
 }
 
 #[test]
 fn a_request_that_waits_too_long_is_refused() {
     let mut handovers = Handovers::default();
     handovers.ask(Ticket(1), Wanted::Role, 0);
-    handovers.settle_late(true, &mut at(29_000_000));
+    handovers.settle_late(true, Obstacle::Cell, &mut at(29_000_000));
     assert!(handovers.are_waiting());
     let mut step = at(30_000_000);
-    handovers.settle_late(true, &mut step);
+    handovers.settle_late(true, Obstacle::Cell, &mut step);
     let answers = step.end();
     assert!(
         matches!(

@@ -118,6 +118,7 @@ fn works_elsewhere() -> Solo {
     let finished = CellFinished {
         seq: CellSeq(1),
         epoch,
+        base: None,
         reply: JupyterMessage::build(&json!({}), Bytes::from_static(b"{}"), &json!({"status": "ok"})),
         outputs: Vec::new(),
         delta: Delta {

@@ -10,13 +10,16 @@
 //! and more of them with `NBOS_SEEDS=n`.
 
 mod background;
+mod copies;
 mod gpus;
 mod leadership;
 mod leases;
+mod loading;
 mod passes;
 mod python;
 mod solo;
 mod superseded;
+mod timing;
 mod told;
 mod unreachable;
 mod view;

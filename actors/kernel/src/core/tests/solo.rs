@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nbos_gpu::LeaseId;
-use nbos_mesh::NodeName;
+use nbos_mesh::{NodeName, Timing};
 use nbos_protocol::{
     Channel, Code, EventBody, JupyterMessage, KernelId, KernelSpec, Listener, Member, Membership, Origin, Refusal,
     ReplicaReply, ReplicaRequest,
@@ -45,11 +45,19 @@ pub(super) struct Solo {
     pub(super) numbered: Vec<u64>,
     /// Replicas that were to lead the kernel's group.
     pub(super) leaders: Vec<u64>,
+    /// Actions for which there is no other list here.
+    pub(super) others: Vec<Action>,
+    /// Answers to all requests so far.
+    pub(super) answers: Vec<ReplicaReply>,
 }
 
 impl Solo {
     /// The replica on the first of three hosts, all of which are up. It answers for a kernel that has run nothing.
     pub(super) fn new() -> Self {
+        Self::with(Timing::default())
+    }
+
+    pub(super) fn with(timing: Timing) -> Self {
         let members = HOSTS.iter().zip(1..).map(|(host, replica)| Member {
             replica,
             host: NodeName::from(*host),
@@ -63,6 +71,7 @@ impl Solo {
             defer_above: 1_000,
             gpu_wait: 600_000_000,
             residue: GpuResiduePolicy::OnDemand,
+            timing,
         };
         let membership = Membership {
             members: members.collect(),
@@ -91,6 +100,8 @@ impl Solo {
             replied_at: Vec::new(),
             numbered: Vec::new(),
             leaders: Vec::new(),
+            others: Vec::new(),
+            answers: Vec::new(),
         };
         solo.peers(Liveness::Up { incarnation: 1 });
         solo
@@ -106,7 +117,10 @@ impl Solo {
         for action in self.core.step(self.now, event) {
             match action {
                 Action::Propose { command, .. } if !self.proposed.contains(&command) => self.proposed.push(command),
-                Action::Answer { reply, .. } => answer = Some(reply),
+                Action::Answer { reply, .. } => {
+                    self.answers.push(reply.clone());
+                    answer = Some(reply);
+                }
                 Action::Child(order) => self.orders.push(order),
                 Action::Lease { .. } => self.leases += 1,
                 Action::ReleaseLease(lease) => {
@@ -115,7 +129,7 @@ impl Solo {
                 }
                 Action::Publish { body, .. } => self.hear(body),
                 Action::OfferLeadership { to } => self.leaders.push(to),
-                _ => {}
+                other => self.others.push(other),
             }
         }
         answer

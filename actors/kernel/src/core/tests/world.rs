@@ -70,6 +70,7 @@ impl World {
             defer_above: if seed.is_multiple_of(2) { 0 } else { 1_000 },
             // Longer than any schedule, so that no cell runs out of patience.
             gpu_wait: 1_000_000_000,
+            timing: nbos_mesh::Timing::default(),
             residue: match seed % 3 {
                 0 | 1 => GpuResiduePolicy::OnDemand,
                 _ => GpuResiduePolicy::Ends,
@@ -443,7 +444,7 @@ impl World {
                 Action::Child(command) => self.command(node, command),
                 Action::Store { change, chunks, .. } => self.begin(node, What::Store { change, chunks }),
                 Action::Fetch { key, chunks } => self.begin(node, What::Fetch { key, chunks }),
-                Action::Pull(chunks) => self.begin(node, What::Pull(chunks)),
+                Action::Pull { chunks, .. } => self.begin(node, What::Pull(chunks)),
                 Action::AskScrub { asked, host, .. } => self.ask_other(node, &host, ReplicaRequest::Scrub, asked),
                 Action::AskMove { host, msg_id, lent } => {
                     self.ask_other(node, &host, ReplicaRequest::BecomeExecutorFor { msg_id, lent }, 0);
@@ -490,6 +491,7 @@ impl World {
                 Action::Publish { .. }
                 | Action::Forward { .. }
                 | Action::StopStoring
+                | Action::NoteKill { .. }
                 | Action::Spill { .. }
                 | Action::AskRelocation { .. }
                 | Action::Subscribe { .. }

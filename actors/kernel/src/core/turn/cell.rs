@@ -76,6 +76,8 @@ pub(in crate::core) struct Cell {
     end: End,
     /// Its client was told that it waits.
     told_waiting: bool,
+    /// The last process of which its client was told that it is still loading.
+    told_loading: u64,
     /// Its client was told how it ends before the log took that.
     told_end: bool,
     /// Its change could not be stored.
@@ -98,7 +100,7 @@ struct End {
     arrival: Option<Arrival>,
     /// When the shim was last heard of.
     heard: Micros,
-    /// A chunk of the change waits for room on a disk.
+    /// A chunk of the change waits for a disk that is full or stands still.
     stalled: bool,
 }
 
@@ -133,6 +135,7 @@ impl Cell {
                 ..End::default()
             },
             told_waiting: false,
+            told_loading: 0,
             told_end: false,
             not_stored: None,
             interrupt_at_start: false,
@@ -241,7 +244,7 @@ impl Cell {
         self.end.stalled = false;
     }
 
-    /// A chunk of its change waits for room on a disk.
+    /// A chunk of its change waits for a disk.
     pub(in crate::core) fn stall(&mut self) {
         self.end.stalled = true;
     }
@@ -356,6 +359,11 @@ impl Cell {
     /// Its client is to be told that it waits. False when that was done before.
     pub(in crate::core) fn tell_waiting(&mut self) -> bool {
         !std::mem::replace(&mut self.told_waiting, true)
+    }
+
+    /// Its client is to be told that this process is still loading. False when that was done before.
+    pub(in crate::core) fn tell_loading(&mut self, process: u64) -> bool {
+        std::mem::replace(&mut self.told_loading, process) != process
     }
 
     /// Its clients are to be told how it ends before the log takes that. False when that was done before.

@@ -70,7 +70,11 @@ impl World {
                 };
                 self.step(node, Event::Fetched { key, result });
             }
-            What::Pull(chunks) => drop(self.bring(node, &chunks)),
+            What::Pull(mut missing) => {
+                self.bring(node, &missing);
+                missing.retain(|chunk| !self.nodes[node].chunks.contains(chunk));
+                self.step(node, Event::Pulled { missing });
+            }
             What::Ask { host, request, asked } => self.call(node, host, request, asked),
             What::Answer { event } => drop(self.step(node, event)),
         }

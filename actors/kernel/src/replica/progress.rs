@@ -1,0 +1,58 @@
+//! Tells a process that loads slowly from one that hangs.
+//!
+//! The sign of progress is that the process touches new memory, as imports and unpickling do all the time. A process in a deadlock does
+//! not, and neither does one in an endless loop, which processor time would take for work.
+
+use std::time::{Duration, Instant};
+
+use nbos_python::ChildHandle;
+
+use super::actor::State;
+use crate::core::Event;
+
+/// Between two looks. The shortest deadline is two minutes.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// An idle Python process touches fewer new pages between two looks.
+const LEAST_FAULTS: u64 = 16;
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The time of the last look, and the process's page faults until then.
+    last: Option<(Instant, u64)>,
+}
+
+impl State {
+    /// Comes before each tick.
+    pub(super) fn watch_progress(&mut self) {
+        if !self.core.is_loading() || self.progress.last.is_some_and(|(at, _)| at.elapsed() < LOOK_EVERY) {
+            return;
+        }
+        let faults = self.child.as_ref().and_then(ChildHandle::pid).and_then(page_faults);
+        let faults = faults.unwrap_or_default();
+        let before = self.progress.last.replace((Instant::now(), faults));
+        if before.is_some_and(|(_, before)| faults >= before + LEAST_FAULTS) {
+            self.step(Event::Progress);
+        }
+    }
+}
+
+/// The minor and major page faults of a process, and of the children that it has waited for.
+fn page_faults(pid: u32) -> Option<u64> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // They are fields 10 to 13 of proc(5). The second field is the name, which may hold anything.
+    let fields = stat.rsplit_once(')')?.1.split_whitespace().skip(7).take(4);
+    fields.map(|field| field.parse::<u64>().ok()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_memory_shows_as_page_faults() {
+        let before = page_faults(std::process::id()).expect("this process has them");
+        // It is more than sixteen huge pages.
+        std::hint::black_box(vec![1_u8; 64 << 20]);
+        assert!(page_faults(std::process::id()).expect("it still has") >= before + LEAST_FAULTS);
+    }
+}
