@@ -266,7 +266,7 @@ impl Core {
             self.turn.yield_at_least_until(deadline);
             return;
         }
-        if holds_more {
+        if self.is_executor() {
             self.turn.yield_until(self.step.now + YIELD_US);
         }
         let version = self.log.state().version();

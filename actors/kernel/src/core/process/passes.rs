@@ -35,6 +35,9 @@ pub(in crate::core) struct Passes {
     /// A full pass that the child was asked for and has yet to answer.
     open_order: Option<u64>,
     early: Option<EarlyPass>,
+    /// The process has run nothing since it started or last lost the executor's role, so a pass has nothing to find. It would report groups
+    /// that only look different on this host, and their home would drop its pinned objects for them.
+    is_unused: bool,
     barriers: Vec<Barrier>,
     /// Passes asked for so far.
     orders: u64,
@@ -114,6 +117,7 @@ impl Passes {
             arriving: BTreeSet::new(),
             open_order: None,
             early: None,
+            is_unused: false,
             barriers: Vec::new(),
             orders: 0,
         }
@@ -247,6 +251,7 @@ impl Passes {
         if self.finds.iter().any(|find| find.stage == Stage::Storing) {
             step.push(Action::StopStoring);
         }
+        self.is_unused = true;
         let finds = std::mem::take(&mut self.finds);
         let held = finds.iter().filter(|find| find.base.process == process.number());
         held.flat_map(|find| keys_of(&find.delta)).collect()
@@ -266,11 +271,13 @@ impl Passes {
     pub(in crate::core) fn begin_process(&mut self) {
         self.open_order = None;
         self.early = None;
+        self.is_unused = true;
     }
 
     /// The process runs user code, so that an early pass is out of date.
     pub(in crate::core) fn outdate(&mut self) {
         self.early = None;
+        self.is_unused = false;
     }
 
     /// The process is gone: a replica that waits for its pass need not.
@@ -300,7 +307,7 @@ impl Passes {
     pub(in crate::core) fn pass_early(&mut self, process: &Process, log: &Log, step: &mut Step) {
         let lasts = EARLY_LASTS * pass_takes_us(log);
         let is_fresh = self.early.as_ref().is_some_and(|early| step.now < early.at + lasts);
-        if is_fresh || !log.is_executor() || !process.is_current(log) {
+        if is_fresh || self.is_unused || !log.is_executor() || !process.is_current(log) {
             return;
         }
         self.early = Some(EarlyPass {
@@ -310,8 +317,11 @@ impl Passes {
         });
     }
 
-    /// A pass was made since the process last ran anything, and what it found is in the log.
+    /// A pass was made since the process last ran anything, or it needs none. What it found is in the log.
     pub(in crate::core) fn have_passed_early(&self, cell: Option<Arrival>) -> bool {
+        if self.is_unused {
+            return self.committed_upto(self.arrivals, None) && cell.is_none();
+        }
         let answered = self.early.as_ref().and_then(|early| early.answered);
         answered.is_some_and(|arrival| self.committed_upto(arrival, cell))
     }

@@ -136,6 +136,23 @@ fn an_executor_that_is_behind_makes_no_pass_and_reports_no_change() {
 }
 
 #[test]
+fn an_executor_that_has_run_nothing_makes_no_pass() {
+    let mut kernel = Solo::loading();
+    kernel.has_loaded();
+    kernel.role_goes_to(1);
+    assert!(matches!(
+        kernel.ask(ReplicaRequest::Scrub),
+        Some(ReplicaReply::Scrubbed { .. })
+    ));
+    kernel.wait(6);
+    kernel.has_run("a");
+    assert!(
+        kernel.ask(ReplicaRequest::Scrub).is_none(),
+        "now it may hold more than the log"
+    );
+}
+
+#[test]
 fn the_log_refuses_a_cell_that_ran_on_an_older_version() {
     let mut kernel = Solo::new();
     kernel.runs("a");
