@@ -17,7 +17,7 @@ from typing import Any
 
 from IPython.core.inputtransformer2 import TransformerManager
 
-from nbos_kernel.graph import reach, static
+from nbos_kernel.graph import histories, reach, static
 from nbos_kernel.graph.background import Background
 from nbos_kernel.graph.groups import NOTHING, is_variable
 from nbos_kernel.graph.look import Look
@@ -26,7 +26,7 @@ from nbos_kernel.graph.plain import Plain
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
-from nbos_kernel.objects.pins import BOOK, is_absent
+from nbos_kernel.objects.pins import BOOK, HISTORY, is_absent
 from nbos_kernel.settings import collector, history
 from nbos_kernel.settings.places import CALLBACKS, Scope
 from nbos_kernel.wire.chunks import Interrupted
@@ -203,24 +203,40 @@ class Capture:
         """Tells, on any thread and without running the code, which of these names it can touch: of files, those whose names it has."""
         files = [name for name in of if name.startswith(FILE)]
         named = [name for name in files if name.rpartition("/")[2] in code]
-        return named + (self._touches(code, [name for name in of if name not in files]) if len(of) > len(files) else [])
+        others = [name for name in of if name not in files]
+        found = self._reaches(code) if others else None
+        if found is None:
+            return named + others
+        reached, reads = found
+        return named + [name for name in self._but_idle_histories(code, others, reads) if name in reached]
 
-    def _touches(self, code: str, of: list[str]) -> list[str]:
+    def _reaches(self, code: str) -> tuple[set[str], set[str]] | None:
+        """The names that the code can touch, and those of them that the functions it can call have; None when it can touch any."""
         shell, session = self._session.shell, self._session
         plan = Plan()
         reads: set[str] = set()
         if shell.ast_transformers or shell.input_transformers_post:
-            return of
+            return None
         for _ in range(3):
             try:
                 static.add_source(code, TransformerManager().transform_cell, plan)
                 names = {*plan.names, *session.history.behind(plan.names), *list(session.places.now)}
-                reached = session.groups.closure(names, reads) | names
-                everything = plan.everything or not reads.isdisjoint(DYNAMIC)
-                return of if everything else [name for name in of if name in reached or name in reads]
+                reached = session.groups.closure(names, reads) | names | reads
+                return None if plan.everything or not reads.isdisjoint(DYNAMIC) else (reached, reads)
             except RuntimeError:  # a cell changes the session at this moment
                 continue
-        return of
+        return None
+
+    def _but_idle_histories(self, code: str, names: list[str], reads: set[str]) -> list[str]:
+        """Without the variables of which all travels but the history of a tensor, if the code has no use for that."""
+        groups = list(self._session.groups.with_pins.values())
+        reasons = {name: entry["why"] for name, entry in BOOK.received()}  # also of groups that have not arrived here
+        reasons.update((name, pin.why) for group in groups for name, pin in group.pinned_names)
+        idle = {name for name, why in reasons.items() if why == HISTORY} - reads
+        if idle:
+            with suppress(SyntaxError, ValueError, RecursionError):
+                idle -= histories.used(code, TransformerManager().transform_cell)
+        return [name for name in names if name not in idle]
 
     def gpu(self, code: str) -> str | None:
         """Why a piece of code may touch a GPU; None when it provably does not. On any thread; nothing is run for it."""
@@ -229,7 +245,9 @@ class Capture:
         why = reach.gpu(self._session, code)
         if why is None and self.narrow:
             # The look after the cell takes in what shares objects with its variables.
-            why = reach.gpu(self._session, "\n".join(filter(str.isidentifier, self.touches(code, list(self._session.bindings.ids)))))
+            found = self._reaches(code)
+            names = [name for name in list(self._session.bindings.ids) if found is None or name in found[0]]
+            why = reach.gpu(self._session, "\n".join(filter(str.isidentifier, names)))
         return why
 
     def share(self, keys: list[str], seconds: float) -> int:
@@ -419,13 +437,15 @@ class Capture:
         delta.add(key, [], rank, pack(payload, [chunks.put(buffer) for buffer in payload.buffers], chunks))
 
     def _pinned(self) -> list[dict[str, Any]]:
-        """Everything that is pinned now; what is new is named on the cell's stderr."""
+        """Everything that is pinned now; what is new is named on the cell's stderr, but for histories of tensors, which are normal."""
         entries: dict[str, dict[str, Any]] = {}
         fresh = []
         for group in self._session.groups.with_pins.values():
             for name, pin in group.pinned_names:
                 if history.OUTPUT_NAME.match(name) or name in entries:
                     continue
+                if pin.why == HISTORY and BOOK.owned(pin.id) is None and not BOOK.is_alive_elsewhere(name):
+                    continue  # no cell can be sent to it, and its variable is whole
                 entries[name] = BOOK.entry(name, pin)
                 mark = f"{name}\0{pin.id}"
                 if mark not in self._session.announced:
@@ -435,7 +455,7 @@ class Capture:
             if is_absent(self._session.namespace.get(name)):
                 entries.setdefault(name, received)
         for entry in fresh:
-            if entry["home"] is None:
+            if entry["home"] is None and entry["why"] != HISTORY:
                 _warn(f"NB0901: variable '{entry['name']}' stays on this host: its {entry['type']} cannot be replicated ({entry['why']})")
         return [entries[name] for name in sorted(entries)]
 

@@ -30,6 +30,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
     functions,
     instances,
     memory,
+    pickle_hooks,
     references,
     suspended,
     threads,
@@ -120,9 +121,11 @@ class StatePickler(cloudpickle_package.Pickler):
         found = self._singletons.find(obj)
         if found is not None:
             return rebuild.singleton, found
-        if not is_notebook_class(cls):
-            return self.ordinary(obj)
+        if not is_notebook_class(cls) or pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
+            return self.whole(obj)
         shape = instances.Shape(cls)
+        if pickle_hooks.of(cls) is not None:  # another instance may own something
+            return self._instance(obj, shape) if shape.raw else self.ordinary(obj)
         if shape.raw:
             self._shapes[cls] = shape
             return self._instance(obj, shape)
@@ -154,6 +157,12 @@ class StatePickler(cloudpickle_package.Pickler):
         """The pin of an object that lives on another host. Like those of this one it goes by the variable's present name."""
         pin.name = self.name
         return self.note(pin)
+
+    def whole(self, obj: Any) -> Any:
+        """As `ordinary`, with the rules for what the hooks of libraries leave out."""
+        cls: Any = type(obj)
+        hooks = pickle_hooks.of(cls)
+        return self.ordinary(obj) if hooks is None else pickle_hooks.reduce(self, obj, hooks)
 
     def ordinary(self, obj: Any) -> Any:
         """What the pickle protocol says, asked here so that a refusal costs only this object."""
@@ -194,6 +203,8 @@ class StatePickler(cloudpickle_package.Pickler):
                 own = instances.attributes_of(obj)
                 if state is None and not own:
                     state = own  # the protocol leaves out what is empty
+                if own is not None and state is own and (name := pickle_hooks.class_attribute(obj)) is not None:
+                    return make, arguments, (name, own), items, pairs, pickle_hooks.share_with_class
                 if own is not None and (state[0] if isinstance(state, tuple) else state) is own:
                     return make, arguments, state, items, pairs, instances.share_attributes
             return reduced

@@ -19,7 +19,7 @@ from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import nans
-from nbos_kernel.objects.pins import BOOK, Pin, pin_of
+from nbos_kernel.objects.pins import BOOK, HISTORY, Pin, pin_of
 from nbos_kernel.packages.baggage import Baggage
 from nbos_kernel.project.directory import Project
 from nbos_kernel.settings.ambient import providers
@@ -128,7 +128,7 @@ class Session:
         return self.places.now[member] if is_place(member) else self.namespace[member]
 
     def pinned_below(self, names: Iterable[str], pins: Iterable[Pin]) -> list[tuple[str, Pin]]:
-        """For each of these variables one of `pins` that hangs from it, if any does."""
+        """For each of these variables one of `pins` that hangs from it, if any does; that of a history only if no other does."""
         wanted = {pin.id for pin in pins}
         if not wanted:
             return []
@@ -139,7 +139,7 @@ class Session:
             below = [owned[token] for token in facts.tokens if token in owned]
             below += [pin_of(it) for it in facts.stand_ins if pin_of(it).id in wanted]
             if below:
-                found.append((name, below[0]))
+                found.append((name, min(below, key=lambda pin: pin.why == HISTORY)))
         return sorted(found, key=lambda item: item[0])
 
     def _by_name(self) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import sys
 from typing import Any
 
@@ -38,11 +39,15 @@ class Pyplot(Setting):
 
         self.remove(member)
         backend = pyplot._get_backend_mod()
+        # The inline backend shows after the next cell what it takes for new. These figures were shown where they were made.
+        waiting = vars(getattr(backend, "show", _managed))
+        before = {name: copy.copy(waiting[name]) for name in ("_to_draw", "_draw_called") if name in waiting}
         for number, figure in value:
             manager = _managed(backend, number, figure)
             if figure.get_label():
                 manager.set_window_title(figure.get_label())
             Gcf._set_new_active_manager(manager)
+        waiting.update(before)
 
     def remove(self, member: str) -> None:
         helpers = sys.modules.get("matplotlib._pylab_helpers")

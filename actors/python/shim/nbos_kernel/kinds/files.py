@@ -15,6 +15,7 @@ from nbos_kernel.kinds.paths import path_of
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.rebuild import bare, set_state
+from nbos_kernel.project.disks import DISKS
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -45,6 +46,8 @@ class OpenFile(Kind):
         path = path_of(file, name)
         if path is None:
             return pickler.pin(file, "it is not a regular file")
+        if (why := DISKS.why_it_stays(path)) is not None:
+            return pickler.pin(file, why)
         options: dict[str, Any] = {}
         try:
             if isinstance(file, io.TextIOWrapper):

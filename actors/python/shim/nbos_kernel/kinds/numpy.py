@@ -22,6 +22,7 @@ from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Memory, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, Sharing, Type, full_name
+from nbos_kernel.project.disks import DISKS
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
@@ -356,6 +357,8 @@ def _mapped(pickler: StatePickler, array: Any) -> Any:
     """A memory-mapped file: mapped again where it is loaded. A private mapping brings its content."""
     if not isinstance(array.filename, (str, os.PathLike)) or not os.path.isfile(array.filename):
         return pickler.pin(array, "the file it maps has no name")
+    if (why := DISKS.why_it_stays(os.path.abspath(array.filename))) is not None:
+        return pickler.pin(array, why)
     if array.mode in ("r+", "w+"):
         array.flush()
     order = "F" if array.flags.f_contiguous and not array.flags.c_contiguous else "C"

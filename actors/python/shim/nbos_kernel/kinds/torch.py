@@ -1,8 +1,7 @@
 """torch: tensors that share a storage go on sharing it, with their gradients and hooks.
 
 torch's own pickles copy a storage through a file in memory, drop ``.grad`` and refuse what has a history.
-A tensor in the middle of a live computation keeps its value everywhere; going backward through it is
-possible only where the computation ran, and says so elsewhere.
+A tensor in the middle of a computation keeps its value everywhere; ``torch_history`` says what becomes of its history.
 """
 
 from __future__ import annotations
@@ -14,21 +13,19 @@ import numpy
 import torch
 
 from nbos_kernel.kinds import numpy_memory as arrays
+from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds import torch_memory as tensors
 from nbos_kernel.kinds.tensor_device import HOMES
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Memory, Named, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, full_name
-from nbos_kernel.objects.pins import Pin
+from nbos_kernel.objects.pins import HISTORY, Pin, Placeholder
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
     from nbos_kernel.graph.reach import Search
     from nbos_kernel.graph.walk import Walker
 
-# A graph of more nodes is not followed to the end: a pin needs no exact answer.
-_MOST_NODES = 20_000
-_WHY = "its history, through which gradients flow, exists only in the process that computed it"
 # What a tensor may be asked for, where it stays.
 _LOOKS = frozenset(
     "shape dtype ndim size numel dim nelement element_size nbytes itemsize item tolist numpy T mT H mean sum std var min max argmin "
@@ -53,6 +50,8 @@ class Tensor(Kind):
             pointer = 0
         if pointer:
             _share(walker, storage, pointer)
+        if not _is_spoiled(tensor) and (received := getattr(tensor.grad_fn, "nbos_pin", None)) is not None:
+            walker.found.stand_ins.append(Placeholder(received))
         walker.push(*walker.keep(_below(tensor)))
 
     def reduce(self, pickler: StatePickler, tensor: Any) -> Any:
@@ -71,7 +70,8 @@ class Tensor(Kind):
         cls = None if type(tensor) is torch.Tensor else type(tensor)
         spoiled = _is_spoiled(tensor)
         if not spoiled and tensor.grad_fn is not None:
-            made = cls, *layout, _graph_pin(pickler, tensor).travelling()
+            pin = None if history.is_used_up(tensor.grad_fn) else _graph_pin(pickler, tensor).travelling()
+            made = cls, *layout, pin, type(tensor.grad_fn).__name__
             return tensors.in_graph, made, _attributes(tensor), None, None, tensors.set_attributes
         state = _attributes(tensor)
         if not spoiled and tensor.grad is not None:
@@ -157,7 +157,7 @@ class Module(Kind):
     def reduce(self, pickler: StatePickler, module: Any) -> Any:
         cls = type(module)
         if cls.__module__ != "torch.nn.utils.parametrize" or "parametrizations" not in module._modules:
-            return pickler.ordinary(module)
+            return pickler.whole(module)
         # Its class was made for this module, and refuses to be pickled.
         made = cls.__bases__[0], list(module.parametrizations)
         return tensors.parametrized, made, dict(module.__dict__), None, None, tensors.set_parametrized
@@ -301,7 +301,7 @@ def _below(tensor: Any) -> list[Any]:
     if after:
         below.append(after)
     if tensor.grad_fn is not None:
-        below += _leaves(tensor.grad_fn)
+        below += [] if history.is_used_up(tensor.grad_fn) else history.leaves(tensor.grad_fn)
     elif tensor.grad is not None:
         below.append(tensor.grad)
     return below
@@ -367,19 +367,4 @@ def _attributes(tensor: Any) -> dict[str, Any]:
 
 def _graph_pin(pickler: StatePickler, tensor: Any) -> Pin:
     received = getattr(tensor.grad_fn, "nbos_pin", None)
-    return pickler.received(received) if received is not None else pickler.pinned(tensor, _WHY)
-
-
-def _leaves(start: Any) -> list[Any]:
-    """The tensors that gradients of a computation flow into."""
-    found, seen, work = [], {start}, [start]
-    while work and len(seen) < _MOST_NODES:
-        node = work.pop()
-        leaf = getattr(node, "variable", None)
-        if leaf is not None:
-            found.append(leaf)
-        for following, _ in node.next_functions:
-            if following is not None and following not in seen:
-                seen.add(following)
-                work.append(following)
-    return found
+    return pickler.received(received) if received is not None else pickler.pinned(tensor, HISTORY)

@@ -12,8 +12,9 @@ from typing import Any
 import numpy
 
 from nbos_kernel.kinds import numpy_memory as arrays
+from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds.tensor_device import HOMES
-from nbos_kernel.objects.pins import BOOK, Pin, PinnedError, Placeholder, describe, pin_of
+from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, pin_of
 from nbos_kernel.stored import stored
 
 # What payloads call.
@@ -114,40 +115,29 @@ def set_attributes(tensor: Any, state: dict[str, Any] | None) -> None:
 
 
 @stored("tensors.in_graph")
-def in_graph(cls: Any, storage: Any, dtype: Any, offset: int, shape: Any, stride: Any, marks: Any, pin: tuple[Any, ...]) -> Any:
-    """A value in the middle of a computation: here the tensor itself, if the computation ran here."""
-    import torch
-
-    found = BOOK.resolve(Pin(*pin))
-    if not isinstance(found, Placeholder):
-        return found
+def in_graph(
+    cls: Any, storage: Any, dtype: Any, offset: int, shape: Any, stride: Any, marks: Any, pin: Any, step: str = "ElsewhereBackward"
+) -> Any:
+    """A value in the middle of a computation: here the tensor itself, if the computation ran here. `pin`: None when its history is used
+    up; `step`: the name of the last step of that."""
     made = over_storage(storage, dtype, offset, shape, stride, marks)
     if cls is not None:
         made = made.as_subclass(cls)
-    return _elsewhere().apply(torch.zeros((), requires_grad=True), made, pin_of(found))
+    if pin is None:
+        return history.without(made, step, None)
+    known = BOOK.owned(pin[0])
+    if known is not None and not _is_same(known, made):
+        BOOK.let_go(pin[0])  # a cell on another host has changed its value
+    found = BOOK.resolve(Pin(*pin))
+    return history.without(made, step, pin_of(found)) if isinstance(found, Placeholder) else found
 
 
-def _elsewhere() -> Any:
-    """The autograd function behind a value that was computed elsewhere. Made when torch is there."""
-    global _ELSEWHERE
-    if _ELSEWHERE is None:
-        import torch
-
-        class Elsewhere(torch.autograd.Function):
-            @staticmethod
-            def forward(ctx: Any, _gate: Any, value: Any, pin: Pin) -> Any:
-                ctx.nbos_pin = pin
-                return value.view_as(value)
-
-            @staticmethod
-            def backward(ctx: Any, *_gradients: Any) -> Any:
-                raise PinnedError(describe(ctx.nbos_pin), ctx.nbos_pin)
-
-        _ELSEWHERE = Elsewhere
-    return _ELSEWHERE
-
-
-_ELSEWHERE: Any = None
+def _is_same(here: Any, received: Any) -> bool:
+    if here.shape != received.shape or here.dtype != received.dtype:
+        return False
+    if here.device.type != "cpu" or received.device.type != "cpu":
+        return True  # a comparison would call CUDA, perhaps without a lease
+    return bool(here.detach().isclose(received, rtol=0, atol=0, equal_nan=True).all())
 
 
 @stored("tensors.find_operator")

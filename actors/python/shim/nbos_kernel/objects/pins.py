@@ -45,6 +45,8 @@ class Pin:
 
 # The home of an object that exists nowhere any more.
 ENDED = ""
+# The reason of a pin that stands for the history of a tensor, whose value travels. Stored state has this text.
+HISTORY = "its history, through which gradients flow, exists only in the process that computed it"
 
 
 class PinBook:
@@ -124,6 +126,13 @@ class PinBook:
         """What the replica said about pinned variables."""
         return [(name, {**entry, "home": self.where(entry.get("home"))}) for name, entry in self._received.items()]
 
+    def is_alive_elsewhere(self, name: str) -> bool:
+        """Whether the replica lists this name with a home that has not ended. One that has ended is not listed any more."""
+        if name in self._received and self.where(self._received[name].get("home")) == ENDED:
+            del self._received[name]
+            self._homes[name] = ENDED, self._homes[name][1]
+        return name in self._received
+
     def home(self, pin: Pin) -> tuple[str | None, int | None]:
         """Where a pin's object lives, as far as this process was told; unknown for our own."""
         if pin.id in self._owned_by_id:
@@ -195,6 +204,8 @@ def describe(pin: Pin) -> str:
     again = f"run cell [{cell}] again to make it here" if cell else "run the cell that made it again"
     if BOOK.left_behind(pin):
         where = "was left behind when what it works with changed on another host"
+    if pin.why == HISTORY:
+        return f"NB0908: the history of variable '{pin.name}', through which gradients flow, {where}; its value is here; {again}"
     return f"variable '{pin.name}' ({pin.type}) {where}; {again} (NB0901: {pin.why})"
 
 

@@ -16,7 +16,8 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from nbos_kernel.project.tree import FOLDER, MAX_FILES, Check, Stat, Tree, facts, look, why_it_stays
+from nbos_kernel.project.disks import DISKS
+from nbos_kernel.project.tree import FOLDER, LEFT_OUT, MAX_FILES, Check, Stat, Tree, facts, look, why_it_stays
 from nbos_kernel.project.watch import Watch
 from nbos_kernel.wire.questions import Ask, unanswered
 
@@ -72,6 +73,14 @@ class Project:
         found = os.fstat(self._root)
         self._identity, self._path = (found.st_dev, found.st_ino), here
         self._shallow = os.path.commonpath([here, os.path.realpath(os.path.expanduser("~"))]) == here
+        DISKS.carries = self._carries
+
+    def _carries(self, path: str) -> bool:
+        """Whether the file at this real path is among those that go to other hosts."""
+        parts = os.path.relpath(path, self._path).split(os.sep)
+        return not any(part.startswith(".") or part in LEFT_OUT for part in parts) and (
+            not self._shallow or len(parts) == 1 or parts[0] in self._made
+        )
 
     def _held(self) -> int | None:
         """The directory, opened again when the notebook has closed a descriptor too many: the number may mean another file by now."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import multiprocessing.process
 import os
 import sys
 from pathlib import Path
@@ -21,6 +22,9 @@ class Directory(Setting):
         self._shell = shell
         self._start = os.getcwd()
         self._seen: Any = None
+        # Workers that are spawned search this directory where the kernel searches its working directory. In a plain kernel the notebook
+        # imports `multiprocessing`, which takes the directory of that moment; here the kernel has imported it long before.
+        multiprocessing.process.ORIGINAL_DIR = ""  # type: ignore[attr-defined]
 
     def moved(self) -> None:
         self._start = os.getcwd()

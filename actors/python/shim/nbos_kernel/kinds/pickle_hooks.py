@@ -1,0 +1,225 @@
+"""Objects whose classes have pickle hooks or a ``__del__`` of a library that is not known.
+
+Libraries write their hooks for files and for workers, not for a session that goes on. So what a hook gives is compared with the
+object's attributes:
+
+- An attribute that the hook leaves out travels too, unless the library computes it again when it loads the object.
+- An object that owns native memory is pinned as a whole, unless its hook describes that memory and leaves nothing out. A copy
+  with the same pointer would free the memory a second time.
+- An object that is made again from a file is pinned if only this host has the file.
+- Objects whose ``__dict__`` is an attribute of their class go on sharing it with that class.
+"""
+
+from __future__ import annotations
+
+import copyreg
+import ctypes
+import dis
+import functools
+import inspect
+import re
+from collections.abc import Iterator
+from types import FunctionType
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from nbos_kernel.kinds import instances
+from nbos_kernel.objects import rebuild
+from nbos_kernel.objects.classify import ATOMS, defines, is_a, is_notebook_class
+from nbos_kernel.objects.kind import known, stays
+from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.project.disks import DISKS
+from nbos_kernel.stored import stored
+
+if TYPE_CHECKING:
+    from nbos_kernel.graph.pickler import StatePickler
+
+OWNS_NATIVE = "it owns something in compiled code, which only this process has"
+
+_HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__")
+_BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance)  # type: ignore[attr-defined]
+# Attributes of these names can be computed again, and may be wrong in another process.
+_DERIVED = re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE)
+_HANDLE = re.compile(r"handle$|ptr|pointer", re.IGNORECASE)
+# Addresses lie above the first pages of memory; numbers of descriptors and counters lie below.
+_LOWEST_ADDRESS = 1 << 16
+_POINTERS = (ctypes.c_void_p, ctypes.c_char_p, ctypes._Pointer)
+_CONTAINERS = (list, tuple, set, frozenset, dict)
+# So many items of a container are looked at.
+_FEW = 64
+_CONSTANTS = frozenset({"LOAD_CONST", "LOAD_SMALL_INT"})
+
+
+class Hooks(NamedTuple):
+    """What a class has."""
+
+    pickles: bool
+    frees: bool
+
+
+@functools.lru_cache(maxsize=4096)
+def of(cls: type) -> Hooks | None:
+    """None when none of the rules can apply to its instances."""
+    definers = [next((base for base in cls.__mro__ if name in vars(base)), object) for name in (*_HOOKS, "__del__")]
+    *pickles, frees = (library_of(base) is not None for base in definers)
+    found = Hooks(any(pickles), frees or is_notebook_class(definers[-1]))
+    return found if any(found) else None
+
+
+def applies(obj: Any) -> bool:
+    """Whether these rules are for an instance of a class of the notebook: it has hooks of a library, or frees what it owns."""
+    cls: Any = type(obj)
+    hooks = of(cls)
+    if hooks is None or hooks.pickles:
+        return hooks is not None
+    has_own_hooks = any(name in vars(base) for base in cls.__mro__[:-1] for name in _HOOKS)
+    return not has_own_hooks and any(_is_native(name, value, hooks) for name, value in _attributes(obj).items())
+
+
+def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
+    attributes = _attributes(obj)
+    native = {name for name, value in attributes.items() if _is_native(name, value, hooks)}
+    if native and not hooks.pickles:
+        return pickler.pin(obj, OWNS_NATIVE)
+    reduced = pickler.ordinary(obj)
+    if not hooks.pickles or not isinstance(reduced, tuple) or reduced[0] is rebuild.pinned:
+        return reduced
+    make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
+    given = {id(it): it for it in _parts((arguments, state), 3)}
+    missing = {name: value for name, value in attributes.items() if not _is_given(name, value, state, given)}
+    computed = _computed(type(obj), make)
+    left_out = {name: value for name, value in missing.items() if name not in computed and not _DERIVED.search(name)}
+    if native and (left_out or any(id(attributes[name]) in given for name in native)):
+        return pickler.pin(obj, OWNS_NATIVE)
+    if DISKS.carries is not None and (native or missing or not attributes):
+        why = next(filter(None, map(DISKS.why_it_stays, given.values())), None)
+        if why is not None:
+            return pickler.pin(obj, why)
+    if make not in _BARE and make is not type(obj):
+        # A function of the library makes the object, and may compute anything that is private.
+        left_out = {name: value for name, value in left_out.items() if name[:1] != "_"}
+    return (make, arguments, (fill, state, left_out), items, pairs, set_whole) if left_out else reduced
+
+
+def class_attribute(obj: Any) -> str | None:
+    """The name under which the class of a library's object has the object's ``__dict__``."""
+    own = instances.attributes_of(obj)
+    return next((name for base in type(obj).__mro__ if library_of(base) for name, it in vars(base).items() if it is own is not None), None)
+
+
+def _attributes(obj: Any) -> dict[str, Any]:
+    found = {name: value for name, value in (instances.attributes_of(obj) or {}).items() if type(name) is str}
+    for name in copyreg._slotnames(type(obj)):  # type: ignore[attr-defined]
+        try:
+            found[name] = object.__getattribute__(obj, name)
+        except AttributeError:
+            pass  # a slot that is not set
+    return found
+
+
+def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
+    """Whether the attribute is a pointer or, in an object with a ``__del__``, anything else that cannot leave this process."""
+    if type(value) is int:
+        return hooks.frees and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
+    return any(_is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in _parts(value, 1) if type(it) not in ATOMS)
+
+
+def _is_pointer(value: Any) -> bool:
+    cls = type(value)
+    return bool(value) if is_a(value, *_POINTERS) else cls.__name__ == "PyCapsule" or cls.__module__ == "_cffi_backend"
+
+
+def _stays(value: Any) -> bool:
+    cls: Any = type(value)
+    if known(cls).reduce is not None or library_of(cls) is None:
+        return stays(value)
+    return _refuses(value)
+
+
+def _refuses(value: Any) -> bool:
+    try:
+        value.__reduce_ex__(5)
+    except Exception:  # noqa: BLE001 - code of the library
+        return True
+    return False
+
+
+def _parts(value: Any, depth: int) -> Iterator[Any]:
+    """The value and, so many levels deep, what it contains."""
+    yield value
+    if depth and type(value) in _CONTAINERS and (type(value) is dict and depth > 1 or len(value) <= _FEW):
+        for it in list(value.values() if type(value) is dict else value):
+            yield from _parts(it, depth - 1)
+
+
+def _is_given(name: str, value: Any, state: Any, given: dict[int, Any]) -> bool:
+    """Whether the hook has given the attribute, as it is or in another form."""
+    table = state[0] if type(state) is tuple and state else state
+    if type(table) is dict and name in table:
+        there = table[name]
+        if there is value:
+            return True
+        if type(there) in (int, float, bool) and type(value) is type(there):
+            return bool(there == value)
+        return not (there is None or type(there) in _CONTAINERS and not there and type(value) is type(there) and value)
+    # Equal small numbers are one object, so that one of them in the hook's answer proves nothing.
+    return id(value) in given and type(value) not in (int, bool, type(None))
+
+
+@functools.lru_cache(maxsize=4096)
+def _computed_by(cls: type, starts: tuple[str, ...]) -> frozenset[str]:
+    """The attributes that these methods, and those that they call, set to something else than a constant or an empty container."""
+    found: set[str] = set()
+    work, seen = list(starts), set(starts)
+    while work:
+        name = work.pop()
+        for base in cls.__mro__:
+            method = vars(base).get(name)
+            method = method.fset if type(method) is property else getattr(method, "__func__", method)
+            if type(method) is FunctionType:
+                code = inspect.unwrap(method).__code__
+                steps = [it for it in dis.get_instructions(code) if it.opname != "EXTENDED_ARG"]
+                found.update(it.argval for source, it in zip(steps, steps[2:]) if it.opname == "STORE_ATTR" and not _is_constant(source))
+                if "setattr" in code.co_names or "__setattr__" in code.co_names:
+                    found.update(it for it in code.co_consts if type(it) is str)
+                found.update(key.argval for key, it in zip(steps, steps[1:]) if it.opname == "STORE_SUBSCR" and type(key.argval) is str)
+                work += [it for it in code.co_names if it not in seen]
+                seen.update(code.co_names)
+    return frozenset(found)
+
+
+def _computed(cls: Any, make: Any) -> frozenset[str]:
+    return _computed_by(cls, ("__setstate__",) if make in _BARE else ("__setstate__", "__new__", "__init__"))
+
+
+def _is_constant(step: dis.Instruction) -> bool:
+    return step.opname in _CONSTANTS or step.opname in ("BUILD_LIST", "BUILD_MAP") and not step.arg
+
+
+# What payloads call.
+
+
+@stored("rebuild.set_whole")
+def set_whole(obj: Any, whole: tuple[Any, Any, dict[str, Any]]) -> None:
+    """The state that the object's hook gave, and the attributes that it left out."""
+    fill, state, left_out = whole
+    if fill is not None:
+        fill(obj, state)
+    elif state is not None and defines(type(obj), "__setstate__"):
+        obj.__setstate__(state)
+    elif state is not None:
+        rebuild.set_state(obj, state)
+    own, slots = instances.attributes_of(obj), copyreg._slotnames(type(obj))  # type: ignore[attr-defined]
+    for name, value in left_out.items():
+        if own is None or name in slots:
+            object.__setattr__(obj, name, value)
+        else:
+            own[name] = value
+
+
+@stored("rebuild.share_with_class")
+def share_with_class(obj: Any, state: tuple[str, dict[str, Any]]) -> None:
+    name, attributes = state
+    shared = getattr(type(obj), name)
+    shared.clear()
+    shared.update(attributes)
+    object.__setattr__(obj, "__dict__", shared)

@@ -1,0 +1,92 @@
+"""The history of a tensor: the steps through which gradients flow back. It cannot leave its process.
+
+A history is *used up* when ``backward()`` has freed values that its steps need, as with the ``loss`` and ``outputs`` that a training
+loop leaves behind. Such a tensor is only a value, and nothing keeps the session with it. Any other history is *live* and is pinned,
+without a notice. Elsewhere the tensor has one step in place of its history, which has the same name and refuses to go backward.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any
+
+from nbos_kernel.objects.pins import Pin, PinnedError, describe
+
+# A graph of more steps is not followed to the end: a pin needs no exact answer.
+_MOST_STEPS = 20_000
+# Nearly every step keeps a value, so `backward()` leaves its trace among the last few.
+_LAST_STEPS = 64
+_USED_UP = (
+    "NB0908: the history of this tensor is gone: backward() has already gone through it, and freed the values that it needs. "
+    "Compute the tensor again, or give retain_graph=True to the first backward()"
+)
+
+
+def steps(last: Any) -> Iterator[Any]:
+    """The steps of a history, the latest first."""
+    seen, work = {last}, [last]
+    for step in islice(work, _MOST_STEPS):
+        yield step
+        for earlier, _ in step.next_functions:
+            if earlier is not None and earlier not in seen:
+                seen.add(earlier)
+                work.append(earlier)
+
+
+def leaves(last: Any) -> list[Any]:
+    """The tensors that gradients flow into."""
+    return [leaf for step in steps(last) if (leaf := getattr(step, "variable", None)) is not None]
+
+
+def is_used_up(last: Any) -> bool:
+    return any(map(_is_freed, islice(steps(last), _LAST_STEPS)))
+
+
+def _is_freed(step: Any) -> bool:
+    if hasattr(step, "nbos_pin"):
+        return step.nbos_pin is None
+    try:
+        for name in _saved_by(step.__class__):
+            saved = getattr(step, "_raw_saved_" + name)
+            # A value that is there is not unpacked: that may run a hook, which computes it again.
+            if getattr(saved, "data", saved) is None and saved.unpack_hook is None:
+                getattr(step, "_saved_" + name)
+    except RuntimeError:
+        return True
+    return False
+
+
+@functools.lru_cache(maxsize=1024)
+def _saved_by(cls: type) -> tuple[str, ...]:
+    return tuple(name.removeprefix("_raw_saved_") for name in dir(cls) if name.startswith("_raw_saved_"))
+
+
+def without(value: Any, step: str, pin: Pin | None) -> Any:
+    """The value with one step of this name in place of its history. `pin`: where the history is; None when it is used up."""
+    import torch
+
+    with torch.inference_mode(False), torch.enable_grad():
+        return _stand_in(step).apply(torch.zeros((), requires_grad=True, device="cpu"), (value, pin))
+
+
+@functools.lru_cache(maxsize=1024)
+def _stand_in(step: str) -> Any:
+    import torch
+
+    class Elsewhere(torch.autograd.Function):
+        @staticmethod
+        def forward(ctx: Any, _gate: Any, given: tuple[Any, Pin | None]) -> Any:
+            # The value comes in a tuple: torch would refuse to change in place what it knows to be an input.
+            value, ctx.nbos_pin = given
+            return value
+
+        @staticmethod
+        def backward(ctx: Any, *_gradients: Any) -> Any:
+            if ctx.nbos_pin is None:
+                raise RuntimeError(_USED_UP)
+            raise PinnedError(describe(ctx.nbos_pin), ctx.nbos_pin)
+
+    Elsewhere._backward_cls.__name__ = step
+    return Elsewhere

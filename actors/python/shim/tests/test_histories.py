@@ -1,0 +1,97 @@
+"""A tensor with a history is normal: its value travels, and the user hears of the history only when a cell needs it and it is gone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from IPython.core.inputtransformer2 import TransformerManager
+from moving import Moving, moving
+
+from nbos_kernel.graph import histories
+
+
+@pytest.mark.parametrize(
+    "code, needs",
+    [
+        ("loss.backward()", True),
+        ("total = loss * 2", True),
+        ("loss += 1", True),
+        ("loss = loss / 2", True),
+        ("print(loss.grad_fn.next_functions)", True),
+        ("if again: loss = f()\nloss.backward()", True),
+        ("def f(): loss = 1\nloss.backward()", True),
+        ("print(g(loss))", True),
+        ("%%time\nloss.backward()", True),
+        ("loss", False),
+        ("print(loss, f'{loss:.3f}', loss.item(), loss[0].logits.shape)", False),
+        ("best = loss.detach().cpu()", False),
+        ("with torch.no_grad(): best = loss * 2", False),
+        ("for x in data:\n    loss = f(x)\n    loss.backward()", False),
+        ("%%time\nfor x in data:\n    loss = f(x)\n    loss.backward()", False),
+    ],
+)
+def test_which_cells_can_use_a_history(code: str, needs: bool) -> None:
+    assert ("loss" in histories.used(code, TransformerManager().transform_cell)) == needs
+
+
+@pytest.fixture(scope="module")
+def both() -> Iterator[Moving]:
+    pytest.importorskip("torch")
+    with moving() as session:
+        session.run("import torch")
+        yield session
+
+
+@pytest.fixture
+def session(both: Moving) -> Iterator[Moving]:
+    both.run("loss = outputs = None\ntorch.manual_seed(0); model = torch.nn.Linear(2, 1); x = torch.ones(4, 2)")
+    yield both
+    assert both.notices == []
+
+
+def test_what_a_training_loop_leaves_is_only_a_value(session: Moving) -> None:
+    session.run("outputs = model(x); loss = outputs.pow(2).mean(); loss.backward()")
+    assert session.pinned() == []
+    shown = session.run("print(repr(loss), outputs)")
+    assert "grad_fn=<MeanBackward0>" in shown
+    session.move()
+    assert session.run("print(repr(loss), outputs)") == shown
+    assert session.run("before = loss.item(); loss *= 2; loss.item() == 2 * before") == "True"
+    refused = session.attempt("loss.backward()")
+    assert refused.ename == "RuntimeError" and "NB0908" in refused.evalue
+
+
+def test_only_a_cell_that_needs_a_live_history_is_sent_to_it(session: Moving) -> None:
+    shown = session.run("loss = model(x).pow(2).mean(); loss")
+    session.move()
+    assert session.run("loss") == shown and session.pinned() == ["loss"]
+    assert session.touches("loss.backward()") == ["loss"]
+    for code in ("print(loss.item())", "model(x)", "for _ in range(2):\n    loss = model(x).sum()\n    loss.backward()"):
+        assert session.touches(code) == []
+    refused = session.attempt("(loss * 2).backward()")
+    assert "NB0908: the history of variable 'loss'" in refused.evalue and "lives on host" in refused.evalue
+
+
+def test_a_live_history_works_when_the_session_is_back(session: Moving) -> None:
+    session.run("loss = model(x).sum()")
+    session.move()
+    session.run("other = 1")
+    session.move()
+    assert session.run("loss.backward(); model.weight.grad.tolist()") == "[[4.0, 4.0]]"
+
+
+def test_a_value_that_was_changed_elsewhere_is_not_the_old_one_at_home(session: Moving) -> None:
+    session.run("loss = torch.ones(2, requires_grad=True) * 3")
+    session.move()
+    session.run("loss.data.zero_();")
+    session.move()
+    assert session.run("loss.tolist()") == "[0.0, 0.0]"
+
+
+def test_a_history_that_ended_with_its_process_is_not_listed(session: Moving) -> None:
+    shown = session.run("loss = model(x).sum(); loss")
+    session.crash()
+    assert session.run("loss") == shown and session.pinned() == []
+    refused = session.attempt("loss.backward()")
+    assert "NB0908" in refused.evalue and "ended with its Python process" in refused.evalue
