@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
-use nbos_protocol::{Pinned, Refusal, ReplicaReply};
+use nbos_protocol::{Pinned, Refusal, ReplicaReply, Version};
 use nbos_python::{Group, RawDelta};
 
 use super::{Process, complete_pinned};
@@ -26,6 +26,8 @@ pub(in crate::core) struct Passes {
     host: NodeName,
     /// Finds of full passes, oldest first.
     finds: VecDeque<Find>,
+    /// What the change of the cell at hand was made from.
+    cell_base: Base,
     /// Changes that came from children so far.
     arrivals: Arrival,
     /// Chunks of the change that is being captured or stored.
@@ -33,6 +35,9 @@ pub(in crate::core) struct Passes {
     /// A full pass that the child was asked for and has yet to answer.
     open_order: Option<u64>,
     early: Option<EarlyPass>,
+    /// The process has run nothing since it started or last lost the executor's role, so a pass has nothing to find. It would report groups
+    /// that only look different on this host, and their home would drop its pinned objects for them.
+    is_unused: bool,
     barriers: Vec<Barrier>,
     /// Passes asked for so far.
     orders: u64,
@@ -51,8 +56,26 @@ struct Find {
     arrival: Arrival,
     delta: RawDelta,
     stage: Stage,
-    /// Which process made the change: a later one does not hold it.
-    found_in: u64,
+    base: Base,
+}
+
+/// What a change was made from. The log takes a change only on top of exactly this version.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Base {
+    /// The process that made the change: a later one does not hold it.
+    process: u64,
+    /// The version that this process held, with its own earlier changes as far as the log has taken them.
+    version: Version,
+}
+
+impl Base {
+    /// A process says in order what it has applied and what it has changed, so its report comes on top of what it has applied so far.
+    fn of(process: &Process) -> Self {
+        Self {
+            process: process.number(),
+            version: process.version().unwrap_or_default(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -89,10 +112,12 @@ impl Passes {
         Self {
             host,
             finds: VecDeque::new(),
+            cell_base: Base::default(),
             arrivals: Arrival(0),
             arriving: BTreeSet::new(),
             open_order: None,
             early: None,
+            is_unused: false,
             barriers: Vec::new(),
             orders: 0,
         }
@@ -127,8 +152,23 @@ impl Passes {
             arrival,
             delta,
             stage: Stage::Waiting,
-            found_in: process.number(),
+            base: Base::of(process),
         });
+    }
+
+    /// The process reports what the cell at hand has changed.
+    pub(in crate::core) fn cell_reported(&mut self, process: &Process) {
+        self.cell_base = Base::of(process);
+    }
+
+    /// The version that the change of the cell at hand was made from.
+    pub(in crate::core) fn cell_base(&self) -> Version {
+        self.cell_base.version
+    }
+
+    /// The log has made this version of the change of the cell at hand.
+    pub(in crate::core) fn cell_committed(&mut self, version: Version) {
+        self.rebase(self.cell_base, version);
     }
 
     /// The process has made a pass, that which was asked for under this number if there is one.
@@ -192,8 +232,11 @@ impl Passes {
         let Some(find) = self.finds.pop_front_if(|find| find.stage == Stage::Committing) else {
             return Found::IsGone;
         };
+        if let Applied::Scrubbed { version } = applied {
+            self.rebase(find.base, version);
+        }
         match applied {
-            _ if find.found_in != process.number() => Found::IsGone,
+            _ if find.base.process != process.number() => Found::IsGone,
             Applied::Scrubbed { .. } => Found::HasNewest,
             Applied::Stale => {
                 self.finds.clear();
@@ -208,8 +251,9 @@ impl Passes {
         if self.finds.iter().any(|find| find.stage == Stage::Storing) {
             step.push(Action::StopStoring);
         }
+        self.is_unused = true;
         let finds = std::mem::take(&mut self.finds);
-        let held = finds.iter().filter(|find| find.found_in == process.number());
+        let held = finds.iter().filter(|find| find.base.process == process.number());
         held.flat_map(|find| keys_of(&find.delta)).collect()
     }
 
@@ -227,11 +271,13 @@ impl Passes {
     pub(in crate::core) fn begin_process(&mut self) {
         self.open_order = None;
         self.early = None;
+        self.is_unused = true;
     }
 
     /// The process runs user code, so that an early pass is out of date.
     pub(in crate::core) fn outdate(&mut self) {
         self.early = None;
+        self.is_unused = false;
     }
 
     /// The process is gone: a replica that waits for its pass need not.
@@ -261,7 +307,7 @@ impl Passes {
     pub(in crate::core) fn pass_early(&mut self, process: &Process, log: &Log, step: &mut Step) {
         let lasts = EARLY_LASTS * pass_takes_us(log);
         let is_fresh = self.early.as_ref().is_some_and(|early| step.now < early.at + lasts);
-        if is_fresh || !log.is_executor() || !process.is_current(log) {
+        if is_fresh || self.is_unused || !log.is_executor() || !process.is_current(log) {
             return;
         }
         self.early = Some(EarlyPass {
@@ -271,8 +317,11 @@ impl Passes {
         });
     }
 
-    /// A pass was made since the process last ran anything, and what it found is in the log.
+    /// A pass was made since the process last ran anything, or it needs none. What it found is in the log.
     pub(in crate::core) fn have_passed_early(&self, cell: Option<Arrival>) -> bool {
+        if self.is_unused {
+            return self.committed_upto(self.arrivals, None) && cell.is_none();
+        }
         let answered = self.early.as_ref().and_then(|early| early.answered);
         answered.is_some_and(|arrival| self.committed_upto(arrival, cell))
     }
@@ -315,6 +364,14 @@ impl Passes {
         self.arriving.iter()
     }
 
+    /// A change from this base has become a version. The later changes of the same process were made on top of that change.
+    fn rebase(&mut self, old: Base, version: Version) {
+        let bases = self.finds.iter_mut().map(|find| &mut find.base);
+        for base in bases.chain([&mut self.cell_base]).filter(|base| **base == old) {
+            base.version = version;
+        }
+    }
+
     /// The oldest find is what the log is to take next.
     fn is_next(&self, cell: Option<Arrival>, log: &Log) -> bool {
         let cell_first = |find: &Find| cell.is_some_and(|cell| cell < find.arrival);
@@ -349,7 +406,7 @@ impl Passes {
         };
         Some(Command::StateScrubbed(Box::new(StateScrubbed {
             epoch: log.state().epoch(),
-            base: log.state().version(),
+            base: find.base.version,
             delta,
         })))
     }
