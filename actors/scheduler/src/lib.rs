@@ -30,6 +30,7 @@ mod scaled;
 mod scaling;
 mod sessions;
 mod state;
+mod supply;
 mod view;
 
 pub use actor::{Arguments, Scheduler};
@@ -38,7 +39,7 @@ pub use error::Error;
 pub use handle::ControlHandle;
 pub use idle::Idle;
 pub use left::RemainingReplica;
-pub use load::{HostLoad, Loads};
+pub use load::{GpuModel, HostLoad, Loads};
 pub use machine::ControlMachine;
 pub use moves::{Mark, Move, Phase, Step, Undone, Why};
 pub use options::{Hosts, Options, Policy, Provider};

@@ -6,7 +6,7 @@ use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
 use nbos_protocol::{
-    Channel, ElectionId, EventBody, GpuReservation, HeaderFields, JupyterMessage, LentCell, Origin, ReplicaReply,
+    Channel, ElectionId, EventBody, GpuKind, GpuReservation, GpuWish, HeaderFields, JupyterMessage, LentCell, Origin, ReplicaReply,
 };
 use nbos_python::Apply;
 
@@ -116,6 +116,7 @@ pub(crate) enum Action {
     Lease {
         msg_id: String,
         gpus: u32,
+        kind: GpuKind,
         /// Longest wait in the line.
         within: Micros,
         /// For two seconds, until it is confirmed.
@@ -143,7 +144,7 @@ pub(crate) enum Action {
     },
     /// Tells the control nodes, which place replicas, that no host of this kernel has room for a cell.
     AskRelocation {
-        gpus: u32,
+        wish: GpuWish,
         waited: Micros,
     },
 }

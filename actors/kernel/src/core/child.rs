@@ -57,9 +57,9 @@ impl Core {
             ChildEvent::Need { id, keys } => self.process.needs(id, keys, &self.log, &mut self.step),
             ChildEvent::Touched { id, names, gpu } => self.touched(id, &names, gpu),
             ChildEvent::Released(released) => self.released(&released),
-            // The shell has heard it: it asks the host's ledger for GPUs, or brings files to other hosts.
-            ChildEvent::Cuda { .. }
-            | ChildEvent::Vacated { .. }
+            ChildEvent::Cuda { shown } => self.residue.cuda_started(&shown, &self.process),
+            // The shell has heard it: it tells the host's ledger, or brings files to other hosts.
+            ChildEvent::Vacated { .. }
             | ChildEvent::Aside { .. }
             | ChildEvent::Ask { .. }
             | ChildEvent::Files { .. } => {}
@@ -385,7 +385,7 @@ impl Core {
     fn tell_lost_pins(&mut self) {
         let here = self.members.host().as_str();
         let pinned = self.log.state().pinned().iter();
-        let pinned = pinned.filter(|pinned| pinned.home == here && !pinned.is_file());
+        let pinned = pinned.filter(|pinned| pinned.keeps_process_on(here));
         let names: Vec<&str> = pinned.map(|pinned| pinned.name.as_str()).collect();
         let text = format!(
             "[NB0420] others need GPUs that this session has kept from them: it goes on in another process, without {}\n",
@@ -398,7 +398,7 @@ impl Core {
     pub(super) fn pins_here(&self) -> bool {
         let here = self.members.host().as_str();
         let mut pinned = self.log.state().pinned().iter();
-        pinned.any(|pinned| pinned.home == here && !pinned.is_file())
+        pinned.any(|pinned| pinned.keeps_process_on(here))
     }
 
     /// Brings the process groups that it has yet to get, when no request waits for it.

@@ -60,6 +60,7 @@ use turn::Turn;
 
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
 pub(crate) use event::{Arrival, Aside, Event, Liveness, Ticket};
+pub(crate) use gpus::PREFERENCE_KEY;
 pub(crate) use process::GpuResiduePolicy;
 
 /// Unix time in microseconds.

@@ -22,7 +22,9 @@ mod sleep;
 mod span;
 mod spill;
 mod storage;
+mod supply;
 mod usage;
+mod waste;
 
 use nbos_accounts::Meter;
 use nbos_consensus::Groups;

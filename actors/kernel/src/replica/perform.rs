@@ -2,7 +2,7 @@
 //! beside the actor and comes back as an event.
 
 use nbos_mesh::codec::to_bytes;
-use nbos_protocol::{Channel, EventBody, ReplicaReply, ReplicaRequest};
+use nbos_protocol::{Channel, EventBody, GpuWish, ReplicaReply, ReplicaRequest};
 use nbos_python::ChildHandle;
 
 use super::actor::{State, now};
@@ -103,13 +103,14 @@ impl State {
                 self.tell(host, &ReplicaRequest::CancelReservation { election })
             }
             Action::AskPlace { host, election } => self.ask_place(host, election),
-            Action::AskRelocation { gpus, waited } => self.ask_relocation(gpus, waited),
+            Action::AskRelocation { wish, waited } => self.ask_relocation(&wish, waited),
             Action::Lease {
                 msg_id,
                 gpus,
+                kind,
                 within,
                 on_condition,
-            } => self.lease(msg_id, gpus, within, on_condition),
+            } => self.lease(msg_id, &GpuWish::new(gpus, kind), within, on_condition),
             Action::LeaveLine => self.leave_line(),
             Action::ConfirmLease(lease) => self.confirm_lease(lease),
             Action::ReleaseLease(lease) => self.release_lease(lease),

@@ -15,7 +15,7 @@ use nbos_supervision::{Status, spawn};
 use super::actor::State;
 use super::files::{self, named_files};
 use super::message::Message;
-use crate::core::{Arrival, ChildCommand, Event};
+use crate::core::{Arrival, ChildCommand, Event, PREFERENCE_KEY};
 
 impl State {
     pub(super) fn command_child(&mut self, command: ChildCommand) {
@@ -66,6 +66,7 @@ impl State {
         };
         let (orders, id) = (child.orders(), child.id);
         let (here, myself) = (self.chunks.clone(), self.myself.clone());
+        apply.groups.retain(|group| group.key != PREFERENCE_KEY);
         let (files, newest) = (self.files(), named_files(&mut apply.groups));
         spawn(async move {
             if let Some((files, folder)) = files {

@@ -469,6 +469,7 @@ impl World {
                     gpus,
                     within,
                     on_condition,
+                    ..
                 } => {
                     let now = self.now;
                     self.nodes[node].gpus.ask(now, msg_id, gpus, within, on_condition);
