@@ -119,7 +119,10 @@ impl Cluster {
 
     /// Each node is started by a shell script with these lines, which know its name as `$2`.
     pub(crate) fn start_nodes_after(&mut self, lines: &str) {
-        apart::write_script(&self.path(apart::OWN_SCRIPT), &format!("{lines}\nexec {:?} \"$@\"", program()));
+        apart::write_script(
+            &self.path(apart::OWN_SCRIPT),
+            &format!("{lines}\nexec {:?} \"$@\"", program()),
+        );
         self.apart = true;
     }
 

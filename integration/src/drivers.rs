@@ -84,12 +84,17 @@ impl Drivers {
         let path = cluster.path("cluster.toml");
         let mut configuration = fs::read_to_string(&path).expect("cluster.toml is readable");
         let variables = python.into_iter().flat_map(|python| self.with_torch(python));
-        let mut script: String = variables.map(|(name, value)| format!("export {name}={value:?}\n")).collect();
+        let mut script: String = variables
+            .map(|(name, value)| format!("export {name}={value:?}\n"))
+            .collect();
         for (number, own) in (1..).zip(gpus) {
             let key = if own.is_empty() { "" } else { "gpus = { nvml = true }" };
             configuration = configuration.replacen("gpus = { simulated = 1 }", key, 1);
             let own: Vec<String> = own.iter().map(u32::to_string).collect();
-            script += &format!("[ \"$2\" = h{number} ] && export CUDA_VISIBLE_DEVICES={}\n", own.join(","));
+            script += &format!(
+                "[ \"$2\" = h{number} ] && export CUDA_VISIBLE_DEVICES={}\n",
+                own.join(",")
+            );
         }
         fs::write(path, configuration).expect("cluster.toml is written");
         cluster.start_nodes_after(&script);
@@ -103,7 +108,10 @@ impl Drivers {
         if !runtime.exists() {
             let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("drivers/torch");
             let built = Command::new(script).arg(&self.dir).arg(python).status();
-            assert!(built.expect("bash is here").success(), "torch's stand-ins are not built");
+            assert!(
+                built.expect("bash is here").success(),
+                "torch's stand-ins are not built"
+            );
         }
         [
             ("LD_PRELOAD", runtime.display().to_string()),
@@ -119,7 +127,10 @@ impl Drivers {
             let (pid, micros) = line.split_once(' ')?;
             Some((pid.parse().ok()?, micros.parse::<f64>().ok()? / 1e6))
         };
-        lines.lines().map(|line| read(line).expect("a process and a time")).collect()
+        lines
+            .lines()
+            .map(|line| read(line).expect("a process and a time"))
+            .collect()
     }
 
     /// Forgets the work on the first GPU.

@@ -45,7 +45,10 @@ pub fn python_with_torch(environment: &str) -> Option<PathBuf> {
 impl Example {
     pub fn read(name: &str) -> Self {
         let text = std::fs::read_to_string(root().join("docs/examples").join(name)).expect("the example is there");
-        assert!(!text.contains("nbos") && !text.contains("%gpu"), "{name} is written for any machine");
+        assert!(
+            !text.contains("nbos") && !text.contains("%gpu"),
+            "{name} is written for any machine"
+        );
         let notebook: Value = serde_json::from_str(&text).expect("a notebook");
         let cells = notebook["cells"].as_array().into_iter().flatten();
         let cells = cells.filter(|cell| cell["cell_type"] == "code").map(|cell| {
@@ -97,8 +100,18 @@ impl Training {
         };
         let outcome = within(&code, CELL_WITHIN, self.session.execute(&Execute::new(&code))).await;
         let outcome = outcome.unwrap_or_else(|error| panic!("no answer to `{code}`: {error}"));
-        assert!(outcome.is_ok(), "`{code}` failed: {:#?}\n{}", outcome.error(), outcome.stderr());
-        assert_eq!(outcome.metadata["nbos"]["gpus"], u32::from(may_use_gpu), "`{code}`: {}", outcome.metadata);
+        assert!(
+            outcome.is_ok(),
+            "`{code}` failed: {:#?}\n{}",
+            outcome.error(),
+            outcome.stderr()
+        );
+        assert_eq!(
+            outcome.metadata["nbos"]["gpus"],
+            u32::from(may_use_gpu),
+            "`{code}`: {}",
+            outcome.metadata
+        );
         // On a slow machine an import holds a GPU for a minute, which is said rightly.
         let notices = outcome.stderr().replace("[NB0423]", "");
         assert!(!notices.contains("NB0"), "`{code}`: {notices}");
@@ -115,25 +128,47 @@ impl Training {
 
 /// Every piece of work on a GPU lies in a lease of that GPU, and no process has worked in the leases of two kernels.
 pub async fn assert_work_was_leased(client: &Client, drivers: &Drivers, gpus: u32) {
-    let work: Vec<_> = (0..gpus).flat_map(|gpu| drivers.work(gpu).into_iter().map(move |it| (gpu, it))).collect();
+    let work: Vec<_> = (0..gpus)
+        .flat_map(|gpu| drivers.work(gpu).into_iter().map(move |it| (gpu, it)))
+        .collect();
     let last = work.iter().map(|(_, (_, at))| *at).fold(0.0, f64::max);
     assert!(last > 0.0, "no GPU has worked");
     let leases = eventually("the accounts have the last lease", SHORT, async || {
-        let all = client.usage("user", &UsageQuery::default()).await.ok()?.rows.first()?.leases;
+        let all = client
+            .usage("user", &UsageQuery::default())
+            .await
+            .ok()?
+            .rows
+            .first()?
+            .leases;
         let ended = client.usage_records(&UsageQuery::default()).await.ok()?;
         (ended.len() as u64 == all && ended.iter().any(|lease| lease.ended >= last)).then_some(ended)
     })
     .await;
     let (mut kernel_of, mut worker_in) = (BTreeMap::new(), BTreeMap::new());
     for (gpu, (pid, at)) in work {
-        let mut covering = leases.iter().filter(|lease| lease.devices.contains(&gpu) && (lease.began..=lease.ended).contains(&at));
-        let lease = covering.next().unwrap_or_else(|| panic!("process {pid} worked on gpu {gpu} at {at} without a lease"));
-        assert_eq!(*kernel_of.entry(pid).or_insert(&lease.kernel), &lease.kernel, "process {pid} at {at}");
-        assert_eq!(*worker_in.entry(lease.number).or_insert(pid), pid, "two processes worked in {lease:?}");
+        let mut covering = leases
+            .iter()
+            .filter(|lease| lease.devices.contains(&gpu) && (lease.began..=lease.ended).contains(&at));
+        let lease = covering
+            .next()
+            .unwrap_or_else(|| panic!("process {pid} worked on gpu {gpu} at {at} without a lease"));
+        assert_eq!(
+            *kernel_of.entry(pid).or_insert(&lease.kernel),
+            &lease.kernel,
+            "process {pid} at {at}"
+        );
+        assert_eq!(
+            *worker_in.entry(lease.number).or_insert(pid),
+            pid,
+            "two processes worked in {lease:?}"
+        );
     }
 }
 
 fn results(printed: &str) -> Vec<String> {
-    let lines = printed.lines().filter(|line| line.starts_with("losses:") || line.starts_with("device of"));
+    let lines = printed
+        .lines()
+        .filter(|line| line.starts_with("losses:") || line.starts_with("device of"));
     lines.map(str::to_owned).collect()
 }

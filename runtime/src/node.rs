@@ -11,7 +11,7 @@ use nbos_consensus::{Group, GroupId, GroupOptions, Groups, Health, LogOptions, R
 use nbos_files::{Files, Lookout, Machine, Register, Registrar};
 use nbos_gateway::{Gateway, GatewayOptions};
 use nbos_gpu::{GpuOptions, Gpus};
-use nbos_host::{Host, NodeActor};
+use nbos_host::{Host, Lender, NodeActor};
 use nbos_kernel::{HostServices, Sleepers};
 use nbos_mesh::{Mesh, MeshOptions, NodeName};
 use nbos_objects::Objects;
@@ -19,7 +19,7 @@ use nbos_python::{Environments, Guard, PoolKeeper, PythonOptions, Pythons, WarmP
 use nbos_scheduler::{ControlHandle, ControlMachine, Extent, Planner, Scheduler};
 use nbos_supervision::{Intensity, Options, Supervisor, SupervisorHandle, Tree};
 
-use crate::config::{ClusterConfig, NodeTable, Role};
+use crate::config::{ClusterConfig, NodeTable, Role, Settings};
 use crate::environments::Catalogue;
 use crate::python::PythonEnv;
 use crate::secrets::Secrets;
@@ -54,6 +54,17 @@ const REPLICA_RESTARTS: u32 = 200;
 
 /// Runs until `paths.stop` fires, or until something failed that only a new process can mend.
 pub async fn run(config: Arc<ClusterConfig>, name: &str, paths: NodePaths, secrets: Secrets) -> anyhow::Result<()> {
+    run_with(config, &Settings::default(), name, paths, secrets).await
+}
+
+/// As [`run`], with the keys that [`Loaded::settings`](crate::config::Loaded::settings) gives.
+pub async fn run_with(
+    config: Arc<ClusterConfig>,
+    settings: &Settings,
+    name: &str,
+    paths: NodePaths,
+    secrets: Secrets,
+) -> anyhow::Result<()> {
     let table = config.node(name).with_context(|| format!("no node is called {name}"))?;
     let tree = Tree::new(name);
     let root = Supervisor::start(&tree, None, "", Options::one_for_one()).await?;
@@ -63,6 +74,7 @@ pub async fn run(config: Arc<ClusterConfig>, name: &str, paths: NodePaths, secre
     guard.set_timing(nbos_mesh::Timing::of(&config.mesh)).await;
     let boot = Boot {
         config: &config,
+        settings,
         table,
         paths: &paths,
         sockets: sockets.path(),
@@ -75,6 +87,7 @@ pub async fn run(config: Arc<ClusterConfig>, name: &str, paths: NodePaths, secre
     let outcome = tokio::select! {
         () = paths.stop.wait() => Ok(()),
         () = root.ended() => Err(anyhow::anyhow!("a part of the node failed too often")),
+        Some(refusal) = async { rooms.lender.as_ref()?.find_rival().await } => Err(refusal.into()),
         () = guard.lost() => Err(anyhow::anyhow!("the guard process ended")),
         why = log_failed(rooms.health) => Err(anyhow::anyhow!("the log cannot be trusted any more: {why}")),
     };
@@ -87,6 +100,7 @@ pub async fn run(config: Arc<ClusterConfig>, name: &str, paths: NodePaths, secre
 
 struct Boot<'a> {
     config: &'a ClusterConfig,
+    settings: &'a Settings,
     table: &'a NodeTable,
     paths: &'a NodePaths,
     sockets: &'a Path,
@@ -96,6 +110,7 @@ struct Boot<'a> {
 }
 
 struct Rooms {
+    lender: Option<Lender>,
     gateway: Option<nbos_gateway::GatewayHandle>,
     health: tokio::sync::watch::Receiver<Health>,
 }
@@ -109,8 +124,13 @@ impl Boot<'_> {
         self.accountant(&mesh, &groups, &control).await?;
         let register = self.register(&mesh, &groups).await?;
         tokio::spawn(crate::peers::follow(mesh.clone(), control.clone(), self.peers()));
+        let mut lender = None;
         let files = match (self.table.has(Role::Host), register) {
-            (true, register) => self.host(&mesh, &groups, &control, guard, register).await?,
+            (true, register) => {
+                let (files, of_host) = self.host(&mesh, &groups, &control, guard, register).await?;
+                lender = Some(of_host);
+                files
+            }
             // A gateway alone has no kernels, but what people upload there.
             (false, Some(register)) if self.table.has(Role::Gateway) => {
                 let supervisor = self.supervisor("objects", Options::one_for_one()).await?;
@@ -128,6 +148,7 @@ impl Boot<'_> {
             None => None,
         };
         Ok(Rooms {
+            lender,
             gateway,
             health: groups.health(),
         })
@@ -286,7 +307,7 @@ impl Boot<'_> {
         control: &ControlHandle,
         guard: Guard,
         register: Option<Register>,
-    ) -> anyhow::Result<Option<Files>> {
+    ) -> anyhow::Result<(Option<Files>, Lender)> {
         let host = self.supervisor("host", Options::one_for_one()).await?;
         let gpu_supervisor = self.below(&host, "gpus", Options::one_for_one()).await?;
         let object_supervisor = self.below(&host, "objects", Options::one_for_one()).await?;
@@ -337,6 +358,7 @@ impl Boot<'_> {
             warm,
             options: self.kernels(),
         };
+        let lender = Lender::check(mesh, control, &services.gpus, self.config.kernel.is_isolated()).await?;
         let foreign_services = nbos_foreign::Services {
             host: services.clone(),
             sockets: self.sockets.to_owned(),
@@ -352,7 +374,7 @@ impl Boot<'_> {
             replication: u32::try_from(self.config.cluster.replicas)?,
         };
         host.add(Host::child(arguments)).await?;
-        Ok(files)
+        Ok((files, lender))
     }
 
     async fn objects(&self, mesh: &Mesh, supervisor: &SupervisorHandle) -> anyhow::Result<Objects> {
@@ -492,7 +514,8 @@ impl Boot<'_> {
             closed: state_of(self.paths),
             files,
         };
-        Ok(Gateway::start(options, mesh.clone(), control.clone(), self.tree, self.root).await?)
+        let defaults = self.settings.kernel_defaults(self.config);
+        Ok(Gateway::start_with(options, defaults, mesh.clone(), control.clone(), self.tree, self.root).await?)
     }
 
     async fn supervisor(&self, path: &str, options: Options) -> anyhow::Result<SupervisorHandle> {

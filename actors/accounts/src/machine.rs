@@ -7,11 +7,13 @@ use nbos_consensus::{StateMachine, stored};
 use nbos_mesh::codec::to_bytes;
 use nbos_protocol::{Code, Refusal};
 use parking_lot::RwLock;
+use serde::de::DeserializeOwned;
 
 use crate::book::{Book, Entry};
+use crate::format1;
 
 /// Of the group's entries and snapshots. A change of their structures needs a new number, and code that reads the old one.
-pub(crate) const FORMAT: u8 = 1;
+pub(crate) const FORMAT: u8 = 2;
 
 /// A control node's copy of the book. Clones share it: the group writes, the accountant reads.
 #[derive(Clone, Default)]
@@ -19,7 +21,7 @@ pub struct Machine(pub(crate) Arc<RwLock<Book>>);
 
 impl StateMachine for Machine {
     fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
-        to_bytes(&match stored::decode::<Entry>(FORMAT, command) {
+        to_bytes(&match read::<format1::Entry, Entry>(command) {
             Ok(entry) => self.0.write().apply(entry),
             Err(error) => {
                 // Every replica skips it alike.
@@ -34,7 +36,14 @@ impl StateMachine for Machine {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
-        *self.0.write() = stored::decode(FORMAT, snapshot).map_err(|error| error.to_string())?;
+        *self.0.write() = read::<format1::Book, Book>(snapshot).map_err(|error| error.to_string())?;
         Ok(())
+    }
+}
+
+fn read<Old: DeserializeOwned + Into<New>, New: DeserializeOwned>(bytes: &[u8]) -> Result<New, stored::Unreadable> {
+    match stored::split(bytes) {
+        (1, _) => stored::decode::<Old>(1, bytes).map(Into::into),
+        _ => stored::decode(FORMAT, bytes),
     }
 }

@@ -28,7 +28,11 @@ impl Lender {
     /// `NB0718`, `NB0719`.
     pub async fn check(mesh: &Mesh, control: &ControlHandle, gpus: &Gpus, is_isolated: bool) -> Result<Self, Refusal> {
         let needs_module = is_isolated && gpus.real_uuids().next().is_some();
-        if needs_module && !tokio::task::spawn_blocking(nbos_isolation::uvm::provide).await.unwrap_or(false) {
+        if needs_module
+            && !tokio::task::spawn_blocking(nbos_isolation::uvm::provide)
+                .await
+                .unwrap_or(false)
+        {
             let why = "/dev/nvidia-uvm is missing, and isolated kernels cannot load its module: run `nvidia-modprobe -u -c=0` as root";
             return Err(Refusal::new(Code::UvmMissing, why));
         }
@@ -50,10 +54,16 @@ impl Lender {
         let mut unasked: Vec<_> = registered.await.ok()?.hosts.keys().cloned().collect();
         unasked.retain(|host| host != mesh.local());
         for _ in 0..ATTEMPTS {
-            let asks = unasked.iter().map(|host| mesh.ask(host, HOST_PATH, &HostRequest::Host, ANSWER_WITHIN));
+            let asks = unasked
+                .iter()
+                .map(|host| mesh.ask(host, HOST_PATH, &HostRequest::Host, ANSWER_WITHIN));
             for answer in join_all(asks).await {
                 let Ok(HostReply::Host(info)) = answer else { continue };
-                if let Some(gpu) = info.gpus.iter().find(|gpu| gpus.real_uuids().any(|own| own == gpu.uuid)) {
+                if let Some(gpu) = info
+                    .gpus
+                    .iter()
+                    .find(|gpu| gpus.real_uuids().any(|own| own == gpu.uuid))
+                {
                     return Some(lent_twice(&gpu.uuid, &format!("host {}", info.name)));
                 }
                 unasked.retain(|host| *host != info.name);

@@ -27,12 +27,17 @@ impl Cluster<'_> {
                 *most = load.models.iter().filter(is_alike).count().max(*most);
             }
         }
-        let each = most.iter().map(|((name, memory), count)| format!("{count} × {name} ({} GB)", memory / 1_000_000_000));
+        let each = most
+            .iter()
+            .map(|((name, memory), count)| format!("{count} × {name} ({} GB)", memory / 1_000_000_000));
         let there = match most.is_empty() {
             true => "no GPU works now".to_owned(),
             false => format!("a host has at most {}", each.collect::<Vec<_>>().join(", or ")),
         };
-        Err(Refusal::new(Code::GpusImpossible, format!("no host has {wish}; {there}")))
+        Err(Refusal::new(
+            Code::GpusImpossible,
+            format!("no host has {wish}; {there}"),
+        ))
     }
 
     /// The host that should get a replica of a kernel whose cell waits: one where such GPUs are free, or else, if none of the kernel's hosts
@@ -51,6 +56,8 @@ impl Cluster<'_> {
 
     fn has(&self, host: &NodeName, wish: &GpuWish, counts: impl Fn(&GpuModel) -> bool) -> bool {
         let gpus = self.loads.get(host).into_iter().flat_map(|load| &load.models);
-        gpus.filter(|gpu| counts(gpu) && wish.kind.admits(&gpu.name, gpu.memory)).count() >= wish.count as usize
+        gpus.filter(|gpu| counts(gpu) && wish.kind.admits(&gpu.name, gpu.memory))
+            .count()
+            >= wish.count as usize
     }
 }

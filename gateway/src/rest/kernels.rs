@@ -111,7 +111,13 @@ async fn working_directory(disk: &Disk, path: String) -> String {
 }
 
 /// Creates a kernel; its model says `starting`. Without `gpus` it has those of its kernelspec.
-pub(super) async fn start(app: &App, person: &Person, id: KernelId, mut spec: KernelSpec, gpus: Option<u32>) -> Result<Value, Error> {
+pub(super) async fn start(
+    app: &App,
+    person: &Person,
+    id: KernelId,
+    mut spec: KernelSpec,
+    gpus: Option<u32>,
+) -> Result<Value, Error> {
     let (limit, view) = (app.options.max_kernels, app.cluster.view());
     if limit > 0 && view.kernels.len() >= limit && !view.kernels.contains_key(&id) {
         return Err(Error::TooManyKernels { limit });

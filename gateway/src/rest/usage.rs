@@ -134,7 +134,11 @@ pub(super) async fn expose(app: &App, text: &mut Exposition) {
     counter("nbos_gpu_seconds_total", "Seconds of leases times their GPUs.", |row| {
         row.held.gpu_seconds
     });
-    counter("nbos_gpu_in_use_seconds_total", "The part of those seconds in which the GPUs worked.", |row| row.in_use_seconds);
+    counter(
+        "nbos_gpu_in_use_seconds_total",
+        "The part of those seconds in which the GPUs worked.",
+        |row| row.in_use_seconds,
+    );
     counter(
         "nbos_gpu_wait_seconds_total",
         "Seconds that cells waited for their leases.",

@@ -11,7 +11,10 @@ const VERSIONS: [&str; 2] = ["0b50b90", "74f5774"];
 
 /// A file that describes a released version.
 pub(crate) fn released(version: &str, name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(version).join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("released")
+        .join(version)
+        .join(name)
 }
 
 /// A list of every released version, one after the other.

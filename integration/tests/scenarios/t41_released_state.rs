@@ -59,7 +59,9 @@ async fn holds(cells: &mut Cells, facts: &[&str]) {
 
 #[tokio::test]
 async fn sessions_of_a_released_version_go_on() {
-    let Some(cluster) = restarted("0b50b90", "").await else { return };
+    let Some(cluster) = restarted("0b50b90", "").await else {
+        return;
+    };
     let analysis = Kernel::new(cluster.client(), ANALYSIS.to_owned());
     let training = Kernel::new(cluster.client(), TRAINING.to_owned());
     for kernel in [&analysis, &training] {
@@ -93,18 +95,34 @@ async fn sessions_of_a_released_version_go_on() {
 async fn kernel_of(client: &Client, notebook: &str) -> Kernel {
     let sessions = client.get("/api/sessions", LONG).await.expect("a list");
     let mut sessions = sessions.as_array().into_iter().flatten();
-    let session = sessions.find(|session| session["path"] == notebook).expect("it has a session");
-    Kernel::new(client.clone(), session["kernel"]["id"].as_str().expect("an id").to_owned())
+    let session = sessions
+        .find(|session| session["path"] == notebook)
+        .expect("it has a session");
+    Kernel::new(
+        client.clone(),
+        session["kernel"]["id"].as_str().expect("an id").to_owned(),
+    )
 }
 
 #[tokio::test]
 async fn sleepers_people_accounts_and_packages_of_a_released_version_go_on() {
-    let Some(cluster) = restarted("74f5774", "[kernel]\ntake_files = true").await else { return };
+    let Some(cluster) = restarted("74f5774", "[kernel]\ntake_files = true").await else {
+        return;
+    };
     let admin = cluster.client();
-    let usage = admin.measured_usage("user", &UsageQuery::default()).await.expect("the accounts");
+    let usage = admin
+        .measured_usage("user", &UsageQuery::default())
+        .await
+        .expect("the accounts");
     assert_eq!(usage.rows.iter().map(|row| row.held.leases).sum::<u64>(), 2);
-    assert!(usage.rows.iter().all(|row| row.in_use_seconds == row.held.gpu_seconds), "{usage:?}");
-    let (analysis, training) = (kernel_of(&admin, "analysis.ipynb").await, kernel_of(&admin, "training.ipynb").await);
+    assert!(
+        usage.rows.iter().all(|row| row.in_use_seconds == row.held.gpu_seconds),
+        "{usage:?}"
+    );
+    let (analysis, training) = (
+        kernel_of(&admin, "analysis.ipynb").await,
+        kernel_of(&admin, "training.ipynb").await,
+    );
     for host in ["h1", "h2", "h3"] {
         for kernel in [&analysis, &training] {
             kernel.handover(Some(host)).await;
@@ -124,7 +142,10 @@ async fn sleepers_people_accounts_and_packages_of_a_released_version_go_on() {
     let hers = kernel_of(&ada, "hers.ipynb").await;
     holds(&mut hers.open(Framing::V1).await, &["secret == 'of ada'"]).await;
     let shares = ada.shares(&hers.id).await.expect("her shares");
-    assert!(matches!(shares.get("bob"), Some(Access::Read | Access::Run)), "{shares:?}");
+    assert!(
+        matches!(shares.get("bob"), Some(Access::Read | Access::Run)),
+        "{shares:?}"
+    );
 }
 
 /// Wrong ids and bodies do no harm, and are told from a route that is gone.

@@ -7,8 +7,12 @@ use nbos_integration::{Drivers, Example, assert_work_was_leased, kill_9, python_
 #[tokio::test]
 async fn an_unchanged_notebook_trains_on_the_gpu_and_outlives_its_process() {
     let test = "t59_training::an_unchanged_notebook_trains_on_the_gpu_and_outlives_its_process";
-    let Some(python) = python_with_torch("python-tests") else { return };
-    let Some(drivers) = Drivers::with_gpus(1, test) else { return };
+    let Some(python) = python_with_torch("python-tests") else {
+        return;
+    };
+    let Some(drivers) = Drivers::with_gpus(1, test) else {
+        return;
+    };
     let example = Example::read("train.ipynb");
     let plain = example.plain(&drivers, &python);
     let cluster = drivers.hosts(&[&[0]], Some(&python)).await;
@@ -25,21 +29,36 @@ async fn an_unchanged_notebook_trains_on_the_gpu_and_outlives_its_process() {
 #[tokio::test]
 async fn heavy_a_failed_assert_leaves_the_session_as_before_the_cell() {
     let test = "t59_training::heavy_a_failed_assert_leaves_the_session_as_before_the_cell";
-    let Some(python) = python_with_torch("python-tests") else { return };
-    let Some(drivers) = Drivers::with_gpus(1, test) else { return };
+    let Some(python) = python_with_torch("python-tests") else {
+        return;
+    };
+    let Some(drivers) = Drivers::with_gpus(1, test) else {
+        return;
+    };
     let cluster = drivers.hosts(&[&[0]], Some(&python)).await;
     let mut cells = cluster.kernel().await.open(Framing::V1).await;
-    cells.ok("import torch; w = torch.ones(3, device='cuda'); steps = 1").await;
-    let error = cells.fails("w += 1; steps = 2; w[torch.tensor([7], device='cuda')].item()").await;
+    cells
+        .ok("import torch; w = torch.ones(3, device='cuda'); steps = 1")
+        .await;
+    let error = cells
+        .fails("w += 1; steps = 2; w[torch.tensor([7], device='cuda')].item()")
+        .await;
     assert!(error.evalue.contains("NB0919"), "{error:?}");
-    assert_eq!(cells.ok("print(w, steps)").await, "tensor([1., 1., 1.], device='cuda:0') 1\n");
+    assert_eq!(
+        cells.ok("print(w, steps)").await,
+        "tensor([1., 1., 1.], device='cuda:0') 1\n"
+    );
 }
 
 #[tokio::test]
 async fn heavy_fine_tuning_gives_the_losses_of_a_plain_process_however_it_is_disturbed() {
     let test = "t59_training::heavy_fine_tuning_gives_the_losses_of_a_plain_process_however_it_is_disturbed";
-    let Some(python) = python_with_torch("python-libraries") else { return };
-    let Some(drivers) = Drivers::with_gpus(3, test) else { return };
+    let Some(python) = python_with_torch("python-libraries") else {
+        return;
+    };
+    let Some(drivers) = Drivers::with_gpus(3, test) else {
+        return;
+    };
     let example = Example::read("finetune.ipynb");
     let plain = example.plain(&drivers, &python);
     let cluster = drivers.hosts(&[&[0], &[1], &[2]], Some(&python)).await;
@@ -64,12 +83,22 @@ async fn heavy_fine_tuning_gives_the_losses_of_a_plain_process_however_it_is_dis
 #[tokio::test]
 async fn heavy_eight_notebooks_share_two_gpus() {
     let test = "t59_training::heavy_eight_notebooks_share_two_gpus";
-    let Some(python) = python_with_torch("python-libraries") else { return };
-    let Some(drivers) = Drivers::with_gpus(2, test) else { return };
+    let Some(python) = python_with_torch("python-libraries") else {
+        return;
+    };
+    let Some(drivers) = Drivers::with_gpus(2, test) else {
+        return;
+    };
     let example = Example::read("finetune.ipynb");
     let plain = example.plain(&drivers, &python);
     let cluster = drivers.hosts(&[&[0, 1]], Some(&python)).await;
-    let run = async |number| example.open(cluster.client(), &format!("{number}.ipynb")).await.finish().await;
+    let run = async |number| {
+        example
+            .open(cluster.client(), &format!("{number}.ipynb"))
+            .await
+            .finish()
+            .await
+    };
     assert_eq!(join_all((0..8).map(run)).await, vec![plain; 8]);
     assert_work_was_leased(&cluster.client(), &drivers, 2).await;
 }

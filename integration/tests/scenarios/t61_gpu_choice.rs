@@ -30,9 +30,16 @@ const SHOW: &str = "import nbos_kernel; print(*(gpu.uuid for gpu in nbos_kernel.
 /// A session of a kernelspec, opened as JupyterLab does.
 async fn open(cluster: &Cluster, kernelspec: &str) -> (Kernel, Cells) {
     let asked = json!({"path": format!("{kernelspec}.ipynb"), "type": "notebook", "kernel": {"name": kernelspec}});
-    let session = cluster.client().post("/api/sessions", &asked, LONG).await.expect("a session");
+    let session = cluster
+        .client()
+        .post("/api/sessions", &asked, LONG)
+        .await
+        .expect("a session");
     assert_eq!(session["kernel"]["name"], kernelspec);
-    let kernel = Kernel::new(cluster.client(), session["kernel"]["id"].as_str().expect("an id").to_owned());
+    let kernel = Kernel::new(
+        cluster.client(),
+        session["kernel"]["id"].as_str().expect("an id").to_owned(),
+    );
     let cells = kernel.open(Framing::V1).await;
     (kernel, cells)
 }
@@ -51,11 +58,15 @@ async fn pid(kernel: &Kernel) -> u32 {
 #[tokio::test]
 async fn a_new_kernel_has_a_gpu_and_the_launcher_offers_other_numbers() {
     let test = "t61_gpu_choice::a_new_kernel_has_a_gpu_and_the_launcher_offers_other_numbers";
-    let Some(drivers) = Drivers::with_gpus(4, test) else { return };
+    let Some(drivers) = Drivers::with_gpus(4, test) else {
+        return;
+    };
     let cluster = drivers.hosts(&[&[0, 1, 2, 3]], None).await;
     let offered = cluster.client().get("/api/kernelspecs", SHORT).await.expect("a list");
     let offered = offered["kernelspecs"].as_object().expect("by name").iter();
-    let offered: Vec<_> = offered.map(|(name, it)| json!([name, it["spec"]["display_name"]])).collect();
+    let offered: Vec<_> = offered
+        .map(|(name, it)| json!([name, it["spec"]["display_name"]]))
+        .collect();
     let expected = [
         ("python3", "Python 3 (1 GPU)", 1),
         ("python3-2gpu", "Python 3 (2 GPUs)", 2),
@@ -65,7 +76,11 @@ async fn a_new_kernel_has_a_gpu_and_the_launcher_offers_other_numbers() {
     assert_eq!(offered, expected.map(|(name, shown, _)| json!([name, shown])));
     for (name, _, gpus) in expected {
         let (_, mut cells) = open(&cluster, name).await;
-        assert_eq!([leases(&mut cells, DOUBTFUL).await, leases(&mut cells, "x = 1").await], [gpus, 0], "{name}");
+        assert_eq!(
+            [leases(&mut cells, DOUBTFUL).await, leases(&mut cells, "x = 1").await],
+            [gpus, 0],
+            "{name}"
+        );
     }
     // VS Code and a local kernelspec ask for a kernel without a session.
     let mut cells = cluster.kernel().await.open(Framing::V1).await;
@@ -75,16 +90,25 @@ async fn a_new_kernel_has_a_gpu_and_the_launcher_offers_other_numbers() {
 #[tokio::test]
 async fn a_session_that_has_started_cuda_never_reaches_a_gpu_without_a_lease() {
     let test = "t61_gpu_choice::a_session_that_has_started_cuda_never_reaches_a_gpu_without_a_lease";
-    let Some(drivers) = Drivers::with_gpus(1, test) else { return };
+    let Some(drivers) = Drivers::with_gpus(1, test) else {
+        return;
+    };
     let cluster = drivers.hosts(&[&[0]], None).await;
     let (kernel, mut cells) = open(&cluster, "python3-cpu").await;
     assert_eq!(leases(&mut cells, WORK).await, 0);
     assert_eq!(leases(&mut cells, "%%gpu\nwork()").await, 1);
-    assert_eq!([leases(&mut cells, "work()").await, leases(&mut cells, "x = 1").await], [1, 0]);
+    assert_eq!(
+        [leases(&mut cells, "work()").await, leases(&mut cells, "x = 1").await],
+        [1, 0]
+    );
 
     kill_9(pid(&kernel).await);
     let with_cuda = pid(&kernel).await;
-    assert_eq!(leases(&mut cells, "work()").await, 1, "the new process goes on where the old one was");
+    assert_eq!(
+        leases(&mut cells, "work()").await,
+        1,
+        "the new process goes on where the old one was"
+    );
 
     assert_eq!(leases(&mut cells, "%%gpu 0\nx += 1").await, 0);
     assert_eq!(pid(&kernel).await, with_cuda, "that cell cannot reach a GPU");
@@ -92,7 +116,11 @@ async fn a_session_that_has_started_cuda_never_reaches_a_gpu_without_a_lease() {
     assert_eq!(leases(&mut cells, no_device).await, 0);
 
     cells.ok("import socket; pinned = socket.socket(); work()").await;
-    assert_eq!(leases(&mut cells, "%%gpu 0\nwork(); pinned.fileno()").await, 1, "its process cannot be replaced");
+    assert_eq!(
+        leases(&mut cells, "%%gpu 0\nwork(); pinned.fileno()").await,
+        1,
+        "its process cannot be replaced"
+    );
     nbos_integration::assert_work_was_leased(&cluster.client(), &drivers, 1).await;
 }
 
@@ -102,7 +130,11 @@ async fn the_magics_stack_with_others_and_explain_themselves() {
     let (kernel, mut cells) = open(&cluster, "python3").await;
     let count = "len(__import__('nbos_kernel').gpus())";
     for magic in ["%%time", "%%capture"] {
-        for head in [format!("%%gpu 2\n{magic}"), format!("{magic}\n%%gpu 2"), format!("# why\n%%gpu 2\n{magic}")] {
+        for head in [
+            format!("%%gpu 2\n{magic}"),
+            format!("{magic}\n%%gpu 2"),
+            format!("# why\n%%gpu 2\n{magic}"),
+        ] {
             cells.ok(&format!("{head}\nseen = {count}")).await;
             assert_eq!(cells.ok("print(seen); del seen").await, "2\n", "{head}");
         }
@@ -133,7 +165,9 @@ async fn the_magics_stack_with_others_and_explain_themselves() {
 #[tokio::test]
 async fn a_cell_chooses_among_unlike_gpus_and_standbys_need_none() {
     let test = "t61_gpu_choice::a_cell_chooses_among_unlike_gpus_and_standbys_need_none";
-    let Some(drivers) = Drivers::with_gpus(4, test) else { return };
+    let Some(drivers) = Drivers::with_gpus(4, test) else {
+        return;
+    };
     for gpu in [0, 1] {
         drivers.model(gpu, "Tesla T4", 15_360);
     }
@@ -141,11 +175,23 @@ async fn a_cell_chooses_among_unlike_gpus_and_standbys_need_none() {
     drivers.model(3, "NVIDIA A100-SXM4-40GB", 40_960);
     let cluster = drivers.hosts(&[&[0, 1, 2], &[], &[], &[3]], None).await;
     cluster.whole().await;
-    assert!(cluster.nbos(&["hosts"]).await.stdout.contains("NVIDIA A10 (24 GB), Tesla T4 (16 GB)"));
+    assert!(
+        cluster
+            .nbos(&["hosts"])
+            .await
+            .stdout
+            .contains("NVIDIA A10 (24 GB), Tesla T4 (16 GB)")
+    );
     // Only h1 has two GPUs, so h4 is one of three hosts for a standby.
     let (kernel, mut cells) = open(&cluster, "python3-2gpu").await;
     cells.ok("kept = 1").await;
-    let hosts: Vec<String> = kernel.settled().await.replicas.into_iter().map(|replica| replica.host).collect();
+    let hosts: Vec<String> = kernel
+        .settled()
+        .await
+        .replicas
+        .into_iter()
+        .map(|replica| replica.host)
+        .collect();
     assert_eq!(hosts, ["h1", "h2", "h3"]);
     for (options, gpus) in [
         ("1 --model A10", &[2][..]),
@@ -159,13 +205,18 @@ async fn a_cell_chooses_among_unlike_gpus_and_standbys_need_none() {
     }
     assert_eq!(cells.ok("print(kept)").await, "5\n");
     let refused = cells.fails("%%gpu 1 --model H200\npass").await.evalue;
-    assert!(refused.contains("NB0701") && refused.contains("2 × Tesla T4 (16 GB)"), "{refused}");
+    assert!(
+        refused.contains("NB0701") && refused.contains("2 × Tesla T4 (16 GB)"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
 async fn heavy_a_cell_that_leaves_its_gpu_unused_is_told_once_and_the_accounts_show_it() {
     let test = "t61_gpu_choice::heavy_a_cell_that_leaves_its_gpu_unused_is_told_once_and_the_accounts_show_it";
-    let Some(drivers) = Drivers::with_gpus(2, test) else { return };
+    let Some(drivers) = Drivers::with_gpus(2, test) else {
+        return;
+    };
     let cluster = drivers.hosts(&[&[0, 1]], None).await;
     let run = async |code: &str| {
         let kernel = cluster.kernel().await;
@@ -178,11 +229,21 @@ async fn heavy_a_cell_that_leaves_its_gpu_unused_is_told_once_and_the_accounts_s
     assert_eq!((told.matches("NB0423").count(), quiet.as_str()), (1, ""), "{told}");
     assert!(told.contains("%%gpu 0"), "{told}");
     let rows = eventually("the accounts have both leases", SHORT, async || {
-        let rows = cluster.client().measured_usage("kernel", &UsageQuery::default()).await.ok()?.rows;
+        let rows = cluster
+            .client()
+            .measured_usage("kernel", &UsageQuery::default())
+            .await
+            .ok()?
+            .rows;
         rows.iter().all(|row| row.held.gpu_seconds >= 80.0).then_some(rows)
     })
     .await;
-    let in_use = |kernel: &str| rows.iter().find(|row| row.held.name == kernel).expect("a row").in_use_seconds;
+    let in_use = |kernel: &str| {
+        rows.iter()
+            .find(|row| row.held.name == kernel)
+            .expect("a row")
+            .in_use_seconds
+    };
     assert!(in_use(&idle) < 20.0 && in_use(&busy) > 70.0, "{rows:#?}");
     assert!(cluster.nbos(&["usage"]).await.stdout.contains("GPU-HOURS  IN USE"));
 }

@@ -38,6 +38,9 @@ pub(super) fn choose(state: &StateDir) -> Result<Source, state_dir::Error> {
 fn listed(models: &[String]) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     models.iter().for_each(|model| *counts.entry(model).or_default() += 1);
-    let each: Vec<String> = counts.iter().map(|(model, count)| format!("{count} × {model}")).collect();
+    let each: Vec<String> = counts
+        .iter()
+        .map(|(model, count)| format!("{count} × {model}"))
+        .collect();
     each.join(", ")
 }

@@ -31,8 +31,8 @@ mod usage;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use nbos_protocol::Refusal;
 use clap::{Parser, Subcommand};
+use nbos_protocol::Refusal;
 
 use crate::{client, config, load as replay, notebook, python, relay, sim as simulation, state_dir, up as cluster};
 
@@ -134,7 +134,9 @@ pub fn describe(error: &anyhow::Error) -> String {
     let mut told = String::new();
     for cause in error.chain() {
         // A refusal would say its code a second time.
-        let cause = cause.downcast_ref::<Refusal>().map_or_else(|| cause.to_string(), |it| it.message.clone());
+        let cause = cause
+            .downcast_ref::<Refusal>()
+            .map_or_else(|| cause.to_string(), |it| it.message.clone());
         // Some libraries repeat their cause in their own words.
         if told.is_empty() {
             told = cause;

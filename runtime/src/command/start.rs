@@ -34,7 +34,11 @@ impl Wanted<'_> {
         let mut found = last_found(&state);
         let mut loaded = self.load(&mut found)?;
         // These nodes have one environment, so each of them would find the same GPUs.
-        let mut lenders = loaded.config.nodes.iter().filter(|node| node.gpus == Some(GpuOptions::Nvml));
+        let mut lenders = loaded
+            .config
+            .nodes
+            .iter()
+            .filter(|node| node.gpus == Some(GpuOptions::Nvml));
         if let (Some(first), Some(second)) = (lenders.next(), lenders.next()) {
             let why = format!(
                 "nodes {} and {} would lend the same GPUs of this machine: keep `nvml = true` for one node, best with `replicas = 1`",

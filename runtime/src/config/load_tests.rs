@@ -325,6 +325,14 @@ fn new_kernels_have_a_gpu_where_hosts_have_real_ones() {
     assert_eq!(gpus(ONE_MACHINE, &[("NBOS_KERNEL__GPUS", "0")]), (0, None));
     let tables = "[kernel]\ngpus = 2\nzygote = false\n[environments.text]\npackages = ['spacy']\ngpus = 0";
     assert_eq!(gpus(&format!("{GOOD}\n{tables}"), &[]), (2, Some(0)));
-    refused(&format!("{GOOD}\n[kernel]\ngpus = -1"), "NB0103", &["[kernel]", "`gpus`"]);
-    refused(&format!("{GOOD}\n[kernel]\ngpus = 1\ngpu = 1"), "NB0102", &["[kernel]", "`gpu`"]);
+    refused(
+        &format!("{GOOD}\n[kernel]\ngpus = -1"),
+        "NB0103",
+        &["[kernel]", "`gpus`"],
+    );
+    refused(
+        &format!("{GOOD}\n[kernel]\ngpus = 1\ngpu = 1"),
+        "NB0102",
+        &["[kernel]", "`gpu`"],
+    );
 }

@@ -43,7 +43,9 @@ impl Settings {
         defaults.gpus = self.kernel.gpus.unwrap_or_else(|| are_real.into());
         defaults.offers_others = are_real || defaults.gpus > 0;
         let environments = self.environments.iter();
-        defaults.environments = environments.filter_map(|(name, it)| Some((name.clone(), it.gpus?))).collect();
+        defaults.environments = environments
+            .filter_map(|(name, it)| Some((name.clone(), it.gpus?)))
+            .collect();
         defaults
     }
 }
@@ -61,5 +63,8 @@ pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::E
     if let Some(DeValue::Table(environments)) = document.get_mut().get_mut("environments").map(Spanned::get_mut) {
         environments.iter_mut().for_each(|(_, table)| forget(table));
     }
-    Ok((ClusterConfig::deserialize(toml::Deserializer::from(document))?, settings))
+    Ok((
+        ClusterConfig::deserialize(toml::Deserializer::from(document))?,
+        settings,
+    ))
 }

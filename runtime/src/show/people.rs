@@ -36,7 +36,14 @@ pub(crate) fn usage(usage: &MeasuredUsage) -> String {
     });
     table_or(
         "no GPU was lent in this time",
-        [&usage.by.to_uppercase(), "LEASES", "GPU-HOURS", "IN USE", "WAITED", "COST"],
+        [
+            &usage.by.to_uppercase(),
+            "LEASES",
+            "GPU-HOURS",
+            "IN USE",
+            "WAITED",
+            "COST",
+        ],
         rows,
     )
 }

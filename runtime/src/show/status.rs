@@ -76,7 +76,9 @@ fn gpus(gpus: &[Gpu]) -> String {
 /// `Tesla T4 (16 GB)`, each kind once, with the memory as `%%gpu --memory` counts it.
 fn models(gpus: &[Gpu]) -> String {
     let known = gpus.iter().filter(|gpu| gpu.memory_total > 0);
-    let kinds: BTreeSet<String> = known.map(|gpu| format!("{} ({} GB)", gpu.name, gpu.memory_total / 1_000_000_000)).collect();
+    let kinds: BTreeSet<String> = known
+        .map(|gpu| format!("{} ({} GB)", gpu.name, gpu.memory_total / 1_000_000_000))
+        .collect();
     Vec::from_iter(kinds).join(", ")
 }
 

@@ -6,7 +6,8 @@ use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
 use nbos_protocol::{
-    Channel, ElectionId, EventBody, GpuKind, GpuReservation, GpuWish, HeaderFields, JupyterMessage, LentCell, Origin, ReplicaReply,
+    Channel, ElectionId, EventBody, GpuKind, GpuReservation, GpuWish, HeaderFields, JupyterMessage, LentCell, Origin,
+    ReplicaReply,
 };
 use nbos_python::Apply;
 

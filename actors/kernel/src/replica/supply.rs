@@ -18,7 +18,9 @@ impl State {
     /// these.
     pub(super) fn devices_for(&self, wish: &GpuWish) -> BTreeSet<u32> {
         let of_kind = self.services.gpus.of_kind(&wish.kind);
-        let cuda = self.cuda().filter(|cuda| cuda.place == Place::There && self.core.needs_its_process());
+        let cuda = self
+            .cuda()
+            .filter(|cuda| cuda.place == Place::There && self.core.needs_its_process());
         let own = cuda.map(|cuda| &cuda.devices);
         let own = own.filter(|own| own.len() == wish.count as usize && own.is_subset(&of_kind));
         own.cloned().unwrap_or(of_kind)
@@ -30,7 +32,10 @@ impl State {
         let (question, lacks) = (self.relocate(wish, 0), format!("this host does not have {wish}"));
         async move {
             for node in &control {
-                match mesh.ask::<_, Result<(), Refusal>>(node, RELOCATE_PATH, &question, ANSWER_WITHIN).await {
+                match mesh
+                    .ask::<_, Result<(), Refusal>>(node, RELOCATE_PATH, &question, ANSWER_WITHIN)
+                    .await
+                {
                     Ok(Ok(())) => return Refusal::new(Code::GpusNotHeld, lacks),
                     Ok(Err(refusal)) => return refusal,
                     Err(error) => tracing::debug!(%error, %node, "a control node does not say which gpus there are"),

@@ -73,7 +73,10 @@ mod tests {
     fn a_cell_is_told_once_when_all_its_gpus_have_rested_for_a_minute() {
         assert_eq!(run(300, |_| [true, true], 0), (vec![60], 600));
         assert_eq!(run(300, |_| [true, false], 0), (vec![], 300), "one of them works");
-        assert!(run(300, |second| [second % 57 != 0, true], 0).0.is_empty(), "it works now and then");
+        assert!(
+            run(300, |second| [second % 57 != 0, true], 0).0.is_empty(),
+            "it works now and then"
+        );
         assert_eq!(run(300, |second| [second > 30, true], 0).0, [90]);
         assert_eq!(run(300, |_| [true, true], 90).0, [150], "its process had to start");
     }
