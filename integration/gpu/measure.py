@@ -5,9 +5,9 @@ of tensors and runs another cell, for which nothing has to move. Then it gives w
 goes on where it was. Beside the times stands what a plain copy of page-locked memory takes over the same bus. At the end a small training
 has to show the same losses whether the other kernel takes the device between its cells or not; a cell runs two more processes; and
 the driver suspends a third kernel. Memory is read from nvidia-smi, outside
-the processes. Writes docs/results/gpu.md.
+the processes. The training notebooks of the tests run too (`examples.py`). Writes docs/results/gpu.md.
 
-Without a GPU it says so, measures nothing, and rehearses the same turns with a few MiB of host memory in the place of the device's, and the driver's stand-ins,
+Without a GPU it says so, measures nothing, and rehearses the same turns with a few MiB on the stand-ins of integration/drivers,
 so that time on a machine that has one is not spent on mistakes in this file.
 """
 
@@ -30,6 +30,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[2]
 SHIM = ROOT / "actors" / "python" / "shim"
 PYTHON = ROOT / "target" / "python-tests" / "bin" / "python"
+LIBRARIES = ROOT / "target" / "python-libraries" / "bin" / "python"
 RESULT = ROOT / "docs" / "results" / "gpu.md"
 SIZES_GIB = (1, 2, 4, 8, 16, 32, 64)
 REHEARSED_MIB = (16, 64)
@@ -54,26 +55,15 @@ def used():
     return int(seen.stdout.splitlines()[0])
 """
 PRETENDED = """
-import time, torch
-from nbos_kernel.gpu import cuda
-def make(how, *size, **rest):
-    made = how(*size, **rest)
-    cuda.fake.put(made)
-    return made
-def place(module):
-    cuda.fake.put(module)
-    return module
-def settle(): pass
-def is_there(tensor): return cuda.fake.position(tensor.untyped_storage()) is not None
 def used():
-    cuda.fake.release()
-    return sum(cuda.fake.held()) >> 20
+    free, total = torch.cuda.mem_get_info()
+    return (total - free) >> 20
 """
 # Bytes each second that page-locked memory crosses the bus with, to the device and back: a GiB at most, as often as the size asks for.
 PLAIN = """
-def plain(size, locked):
+def plain(size):
     part = min(size, 2**30)
-    host = torch.empty(part, dtype=torch.uint8, pin_memory=locked).fill_(1)
+    host = torch.empty(part, dtype=torch.uint8, pin_memory=True).fill_(1)
     there, speeds = make(torch.empty, part, dtype=torch.uint8), []
     for target, source in ((there, host), (host, there)):
         target.copy_(source); settle()
@@ -145,11 +135,11 @@ def main() -> int:
     return measure() if real else rehearse()
 
 
-def children() -> tuple[Any, Any]:
+def children(env: dict[str, str]) -> tuple[Any, Any]:
     from replica import Child
 
     # Not forked: a process that uses CUDA must not be.
-    first, second = (Child(host, fork=False, deadline=1800).ready() for host in ("h1", "h2"))
+    first, second = (Child(host, fork=False, deadline=1800, more_env=env).ready() for host in ("h1", "h2"))
     return first, second
 
 
@@ -157,7 +147,7 @@ def measure() -> int:
     (name, uuid, total, driver), *_ = smi("name,uuid,memory.total,driver_version")
     device = [{"index": 0, "uuid": uuid}]
     idle = used_mib()
-    first, second = children()
+    first, second = children({})
     rows: list[str] = []
     try:
         for child in (first, second):
@@ -171,7 +161,7 @@ def measure() -> int:
             if gib * 1024 > int(total) - idle - 2 * CONTEXT_MIB or 1.5 * gib * GIB > available():
                 rows.append(f"| {gib} GiB | not run: the device has {int(total) // 1024} GiB, the host {available() // GIB} GiB free |" + " |" * 9)
                 continue
-            after, figures = turn(first, second, device, gib * 1024, used_mib, idle, int(total) - idle - 1024, True)
+            after, figures = turn(first, second, device, gib * 1024, used_mib, idle, int(total) - idle - 1024)
             if after > 2 * CONTEXT_MIB:
                 raise SystemExit(f"{gib} GiB: nvidia-smi still shows {after} MiB in use")
             rows.append(f"| {gib} GiB | {figures}")
@@ -202,6 +192,8 @@ what nvidia-smi shows above the idle device; {contexts} MiB of it are the CUDA c
     # Last, because a driver that hangs must not cost the other figures.
     fitting = [gib * 1024 for gib in SIZES_GIB if gib * 1024 < int(total) - idle - CONTEXT_MIB and 1.5 * gib * GIB < available()]
     with RESULT.open("a") as page:
+        page.write(examples(uuid))
+        page.flush()
         page.write(by_the_driver("libcuda.so.1", device, fitting, used_mib))
     print(f"written: {RESULT.relative_to(ROOT)}")
     return 0
@@ -211,20 +203,30 @@ def rehearse() -> int:
     if importlib.util.find_spec("torch") is None:
         print("no rehearsal either: torch is not installed in target/python-tests")
         return 0
-    install = (SHIM / "tests" / "fakegpu.py").read_text() + "\ninstall()\n"
-    device = [{"index": 0, "uuid": "GPU-pretended"}]
-    first, second = children()
+    from bed import Machine
+
+    with tempfile.TemporaryDirectory() as folder:
+        machine = Machine(Path(folder), 1)
+        rehearse_turns(machine)
+        print("rehearsed on stand-ins:", by_the_driver(f"{folder}/libcuda.so.1", machine.gpus, list(REHEARSED_MIB), lambda: 0), examples(None))
+    return 0
+
+
+def rehearse_turns(machine: Any) -> None:
+    device = machine.gpus
+    first, second = children(machine.env)
+
+    def used() -> int:
+        return sum(int(file.read_text()) for file in machine.folder.glob("processes/*/0")) >> 20
+
     try:
         for child in (first, second):
-            ok(child.execute(f"exec({install!r}, {{'__name__': 'fakegpu'}})", silent=True))
-            ok(child.lend(PRETENDED + PLAIN + "make(torch.ones, 8).sum().item()", device))
+            ok(child.lend(REAL + PRETENDED + PLAIN + "make(torch.ones, 8).sum().item()", device))
+        idle = used()
         with_gpu, without = first_lines(first, device)
         print(f"first line after {with_gpu:.1f} ms with a GPU, {without:.1f} ms without", flush=True)
         for mib in REHEARSED_MIB:
-            def used() -> int:
-                return sum(int(ok(child.execute("print(used())"))) for child in (first, second))
-
-            after, figures = turn(first, second, device, mib, used, 0, 256, False)
+            after, figures = turn(first, second, device, mib, used, idle, 256)
             if after != 0:
                 raise SystemExit(f"{mib} MiB: {after} MiB are still on the device")
             print(f"rehearsed with {mib} MiB: {figures}", flush=True)
@@ -232,11 +234,12 @@ def rehearse() -> int:
     finally:
         first.end()
         second.end()
-    with tempfile.TemporaryDirectory() as machine:
-        subprocess.run([ROOT / "integration" / "drivers" / "make", machine], check=True)
-        device = [{"index": 0, "uuid": Path(machine, "gpus/0/uuid").read_text().strip()}]
-        print("rehearsed on stand-ins:", by_the_driver(f"{machine}/libcuda.so.1", device, list(REHEARSED_MIB), lambda: 0))
-    return 0
+
+
+def examples(uuid: str | None) -> str:
+    """The part of the page about notebooks. Those with the large libraries run where these are installed, and on a real GPU only."""
+    python = LIBRARIES if uuid and LIBRARIES.exists() else PYTHON
+    return subprocess.run([python, Path(__file__).with_name("examples.py"), *filter(None, [uuid])], check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
 def by_the_driver(library: str, device: list[dict[str, Any]], sizes: list[int], used: Callable[[], int]) -> str:
@@ -303,8 +306,7 @@ def first_lines(child: Any, device: list[dict[str, Any]]) -> tuple[float, float]
     return statistics.median(it[0] for it in times), statistics.median(it[1] for it in times)
 
 
-def turn(first: Any, second: Any, device: list[dict[str, Any]], mib: int, used: Callable[[], int], idle: int, room: int,
-         is_real: bool) -> tuple[int, str]:
+def turn(first: Any, second: Any, device: list[dict[str, Any]], mib: int, used: Callable[[], int], idle: int, room: int) -> tuple[int, str]:
     """One size: fill, run another cell, give way, let the other have the device, come back and find everything as it was. Returns what was
     left on the device between the two, and the figures."""
     def speed(seconds: float) -> str:
@@ -337,7 +339,7 @@ def turn(first: Any, second: Any, device: list[dict[str, Any]], mib: int, used: 
     came_back = again()
     ok(first.lend("del data, view", device))
     first.vacate([0])
-    to_device, to_host = map(float, ok(first.lend(f"print(*plain({mib} * 2**20, {is_real}))", device)).split())
+    to_device, to_host = map(float, ok(first.lend(f"print(*plain({mib} * 2**20))", device)).split())
     return after, (f"{int(during) - idle} | {after} | {speed(gave['took_us'] / 1e6)} | {following:.3f} | {gave_way:.3f} | {speed(gave_way)} "
                    f"| {came_back:.2f} | {speed(came_back)} | {to_device / 1e9:.1f}, {to_host / 1e9:.1f} | {wanted} |")
 

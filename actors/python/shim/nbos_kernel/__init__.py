@@ -37,6 +37,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``setting``          what each piece of it can be asked, and rows for most pieces; ``places``  those that share objects with variables
   - ``ambient``          plain data of the process: ``environment``, ``paths``, ``formats`` of files, ``sources`` of code made at run time,
     random ``generators``, switches of the ``process``; ``collector``  holds the garbage collector off
+  - ``visible``          ``CUDA_VISIBLE_DEVICES``: the numbers that the notebook writes there, and the libraries that read it
   - ``imports``          installed modules that the notebook loaded; ``module_table``  those that it blocked or took out
   - ``modules``          modules that are its own and travel by value
   - ``patches``          attributes of installed modules that it changed; ``tables``  what it put into theirs
@@ -52,6 +53,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``aside``            why a process cannot leave its GPUs as it is
   - ``offload``          what the session has on GPUs while a cell runs, and copies between cells: torch's tensors, by ``residents``
     and ``cuda``; ``sums``  tells whether memory has changed
+  - ``torch_state``      the random generators of the GPUs, queued seeds and the current device
 - ``graph/``     the session's objects and how they hang together
   - ``static``           which names a cell can touch; ``reach``  whether it can touch a GPU. Both before it runs.
   - ``walk``             which names share mutable objects, after it ran; ``groups``  the known groups: members, fingerprints, pins
@@ -60,11 +62,13 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``session``          what is known of the session; ``background``  its threads and tasks beside the cells
   - ``capture``          all of it after a cell; ``scrub``  the same while the kernel is idle
   - ``apply``            all of it on a standby; ``deferred``  what arrives later; ``replaced``  the objects that an apply replaces
+  - ``postponed``        what a standby does not load, because it would ask for a GPU
 - ``audit/``     ``auditor``  compares what a delta makes in ``scratch``, another process, by ``digest``
 - ``run/``       the process
   - ``app``              its start, without what a kernel under a replica does not need; ``late_env``  what a kernel started ahead is told
   - ``kernel``           ipykernel's request handling with capture and apply hooked in; ``turns``  apply takes its turn among the requests
   - ``shield``           which moments of a cell an interrupt may cut; ``shell``  tracebacks without lines of this package
+  - ``cuda_watch``       tells when CUDA has started, found no GPU or failed; ``gpu_magic``  help for ``%%gpu`` and ``%gpu``
   - ``debugger``         debugpy, loaded only when a client debugs; ``comm_routes``  which shell gets the messages of a widget
 """
 

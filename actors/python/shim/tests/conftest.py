@@ -4,6 +4,7 @@ import shutil
 from collections.abc import Iterator
 
 import pytest
+from bed import machine, notebook  # noqa: F401 - fixtures
 from replica import Child
 
 

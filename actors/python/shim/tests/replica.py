@@ -263,7 +263,7 @@ class Child:
                 assert header["groups"] or header["deleted"]
                 self.found.append((header, body))
             elif header["t"] == "released":
-                self.released.append(header)
+                self.released.append({**header, "at": time.time_ns() // 1000})
             elif header["t"] == "vacated":
                 self.vacated.append(header["indices"])
                 if wanted == "vacated":

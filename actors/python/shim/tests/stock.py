@@ -12,11 +12,11 @@ from replica import DEADLINE, Result, environment, outcome
 
 
 class StockKernel:
-    def __init__(self, cwd: str, deadline: float = DEADLINE) -> None:
+    def __init__(self, cwd: str, deadline: float = DEADLINE, more_env: dict[str, str] | None = None) -> None:
         self.deadline = deadline
         self._manager = KernelManager(kernel_name="python3")
         # Not the tests' package: nothing of the shim is to be near.
-        values = {**environment(), "IPYTHONDIR": os.path.join(cwd, ".ipython")}
+        values = {**environment(), "IPYTHONDIR": os.path.join(cwd, ".ipython"), **(more_env or {})}
         values.pop("PYTHONPATH")
         self._manager.start_kernel(cwd=cwd, env=values, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self._client: BlockingKernelClient = self._manager.client()

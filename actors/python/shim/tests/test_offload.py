@@ -181,7 +181,7 @@ def test_a_cell_that_finds_no_room_on_its_gpu_does_not_run(fake_pair: tuple[Chil
 @needs_torch
 def test_what_a_history_holds_is_reported_with_the_device_it_is_on(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
     child = fake_pair[0]
-    ok(child.lend("import torch\nfrom nbos_kernel.gpu import cuda\nw = torch.ones(1000, requires_grad=True)\ndef f():\n    h = w.exp(); cuda.fake.put(h)\n"
+    ok(child.lend("import torch\nfrom nbos_kernel.gpu import cuda\nw = torch.ones(1000, requires_grad=True)\ndef f():\n    h = w * 1; h[:].exp_(); cuda.fake.put(h)\n"
                   "    return h.sum()\nloss = f()", gpus["h1"][1:]))
     (left,) = released(child, left=1)["left"]
     assert left["index"] == 1 and left["bytes"] == 4000 and "backward" in left["why"]
@@ -453,7 +453,7 @@ def test_a_cell_that_looks_for_a_gpu_is_told_how_to_get_one(hiding: Child, code:
     told = hiding.execute(code)
     assert told.stderr == "[NB0913] this cell has no GPU, and its code has looked for one: begin the cell with %%gpu 1\n"
     assert hiding.execute(code).stderr == "", "once"
-    assert hiding.cuda == ([[]] if "raise" in code else []), "CUDA has looked, and will not look again"
+    assert hiding.cuda == [[]], "CUDA or a library has looked, and will not look again"
 
 
 def test_nobody_is_told_where_the_notebook_itself_hides_gpus(child: Child) -> None:

@@ -171,7 +171,8 @@ def test_what_shares_memory_goes_on_sharing_it(pool: Pool) -> None:
 
 def test_a_history_that_holds_memory_is_reported_and_goes_on_working(pool: Pool) -> None:
     weight = torch.ones(1000, requires_grad=True)
-    hidden = (weight * 2).exp()  # backward needs the result
+    hidden = weight * 2
+    hidden[:].exp_()  # backward needs the result, and torch does not show the values of a step that changes a view
     loss = hidden.sum()
     pool.put(weight, hidden, loss)
     saved = hidden.detach()

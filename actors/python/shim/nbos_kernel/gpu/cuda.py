@@ -6,8 +6,10 @@ import sys
 from typing import Any
 
 from nbos_kernel.gpu import sums
-from nbos_kernel.gpu.devices import gpus
-from nbos_kernel.gpu.driver import DRIVER
+from nbos_kernel.gpu.devices import Device, gpus
+from nbos_kernel.gpu.driver import DRIVER, is_lasting
+from nbos_kernel.gpu.offload import Failed
+from nbos_kernel.gpu.torch_state import TorchState
 from nbos_kernel.settings.setting import Setting
 
 # A page-locked copy crosses the bus several times as fast (12.6 against 1.4 GB/s on an A100, pytorch issue 138018), but
@@ -25,9 +27,7 @@ class Cuda:
     def __init__(self) -> None:
         # Page-locked storages that were made here, by size.
         self._pinned: list[tuple[Any, int]] = []
-        # The random generators of the devices at the end of the last cell that had some.
-        self.random: tuple[bytes, ...] = ()
-        self.random_moved = False
+        self.state = TorchState()
 
     def started(self) -> bool:
         torch = sys.modules.get("torch")
@@ -35,21 +35,29 @@ class Cuda:
 
     def begin(self, devices: int) -> None:
         DRIVER.check(gpus())
-        torch: Any = sys.modules.get("torch")
-        if torch is None:
-            return
-        if self.random_moved and torch.version.cuda is not None:
-            self.random_moved = False
-            for position, state in enumerate(self.random[:devices]):
-                # Done at once, or by torch when it starts CUDA.
-                torch.cuda.set_rng_state(torch.frombuffer(bytearray(state), dtype=torch.uint8), position)
+        try:
+            self.state.begin(devices)
+        except RuntimeError as error:
+            raise Failed(f"NB0910: the session's state does not go back to its GPUs: {error}") from None
 
     def settle(self) -> None:
-        torch = sys.modules["torch"]
-        count = torch.cuda.device_count()
-        for position in range(count):
-            torch.cuda.synchronize(position)
-        self.random = tuple(torch.cuda.get_rng_state(position).numpy().tobytes() for position in range(count))
+        self._synchronize()
+        self.state.end()
+
+    def _synchronize(self) -> None:
+        cuda = sys.modules["torch"].cuda
+        for position in range(cuda.device_count()):
+            cuda.synchronize(position)
+
+    def fault(self) -> str | None:
+        """The error that every call gets since a kernel has failed."""
+        try:
+            if self.started():
+                self._synchronize()
+        except RuntimeError as error:
+            if is_lasting(error):
+                return str(error).partition("\n")[0]
+        return None
 
     def position(self, storage: Any) -> int | None:
         return storage.device.index if storage.device.type == "cuda" else None
@@ -160,14 +168,20 @@ class CudaRandom(Setting):
     rank = 4
 
     def __init__(self, cuda: Cuda) -> None:
-        self._cuda = cuda
+        self._state = cuda.state
 
     def read(self) -> Any:
-        return self._cuda.random or None
+        return self._state.random or None
 
     def write(self, value: Any) -> None:
-        self._cuda.random, self._cuda.random_moved = tuple(value), True
+        self._state.set_random(value)
 
 
 # One for the process, as CUDA is.
 CUDA = Cuda()
+
+
+def shown() -> list[Device]:
+    """The GPUs of the running cell that CUDA shows, in its order. The notebook may have chosen among them."""
+    lent = gpus()
+    return [lent[position] for position in CUDA.state.positions(len(lent))]

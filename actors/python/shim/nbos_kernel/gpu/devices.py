@@ -12,10 +12,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
+from nbos_kernel.settings.visible import NAME, VISIBLE
 from nbos_kernel.stored import stored
 
-# CUDA reads the first when it starts; the second says the same on hosts whose devices are simulated.
-_VARIABLES = ("CUDA_VISIBLE_DEVICES", "NBOS_GPUS")
+# It says the same as CUDA's variable, also on hosts whose devices are simulated.
+_OWN = "NBOS_GPUS"
 
 _lent: tuple[Device, ...] = ()
 
@@ -46,13 +47,18 @@ def lent(metadata: Any) -> Iterator[tuple[Device, ...]]:
         yield ()
         return
     text = ",".join(device.uuid for device in devices)
-    before = {name: os.environ.get(name) for name in _VARIABLES}
+    names = (_OWN,) if VISIBLE.is_on else (NAME, _OWN)
+    before = {name: os.environ.get(name) for name in names}
     _lent = devices
-    os.environ.update(dict.fromkeys(_VARIABLES, text))
+    os.environ.update(dict.fromkeys(names, text))
+    if VISIBLE.is_on:
+        VISIBLE.lend([device.uuid for device in devices])
     try:
         yield devices
     finally:
         _lent = ()
+        if VISIBLE.is_on:
+            VISIBLE.lend(())
         for name, value in before.items():
             if os.environ.get(name) != text:
                 continue  # the notebook has set it

@@ -1,13 +1,15 @@
 """With which GPUs CUDA was started in this process. It reads CUDA_VISIBLE_DEVICES in the first call of whatever library, and never again.
 
 That the driver's library is loaded says nothing: cuBLAS loads it, and so does every ``import torch``. But the library itself can be
-asked whether it was started, which does not start it. A start that found no GPU leaves no trace there; it is known by its error.
+asked whether it was started, which does not start it. A start that found no GPU leaves no trace there; it is known by its error,
+or by the library that has asked.
 """
 
 from __future__ import annotations
 
 import ctypes
 import os
+import sys
 from collections.abc import Sequence
 
 from nbos_kernel.gpu.devices import Device
@@ -17,6 +19,21 @@ from nbos_kernel.gpu.offload import Failed
 _NOT_STARTED = 3
 # What torch, CUDA's runtime and those who call the driver say where no GPU is shown.
 _NONE_FOUND = ("No CUDA GPUs are available", "no CUDA-capable device", "CUDA_ERROR_NO_DEVICE", "cudaErrorNoDevice")
+# The errors after which, as cuda.h says, the process must end before it can use a GPU again.
+_LASTING = {
+    700: "an illegal memory access",
+    702: "a kernel that took too long",
+    710: "a device-side assert",
+    714: "an error in the stack of a kernel",
+    715: "an illegal instruction",
+    716: "a misaligned address",
+    717: "an invalid address space",
+    718: "an invalid program counter",
+    719: "a kernel that failed",
+}
+_LASTING_TEXTS = ("device-side assert", "illegal", "misaligned address", "launch failure", "launch timed out")
+# These packages ask CUDA itself for GPUs, when they are imported or when their first object is made, and keep the answer.
+NATIVE = frozenset("bitsandbytes jax jaxlib tensorflow cupy cudf cuml rmm pycuda paddle mxnet warp taichi vllm deepspeed".split())
 
 
 class Driver:
@@ -25,13 +42,14 @@ class Driver:
         self.shown: tuple[str, ...] | None = None
         self._library: ctypes.CDLL | None = None
 
-    def look(self, lent: Sequence[Device], error: str = "") -> bool:
-        """Called when a cell with these GPUs has ended, with its error. True once: when CUDA was started since the last look."""
+    def look(self, lent: Sequence[Device], error: str, *, found_none: bool) -> bool:
+        """Called when a cell with these GPUs has ended, with its error, and whether a library may have learned that there is no GPU.
+        True once: when CUDA was started since the last look."""
         if self.shown is not None:
             return False
         if self._runs():
             self.shown = tuple(device.uuid for device in lent)
-        elif finds_none(error) and not any(device.simulated for device in lent):
+        elif found_none or (finds_none(error) and not any(device.simulated for device in lent)):
             self.shown = ()
         return self.shown is not None
 
@@ -43,6 +61,12 @@ class Driver:
                 f"NB0911: CUDA started in this process with {', '.join(self.shown) or 'no GPU'} and cannot change to {', '.join(wanted)}"
             )
 
+    def fault(self) -> str | None:
+        """The lasting error of this thread's context, whichever library has made that."""
+        synchronize = getattr(self._library, "cuCtxSynchronize", None) if self.shown else None
+        code = 0 if synchronize is None else synchronize()
+        return f"CUDA error {code}: {_LASTING[code]}" if code in _LASTING else None
+
     def _runs(self) -> bool:
         if self._library is None:
             try:
@@ -50,6 +74,23 @@ class Driver:
             except OSError:
                 return False  # nothing has loaded it
         return bool(self._library.cuDeviceGetCount(ctypes.byref(ctypes.c_int())) != _NOT_STARTED)
+
+
+def is_lasting(error: BaseException) -> bool:
+    """Whether an error of torch is one of those after which the process must end. Before torch 2.8 only its text tells."""
+    code = getattr(error, "error_code", None)
+    return code in _LASTING if code is not None else any(text in str(error) for text in _LASTING_TEXTS)
+
+
+def has_jax_started() -> bool:
+    """Jax looks for its devices once."""
+    return bool(getattr(sys.modules.get("jax._src.xla_bridge"), "_backends", None))
+
+
+def recorded_steps() -> int:
+    """How many steps torch has recorded for ``backward()``. The first ``backward()`` has torch count the GPUs for good, without a trace."""
+    count = getattr(sys.modules.get("torch.autograd"), "_get_sequence_nr", None)
+    return 0 if count is None else int(count())
 
 
 def finds_none(error: str) -> bool:

@@ -2,8 +2,8 @@
 
 The tensor objects stay: parameters, their gradients, what optimizers hold, views, whatever a closure or a list has. Each is
 put over the memory's new place with the layout it had, so that what shared memory goes on sharing it. Tensors are found
-through the garbage collector, which knows all that Python code can reach; what only a computation's history holds
-(values saved for ``backward``) is not among them and stays on the device, which is reported.
+through the garbage collector, which knows all that Python code can reach, and through their histories, which hold
+values for ``backward``. A value that torch does not show there stays on the device, which is reported.
 
 Both memories of a tensor are kept, as a `Twin`: the one on the device between cells, until another session needs the GPU, and the
 one in host memory while a cell with GPUs runs. Content crosses the bus only where it may have changed on the other side. On the device
@@ -31,9 +31,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from nbos_kernel.gpu.devices import gpus
+from nbos_kernel.gpu.cuda import shown
 from nbos_kernel.gpu.offload import Backend, Failed, Left
-from nbos_kernel.kinds.tensor_device import HOMES
+from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
+from nbos_kernel.kinds.torch_history import saved_values
 
 _HISTORY = "the history of a computation (a loss that was kept, for one) holds values for backward()"
 _HIDDEN = "something that is not a tensor of Python code holds it"
@@ -318,7 +319,7 @@ class Residents(Backend):
             failed.append(f"{type(error).__name__}: {error}")
             return None
         HOMES.note(host, position, twin.host)
-        lent = gpus()
+        lent = shown()
         twin.index = lent[position].index if position < len(lent) else position
         twin.spare, twin.sums, twin.suspect = device, sums, False
         twin.tensors, twin.versions = list(map(weakref.ref, sharing)), list(map(_version, sharing))
@@ -467,7 +468,7 @@ def _by_storage(alive: list[Any], wanted: Callable[[Any], bool]) -> Iterator[lis
     for tensor in _with_parts(alive):
         try:
             storage = tensor.untyped_storage()
-            if wanted(storage):
+            if wanted(storage) and not is_wrapper(tensor):
                 found.setdefault(storage._cdata, []).append(tensor)
         except (RuntimeError, NotImplementedError):
             continue  # sparse tensors and fake ones have no storage
@@ -479,8 +480,9 @@ def _by_storage(alive: list[Any], wanted: Callable[[Any], bool]) -> Iterator[lis
 
 def _with_parts(alive: list[Any]) -> Iterator[Any]:
     """Each of these tensors, and those that only they know, once."""
-    work, seen = list(alive), set()
-    with sys.modules["torch"]._C.DisableTorchFunctionSubclass():
+    torch = sys.modules["torch"]
+    work, seen, steps = list(alive), set(), set[Any]()
+    with torch._C.DisableTorchFunctionSubclass():
         while work:
             tensor = work.pop()
             if id(tensor) in seen:
@@ -490,6 +492,8 @@ def _with_parts(alive: list[Any]) -> Iterator[Any]:
             try:
                 # They may have no other object in Python.
                 work += [it for it in (tensor._base, tensor.grad if tensor.is_leaf or tensor.retains_grad else None) if it is not None]
+                if tensor.grad_fn is not None:
+                    work += [it for it in saved_values(tensor.grad_fn, steps) if isinstance(it, torch.Tensor)]
             except RuntimeError:
                 continue  # see _is_spoiled in kinds/torch.py
 

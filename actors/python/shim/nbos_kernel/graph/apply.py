@@ -20,6 +20,7 @@ from nbos_kernel.graph.groups import (
     in_order,
     is_class,
 )
+from nbos_kernel.graph.postponed import WAITING, Received, Waiting, must_wait, suspects
 from nbos_kernel.graph.replaced import known_finalizers, let_go, quietly
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker
@@ -32,8 +33,10 @@ from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, absent, is_absent
 from nbos_kernel.packages import environment
 from nbos_kernel.packages.parcel import KEY_PREFIX as PACKAGE
 from nbos_kernel.settings import collector, history, imports
+from nbos_kernel.settings.generators import KEYS as GENERATORS
 from nbos_kernel.settings.places import COLLECTOR, is_place
 from nbos_kernel.settings.torch_options import neutral
+from nbos_kernel.settings.visible import VISIBLE, Postponed
 from nbos_kernel.wire.streams import Body
 
 # Applied in this order around the variables: random generators last, for loading may draw from them.
@@ -42,9 +45,6 @@ _LAST_AMBIENT_RANK = 4
 
 # A group that could not be loaded is kept for another try up to this size (bytes). Restarting the process brings larger ones.
 _KEPT = 64 << 20
-
-# A group's description in the frame, and what it is made of.
-Received = tuple[dict[str, Any], Body]
 
 
 class Failure(dict[str, Any]):
@@ -57,11 +57,59 @@ class Failure(dict[str, Any]):
 class Apply:
     def __init__(self, session: Session) -> None:
         self._session = session
+        self.waiting = Waiting()
+        # Of the frame at hand: libraries may ask for GPUs while it is loaded.
+        self._may_ask = True
+        # The packages that the session has imported, here or elsewhere.
+        self._packages: set[str] = set()
+        self._last: dict[str, Any] = {}
 
-    def run(self, header: dict[str, Any], bodies: list[Body]) -> list[Failure]:
-        """Install one frame. Returns what failed; its variables are placeholders then."""
-        with collector.held():
-            return self._run(header, bodies)
+    def run(self, header: dict[str, Any], bodies: list[Body], *, may_ask: bool = True) -> list[Failure]:
+        """Install one frame. Returns what failed; its variables are placeholders then. Unless libraries `may_ask` for a GPU, the groups
+        that would make them ask wait for `take_up`."""
+        self._may_ask, self._last = may_ask, header
+        for item in header["deleted"]:
+            self.waiting.drop(item, [item])
+        for group in (*header["groups"], *header["deferred"], *header["failed"]):
+            self.waiting.drop(group["key"], group["names"])
+        self._packages |= self._session.imports.packages()
+        self._packages |= {
+            it["key"].removeprefix(imports.KEY_PREFIX) for it in header["groups"] if it["key"].startswith(imports.KEY_PREFIX)
+        }
+        try:
+            with collector.held(), contextlib.nullcontext() if may_ask else VISIBLE.refusing():
+                return self._run(header, bodies)
+        finally:
+            self._may_ask = True
+
+    def take_up(self) -> None:
+        """Install all that waits. A cell that may use a GPU is about to run."""
+        parts = self.waiting.take()
+        header = {**self._last, "need": 0, "groups": [group for group, _ in parts], "deleted": [], "deferred": [], "failed": []}
+        keys = {group["key"] for group, _ in parts}
+        generators = [(it, it.read()) for it in self._session.ambient if it.key in GENERATORS and it.key not in keys]
+        self.run(header, [body for _, body in parts])
+        for generator, state in generators:
+            if state is not None:
+                generator.write(state)  # loading may have drawn from it
+
+    def _waits(self, group: dict[str, Any], body: Body) -> bool:
+        """Whether a group is put off, as it is here if it has to be."""
+        if self._may_ask or not must_wait(group, body, suspects(self._packages)):
+            return False
+        self._put_off(group, body)
+        return True
+
+    def _put_off(self, group: dict[str, Any], body: Body) -> None:
+        self.waiting.add(group, body)
+        for name in group["names"]:
+            self._leave(name, absent(name, "object", WAITING))
+
+    def _or_later(self, step: Callable[[dict[str, Any], Body], Any], group: dict[str, Any], body: Body) -> None:
+        try:
+            step(group, body)
+        except Postponed:
+            self._put_off(group, body)
 
     def _run(self, header: dict[str, Any], bodies: list[Body]) -> list[Failure]:
         session = self._session
@@ -137,13 +185,15 @@ class Apply:
     def _ambient(self, parts: dict[str, Any], early: bool) -> list[Failure]:
         session, failures = self._session, []
         for provider in session.ambient:
-            if provider.key in parts and (provider.rank < _LAST_AMBIENT_RANK) == early:
+            if provider.key in parts and (provider.rank < _LAST_AMBIENT_RANK) == early and not self._waits(*parts[provider.key]):
                 group, payload = parts[provider.key]
                 try:
                     value = session.codec.load_value(payload)
                     if value is not None:
                         provider.write(value)
                     session.ambient_seen[provider.key] = provider.read()
+                except Postponed:
+                    self._put_off(group, payload)
                 except Exception as error:  # noqa: BLE001 - a directory that this host lacks, a library of another version
                     failures.append(Failure(group, error))
             if early and provider.key == "@path":  # before the libraries' own settings, after where they are found
@@ -153,7 +203,12 @@ class Apply:
     def _modules(self, parts: dict[str, Any]) -> list[Failure]:
         session = self._session
         keys = [key for key in parts if key.startswith(imports.KEY_PREFIX)]
-        return _each(parts, keys, lambda key, payload: session.imports.learn(key, session.codec.load_value(payload)))
+
+        def learn(group: dict[str, Any], payload: Body) -> None:
+            if not self._waits(group, payload):
+                session.imports.learn(group["key"], session.codec.load_value(payload))
+
+        return _each(parts, keys, lambda key, _: self._or_later(learn, *parts[key]))
 
     def _groups(self, waiting: list[Received]) -> list[Failure]:
         """Load what can be loaded until nothing more can: a class may come after what derives from
@@ -161,13 +216,17 @@ class Apply:
         codec, received = self._session.codec, {group["key"]: (group, body) for group, body in waiting}
         if not (self._session.unread or self._session.unloaded):  # else this very change may have brought their packages
             self._session.unread_since = environment.changed()
-        waiting.sort(key=lambda it: it[0]["rank"])  # classes before what they are needed for
-        failures = _until_stuck(waiting, lambda group, payload: codec.skeletons(payload))
+        waiting = sorted((it for it in waiting if not self._waits(*it)), key=lambda it: it[0]["rank"])  # classes before their users
+        failures = _until_stuck(waiting, functools.partial(self._or_later, lambda _, payload: codec.skeletons(payload)))
         failed = {failure["key"] for failure in failures}
-        stuck = _until_stuck([it for it in waiting if it[0]["key"] not in failed], self._load)
+        stuck = _until_stuck([it for it in waiting if it[0]["key"] not in failed], functools.partial(self._or_later, self._load))
+        if self.waiting and not self._may_ask:
+            for failure in (*failures, *stuck):
+                self._put_off(*received[failure["key"]])  # it may need one of those that wait
+            return []
         # One object that cannot be made here must not take the others of its group with it.
         stuck_keys = {failure["key"] for failure in stuck}
-        failures += _until_stuck([it for it in waiting if it[0]["key"] in stuck_keys], self._salvage)
+        failures += _until_stuck([it for it in waiting if it[0]["key"] in stuck_keys], functools.partial(self._or_later, self._salvage))
         for failure in failures:
             for name in failure["names"]:
                 self._place(name, absent(name, "object", failure["why"]))

@@ -13,7 +13,8 @@ from nbos_kernel.settings.modules import is_made_here
 
 # Packages whose threads and tasks are the kernel's own.
 _KERNEL_PARTS = ("ipykernel", "IPython", "tornado", "zmq", "nbos_kernel", "jupyter_client", "debugpy", "_pydev")
-
+# The threads of these modules only wait for processes that compile, and stay for as long as this one lives.
+_COMPILERS = "torch._inductor.compile_worker."
 
 _OF_EVERY_THREAD = frozenset(vars(threading.Thread()))
 
@@ -48,6 +49,8 @@ class Background:
 
 def _is_the_notebooks(thread: threading.Thread) -> bool:
     if not thread.is_alive() or type(thread).__module__.startswith(_KERNEL_PARTS) or thread.name.startswith("nbos"):
+        return False
+    if str(getattr(getattr(thread, "_target", None), "__module__", "")).startswith(_COMPILERS):
         return False
     return not _has_nothing_of_the_notebook(thread)
 

@@ -11,8 +11,9 @@ A cell touches none when all that it can run is known to stay on the processor:
 - Of some objects a cell may ask for certain attributes only. A torch tensor in host memory may be read; ``to``, for one, may
   move it. Their kinds say so.
 
-What hangs from IPython and from patched modules (``places``) runs unasked and counts as reached. Objects are looked
-through as they are now, for `_BUDGET` at most: more than that may lead anywhere.
+What hangs from IPython and from patched modules (``places``) runs unasked and counts as reached. Installed libraries
+are trusted in the places that only find modules or write messages (`_SERVICES`). Objects are looked through as they are now,
+ for `_BUDGET` at most: more than that may lead anywhere.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from nbos_kernel.objects.classify import ATOMS, is_loose, is_notebook_class
 from nbos_kernel.objects.kind import known
 from nbos_kernel.settings.comms import MEMBER as COMMS
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
-from nbos_kernel.settings.modules import TRACKED, below_installation
+from nbos_kernel.settings.modules import TRACKED, below_installation, is_made_here
 from nbos_kernel.settings.places import CALLBACKS, PLACE_PREFIX
 
 # Seconds of computing that an answer may take: it is waited for before each cell of a kernel with GPUs. An open figure takes 0.02.
@@ -62,7 +63,7 @@ _PACKAGES = frozenset(
     "matplotlib_inline".split()
 )
 # Of IPython, only what shows things.
-_SHOWING = ("IPython.display", "IPython.core.display", "IPython.lib.display")
+_SHOWING = ("IPython.display", "IPython.core.display", "IPython.lib.display", "IPython.core.pylabtools")
 # They make pandas or scikit-learn compute on a GPU, or install another one in their place.
 _TAKEOVERS = frozenset("cudf cuml cupy sklearnex daal4py fireducks modin".split())
 # Attributes of those packages that run code from a file or a text, by package.
@@ -104,12 +105,17 @@ _DATA = frozenset(
 )
 # Magics that run nothing but themselves.
 _HARMLESS = frozenset(
-    "matplotlib who who_ls whos pwd cd history hist lsmagic precision pprint page colors xmode markdown html HTML latex javascript js "
+    "matplotlib who who_ls pwd cd history hist lsmagic precision pprint colors xmode markdown html HTML latex javascript js "
     "svg SVG writefile".split()
 )
 _WARNINGS, _FIGURES = PLACE_PREFIX + "registry:warnings", PLACE_PREFIX + "pyplot"
 # The error of the last cell that failed runs nothing; code that asks for it has one of the names in `_FAR`, or a magic.
 _LAST_ERROR = CALLBACKS + "last_error"
+# Importing a large library puts its code into these places, where it only finds modules, writes messages or runs at the end.
+_SERVICES = frozenset(
+    PLACE_PREFIX + name
+    for name in "logging registry:sys.meta_path registry:sys.path_hooks registry:atexit registry:abc registry:copyreg".split()
+)
 _PLAIN_CONTAINERS = frozenset({list, tuple, set, frozenset, collections.deque})
 # Long lists of these are looked through as one, so many levels deep.
 _ROWS, _MANY, _FLAT = frozenset({list, tuple, dict}), 100, 2
@@ -205,7 +211,12 @@ class Search:
             # Warnings are told apart by class, without a call. An open figure is drawn by cells that have changed it. What is
             # in a module of the notebook runs only where it is reached, and what is behind a comm when the page sends something.
             runs = member not in (_WARNINGS, _LAST_ERROR) and not member.startswith((MODULE_PREFIX, COMMS))
-            if runs and (member != _FIGURES or "matplotlib" in self._roots):
+            if member.startswith(PLACE_PREFIX + "state:"):
+                # A value that the notebook has set in a library runs only in a cell that reaches that library.
+                runs = member.split(":")[2] in self._roots
+            if member in _SERVICES:
+                self._work += [(it, member.partition(":")[2]) for it in self._of_notebook(value)]
+            elif runs and (member != _FIGURES or "matplotlib" in self._roots):
                 self._work.append((value, member.partition(":")[2]))
         self._whole()
         for root in self._roots & _RISKS.keys():
@@ -215,6 +226,23 @@ class Search:
             for name in sorted(self._attributes - allowed):
                 if hasattr(cls, name):
                     raise Doubt(why.replace("{}", name))
+
+    def _of_notebook(self, value: Any) -> Iterator[Any]:
+        """The notebook's own code and the tensors that hang from a value, through any objects and functions of libraries."""
+        work, seen = [value], {id(value)}
+        while work:
+            if len(seen) % _STRIDE == 0 and time.thread_time() > self._end and not self._was_held_up():
+                raise Doubt("the hooks of libraries lead to more than can be looked through")
+            obj = work.pop()
+            cls = type(obj)
+            code: Any = obj if cls is types.FunctionType or isinstance(obj, type) else cls
+            if is_made_here(code) or (cls is types.FunctionType and is_loose(obj.__globals__)) or _is_tensor(cls):
+                yield obj
+            elif cls not in ATOMS and not isinstance(obj, type | types.ModuleType):
+                below = (obj.__defaults__, obj.__closure__) if cls is types.FunctionType else gc.get_referents(obj)
+                new = {id(it): it for it in below if type(it) not in ATOMS and id(it) not in seen}
+                seen.update(new)
+                work += new.values()
 
     def _whole(self) -> None:
         """Walk until nothing more is reached: attributes that come up late may be those of modules that came up early."""
@@ -411,6 +439,10 @@ class Search:
         """It runs nothing on a GPU as long as no code asks for other attributes of its class than these. `why` goes on from
         the object's name, with ``{}`` for the attribute."""
         self._allowed.setdefault(cls, (attributes, f"'{self._path}' {why}"))
+
+
+def _is_tensor(cls: type) -> bool:
+    return issubclass(cls, getattr(sys.modules.get("torch"), "Tensor", ()))
 
 
 def _is_installed(package: str) -> bool:

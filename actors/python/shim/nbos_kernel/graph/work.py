@@ -41,7 +41,7 @@ _LONGEST = 80
 # Functions of the standard library in which a thread waits for others.
 _WAITS = frozenset({"wait", "get", "join", "acquire", "_wait_for_tstate_lock", "select", "poll", "accept", "_worker"})
 # Parts of the command of a process that a pool keeps for its tasks, or that cleans up after one.
-_POOLS = ("multiprocessing", "loky", "joblib")
+_POOLS = ("multiprocessing", "loky", "joblib", "torch/_inductor/compile_worker")
 
 Item = dict[str, str]
 

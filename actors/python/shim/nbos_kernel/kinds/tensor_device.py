@@ -6,8 +6,12 @@ device had among those of its cell; the next cell with GPUs finds it on the devi
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Iterator
 from typing import Any
+
+# A pickle with this name in it can only be loaded in a cell with GPUs.
+MARK = "made_on_a_gpu"
 
 
 class Homes:
@@ -42,6 +46,17 @@ class Homes:
     def __iter__(self) -> Iterator[int]:
         """The positions of all memory that still exists."""
         return iter([position for reference, position in self._known.values() if not reference.expired()])
+
+
+def is_wrapper(tensor: Any) -> bool:
+    """Whether a tensor only stands for others that it holds, as a ``DTensor`` does. Its storage has a size and a device, and no memory."""
+    torch = sys.modules["torch"]
+    if type(tensor).__torch_dispatch__ is torch.Tensor.__torch_dispatch__:
+        return False
+    try:
+        return not tensor.untyped_storage().data_ptr()
+    except RuntimeError:
+        return True
 
 
 # One for the process: what a pickle brings is noted in it.

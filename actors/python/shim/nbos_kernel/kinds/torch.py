@@ -16,6 +16,7 @@ from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds import torch_memory as tensors
 from nbos_kernel.kinds.tensor_device import HOMES
+from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Memory, Named, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, full_name
@@ -56,7 +57,8 @@ class Tensor(Kind):
 
     def reduce(self, pickler: StatePickler, tensor: Any) -> Any:
         if not _is_ours(tensor):
-            return pickler.ordinary(tensor)
+            reduced = pickler.ordinary(tensor)
+            return _on_a_gpu(reduced, tensor.device) if tensor.device.type == "cuda" else reduced
         meta = tensor.device.type == "meta"
         storage = None if meta else _storage(pickler, tensor.untyped_storage())
         layout = (
@@ -189,6 +191,12 @@ class Node(Named):
 
 class Generator(Kind):
     types = ("torch.Generator", "torch._C.Generator")
+
+    def reduce(self, pickler: StatePickler, generator: Any) -> Any:
+        if generator.device.type != "cuda":
+            return pickler.singleton(generator) or pickler.ordinary(generator)
+        is_default = any(generator is it for it in torch.cuda.default_generators)
+        return _on_a_gpu((tensors.default_generator, (generator.device.index,)) if is_default else pickler.ordinary(generator), None)
 
     def digest(self, generator: Any) -> Found:
         return "generator", [("<state>", generator.get_state())]
@@ -324,7 +332,18 @@ def _is_ours(tensor: Any) -> bool:
         return False
     if type(tensor) in (torch.Tensor, torch.nn.Parameter, getattr(torch.nn, "Buffer", None)):
         return True
-    return is_notebook_class(type(tensor)) and "__torch_dispatch__" not in vars(type(tensor))
+    cls = type(tensor)
+    if cls.__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
+        return False
+    # Torch's protocol makes a plain parameter of a library's class of parameters, such as those for quantized weights.
+    return is_notebook_class(cls) or cls.__reduce_ex__ is torch.nn.Parameter.__reduce_ex__
+
+
+def _on_a_gpu(reduced: Any, device: Any) -> Any:
+    """A reduce value that starts CUDA where it is loaded, marked so that it waits for a cell with GPUs."""
+    if not isinstance(reduced, tuple) or reduced[0] is rebuild.pinned:
+        return reduced
+    return tensors.made_on_a_gpu, (*reduced[:2], device), *reduced[2:]
 
 
 def _is_spoiled(tensor: Any) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import islice
 from typing import Any
 
@@ -38,6 +39,22 @@ def steps(last: Any) -> Iterator[Any]:
 def leaves(last: Any) -> list[Any]:
     """The tensors that gradients flow into."""
     return [leaf for step in steps(last) if (leaf := getattr(step, "variable", None)) is not None]
+
+
+def saved_values(last: Any, seen: set[Any]) -> Iterator[Any]:
+    """The values that a history holds for ``backward()``, as it holds them: no hook is run. An older torch does not show them.
+    Steps in `seen` are passed over, and added to it."""
+    work = [] if last in seen else [last]
+    seen.add(last)
+    while work:
+        step = work.pop()
+        for name in _saved_by(step.__class__):
+            with suppress(RuntimeError):  # it was freed
+                saved = getattr(step, "_raw_saved_" + name)
+                yield from (getattr(it, "data", None) for it in (saved if isinstance(saved, tuple) else (saved,)))
+        new = {earlier for earlier, _ in step.next_functions if earlier is not None} - seen
+        seen |= new
+        work += new
 
 
 def is_used_up(last: Any) -> bool:

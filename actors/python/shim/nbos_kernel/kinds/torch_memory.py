@@ -45,6 +45,23 @@ def of_device(content: Any, size: int, position: int) -> Any:
     return storage
 
 
+@stored("tensors.made_on_a_gpu")
+def made_on_a_gpu(make: Any, arguments: tuple[Any, ...], device: Any) -> Any:
+    """An object that cannot be in host memory. Its name is `tensor_device.MARK`. A sparse tensor is put together there, and then moved."""
+    made = make(*arguments)
+    if device is not None and made.device != device:
+        made.data = made.data.to(device)
+    return made
+
+
+@stored("tensors.default_generator")
+def default_generator(position: int) -> Any:
+    import torch
+
+    torch.cuda.init()
+    return torch.cuda.default_generators[position]
+
+
 @stored("tensors.borrow")
 def borrow(array: Any, offset: int, size: int) -> Any:
     """A storage in the memory of an array."""

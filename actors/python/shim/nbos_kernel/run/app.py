@@ -24,8 +24,9 @@ from traitlets.config import Config
 
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
-from nbos_kernel.run import comm_routes, debugger, lean
+from nbos_kernel.run import comm_routes, debugger, gpu_magic, lean
 from nbos_kernel.run.kernel import Kernel
+from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
 from nbos_kernel.wire.side import Side
 
@@ -73,6 +74,7 @@ class KernelApp(IPKernelApp):
         outputs.schedule(lambda: outputs.schedule(lambda: None))
         lean.after_start(self)
         comm_routes.install(self.kernel)
+        gpu_magic.register(self.shell)
         self.kernel.serve_side(self.side)
         if self.audited:
             self.kernel.audit()
@@ -118,6 +120,7 @@ def main(argv: list[str] | None = None) -> None:
     # torch.cuda.is_available() in a cell without GPUs would else start CUDA, which reads CUDA_VISIBLE_DEVICES once only.
     os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")
     load()
+    VISIBLE.watch()
     environment.enter()
     BOOK.arrive()
     debugger.install()

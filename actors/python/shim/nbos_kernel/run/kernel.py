@@ -12,11 +12,10 @@ import asyncio
 import collections
 import gc
 import os
-import sys
 import threading
 import time
 import traceback
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from signal import SIGINT, signal
 from typing import Any
@@ -27,8 +26,8 @@ from traitlets import Type
 from nbos_kernel import simulated
 from nbos_kernel.audit.auditor import Audit
 from nbos_kernel.gpu import aside, devices
-from nbos_kernel.gpu.cuda import CUDA
-from nbos_kernel.gpu.driver import DRIVER, finds_none
+from nbos_kernel.gpu.cuda import CUDA, shown
+from nbos_kernel.gpu.driver import DRIVER
 from nbos_kernel.gpu.offload import Failed, Offload
 from nbos_kernel.gpu.residents import Residents
 from nbos_kernel.graph import static
@@ -39,11 +38,13 @@ from nbos_kernel.graph.scrub import Scrub
 from nbos_kernel.graph.session import Session
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
+from nbos_kernel.run.cuda_watch import CudaWatch
 from nbos_kernel.run.debugger import Debugger
 from nbos_kernel.run.late_env import move
 from nbos_kernel.run.shell import ZMQInteractiveShell
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.run.turns import TurnKernel
+from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
 from nbos_kernel.wire import questions, told
 from nbos_kernel.wire.chunks import Interrupted
@@ -59,7 +60,6 @@ _BACK_WITHIN = 5.0
 _GIVES_WAY_WITHIN = 2.0
 # While files are on their way to other hosts, an interrupt is looked for so often (s).
 _LOOK_EVERY = 0.2
-_NO_GPU = "[NB0913] this cell has no GPU, and its code has looked for one: begin the cell with %%gpu 1"
 
 
 @stored("kernel.Kernel")
@@ -82,9 +82,8 @@ class Kernel(TurnKernel):
         self._on_gpus.set()
         # The code of the cell that began last.
         self._sources: list[str] = []
-        # The host has GPUs that it does not show to cells without a lease. Then the first of them that looks for one is told how to get it.
-        self._hides_gpus = False
         self._state = Session(self.shell)
+        self._state.ambient.append(CUDA.state.setting())
         self._capture = Capture(self._state)
         self._apply = Apply(self._state)
         # Subshells run cells beside the main one. Counting them tells whether the namespace stands still.
@@ -109,7 +108,7 @@ class Kernel(TurnKernel):
     def serve_side(self, side: Side) -> None:
         """Start to serve the side channel."""
         self._side = side
-        self._hides_gpus = _are_gpus_hidden()
+        self._watch = CudaWatch(side)
         self._state.ready()
         self._state.chunks.send = side.send_chunk
         self._state.packages.fetch = self._fetch
@@ -146,6 +145,8 @@ class Kernel(TurnKernel):
         if msg["header"]["msg_type"].startswith("comm_"):
             self._capture.look_at_everything = True  # its handlers are code of the notebook
             self._offload.suspect()
+            if self._apply.waiting and not self._running and told.is_an_action(msg.get("content")):
+                self._take_up()
         return super().should_handle(stream, msg, idents)
 
     def about_to_run(self, nodes: Any, file_name: str) -> None:
@@ -171,7 +172,7 @@ class Kernel(TurnKernel):
         if self._devices:
             if not self._on_gpus.wait(_BACK_WITHIN):
                 raise Failed("NB0911: what this session has on GPUs was put aside, and does not come back to those of this cell")
-            self._offload.bring_back(self._devices)
+            self._offload.bring_back(len(shown()))
         try:
             self._capture.planned()
         except Exception:  # noqa: BLE001 - code that cannot be analysed can still run
@@ -204,7 +205,7 @@ class Kernel(TurnKernel):
             if frame is None:
                 raise TimeoutError(f"NB0907: variables of this cell did not arrive within {ARRIVE_WITHIN:.0f} s; run it again")
             with self._capture_lock:
-                self._install(*frame)
+                self._install(*frame, may_ask=self._may_use_gpus())
 
     def _fetch(self, key: str, end: float) -> Body:
         """A group that the replica sends on request only. Raises OSError when it cannot be had until then."""
@@ -349,8 +350,9 @@ class Kernel(TurnKernel):
         self._sources = sources
         with devices.lent(self.get_parent().get("metadata")) as lent:
             self._devices = len(lent)
-            if lent:
-                self._look_for_cuda((), "")  # a message from the page may have started it
+            self._watch.before(lent)
+            if self._apply.waiting and self._may_use_gpus():
+                self._take_up()
             # Of a cell with GPUs only what runs unasked finds the tensors in host memory, as they are before its own code begins.
             if self._offload.trusts() and self._may_reach_tensors([""] if lent else sources):
                 self._offload.suspect()
@@ -360,36 +362,36 @@ class Kernel(TurnKernel):
                 self._devices = 0
                 self._shield.disarm()
                 if lent or any(errors) or not self._capture.is_plain():
-                    self._look_for_cuda(lent, "".join(errors))
+                    self._watch.after(lent, "".join(errors), self._may_use_gpus)
                 if lent:
-                    self._give_back(request, lent)
+                    self._watch.end_if_faulted()
+                    self._give_back(request)
+
+    def _why_gpus(self, code: str) -> str | None:
+        """Why a piece of code may touch a GPU; None when it provably does not. On any thread."""
+        if self._apply.waiting.acts_unnamed():
+            return "parts of the session that may ask for a GPU are not loaded on this host yet"
+        return self._capture.gpu(code)
+
+    def _may_use_gpus(self) -> bool:
+        """Of the cell that began last."""
+        return bool(self._devices) or any(self._why_gpus(source) is not None for source in self._sources)
+
+    def _take_up(self) -> None:
+        """Loads the parts of the session that have waited for a cell that may use a GPU. An interrupt takes effect afterwards."""
+        with self._shield.held(), self._capture_lock:
+            self._apply.take_up()
+        self._offload.suspect()
 
     def _may_reach_tensors(self, sources: list[str]) -> bool:
         """Whether this code, or anything beside it, may change tensors of a GPU that are in host memory."""
         return self._running > 1 or self._capture.watched() or any(self._capture.gpu(source) is not None for source in sources)
 
-    def _look_for_cuda(self, lent: Collection[devices.Device], error: str) -> None:
-        """Tell the replica, once, with which GPUs CUDA was started: this process can use no others from then on."""
-        if DRIVER.look(tuple(lent), error) and self._side is not None:
-            self._side.send({"t": "cuda", "shown": list(DRIVER.shown or ())})
-        if self._hides_gpus and _are_gpus_hidden() and (finds_none(error) or self._asks_for_gpus()):
-            self._hides_gpus = False
-            with suppress(Exception):  # the notebook may have replaced sys.stderr
-                print(_NO_GPU, file=sys.stderr)
-
-    def _asks_for_gpus(self) -> bool:
-        """Whether the cell's own code has ``torch.cuda.is_available()`` or the like, which answers without an error."""
-        names = self._main_plan.names if self._main_plan is not None else set()
-        return not names.isdisjoint(("is_available", "device_count")) and not names.isdisjoint(("cuda", "accelerator"))
-
-    def _give_back(self, request: str | None, lent: tuple[devices.Device, ...]) -> None:
+    def _give_back(self, request: str | None) -> None:
         start = time.perf_counter()
         is_watched = self._capture.watched()
-        left = [
-            {"index": lent[it.position].index, "bytes": it.bytes, "why": it.why}
-            for it in self._offload.give_back()
-            if it.position < len(lent)
-        ]
+        stays, lent = self._offload.give_back(), shown()
+        left = [{"index": lent[it.position].index, "bytes": it.bytes, "why": it.why} for it in stays if it.position < len(lent)]
         if is_watched:
             self._offload.suspect()  # a thread of the notebook that goes on finds the tensors in host memory
         kept = [{"index": index, "bytes": size} for index, size in sorted(self._offload.kept().items())]
@@ -502,7 +504,9 @@ class Kernel(TurnKernel):
         if header["t"] == "touches":
             code, names = told.question(header)
             self._arrivals += 1  # a pass over the session gives way
-            why = "another cell runs" if self._running else self._capture.gpu(code)
+            if VISIBLE.was_asked and not self._running:
+                self._watch.between()
+            why = "another cell runs" if self._running else self._why_gpus(code)
             self._side.send(
                 {
                     "t": "touched",
@@ -544,7 +548,8 @@ class Kernel(TurnKernel):
     def _serve(self, header: dict[str, Any], bodies: list[Body]) -> None:
         if header["t"] == "scrub":
             start = time.perf_counter()
-            delta = self._capture.full_pass()
+            # No cell has run since a class or a place began to wait, and a pass would take it for gone.
+            delta = self._capture.nothing() if self._apply.waiting.acts_unnamed() else self._capture.full_pass()
             if self._audit is not None:
                 delta = self._audit.checked(delta)
             self._side_send({"kind": "scrub", "msg_id": None, "scrub": header.get("id")}, delta, start)
@@ -558,7 +563,7 @@ class Kernel(TurnKernel):
             self._scrub.stand_by()
             self._capture.stand_by(header.get("again") or [])
         else:
-            self._install(header, bodies)
+            self._install(header, bodies, may_ask=False)
 
     def _begin(self, header: dict[str, Any]) -> None:
         """A kernel that was started ahead is taken: now it is known for whom."""
@@ -567,19 +572,19 @@ class Kernel(TurnKernel):
             move(header["env"], header["cwd"])
         except (KeyError, TypeError, ValueError, OSError) as error:
             self._side.die(EXIT_PROTOCOL, f"NB0903: a begin frame that cannot be followed: {type(error).__name__}: {error}")
-        self._hides_gpus = _are_gpus_hidden()
+        VISIBLE.watch()
         self._state.moved()
         if self._audit is not None:
             self._audit.begin(header["env"], header["cwd"])
         self._side.send({"t": "begun"})
 
-    def _install(self, header: dict[str, Any], bodies: list[Body]) -> None:
+    def _install(self, header: dict[str, Any], bodies: list[Body], *, may_ask: bool) -> None:
         assert self._side is not None
         start = time.perf_counter()
         try:
             if self._audit is not None:
                 self._audit.follow(header, bodies)
-            failed = self._apply.run(header, bodies)
+            failed = self._apply.run(header, bodies, may_ask=may_ask)
         except (KeyError, TypeError, ValueError) as error:
             self._side.die(EXIT_PROTOCOL, f"NB0903: an apply frame that cannot be read: {type(error).__name__}: {error}")
             return
@@ -587,7 +592,3 @@ class Kernel(TurnKernel):
         self._tidy()
         took = int((time.perf_counter() - start) * 1e6)
         self._side.send({"t": "applied", "id": header.get("id"), "failed": failed, "took_us": took})
-
-
-def _are_gpus_hidden() -> bool:
-    return os.environ.get("CUDA_VISIBLE_DEVICES") == ""

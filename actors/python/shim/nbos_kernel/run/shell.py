@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from types import TracebackType
 from typing import Any
 
@@ -10,7 +11,11 @@ from IPython.core.interactiveshell import ExecutionResult
 
 from nbos_kernel.gpu.offload import Failed
 from nbos_kernel.packages.script import ScriptError
+from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
+
+# The cell magics whose body is a script for a shell.
+_SHELLS = frozenset({"bash", "sh", "script"})
 
 
 @stored("kernel.ZMQInteractiveShell", "shell.ZMQInteractiveShell")
@@ -32,6 +37,19 @@ class ZMQInteractiveShell(zmqshell.ZMQInteractiveShell):
             self.showtraceback((type(error), error, None))  # no line of the cell has run
             return True
         return await super().run_ast_nodes(nodelist, cell_name, *args, **kwargs)
+
+    def init_magics(self) -> None:
+        super().init_magics()
+        run = zmqshell.system  # it gets the text of `!command`, with the notebook's variables filled in
+        zmqshell.system = functools.wraps(run)(lambda command: run(VISIBLE.in_command(command)))
+
+    def _find_with_lazy_load(self, /, type_: str, magic_name: str) -> Any:
+        """Called by IPython for each magic that it runs."""
+        # IPython takes `%%gpu` below code for a line magic with the name `%gpu`.
+        magic = super()._find_with_lazy_load(type_, "gpu" if magic_name == "%gpu" else magic_name)
+        if magic is None or type_ != "cell" or magic_name not in _SHELLS or not VISIBLE.is_on:
+            return magic
+        return functools.wraps(magic)(lambda line, cell: magic(line, VISIBLE.in_command(cell)))
 
     def _get_exc_info(self, exc_tuple: Any = None) -> Any:
         """Called by IPython for every error that it shows."""

@@ -7,9 +7,11 @@ ipykernel ignores it between cells.
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import signal
 import threading
+from collections.abc import Iterator
 from types import FrameType
 from typing import Any
 
@@ -47,6 +49,20 @@ class Shield:
         if threading.current_thread() is threading.main_thread():
             self.exchange(self._note)
             self.interrupted = False
+
+    @contextlib.contextmanager
+    def held(self) -> Iterator[None]:
+        """A signal that comes meanwhile is raised at the end."""
+        if threading.current_thread() is not threading.main_thread():
+            yield
+            return
+        before, self.interrupted = self.exchange(self._note), False
+        try:
+            yield
+        finally:
+            self.exchange(before)
+        if self.interrupted:
+            raise KeyboardInterrupt
 
     def _note(self, signum: int, frame: FrameType | None) -> None:
         self.interrupted = True

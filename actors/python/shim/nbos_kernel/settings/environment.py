@@ -9,6 +9,7 @@ from typing import Any
 from nbos_kernel.packages.environment import current
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting, Value
+from nbos_kernel.settings.visible import NAME, VISIBLE
 
 
 class Environment(Setting):
@@ -17,21 +18,21 @@ class Environment(Setting):
     _IGNORED = frozenset({"_"})
 
     def __init__(self) -> None:
-        self._seen = dict(os.environ)
+        self._seen = _variables()
         self._changes: dict[str, str | None] = {}
         self._raw: Any = None
 
     def moved(self) -> None:
-        self._seen = dict(os.environ)
+        self._seen = _variables()
 
     def unchanged(self, scope: Scope) -> bool:
         raw = getattr(os.environ, "_data", None)  # the undecoded variables
-        same = raw is not None and raw == self._raw
+        same = raw is not None and raw == self._raw and (not VISIBLE.is_on or VISIBLE.chosen == self._seen.get(NAME))
         self._raw = dict(raw) if raw is not None and not same else self._raw
         return same
 
     def read(self) -> Any:
-        now = dict(os.environ)
+        now = _variables()
         if now != self._seen:
             for name in self._seen.keys() - now.keys() - self._IGNORED:
                 self._changes[name] = None
@@ -55,11 +56,23 @@ class Environment(Setting):
     def write(self, value: Any) -> None:
         value = {name: self._unpack(text) for name, text in value.items()}
         for name, text in value.items():
-            if text is None:
+            if name == NAME and VISIBLE.is_on:
+                VISIBLE.choose(text)
+            elif text is None:
                 os.environ.pop(name, None)
             else:
                 os.environ[name] = text
-        self._changes, self._seen = dict(value), dict(os.environ)
+        self._changes, self._seen = dict(value), _variables()
+
+
+def _variables() -> dict[str, str]:
+    """The environment as the notebook has written it."""
+    variables = dict(os.environ)
+    if VISIBLE.is_on:
+        variables.pop(NAME, None)
+        if VISIBLE.chosen is not None:
+            variables[NAME] = VISIBLE.chosen
+    return variables
 
 
 def _time_zone() -> Any:
@@ -87,4 +100,5 @@ def _clock(seconds: int) -> str:
 
 
 def environment() -> list[Setting]:
-    return [Environment(), Value("@timezone", _time_zone, _set_time_zone, rank=1)]
+    askers = Value("@gpu.askers", lambda: sorted(VISIBLE.askers), VISIBLE.askers.update)
+    return [askers, Environment(), Value("@timezone", _time_zone, _set_time_zone, rank=1)]

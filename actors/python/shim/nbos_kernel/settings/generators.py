@@ -6,10 +6,11 @@ import random
 import sys
 from typing import Any
 
-from nbos_kernel.settings.setting import Setting, Value
+from nbos_kernel.settings.setting import Ask, Put, Setting, Value
 
 # After everything that is imported or unpickled: either may draw.
 _LAST = 4
+KEYS = ("@random", "@numpy.random", "@torch.random")
 
 
 def _numpy() -> Any:
@@ -44,8 +45,5 @@ def _set_torch(value: Any) -> None:
 
 
 def generators() -> list[Setting]:
-    return [
-        Value("@random", random.getstate, random.setstate, rank=_LAST, always=True),
-        Value("@numpy.random", _numpy, _set_numpy, rank=_LAST, always=True),
-        Value("@torch.random", _torch, _set_torch, rank=_LAST, always=True),
-    ]
+    rows: list[tuple[Ask, Put]] = [(random.getstate, random.setstate), (_numpy, _set_numpy), (_torch, _set_torch)]
+    return [Value(key, get, put, rank=_LAST, always=True) for key, (get, put) in zip(KEYS, rows)]

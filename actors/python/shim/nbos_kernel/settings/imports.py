@@ -8,6 +8,7 @@ import sys
 from types import ModuleType
 
 from nbos_kernel.settings.modules import TRACKED
+from nbos_kernel.settings.visible import Postponed
 
 KEY_PREFIX = "@modules:"
 
@@ -34,12 +35,18 @@ class Imports:
                 self._packages[package].append(name)
         return changed
 
+    def packages(self) -> set[str]:
+        """Those of which the notebook has loaded something."""
+        return set(self._packages)
+
     def learn(self, key: str, names: list[str]) -> None:
         """Load what another process has loaded; what fails is left to the variables that need it."""
         for name in names:
             if name not in sys.modules:
                 try:
                     importlib.import_module(name)
+                except Postponed:
+                    raise
                 except BaseException:  # noqa: BLE001, S110 - a platform-specific submodule, or a file only the executor has
                     pass
         self._packages[key.removeprefix(KEY_PREFIX)] = list(names)

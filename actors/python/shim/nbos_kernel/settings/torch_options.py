@@ -8,11 +8,24 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from nbos_kernel.settings.places import Scope
-from nbos_kernel.settings.setting import Switches
+from nbos_kernel.settings.setting import Ask, Put, Row, Switches, _ask
+
+# Switches of the GPUs, by their names in ``torch._C`` after ``_get_`` and ``_set_``.
+_FLAGS = (
+    "cudnn_enabled",
+    "cudnn_allow_tf32",
+    "cublas_allow_fp16_reduced_precision_reduction",
+    "cublas_allow_bf16_reduced_precision_reduction",
+    "cublas_allow_fp16_accumulation",
+)
+# The ways to compute attention.
+_ATTENTION = ("flash", "mem_efficient", "math", "cudnn")
+# Where float32 may be computed with less precision: backend and operator. One without a value of its own follows one before it.
+_PRECISIONS = (("generic", "all"), *((backend, it) for backend in ("cuda", "mkldnn") for it in ("all", "matmul", "conv", "rnn")))
 
 
 class Torch(Switches):
-    """torch's switches for this thread and process, as far as the CPU knows them."""
+    """torch's switches for this thread and process."""
 
     def __init__(self) -> None:
         super().__init__("@torch", ())
@@ -21,6 +34,8 @@ class Torch(Switches):
         self._sets_threads = False
         self._seen: Any = None
         self._inference: Any = None
+        # Their defaults depend on the version of torch, so they are always sent.
+        self._of_gpus: list[Row] = []
 
     def read(self) -> Any:
         torch = sys.modules.get("torch")
@@ -36,7 +51,7 @@ class Torch(Switches):
             self._sets_threads = "set_num_threads" in scope.names
             return torch is None
         try:
-            seen: Any = self._quickly(torch)
+            seen: Any = self._quickly(torch), [_ask(get) for _, get, _ in self._of_gpus]
         except AttributeError:  # another version
             return False
         same, self._seen = seen == self._seen, seen
@@ -44,7 +59,7 @@ class Torch(Switches):
 
     @staticmethod
     def _quickly(torch: Any) -> Any:
-        """All that the table asks for, as torch has it."""
+        """All that the other rows ask for, as torch has it."""
         core, device = torch._C, getattr(torch._GLOBAL_DEVICE_CONTEXT, "device_context", None)
         return (
             torch.get_default_dtype(),
@@ -56,7 +71,7 @@ class Torch(Switches):
             core._get_deterministic_fill_uninitialized_memory(),
             torch.is_anomaly_enabled(),
             torch.is_anomaly_check_nan_enabled(),
-            core._get_float32_matmul_precision(),
+            _ask(core._get_float32_matmul_precision),
             core._get_cudnn_benchmark(),
             core._get_cudnn_deterministic(),
             core._get_warnAlways(),
@@ -78,9 +93,10 @@ class Torch(Switches):
         self._started = True
         shown = torch._tensor_str.PRINT_OPTS
         fields = ("precision", "threshold", "edgeitems", "linewidth", "sci_mode")
+        self._of_gpus = _of_gpus(torch)
         self.table = (
             ("default dtype", lambda: str(torch.get_default_dtype()), lambda it: torch.set_default_dtype(_named(torch, it))),
-            ("default device", lambda: str(torch.get_default_device()), lambda it: torch.set_default_device(it if it != "cpu" else None)),
+            ("default device", lambda: _default_device(torch), lambda it: torch.set_default_device(it if it != "cpu" else None)),
             ("threads", torch.get_num_threads, torch.set_num_threads),
             ("gradients", torch.is_grad_enabled, torch._C._set_grad_enabled),
             (
@@ -98,7 +114,7 @@ class Torch(Switches):
                 lambda: (torch.is_anomaly_enabled(), torch.is_anomaly_check_nan_enabled()),
                 lambda it: torch.autograd.set_detect_anomaly(*it),
             ),
-            ("matmul", torch.get_float32_matmul_precision, torch.set_float32_matmul_precision),
+            _row("matmul", torch.get_float32_matmul_precision, torch.set_float32_matmul_precision),
             (
                 "cudnn",
                 lambda: (torch.backends.cudnn.benchmark, torch.backends.cudnn.deterministic),
@@ -112,8 +128,10 @@ class Torch(Switches):
             ),
             ("inference", torch.is_inference_mode_enabled, self._infer),
             ("shown", lambda: tuple(getattr(shown, name) for name in fields), lambda it: _set_all(shown, fields, it)),
+            *self._of_gpus,
         )
         self._start = {
+            **{name: None for name, _, _ in self._of_gpus},
             "default dtype": "torch.float32",
             "default device": "cpu",
             "threads": None if self._sets_threads else torch.get_num_threads(),
@@ -140,6 +158,37 @@ class Torch(Switches):
             self._inference = None
 
 
+def _of_gpus(torch: Any) -> list[Row]:
+    """In the order in which they are set: the older switches for TF32 change the newer ones."""
+    core = torch._C
+
+    def flag(getter: str, setter: str) -> Row:
+        return _row(getter, lambda: getattr(core, getter)(), lambda it: getattr(core, setter)(*(it if type(it) is tuple else (it,))))
+
+    def precision(*of: str) -> Row:
+        return _row(" ".join(of), lambda: core._get_fp32_precision_getter(*of), lambda it: core._set_fp32_precision_setter(*of, it))
+
+    return [
+        *(flag(f"_get_{name}", f"_set_{name}") for name in _FLAGS),
+        *(flag(f"_get_{name}_sdp_enabled", f"_set_sdp_use_{name}") for name in _ATTENTION),
+        *(precision(*it) for it in _PRECISIONS),
+        _row("autocast on GPUs", lambda: torch.is_autocast_enabled("cuda"), lambda it: torch.set_autocast_enabled("cuda", it)),
+        _row("its type", lambda: str(torch.get_autocast_dtype("cuda")), lambda it: torch.set_autocast_dtype("cuda", _named(torch, it))),
+    ]
+
+
+def _row(name: str, get: Ask, put: Put) -> Row:
+    """A switch that stays as it is where the other process could not tell it: torch refuses the older getters for TF32 once the newer
+    switches say something else."""
+    return name, get, lambda it: it is None or put(it)
+
+
+def _default_device(torch: Any) -> str:
+    """Torch's own function starts CUDA to find the number of the device."""
+    context = getattr(getattr(torch, "_GLOBAL_DEVICE_CONTEXT", None), "device_context", None)
+    return "cpu" if context is None else str(context.device)
+
+
 @contextlib.contextmanager
 def neutral() -> Iterator[None]:
     """Captured and loaded is what there is, whatever the notebook has set for what it makes."""
@@ -147,7 +196,7 @@ def neutral() -> Iterator[None]:
     if torch is None or not hasattr(torch, "inference_mode"):
         yield
         return
-    moved = str(torch.get_default_device()) != "cpu"
+    moved = _default_device(torch) != "cpu"
     if not moved and torch.is_grad_enabled() and not torch.is_inference_mode_enabled():
         yield
         return

@@ -16,6 +16,8 @@ from nbos_kernel.wire.streams import Body, memory
 # sysexits.h: the replica reads the code to tell a lost node from a protocol error.
 EXIT_NODE_GONE = 75
 EXIT_PROTOCOL = 76
+# A GPU has reported an error that lasts as long as the process.
+EXIT_CUDA_FAULT = 77
 
 # A frame's header and, for an apply, its groups; else its body.
 OnFrame = Callable[[dict[str, Any], list[Body]], None]

@@ -98,7 +98,7 @@ class Body:
 
     def open(self) -> tuple[Source, Iterator[Any]]:
         """The stream, and the memory beside it."""
-        return Source(self._stream()), iter(self.buffers[self.pieces :])
+        return Source(self.stream()), iter(self.buffers[self.pieces :])
 
     @property
     def pieces(self) -> int:
@@ -107,9 +107,10 @@ class Body:
 
     def fingerprint(self) -> bytes:
         """As `Payload.fingerprint`."""
-        return Payload(self._stream()).fingerprint()
+        return Payload(self.stream()).fingerprint()
 
-    def _stream(self) -> list[Any]:
+    def stream(self) -> list[Any]:
+        """The pieces of the pickles."""
         if not self.pieces:
             return [as_bytes_view(self.inline)[1:]]
         return [as_bytes_view(buffer) for buffer in self.buffers[: self.pieces]]

@@ -16,6 +16,12 @@ def texts(metadata: Any, key: str) -> list[str]:
     return [it for it in told if isinstance(it, str)] if isinstance(told, list) else []
 
 
+def is_an_action(content: Any) -> bool:
+    """Whether the content of a comm's message may run code of the notebook. A page that is opened only asks for the state of widgets."""
+    data = content.get("data") if isinstance(content, dict) else None
+    return bool(data) and not (isinstance(data, dict) and str(data.get("method")).startswith("request_state"))
+
+
 def question(header: dict[str, Any]) -> tuple[str, list[str]]:
     """The code of a cell, and the names that it may touch."""
     of = header.get("of")
