@@ -317,12 +317,14 @@ def test_the_idle_workers_of_the_compiler_are_not_at_work(notebook: Notebook) ->
 
 
 def test_hooks_of_libraries_make_no_cell_doubtful_and_those_of_the_notebook_do(notebook: Notebook) -> None:
-    hooks = """import atexit, logging, sys
+    hooks = """import atexit, logging, sys, warnings
 class Finder:
     def find_spec(self, *_): pass
 class Handler(logging.Handler):
     def emit(self, record): getattr(self, 'call', id)(record)
 sys.meta_path.append(Finder()); handler = Handler(); logging.getLogger().addHandler(handler); atexit.register(Finder().find_spec)
+def shortly(message, *_): return str(message)
+warnings.formatwarning = shortly
 """
     notebook.show(install(notebook, hooks=hooks) + "import hooks, logging")
     notebook.show("import matplotlib.pyplot as plt; plt.plot([1]); plt.show()")

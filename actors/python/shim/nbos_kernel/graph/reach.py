@@ -12,8 +12,8 @@ A cell touches none when all that it can run is known to stay on the processor:
   move it. Their kinds say so.
 
 What hangs from IPython and from patched modules (``places``) runs unasked and counts as reached. Installed libraries
-are trusted in the places that only find modules or write messages (`_SERVICES`). Objects are looked through as they are now,
- for `_BUDGET` at most: more than that may lead anywhere.
+are trusted in the places that only find modules, write messages or free memory (`_SERVICES`). Objects are looked through as they are now,
+for `_BUDGET` at most: more than that may lead anywhere.
 """
 
 from __future__ import annotations
@@ -111,10 +111,13 @@ _HARMLESS = frozenset(
 _WARNINGS, _FIGURES = PLACE_PREFIX + "registry:warnings", PLACE_PREFIX + "pyplot"
 # The error of the last cell that failed runs nothing; code that asks for it has one of the names in `_FAR`, or a magic.
 _LAST_ERROR = CALLBACKS + "last_error"
-# Importing a large library puts its code into these places, where it only finds modules, writes messages or runs at the end.
-_SERVICES = frozenset(
+# Importing a large library puts its code into these places, where it only finds modules, writes messages or frees memory.
+_SERVICES = tuple(
     PLACE_PREFIX + name
-    for name in "logging registry:sys.meta_path registry:sys.path_hooks registry:atexit registry:abc registry:copyreg".split()
+    for name in (
+        "logging registry:sys.meta_path registry:sys.path_hooks registry:atexit registry:abc registry:copyreg "
+        "registry:gc.callbacks patch:warnings: patch:sys:excepthook patch:sys:unraisablehook patch:threading:excepthook"
+    ).split()
 )
 _PLAIN_CONTAINERS = frozenset({list, tuple, set, frozenset, collections.deque})
 # Long lists of these are looked through as one, so many levels deep.
@@ -214,7 +217,7 @@ class Search:
             if member.startswith(PLACE_PREFIX + "state:"):
                 # A value that the notebook has set in a library runs only in a cell that reaches that library.
                 runs = member.split(":")[2] in self._roots
-            if member in _SERVICES:
+            if member.startswith(_SERVICES):
                 self._work += [(it, member.partition(":")[2]) for it in self._of_notebook(value)]
             elif runs and (member != _FIGURES or "matplotlib" in self._roots):
                 self._work.append((value, member.partition(":")[2]))
@@ -229,9 +232,10 @@ class Search:
 
     def _of_notebook(self, value: Any) -> Iterator[Any]:
         """The notebook's own code and the tensors that hang from a value, through any objects and functions of libraries."""
-        work, seen = [value], {id(value)}
+        work, seen, steps = [value], {id(value)}, 0
         while work:
-            if len(seen) % _STRIDE == 0 and time.thread_time() > self._end and not self._was_held_up():
+            steps += 1
+            if steps % _STRIDE == 0 and time.thread_time() > self._end and not self._was_held_up():
                 raise Doubt("the hooks of libraries lead to more than can be looked through")
             obj = work.pop()
             cls = type(obj)
