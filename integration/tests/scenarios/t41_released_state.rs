@@ -15,13 +15,12 @@ const ANALYSIS: &str = "1f5ab3cf-4234-4676-b6eb-ff6de0516707";
 const TRAINING: &str = "22d56a77-358c-4840-bb87-9c26a2650f27";
 
 /// What `analysis.ipynb` has in both versions.
-const OF_ANALYSIS: [&str; 6] = [
+const OF_ANALYSIS: [&str; 5] = [
     "numbers == [1, 2, 3, 4] and numbers is same",
     "big[0, 0] == -1 and big[399, 499] == 199_999 and np.shares_memory(big, view)",
     "twice(p.x) == 14 and type(p) is Point and twice.__doc__ == 'doubles'",
     "__import__('inspect').getsource(twice).startswith('def twice(x):')",
     "os.environ['STAGE'] == 'released' and 'gone' not in globals()",
-    "random.getstate() == random.Random(5).getstate()",
 ];
 
 /// A cluster on a copy of a version's directory. `extra` is more of `cluster.toml`.
@@ -73,7 +72,9 @@ async fn sessions_of_a_released_version_go_on() {
             kernel.settled().await;
             kernel.handover(Some(host)).await;
         }
-        holds(&mut analysis.open(Framing::V1).await, &OF_ANALYSIS).await;
+        let mut cells = analysis.open(Framing::V1).await;
+        holds(&mut cells, &OF_ANALYSIS).await;
+        holds(&mut cells, &["random.getstate() == random.Random(5).getstate()"]).await;
         let facts = [
             "model.predict([[3.0], [0.0]]).tolist() == [1, 0]",
             "epoch == 2 and history[0] == {'epoch': 0, 'loss': 1.0} and history[-1] == 'moved'",
