@@ -19,6 +19,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``side``             the socket, its reader thread, and what happens when the node is gone
 - ``project/``   the files that cells write, where hosts have disks of their own
   - ``directory``        what changed below the working directory, and what came from elsewhere
+  - ``disks``            which files only this host has
   - ``tree``             one look at all that is there; ``watch``  which files have changed, beside many
 - ``packages/``  what notebooks install, which belongs to their project
   - ``environment``      the virtual environment over the cluster's, and how a process takes it on; ``installed``  what is in it
@@ -30,6 +31,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``digests``          helpers for the latter
   - ``classify``         which classes are the notebook's own, and which values cannot change; ``bytecode``  the names in compiled code
   - ``originals``        what installed modules had before the notebook changed them; ``singletons``  objects that travel by name
+  - ``libraries``        to which library something belongs, and whether that one is known
   - ``codes``            code objects, and how another version of Python compiles them again
   - ``pins``             objects that cannot leave this process, and what stands in for them elsewhere
   - ``rebuild``          what all kinds may call where a pickle is loaded
@@ -43,11 +45,13 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``patches``          attributes of installed modules that it changed; ``tables``  what it put into theirs
   - ``registries``       handlers and hooks that it registered; ``warning_filters``; ``decimals``  the context of decimal numbers
   - ``libraries``        settings of libraries, by ``library`` and a file for each large one: ``numpy_options``, ``torch_options``…
+  - ``library_state``    settings of all other libraries: what ``statements`` can change (``watches``), and where (``holders``)
   - ``hooks``            what it registered with IPython; ``magics``, ``extensions``; ``comms``  of widgets
   - ``options``          IPython's switches; ``database``  of ``%store``; ``hidden``  names that ``%who`` does not list
   - ``history``          ``In``, ``Out``, ``_``; ``ipython_objects``  IPython's objects that every process has
 - ``kinds/``     what is known of objects of Python, a file for each theme, and of libraries, a file for each, named as the library
   - ``generated``        what the standard library puts into the notebook's classes, and puts there again in another version of Python
+  - ``pickle_hooks``     the rules for objects of libraries that are not known: what their hooks leave out, native memory, files
 - ``extras/``    rare kinds and rare settings: each file can be deleted
 - ``gpu/``       ``devices``  the GPUs lent to the running cell; ``driver``  those that CUDA was started with
   - ``aside``            why a process cannot leave its GPUs as it is
@@ -56,6 +60,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``torch_state``      the random generators of the GPUs, queued seeds and the current device
 - ``graph/``     the session's objects and how they hang together
   - ``static``           which names a cell can touch; ``reach``  whether it can touch a GPU. Both before it runs.
+  - ``histories``        whether it can use the history of a tensor
   - ``walk``             which names share mutable objects, after it ran; ``groups``  the known groups: members, fingerprints, pins
   - ``pickler``          one group to bytes; ``codec``  and back; ``salvage``  loading what can be loaded of a group
   - ``look``             which groups changed; ``plain``  which cells cannot have changed anything but variables

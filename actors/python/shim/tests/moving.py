@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
@@ -41,7 +42,9 @@ class Moving:
         """What the last cell shows. Each must succeed."""
         for code in cells:
             result = self.attempt(code)
-            assert result.status == "ok", "\n".join([code, *result.reply.get("traceback", [])[-4:], result.stderr])
+            assert result.status == "ok", "\n".join(
+                [code, *(re.sub(r"\x1b\[[0-9;]*m", "", it) for it in result.reply.get("traceback", [])[-3:]), result.stderr]
+            )
         return result.text.strip()
 
     def move(self) -> None:

@@ -12,6 +12,7 @@ import types
 from typing import Any
 
 from nbos_kernel.objects.classify import is_a, is_notebook_class
+from nbos_kernel.objects.libraries import KNOWN
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.patches import NAMERS, PLAIN, Key
 
@@ -21,7 +22,8 @@ def name(it: Any, way: Key | None) -> Key | None:
     # A partial that was asked for its attributes behaves otherwise: one of it is not joined with it.
     if is_a(it, logging.Logger, functools.partial) or type(it) in PLAIN or is_made_here(it) or is_notebook_class(type(it)):
         return None
-    return (_at_home(it) or way) if type(getattr(it, "__dict__", None)) is dict else None
+    key = (_at_home(it) or way) if type(getattr(it, "__dict__", None)) is dict else None
+    return key if key is not None and key[0].partition(".")[0] in KNOWN else None  # `library_state` takes care of other libraries
 
 
 def _at_home(it: Any) -> Key | None:

@@ -146,10 +146,18 @@ class Capture:
                 self._step(self._work, delta)
         else:
             self._beside(delta)
+            for text in self._session.libraries.news(self._named):
+                _warn(text)
         self.look_at_everything = False
         while self._session.lost:
             _warn(self._session.lost.popitem()[1])
         return self._end_look(delta)
+
+    def _named(self) -> set[str]:
+        """The names of the cell's code, and of the functions that it can call."""
+        reads: set[str] = set()
+        self._session.groups.closure(self._plan.names, reads)
+        return self._plan.names | reads
 
     def full_pass(self) -> Delta:
         """Between cells: all that is not in the manifest, for whatever reason."""
@@ -208,6 +216,7 @@ class Capture:
         if found is None:
             return named + others
         reached, reads = found
+        reached |= self._session.libraries.used_by(reached)
         return named + [name for name in self._but_idle_histories(code, others, reads) if name in reached]
 
     def _reaches(self, code: str) -> tuple[set[str], set[str]] | None:
@@ -438,7 +447,7 @@ class Capture:
 
     def _pinned(self) -> list[dict[str, Any]]:
         """Everything that is pinned now; what is new is named on the cell's stderr, but for histories of tensors, which are normal."""
-        entries: dict[str, dict[str, Any]] = {}
+        entries = self._session.libraries.pinned()
         fresh = []
         for group in self._session.groups.with_pins.values():
             for name, pin in group.pinned_names:

@@ -121,6 +121,9 @@ class StatePickler(cloudpickle_package.Pickler):
         found = self._singletons.find(obj)
         if found is not None:
             return rebuild.singleton, found
+        shape = pickle_hooks.container_shape(cls)
+        if shape is not None:
+            return self._instance(obj, shape)
         if not is_notebook_class(cls) or pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
             return self.whole(obj)
         shape = instances.Shape(cls)
@@ -183,6 +186,8 @@ class StatePickler(cloudpickle_package.Pickler):
                 by_type = None  # what the notebook registered with copyreg would run on other hosts
             self._reducers[cls] = by_type
         shared = instances.shares_attributes(obj)
+        if shared and by_type is None and (of_class := pickle_hooks.shared_with_class(obj)) is not None:
+            return of_class
         reduced = by_type(obj) if by_type is not None else obj.__reduce_ex__(5)
         if isinstance(reduced, str):
             if cloudpickle._lookup_module_and_qualname(obj, name=reduced) is None:
@@ -203,8 +208,6 @@ class StatePickler(cloudpickle_package.Pickler):
                 own = instances.attributes_of(obj)
                 if state is None and not own:
                     state = own  # the protocol leaves out what is empty
-                if own is not None and state is own and (name := pickle_hooks.class_attribute(obj)) is not None:
-                    return make, arguments, (name, own), items, pairs, pickle_hooks.share_with_class
                 if own is not None and (state[0] if isinstance(state, tuple) else state) is own:
                     return make, arguments, state, items, pairs, instances.share_attributes
             return reduced

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import sys
 import warnings
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 from nbos_kernel.gpu.cuda import CUDA, CudaRandom
@@ -30,7 +30,9 @@ from nbos_kernel.settings.history import History
 from nbos_kernel.settings.hooks import hooks
 from nbos_kernel.settings.imports import Imports
 from nbos_kernel.settings.ipython_objects import Parts
+from nbos_kernel.settings.jax_options import JaxConfig, JaxTrees
 from nbos_kernel.settings.libraries import libraries
+from nbos_kernel.settings.library_state import HELD, LibraryState
 from nbos_kernel.settings.magics import NotebookMagics
 from nbos_kernel.settings.modules import Modules
 from nbos_kernel.settings.options import settings
@@ -53,9 +55,12 @@ class Session:
         rebuild.Context.shell = shell
         self.history = History(shell)
         self.imports = Imports()
-        self.ambient: list[Setting] = [*providers(shell), Torch(), CudaRandom(CUDA)]
+        self.ambient: list[Setting] = [*providers(shell), JaxConfig(), Torch(), CudaRandom(CUDA)]
         patches = Patches(self.namespace)
-        self.places = Places([Modules(), patches, Tables(patches), Logging(), *registries(), *libraries(), Pyplot()])
+        self.libraries = LibraryState(shell, self._why_it_stays)
+        self.libraries.listen()
+        of_libraries = [*libraries(), JaxTrees(self.libraries), self.libraries]
+        self.places = Places([Modules(), patches, Tables(patches), Logging(), *registries(), *of_libraries, Pyplot()])
         # The environment and sys.path are changes already; everything else is sent once, so that replicas start alike.
         self.ambient_seen: dict[str, Any] = {}
         # What travels by name, and what it was made from.
@@ -159,10 +164,35 @@ class Session:
             "gc.garbage": gc.garbage,
             "gc.callbacks": gc.callbacks,
             **nans(),
+            **self.libraries.held,
         }
         parts = None if self._parts is None else self._parts.tags()
         ids = list(map(id, tagged.values()))
         if parts is not self._tagged[0] or ids != self._tagged[1]:
             self._tagged = (parts, ids)
-            self._tags = {**(parts or {}), **{tag: obj for tag, obj in tagged.items() if obj is not None}}
+            self._tags = _Tags(self._hold, {**(parts or {}), **{tag: obj for tag, obj in tagged.items() if obj is not None}})
         return self._tags
+
+    def _hold(self, tag: str) -> Any:
+        found = self.libraries.hold(tag)
+        self.codec.by_name[id(found)] = tag  # the walk that follows the load must know it
+        return found
+
+    def _why_it_stays(self, value: Any) -> str | None:
+        try:
+            return next((f"{pin.type}: {pin.why}" for pin in self.codec.dump_value(value).pins.values()), None)
+        except Exception as error:  # noqa: BLE001 - code of libraries
+            return f"{type(error).__name__}: {error}"
+
+
+class _Tags(dict[str, Any]):
+    """The objects that travel by name. One of a library is found when a pickle first names it."""
+
+    def __init__(self, hold: Callable[[str], Any], tags: dict[str, Any]) -> None:
+        super().__init__(tags)
+        self._hold = hold
+
+    def __missing__(self, tag: str) -> Any:
+        if not tag.startswith(HELD):
+            raise KeyError(tag)
+        return self._hold(tag)

@@ -22,7 +22,7 @@ from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.codes import SOURCES
-from nbos_kernel.objects.kind import Kind, Sharing
+from nbos_kernel.objects.kind import Kind, Sharing, full_name
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -172,11 +172,15 @@ def _reorder(cls: Any, names: list[str]) -> None:
             _set(cls, name, value)
 
 
+# Their hooks register a derived class by its fields, which a class does not have yet when it is made here. ``jax_options`` registers it.
+_READ_FIELDS = frozenset({"flax.struct.PyTreeNode"})
+
+
 @contextmanager
 def _no_subclass_hooks(bases: tuple[Any, ...]) -> Iterator[None]:
     """``__init_subclass__`` ran where the class was defined; what it did travels as state."""
     above = dict.fromkeys(c for base in bases for c in base.__mro__)
-    hooked = [c for c in above if "__init_subclass__" in vars(c) and is_notebook_class(c)]
+    hooked = [c for c in above if "__init_subclass__" in vars(c) and (is_notebook_class(c) or full_name(c) in _READ_FIELDS)]
     saved = [(c, vars(c)["__init_subclass__"]) for c in hooked]
     for c, _ in saved:
         type.__setattr__(c, "__init_subclass__", classmethod(lambda cls, **kwargs: None))

@@ -41,7 +41,7 @@ class Pyplot(Setting):
         backend = pyplot._get_backend_mod()
         # The inline backend shows after the next cell what it takes for new. These figures were shown where they were made.
         waiting = vars(getattr(backend, "show", _managed))
-        before = {name: copy.copy(waiting[name]) for name in ("_to_draw", "_draw_called") if name in waiting}
+        before: dict[str, Any] = {name: copy.copy(waiting[name]) for name in ("_to_draw", "_draw_called") if name in waiting}
         for number, figure in value:
             manager = _managed(backend, number, figure)
             if figure.get_label():

@@ -65,6 +65,16 @@ def of(cls: type) -> Hooks | None:
     return found if any(found) else None
 
 
+@functools.lru_cache(maxsize=4096)
+def container_shape(cls: type) -> instances.Shape | None:
+    """Of a list, a dictionary or a set of a library that has no hooks. It travels as it is: pickle would fill it by its own methods,
+    before it has the attributes that these need."""
+    if not issubclass(cls, (list, dict, set)) or library_of(cls) is None or is_notebook_class(cls) or cls in copyreg.dispatch_table:
+        return None
+    shape = instances.Shape(cls)
+    return shape if shape.raw and of(cls) is None else None
+
+
 def applies(obj: Any) -> bool:
     """Whether these rules are for an instance of a class of the notebook: it has hooks of a library, or frees what it owns."""
     cls: Any = type(obj)
@@ -90,7 +100,8 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     left_out = {name: value for name, value in missing.items() if name not in computed and not _DERIVED.search(name)}
     if native and (left_out or any(id(attributes[name]) in given for name in native)):
         return pickler.pin(obj, OWNS_NATIVE)
-    if DISKS.carries is not None and (native or missing or not attributes):
+    is_made_again = native or not attributes or any(type(missing[name]) not in ATOMS for name in missing.keys() - left_out.keys())
+    if DISKS.carries is not None and is_made_again:
         why = next(filter(None, map(DISKS.why_it_stays, given.values())), None)
         if why is not None:
             return pickler.pin(obj, why)
@@ -100,10 +111,14 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     return (make, arguments, (fill, state, left_out), items, pairs, set_whole) if left_out else reduced
 
 
-def class_attribute(obj: Any) -> str | None:
-    """The name under which the class of a library's object has the object's ``__dict__``."""
-    own = instances.attributes_of(obj)
-    return next((name for base in type(obj).__mro__ if library_of(base) for name, it in vars(base).items() if it is own is not None), None)
+def shared_with_class(obj: Any, *others: Any) -> Any:
+    """The reduce value of a library's object whose ``__dict__`` is an attribute of its class; None for any other object. `others`:
+    objects that are to be loaded before it."""
+    cls, own = type(obj), instances.attributes_of(obj)
+    name = next((name for base in cls.__mro__ if library_of(base) for name, it in vars(base).items() if it is own), None)
+    if own is None or name is None or is_a(obj, dict):
+        return None
+    return instances.instance, (cls, object), (name, own, *others), None, None, share_with_class
 
 
 def _attributes(obj: Any) -> dict[str, Any]:
@@ -178,7 +193,7 @@ def _computed_by(cls: type, starts: tuple[str, ...]) -> frozenset[str]:
             if type(method) is FunctionType:
                 code = inspect.unwrap(method).__code__
                 steps = [it for it in dis.get_instructions(code) if it.opname != "EXTENDED_ARG"]
-                found.update(it.argval for source, it in zip(steps, steps[2:]) if it.opname == "STORE_ATTR" and not _is_constant(source))
+                found.update(_not_constant(steps))
                 if "setattr" in code.co_names or "__setattr__" in code.co_names:
                     found.update(it for it in code.co_consts if type(it) is str)
                 found.update(key.argval for key, it in zip(steps, steps[1:]) if it.opname == "STORE_SUBSCR" and type(key.argval) is str)
@@ -191,8 +206,29 @@ def _computed(cls: Any, make: Any) -> frozenset[str]:
     return _computed_by(cls, ("__setstate__",) if make in _BARE else ("__setstate__", "__new__", "__init__"))
 
 
-def _is_constant(step: dis.Instruction) -> bool:
-    return step.opname in _CONSTANTS or step.opname in ("BUILD_LIST", "BUILD_MAP") and not step.arg
+def _not_constant(steps: list[dis.Instruction]) -> Iterator[str]:
+    """The attributes that these steps set to anything but a constant or an empty container."""
+    stack: list[bool] = []  # tells of the topmost values whether each is constant
+    for step in steps:
+        name, count = step.opname, step.arg or 0
+        if name in _CONSTANTS or name in ("BUILD_LIST", "BUILD_MAP") and not count:
+            stack.append(True)
+        elif name.startswith("LOAD_FAST"):
+            stack += [False] * name.count("LOAD_FAST")
+        elif name == "STORE_ATTR":
+            if stack[-2:-1] != [True]:
+                yield step.argval
+            del stack[-2:]
+        elif name == "UNPACK_SEQUENCE" and stack:
+            stack[-1:] = stack[-1:] * count
+        elif name in ("COPY", "DUP_TOP") and count <= 1:
+            stack += stack[-1:]
+        elif name in ("SWAP", "ROT_TWO"):
+            count = count or 2
+            stack[:0] = [False] * (count - len(stack))
+            stack[-1], stack[-count] = stack[-count], stack[-1]
+        else:
+            stack.clear()
 
 
 # What payloads call.
@@ -217,8 +253,8 @@ def set_whole(obj: Any, whole: tuple[Any, Any, dict[str, Any]]) -> None:
 
 
 @stored("rebuild.share_with_class")
-def share_with_class(obj: Any, state: tuple[str, dict[str, Any]]) -> None:
-    name, attributes = state
+def share_with_class(obj: Any, state: tuple[Any, ...]) -> None:
+    name, attributes = state[:2]
     shared = getattr(type(obj), name)
     shared.clear()
     shared.update(attributes)

@@ -20,11 +20,11 @@ KNOWN = sys.stdlib_module_names | frozenset(
 )
 
 
-def library_of(it: Any) -> str | None:
-    """The installed library, if it is not a known one, that has this module, function or class, or the class of this object."""
+def library_of(it: Any, but: frozenset[str] = KNOWN) -> str | None:
+    """The installed library, unless it is among `but`, that has this module, function or class, or the class of this object."""
     cls = type(it)
     if cls is MethodType:
-        return library_of(it.__func__)
+        return library_of(it.__func__, but)
     if is_a(it, ModuleType):
         name = vars(it).get("__name__")
     elif cls is FunctionType:
@@ -37,7 +37,7 @@ def library_of(it: Any) -> str | None:
     if type(name) is not str or name in cloudpickle._PICKLE_BY_VALUE_MODULES:
         return None
     package = name.partition(".")[0]
-    if package in KNOWN or package not in sys.modules:
+    if package in but or package not in sys.modules:
         return None
     # The compiled part of a library often has its name with an underscore before it.
     return package[1:] if package[:1] == "_" and package[1:] in sys.modules else package

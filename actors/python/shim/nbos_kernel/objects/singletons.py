@@ -36,6 +36,8 @@ _ELSEWHERE = (
 )
 # What a module holds for a while: another process holds none, or another one.
 _NOT_ONE = frozenset({("fileinput", "_state")})
+# What a module holds because of a cell (``library_state``). It travels by value: another process may hold none there.
+REPLACED: set[tuple[str, str]] = set()
 
 
 class Singletons:
@@ -65,7 +67,9 @@ class Singletons:
             attributes = self._by_module[home] = _instances(home)
         name = attributes.get(id(obj))
         # What the notebook itself put there is no library's.
-        return (home, name, type(obj).__qualname__) if name is not None and not ORIGINALS.known(home, name) else None
+        if name is None or ORIGINALS.known(home, name) or (home, name) in REPLACED:
+            return None
+        return home, name, type(obj).__qualname__
 
 
 def _instances(module_name: str) -> dict[int, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import importlib
 import operator
 import sys
@@ -58,7 +59,7 @@ class Matplotlib(Library):
 
 
 class MatplotlibNames(Library):
-    """Colormaps, sequences of colours, scales, projections, unit converters, handlers of legends and writers of animations
+    """Colormaps, named colours, sequences of colours, scales, projections, unit converters, handlers of legends and writers of animations
     that the notebook registered."""
 
     key, module = PLACE_PREFIX + "registry:matplotlib.names", "matplotlib"
@@ -74,6 +75,11 @@ class MatplotlibNames(Library):
             "color_sequences",
             "update_default_handler_map",
             "set_default_handler_map",
+            "set",
+            "set_theme",
+            "set_palette",
+            "set_color_codes",
+            "get_named_colors_mapping",
         }
     )
 
@@ -94,6 +100,7 @@ class MatplotlibNames(Library):
                 for name, it in colours._color_sequences.items()
                 if name not in colours._BUILTIN_COLOR_SEQUENCES
             ]
+        found += [("named", name, it) for name, it in _named().items() if _builtin_colours().get(name) != it]
         for kind, table in _tables():
             found += [(kind, key, it) for key, it in table.items() if _made_here(key) or _made_here(it)]
         units = getattr(sys.modules.get("matplotlib.units"), "registry", {})
@@ -120,6 +127,10 @@ class MatplotlibNames(Library):
                     getattr(matplotlib.scale, "_scale_has_axis_parameter", {}).pop(name, None)
                 elif kind == "colours":
                     matplotlib.color_sequences.unregister(name)
+                elif kind == "named" and name in _builtin_colours():
+                    _named()[name] = _builtin_colours()[name]
+                elif kind == "named":
+                    del _named()[name]
                 elif kind in tables:
                     tables[kind].pop(name, None)
                 elif kind == "units":
@@ -133,12 +144,27 @@ class MatplotlibNames(Library):
                     matplotlib.scale.register_scale(it)
             elif kind == "colours":
                 matplotlib.color_sequences.register(name, list(it), force=True)
+            elif kind == "named":
+                _named()[name] = it
             elif kind in tables:
                 tables[kind][name] = it
             elif kind == "projection":
                 matplotlib.projections.register_projection(it)
             else:
                 matplotlib.units.registry[name] = it
+
+
+def _named() -> Any:
+    """The colours that have names. seaborn gives ``"b"`` and the other letters those of its palette."""
+    return getattr(sys.modules.get("matplotlib.colors"), "_colors_full_map", {})
+
+
+@functools.cache
+def _builtin_colours() -> dict[str, Any]:
+    colours = sys.modules["matplotlib.colors"]
+    xkcd = {name.replace("grey", "gray"): it for name, it in colours.XKCD_COLORS.items() if "grey" in name}
+    tableau = {name.replace("gray", "grey"): it for name, it in colours.TABLEAU_COLORS.items()}
+    return {**colours.XKCD_COLORS, **xkcd, **colours.CSS4_COLORS, **colours.TABLEAU_COLORS, **tableau, **colours.BASE_COLORS}
 
 
 def _made_here(it: Any) -> bool:

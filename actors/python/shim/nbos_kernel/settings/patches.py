@@ -233,7 +233,7 @@ class Patches(Setting):
         if (id(owner), name) in self._set or (type(value) in PLAIN and any(text.rpartition(".")[2] == name for text in self._texts)):
             return True
         # What else holds objects of the notebook is a register of the library, in which the cell registered something.
-        return self._of_notebook(value, 1 if type(value) in (types.MethodType, functools.partial) else 0)
+        return self._of_notebook(value, 1 if type(value) in (types.MethodType, functools.partial, property) else 0)
 
     def _kept(self, key: Key, value: Any) -> Any:
         """The function or class that had this name before the cell that loaded its module set another one. The notebook mostly keeps it,

@@ -4,7 +4,8 @@
 is and change what is in it. Compared are the tables that the standard library is known to register things in, when
 a cell registers something, and those that a cell names. Only the difference to the table as it was loaded travels:
 the rest belongs to the process. A table of the standard library is known before a cell that names its module; of a table that
-a cell loads with another library, only what is made of the notebook's objects counts as added.
+a cell loads with another library, only what is made of the notebook's objects counts as added. Tables of libraries that are not
+known are left to ``library_state``.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import sys
 import types
 from typing import Any
 
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import ORIGINALS, owner_of
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.modules import is_of_notebook
@@ -83,7 +85,7 @@ class Tables(Setting):
                 importlib.import_module(home)
                 self._note_known(home)
         for owner in self._patches.owners(scope):
-            if not isinstance(owner, types.ModuleType) or owner.__name__ not in _APART:
+            if library_of(owner) is None and (not isinstance(owner, types.ModuleType) or owner.__name__ not in _APART):
                 names = vars(owner)
                 for name in scope.names:
                     if type(names.get(name)) in (dict, list, set) and not name.startswith("__"):

@@ -1,0 +1,32 @@
+"""jax: arrays keep their type of numbers, whatever ``jax_enable_x64`` says where they are loaded."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from nbos_kernel.objects.kind import Kind
+from nbos_kernel.stored import stored
+
+if TYPE_CHECKING:
+    from nbos_kernel.graph.pickler import StatePickler
+
+_WIDE = frozenset({"float64", "int64", "uint64", "complex128"})
+
+
+class Array(Kind):
+    types = ("jaxlib._jax.ArrayImpl", "jaxlib.xla_extension.ArrayImpl")
+
+    def reduce(self, pickler: StatePickler, array: Any) -> Any:
+        reduced = pickler.ordinary(array)
+        return (wide, reduced) if len(reduced) == 2 and reduced[0].__module__.startswith("jax") and array.dtype.name in _WIDE else reduced
+
+
+# What payloads call.
+
+
+@stored("jaxlib.wide")
+def wide(make: Any, arguments: tuple[Any, ...]) -> Any:
+    from jax._src.config import enable_x64
+
+    with enable_x64(True):
+        return make(*arguments)

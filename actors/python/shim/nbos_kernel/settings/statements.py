@@ -1,0 +1,169 @@
+"""What does a statement do with the names that it has? Read from its byte code, before it runs.
+
+A *chain* is a name with the attributes behind it, such as ``pio.templates.default``, and with what the code does at its end.
+"""
+
+from __future__ import annotations
+
+import dis
+import enum
+import functools
+from collections.abc import Iterator
+from types import CodeType
+from typing import Any, NamedTuple
+
+from nbos_kernel.objects.bytecode import code_names
+
+
+class Use(enum.Enum):
+    READ = "The code reads or calls it."
+    SET = "The code sets or deletes the last attribute."
+    CHANGED = "The code sets or deletes something below it, behind an index or a call."
+    DROPPED = "The code calls it with constants and variables, and does not use the result."
+    SHOWN = "The same in the last statement of a cell, which shows the result."
+
+
+class Chain(NamedTuple):
+    # The module that the code imports for it, or None when it begins at a variable.
+    module: str | None
+    names: tuple[str, ...]
+    use: Use
+    # The variable that gets its value.
+    bound: str | None = None
+    # The variables that a call with an unused result is given.
+    arguments: tuple[str, ...] = ()
+
+
+_NOISE = frozenset("EXTENDED_ARG PUSH_NULL PRECALL KW_NAMES RESUME NOP NOT_TAKEN".split())
+_GLOBALS = frozenset({"LOAD_NAME", "LOAD_GLOBAL"})
+_CONSTANTS = frozenset({"LOAD_CONST", "LOAD_SMALL_INT"})
+_BINDS = frozenset({"STORE_NAME", "STORE_GLOBAL"})
+_ATTRIBUTES = frozenset({"LOAD_ATTR", "LOAD_METHOD"})
+_SETS = frozenset({"STORE_ATTR", "DELETE_ATTR"})
+_CHANGES = _SETS | {"STORE_SUBSCR", "DELETE_SUBSCR", "STORE_SLICE", "DUP_TOP_TWO"}
+_CALLS = frozenset("CALL CALL_KW CALL_METHOD CALL_FUNCTION CALL_FUNCTION_KW".split())
+_NEW_LOCALS = 2  # CO_NEWLOCALS: the code of a function, and not that of a class
+
+Steps = list[dis.Instruction]
+_END = dis.Instruction._make(["END", *[None] * (len(dis.Instruction._fields) - 1)])
+
+
+def parts(code: CodeType) -> Iterator[CodeType]:
+    """The code, and the code inside that runs with it: classes, comprehensions and lambdas, but no functions that it only defines."""
+    yield code
+    for inner in code.co_consts:
+        if type(inner) is CodeType and (inner.co_name[0] == "<" or not inner.co_flags & _NEW_LOCALS):
+            yield from parts(inner)
+
+
+@functools.lru_cache(maxsize=1024)
+def chains(code: CodeType) -> tuple[Chain, ...]:
+    """Those of this code alone, each once."""
+    steps = [it for it in dis.get_instructions(code) if it.opname not in _NOISE] + [_END] * 3
+    found: list[Chain] = []
+    imported: dict[str, Chain] = {}
+    for at, step in enumerate(steps):
+        name = step.argval[-1] if type(step.argval) is tuple and "LOAD_FAST" in step.opname else step.argval
+        if step.opname == "IMPORT_NAME":
+            for alias, chain in _imports(steps, at):
+                imported[alias] = chain
+                found += [chain] if chain.bound and chain.names else []
+        elif step.opname in _GLOBALS or step.opname == "LOAD_DEREF" or "LOAD_FAST" in step.opname:
+            if name in imported:
+                found.append(_chain(imported[name].module, imported[name].names, steps, at + 1))
+            elif step.opname in _GLOBALS:
+                found.append(_chain(None, (name,), steps, at + 1))
+    return tuple(dict.fromkeys(found))
+
+
+def _imports(steps: Steps, at: int) -> Iterator[tuple[str, Chain]]:
+    """The names that the import at this step binds, with what each stands for."""
+    module, wanted = steps[at].argval, steps[at - 1].argval
+    names: tuple[str, ...] = ()
+    for step in steps[at + 1 :]:
+        if step.opname == "IMPORT_FROM":
+            names = (step.argval,)
+        elif step.opname.startswith("STORE_") and type(step.argval) is str:
+            if not wanted:
+                yield step.argval, Chain(module if names else module.partition(".")[0], (), Use.READ)
+                return
+            yield step.argval, Chain(module, names, Use.READ, step.argval if step.opname in _BINDS else None)
+        elif wanted or step.opname not in ("SWAP", "ROT_TWO", "POP_TOP"):
+            return
+
+
+def _chain(module: str | None, names: tuple[str, ...], steps: Steps, at: int) -> Chain:
+    while steps[at].opname in _ATTRIBUTES:
+        names, at = (*names, steps[at].argval), at + 1
+    step = steps[at]
+    if step.opname in _SETS:
+        return Chain(module, (*names, step.argval), Use.SET)
+    if _copies(step) and steps[at + 1].opname == "LOAD_ATTR":  # a.b += 1
+        return Chain(module, (*names, steps[at + 1].argval), Use.SET)
+    if step.opname in _BINDS:
+        return Chain(module, names, Use.READ, step.argval)
+    if _is_changed(steps, at):
+        return Chain(module, names, Use.CHANGED)
+    end = at
+    while steps[end].opname in _CONSTANTS or steps[end].opname in _GLOBALS:
+        end += 1
+    if steps[end].opname in _CALLS and steps[end].arg == end - at - steps[end].opname.endswith("_KW"):
+        arguments = tuple(it.argval for it in steps[at:end] if it.opname in _GLOBALS)
+        after = steps[end + 1]
+        if after.opname == "PRINT_EXPR" or after.argrepr == "INTRINSIC_PRINT":
+            return Chain(module, names, Use.SHOWN, None, arguments)
+        if after.opname == "POP_TOP":
+            return Chain(module, names, Use.DROPPED, None, arguments)
+    return Chain(module, names, Use.READ)
+
+
+def _is_changed(steps: Steps, at: int) -> bool:
+    """Whether attributes, simple indices and calls without arguments lead from here to something that is set."""
+    while True:
+        step, after = steps[at], steps[at + 1]
+        if step.opname in _CHANGES or _copies(step) and after.opname == "LOAD_ATTR":
+            return True
+        if step.opname in _ATTRIBUTES or step.opname in _CALLS and not step.arg:
+            at += 1
+        elif not step.opname.startswith("LOAD_"):
+            return False
+        elif after.opname == "BINARY_SUBSCR" or after.argrepr == "[]":
+            at += 2
+        else:
+            return after.opname in _CHANGES - _SETS or after.opname == "COPY" and after.arg == 2
+
+
+def _copies(step: dis.Instruction) -> bool:
+    return step.opname == "DUP_TOP" or step.opname == "COPY" and step.arg == 1
+
+
+@functools.lru_cache(maxsize=4096)
+def returns_nothing(code: CodeType) -> bool:
+    """Whether each way out of a function gives None: such a function is called for its effect."""
+    steps = list(dis.get_instructions(code))
+    ends = [it if it.opname == "RETURN_CONST" else before for before, it in zip([_END, *steps], steps) if it.opname.startswith("RETURN_")]
+    return all(it.opname in ("LOAD_CONST", "RETURN_CONST") and it.argval is None for it in ends)
+
+
+@functools.lru_cache(maxsize=4096)
+def stores(code: CodeType) -> bool:
+    """Whether it sets a global, an attribute or an item."""
+    return any(it.opname in _CHANGES or it.opname == "STORE_GLOBAL" for it in dis.get_instructions(code))
+
+
+@functools.lru_cache(maxsize=4096)
+def names_in(code: CodeType) -> tuple[str, ...]:
+    """The globals and attributes that it has, in order, without Python's own."""
+    found: set[str] = set()
+    code_names(code, found)
+    return tuple(sorted(name for name in found if not name.startswith("__")))
+
+
+def bound(code: CodeType) -> set[str]:
+    """The variables that it sets."""
+    return {it.argval for it in dis.get_instructions(code) if it.opname in _BINDS}
+
+
+def constants(code: CodeType) -> Iterator[Any]:
+    for it in code.co_consts:
+        yield from it if type(it) in (tuple, frozenset) else (it,)
