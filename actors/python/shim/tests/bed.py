@@ -172,7 +172,8 @@ def notebook(machine: Machine, tmp_path: Path) -> Iterator[Notebook]:
 
 def printed(results: list[Result]) -> list[str]:
     """The lines in which the example notebooks tell their losses and devices."""
-    assert [(it.ename, it.evalue) for it in results if it.status != "ok"] == []
+    for result in results:
+        assert result.status == "ok", "\n".join(result.reply["traceback"])
     return [line for it in results for line in re.findall(r"(?:losses|device of [\w ]+): .*", it.text)]
 
 

@@ -228,6 +228,9 @@ def test_a_library_that_asks_when_it_is_imported_waits_for_a_lease(notebook: Not
         assert notebook.why("len(layers)") is not None and notebook.here.cuda == []
         assert notebook.show("above.HAS_GPU, eager.HAS_GPU, len(layers), 'gone' in dir()") == "(True, True, 2, False)"
         assert notebook.why("json.dumps(numbers)") is None
+    notebook.show("layers.pop(); None")
+    notebook.move(standby)
+    assert notebook.why("len(layers)") == "'layers' leads to eager.Layer", "a process that has the library loads its objects at once"
 
 
 def test_an_object_that_asks_when_it_is_loaded_waits_for_a_lease(notebook: Notebook) -> None:

@@ -32,8 +32,10 @@ _LASTING = {
     719: "a kernel that failed",
 }
 _LASTING_TEXTS = ("device-side assert", "illegal", "misaligned address", "launch failure", "launch timed out")
-# These packages ask CUDA itself for GPUs, when they are imported or when their first object is made, and keep the answer.
-NATIVE = frozenset("bitsandbytes jax jaxlib tensorflow cupy cudf cuml rmm pycuda paddle mxnet warp taichi vllm deepspeed".split())
+# These packages make their objects on a GPU, also from a pickle.
+ON_GPUS = frozenset("jax jaxlib tensorflow cupy cudf cuml rmm pycuda paddle mxnet warp taichi".split())
+# These ask CUDA for GPUs, when they are imported or when their first object is made, and keep the answer.
+NATIVE = ON_GPUS | {"bitsandbytes", "vllm", "deepspeed"}
 
 
 class Driver:

@@ -4,7 +4,8 @@ A standby has no lease. A library that asks there learns that there is no GPU an
 
 - a group with an object that only a GPU can hold, such as a generator of CUDA (`MARK`);
 - in a session that has imported an *asker*, whatever names a package that is not known to stay on the processor, for that may import the
-  asker. The askers are `NATIVE`, and the packages that the session has seen asking while they were imported;
+  asker. The askers are `NATIVE`, and the modules that the session has seen asking while they were imported. One that this process
+  has imported does not ask again, unless its objects are `ON_GPUS`;
 - whatever asks all the same, which `Postponed` ends before it has an answer.
 """
 
@@ -15,7 +16,7 @@ import sys
 from collections.abc import Iterable
 from typing import Any
 
-from nbos_kernel.gpu.driver import NATIVE
+from nbos_kernel.gpu.driver import NATIVE, ON_GPUS
 from nbos_kernel.graph.codec import SKELETON_LENGTH
 from nbos_kernel.graph.groups import is_class
 from nbos_kernel.kinds.tensor_device import MARK
@@ -73,7 +74,9 @@ class Waiting:
 
 def suspects(packages: set[str]) -> set[str]:
     """Those among the packages of a session that a process without a lease must not load."""
-    askers = packages & (NATIVE | VISIBLE.askers) if VISIBLE.is_on else set()
+    if not VISIBLE.is_on:
+        return set()
+    askers = packages & (ON_GPUS | {name.partition(".")[0] for name in NATIVE | VISIBLE.askers if name not in sys.modules})
     return askers and askers | (packages - _HARMLESS - sys.stdlib_module_names)
 
 

@@ -111,12 +111,12 @@ _HARMLESS = frozenset(
 _WARNINGS, _FIGURES = PLACE_PREFIX + "registry:warnings", PLACE_PREFIX + "pyplot"
 # The error of the last cell that failed runs nothing; code that asks for it has one of the names in `_FAR`, or a magic.
 _LAST_ERROR = CALLBACKS + "last_error"
-# Importing a large library puts its code into these places, where it only finds modules, writes messages or frees memory.
+# A large library puts its code into these places, where it only finds modules, writes messages, frees memory or watches its workers.
 _SERVICES = tuple(
     PLACE_PREFIX + name
     for name in (
         "logging registry:sys.meta_path registry:sys.path_hooks registry:atexit registry:abc registry:copyreg "
-        "registry:gc.callbacks patch:warnings: patch:sys:excepthook patch:sys:unraisablehook patch:threading:excepthook"
+        "registry:gc.callbacks registry:signals patch:warnings: patch:sys:excepthook patch:sys:unraisablehook patch:threading:excepthook"
     ).split()
 )
 _PLAIN_CONTAINERS = frozenset({list, tuple, set, frozenset, collections.deque})

@@ -38,7 +38,7 @@ class Visible:
         self.chosen: str | None = None
         # A library has asked outside a lease, and may have kept the answer.
         self.was_asked = False
-        # Packages of the session that have asked while they were imported.
+        # Modules of the session that have asked while they were imported.
         self.askers: set[str] = set()
         # It is called before the notebook's text changes.
         self.before_change: Callable[[], None] = lambda: None
@@ -105,7 +105,7 @@ class Visible:
     def read_by(self, frame: FrameType | None) -> None:
         while frame is not None:
             if frame.f_code.co_name == "<module>" and frame.f_globals.get("__name__") != "__main__":
-                self.askers.add(str(frame.f_globals.get("__name__")).partition(".")[0])
+                self.askers.add(str(frame.f_globals.get("__name__")))
             frame = frame.f_back
         if self._refusing == threading.get_ident():
             raise Postponed
