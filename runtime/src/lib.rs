@@ -5,6 +5,7 @@
 pub mod command;
 pub mod config;
 pub mod connection;
+mod control_groups;
 mod environments;
 pub mod load;
 pub mod node;

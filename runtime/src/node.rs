@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use nbos_accounts::{Accountant, Accounts, Meter};
-use nbos_consensus::{Group, GroupId, GroupOptions, Groups, Health, LogOptions, ReplicaId, StateMachine};
+use nbos_consensus::{GroupId, GroupOptions, Groups, Health};
 use nbos_files::{Files, Lookout, Machine, Register, Registrar};
 use nbos_gateway::{Gateway, GatewayOptions};
 use nbos_gpu::{GpuOptions, Gpus};
@@ -20,6 +20,7 @@ use nbos_scheduler::{ControlHandle, ControlMachine, Extent, Planner, Scheduler};
 use nbos_supervision::{Intensity, Options, Supervisor, SupervisorHandle, Tree};
 
 use crate::config::{ClusterConfig, NodeTable, Role, Settings};
+use crate::control_groups::{self, ControlGroups};
 use crate::environments::Catalogue;
 use crate::python::PythonEnv;
 use crate::secrets::Secrets;
@@ -82,13 +83,14 @@ pub async fn run_with(
         tree: &tree,
         root: &root,
     };
-    let rooms = boot.start(guard.clone()).await?;
+    let mut rooms = boot.start(guard.clone()).await?;
     tracing::info!(node = name, "node started");
     let outcome = tokio::select! {
         () = paths.stop.wait() => Ok(()),
         () = root.ended() => Err(anyhow::anyhow!("a part of the node failed too often")),
         Some(refusal) = async { rooms.lender.as_ref()?.find_rival().await } => Err(refusal.into()),
         () = guard.lost() => Err(anyhow::anyhow!("the guard process ended")),
+        error = rooms.consensus.failed() => Err(error.into()),
         why = log_failed(rooms.health) => Err(anyhow::anyhow!("the log cannot be trusted any more: {why}")),
     };
     if let Some(gateway) = rooms.gateway {
@@ -110,6 +112,7 @@ struct Boot<'a> {
 }
 
 struct Rooms {
+    consensus: ControlGroups,
     lender: Option<Lender>,
     gateway: Option<nbos_gateway::GatewayHandle>,
     health: tokio::sync::watch::Receiver<Health>,
@@ -119,10 +122,11 @@ impl Boot<'_> {
     async fn start(&self, guard: Guard) -> anyhow::Result<Rooms> {
         let mesh = self.mesh().await?;
         self.root.add(NodeActor::child(mesh.clone(), self.tree.clone())).await?;
-        let groups = self.groups(&mesh).await?;
-        let control = self.control(&mesh, &groups).await?;
-        self.accountant(&mesh, &groups, &control).await?;
-        let register = self.register(&mesh, &groups).await?;
+        let mut consensus = self.consensus(&mesh).await?;
+        let groups = consensus.groups.clone();
+        let control = self.control(&mesh, &mut consensus).await?;
+        self.accountant(&mesh, &mut consensus, &control).await?;
+        let register = self.register(&mesh, &mut consensus).await?;
         tokio::spawn(crate::peers::follow(mesh.clone(), control.clone(), self.peers()));
         let mut lender = None;
         let files = match (self.table.has(Role::Host), register) {
@@ -148,6 +152,7 @@ impl Boot<'_> {
             None => None,
         };
         Ok(Rooms {
+            consensus,
             lender,
             gateway,
             health: groups.health(),
@@ -175,18 +180,18 @@ impl Boot<'_> {
             .collect()
     }
 
-    async fn groups(&self, mesh: &Mesh) -> anyhow::Result<Groups> {
+    async fn consensus(&self, mesh: &Mesh) -> anyhow::Result<ControlGroups> {
         let supervisor = self.supervisor("consensus", Options::one_for_one()).await?;
         let dir = self.paths.dir.join("consensus");
-        Ok(Groups::on_mesh(&dir, mesh.clone(), supervisor, LogOptions::default()).await?)
+        ControlGroups::open(self.config, &dir, mesh, (self.tree, supervisor)).await
     }
 
     /// The control group's replica on a control node, and every node's handle.
-    async fn control(&self, mesh: &Mesh, groups: &Groups) -> anyhow::Result<ControlHandle> {
-        let nodes: Vec<NodeName> = self.control_nodes().into_keys().collect();
+    async fn control(&self, mesh: &Mesh, consensus: &mut ControlGroups) -> anyhow::Result<ControlHandle> {
+        let nodes = consensus.nodes();
         let (machine, view) = ControlMachine::new();
-        let Some(group) = self
-            .join(groups, GroupId::control(), Box::new(machine), GroupOptions::control())
+        let Some(group) = consensus
+            .join(GroupId::control(), Box::new(machine), GroupOptions::control())
             .await?
         else {
             let extent = if self.table.has(Role::Gateway) {
@@ -212,35 +217,16 @@ impl Boot<'_> {
         Ok(ControlHandle::local(mesh.clone(), nodes, view))
     }
 
-    /// This node's replica of a group of the control nodes; none on other nodes.
-    async fn join(
-        &self,
-        groups: &Groups,
-        id: GroupId,
-        machine: Box<dyn StateMachine>,
-        options: GroupOptions,
-    ) -> anyhow::Result<Option<Group>> {
-        let members = self.control_nodes();
-        let Some(number) = members.get(&NodeName::from(self.table.name.as_str())) else {
-            return Ok(None);
-        };
-        let founders = members
-            .iter()
-            .map(|(node, number)| (ReplicaId(*number), node.clone()))
-            .collect();
-        Ok(Some(
-            groups
-                .found(id, ReplicaId(*number), &founders, machine, options)
-                .await?,
-        ))
-    }
-
     /// Control nodes keep the accounts.
-    async fn accountant(&self, mesh: &Mesh, groups: &Groups, control: &ControlHandle) -> anyhow::Result<()> {
+    async fn accountant(
+        &self,
+        mesh: &Mesh,
+        consensus: &mut ControlGroups,
+        control: &ControlHandle,
+    ) -> anyhow::Result<()> {
         let (machine, control) = (nbos_accounts::Machine::default(), control.clone());
-        if let Some(group) = self
+        if let Some(group) = consensus
             .join(
-                groups,
                 GroupId::new("accounts")?,
                 Box::new(machine.clone()),
                 GroupOptions::kernel(),
@@ -264,26 +250,20 @@ impl Boot<'_> {
     }
 
     fn accounts(&self, mesh: &Mesh) -> Accounts {
-        Accounts::new(mesh.clone(), self.control_nodes().into_keys().collect())
-    }
-
-    /// With the number of each in the groups of control nodes: by name, so that every node counts alike.
-    fn control_nodes(&self) -> BTreeMap<NodeName, u64> {
-        let nodes = self.config.with_role(Role::Control);
-        let mut names: Vec<&str> = nodes.map(|node| node.name.as_str()).collect();
-        names.sort_unstable();
-        names.into_iter().map(NodeName::from).zip(1..).collect()
+        Accounts::new(
+            mesh.clone(),
+            control_groups::members(self.config).into_values().collect(),
+        )
     }
 
     /// The index of files that hosts take from each other, where they have disks of their own.
-    async fn register(&self, mesh: &Mesh, groups: &Groups) -> anyhow::Result<Option<Register>> {
+    async fn register(&self, mesh: &Mesh, consensus: &mut ControlGroups) -> anyhow::Result<Option<Register>> {
         if self.kernels().projects.is_none() {
             return Ok(None);
         }
-        let register = Register::new(mesh.clone(), self.control_nodes().into_keys().collect());
-        if let Some(group) = self
+        let register = Register::new(mesh.clone(), consensus.nodes());
+        if let Some(group) = consensus
             .join(
-                groups,
                 GroupId::new("files")?,
                 Box::new(Machine::of(&register)),
                 GroupOptions::kernel(),

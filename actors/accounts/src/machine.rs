@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nbos_consensus::{StateMachine, stored};
 use nbos_mesh::codec::to_bytes;
-use nbos_protocol::{Code, Refusal};
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 
@@ -20,15 +19,9 @@ pub(crate) const FORMAT: u8 = 2;
 pub struct Machine(pub(crate) Arc<RwLock<Book>>);
 
 impl StateMachine for Machine {
-    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
-        to_bytes(&match read::<format1::Entry, Entry>(command) {
-            Ok(entry) => self.0.write().apply(entry),
-            Err(error) => {
-                // Every replica skips it alike.
-                tracing::error!(%error, index, "an entry of the accounts' log is not readable");
-                Err(Refusal::new(Code::ControlRequestUnreadable, error.to_string()))
-            }
-        })
+    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+        let entry = read::<format1::Entry, Entry>(command).map_err(|error| error.to_string())?;
+        Ok(to_bytes(&self.0.write().apply(entry)))
     }
 
     fn snapshot(&self) -> Bytes {

@@ -82,10 +82,11 @@ impl Actor for RaftGroup {
             Message::Roused => running.start(myself).await,
             Message::Ended(why) => {
                 running.end().await;
-                if running.replica.machine.is_broken() {
-                    // A new start would apply the same command again, and panic again. This group stays stopped; the node's other groups go
+                if let Some(error) = running.replica.machine.failure() {
+                    // A new start would apply the same command again, and fail again. This group stays stopped; the node's other groups go
                     // on.
-                    tracing::error!(group = %running.replica.group(), "state machine panicked, replica stays stopped");
+                    tracing::error!(code = %error.code(), %error, "replica stays stopped");
+                    running.replica.trouble.send_replace(Some(error));
                     myself.stop(Some(why));
                     return Ok(());
                 }
@@ -105,8 +106,8 @@ impl Running {
         let raft = self.raft.insert(Box::pin(self.replica.start()).await?).clone();
         let replica = self.replica.clone();
         self.tasks.spawn(watch(myself.clone(), replica.clone(), raft.clone()));
+        self.tasks.spawn(replica.clone().keep_recalling(raft.clone()));
         self.tasks.spawn(async move {
-            replica.recall(&raft).await;
             loop {
                 replica.drowsy().await;
                 if let Err(error) = replica.fold_log(&raft).await {

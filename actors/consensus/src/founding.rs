@@ -29,7 +29,7 @@ use crate::wal::Store;
 use crate::wire::{Ask, RpcEnvelope};
 
 /// The author of the first entry, in term 0. No replica has this id, so all founders write the same bytes.
-const NO_REPLICA: u64 = 0;
+pub(crate) const NO_REPLICA: u64 = 0;
 /// Pause before the first founder asks again a founder that had not started.
 const LOOK_AGAIN: Duration = Duration::from_millis(60);
 

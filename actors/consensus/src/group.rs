@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
+use nbos_supervision::Tree;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -85,6 +86,17 @@ impl Group {
     /// Watches the replica's status.
     pub fn watch(&self) -> watch::Receiver<Status> {
         self.replica.status.subscribe()
+    }
+
+    /// Why this replica does not count for its group at present: it learns again what it lost, or has stopped.
+    pub fn trouble(&self) -> Option<Error> {
+        self.replica.trouble.borrow().clone()
+    }
+
+    /// Shows the replica's trouble at `path` of the tree while it lasts. Ends only with a trouble that the caller has to act on: after
+    /// [`Error::Forked`] it starts the replica anew, with all that follows its state; after [`Error::OtherMembers`] it ends the node.
+    pub fn attend(&self, tree: Tree, path: String) -> impl Future<Output = Error> + use<> {
+        crate::trouble::show(self.replica.trouble.subscribe(), tree, path)
     }
 
     /// Wakes this replica and campaigns until there is a leader. Call it when the leader's node is known to be lost.

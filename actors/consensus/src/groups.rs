@@ -10,28 +10,38 @@ use bytes::Bytes;
 use nbos_mesh::{NodeName, codec};
 use nbos_protocol::{Code, Refusal};
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle};
+use openraft::storage::RaftLogStorage;
+use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::absence::{Absence, Absences};
 use crate::actor::RaftGroup;
+use crate::aside::{self, Copies};
 use crate::dormancy::Dormancy;
 use crate::error::Error;
 use crate::founding::{self, Age};
 use crate::group::Group;
 use crate::id::{GroupId, LogIndex, ReplicaId};
 use crate::machine::Machine;
+use crate::mark::Mark;
 use crate::options::GroupOptions;
-use crate::recall::Past;
+use crate::parcel::Parcels;
+use crate::recall::{Past, is_blank};
 use crate::replica::Replica;
 use crate::snapshot::SnapshotFile;
 use crate::state_machine::StateMachine;
 use crate::status::Status;
 use crate::transport::{CallError, Transport};
+use crate::types::{Voters, voters_of};
 use crate::wal::record::Owner;
 use crate::wal::{Health, Log, LogOptions};
 use crate::wire::RpcEnvelope;
+
+/// The directories of the log and of the snapshots.
+pub(crate) const LOG: &str = "log";
+pub(crate) const SNAPSHOTS: &str = "snapshots";
 
 /// Requests of other replicas that are answered at once. The senders of further ones are told to try again.
 const AT_ONCE: usize = 4096;
@@ -46,12 +56,23 @@ pub struct Groups {
 
 struct Inner {
     log: Log,
+    dir: PathBuf,
     snapshots: PathBuf,
     transport: Arc<dyn Transport>,
     supervisor: SupervisorHandle,
     running: Mutex<BTreeMap<GroupId, Arc<Replica>>>,
     absences: Absences,
     requests: Semaphore,
+}
+
+/// How a replica comes to its group.
+#[derive(Clone, Copy)]
+enum Origin<'a> {
+    /// The group adds it.
+    Added,
+    Founder(&'a Voters),
+    /// A founder of a group whose members never change.
+    Fixed(&'a Voters),
 }
 
 /// The log stays young until this node's replicas have been complete for this long. By then the node has started every replica that the
@@ -91,7 +112,7 @@ impl Groups {
         supervisor: SupervisorHandle,
         options: LogOptions,
     ) -> Result<Self, Error> {
-        let (log_dir, snapshots) = (dir.join("log"), dir.join("snapshots"));
+        let (log_dir, snapshots) = (dir.join(LOG), dir.join(SNAPSHOTS));
         let unavailable = |why: String| Error::LogUnavailable {
             dir: dir.to_owned(),
             why,
@@ -112,6 +133,7 @@ impl Groups {
         let requests = Semaphore::new(AT_ONCE);
         let inner = Arc::new(Inner {
             log,
+            dir: dir.to_owned(),
             snapshots,
             transport,
             supervisor,
@@ -138,26 +160,62 @@ impl Groups {
         machine: Box<dyn StateMachine>,
         options: GroupOptions,
     ) -> Result<Group, Error> {
-        if !founders.contains_key(&replica) {
-            return Err(Error::NotMember { group, replica });
+        self.run((group, replica), Origin::Founder(founders), machine, options)
+            .await
+    }
+
+    /// As [`Self::found`], for a group of the control nodes, whose members never change. Such a group is new only if all its members say
+    /// so. A replica that learns from another one that the group has other members is in trouble with [`Error::OtherMembers`].
+    pub async fn found_fixed(
+        &self,
+        group: GroupId,
+        replica: ReplicaId,
+        members: &BTreeMap<ReplicaId, NodeName>,
+        machine: Box<dyn StateMachine>,
+        options: GroupOptions,
+    ) -> Result<Group, Error> {
+        self.run((group, replica), Origin::Fixed(members), machine, options)
+            .await
+    }
+
+    /// Compares the stored members of a group of the control nodes with those of `cluster.toml`, before a replica of it starts. A replica
+    /// of other members that has never voted is dropped. Returns whether this node has taken part in the group.
+    ///
+    /// # Errors
+    /// [`Error::OtherMembers`].
+    pub async fn check_members(&self, group: &GroupId, wanted: &BTreeMap<ReplicaId, NodeName>) -> Result<bool, Error> {
+        let failed = |error: io::Error| Error::LogFailed { why: error.to_string() };
+        let (mut other, mut has_taken_part) = (None, false);
+        for owner in self.known().into_iter().filter(|(known, _)| known == group) {
+            let mut store = self.inner.log.store(&owner);
+            let is_blank = is_blank(&mut store).await.map_err(failed)?;
+            let first = store.try_get_log_entries(..1).await.map_err(failed)?.pop();
+            let stored = match first.map(|entry| entry.payload) {
+                Some(EntryPayload::Membership(founders)) => Some(voters_of(&founders)),
+                // A damaged snapshot is put aside when its replica starts, and the other members are asked then.
+                _ => aside::read_meta(&SnapshotFile::new(&self.inner.snapshots, &owner))
+                    .await
+                    .unwrap_or_default()
+                    .map(|meta| voters_of(meta.last_membership.membership())),
+            };
+            match stored.filter(|stored| stored != wanted) {
+                None => has_taken_part |= !is_blank,
+                Some(_) if is_blank => self.destroy(group, owner.1).await?,
+                Some(stored) => other = Some(stored),
+            }
         }
-        if self.get(&group).is_some() {
-            return Err(Error::AlreadyRunning { group });
+        // Released versions left the log of a second group behind after such a change; the group of the file still counts.
+        match other {
+            Some(stored) if !has_taken_part => Err(Error::other_members(&stored, wanted)),
+            _ => Ok(has_taken_part),
         }
-        let store = self.inner.log.store(&(group.clone(), replica));
-        let begun = founding::begin(store, founders).await;
-        let age = begun.map_err(|why| Error::LogFailed { why })?;
-        let group = self.start(group, replica, machine, options).await?;
-        if age == Age::Newborn {
-            founding::assemble(group.clone(), founders);
-        }
-        Ok(group)
     }
 
     /// Runs a replica. A replica that the log knows goes on from there; another one begins empty and waits until the group adds it.
     ///
     /// # Errors
-    /// [`Error::AlreadyRunning`] when the group runs here. [`Error::SnapshotDamaged`], [`Error::Internal`].
+    /// [`Error::AlreadyRunning`] when the group runs here. [`Error::SnapshotDamaged`] when no other replica has the state,
+    /// [`Error::Unreadable`], [`Error::Internal`].
     pub async fn start(
         &self,
         group: GroupId,
@@ -165,25 +223,56 @@ impl Groups {
         machine: Box<dyn StateMachine>,
         options: GroupOptions,
     ) -> Result<Group, Error> {
-        let owner = (group.clone(), replica);
-        let file = SnapshotFile::new(&self.inner.snapshots, &owner);
-        // openraft reads the snapshot again, but its error would not say that the snapshot is damaged.
-        let check = file.clone();
-        let checked = tokio::task::spawn_blocking(move || check.read().map(|_| ())).await;
-        checked.map_err(|error| Error::Internal {
-            group: group.clone(),
-            why: error.to_string(),
-        })??;
-        let store = self.inner.log.store(&owner);
-        let past = Past::of(store, self.inner.log.is_young(), self.mark(&owner)).await;
+        self.run((group, replica), Origin::Added, machine, options).await
+    }
+
+    async fn run(
+        &self,
+        owner: Owner,
+        origin: Origin<'_>,
+        machine: Box<dyn StateMachine>,
+        options: GroupOptions,
+    ) -> Result<Group, Error> {
+        let (group, replica) = owner.clone();
+        let (founders, fixed) = match origin {
+            Origin::Added => (None, None),
+            Origin::Founder(founders) => (Some(founders), None),
+            Origin::Fixed(members) => (Some(members), Some(members.clone())),
+        };
+        if founders.is_some_and(|founders| !founders.contains_key(&replica)) {
+            return Err(Error::NotMember { group, replica });
+        }
+        if self.get(&group).is_some() {
+            return Err(Error::AlreadyRunning { group });
+        }
+        let copies = match founders.map(BTreeMap::len) {
+            Some(1) => Copies::OnlyHere,
+            _ => Copies::Elsewhere,
+        };
+        let log = &self.inner.log;
+        let stored = aside::mend(&self.inner.dir, log, &owner, copies).await?;
+        let age = match founders {
+            Some(founders) => founding::begin(log.store(&owner), founders).await,
+            None => Ok(Age::Grown),
+        };
+        let age = age.map_err(|why| Error::LogFailed { why })?;
+        let mark = Mark::new(&self.inner.snapshots, &owner);
+        let past = Past::of(log.store(&owner), log.is_young(), mark, fixed).await;
         let past = past.map_err(|error| Error::LogFailed { why: error.to_string() })?;
+        let began_with = log.store(&owner).read_committed().await.unwrap_or_default();
+        let file = SnapshotFile::new(&self.inner.snapshots, &owner);
         let replica = Arc::new(Replica {
             past,
             owner,
+            began_with,
+            doubts: Mutex::default(),
+            trouble: watch::Sender::new(None),
+            arrival: Mutex::default(),
+            parcels: Parcels::default(),
             options,
             transport: self.inner.transport.clone(),
             log: self.inner.log.clone(),
-            machine: Machine::new(machine, file),
+            machine: Machine::new(group.clone(), machine, file, stored),
             raft: watch::Sender::new(None),
             status: watch::Sender::new(Status::default()),
             parking: Arc::default(),
@@ -194,6 +283,9 @@ impl Groups {
             heard: Mutex::new(None),
             active: Mutex::new(Instant::now()),
         });
+        if replica.past.has_lost_entries() {
+            replica.note_recovering();
+        }
         {
             let mut running = self.inner.running.lock();
             if running.contains_key(&group) {
@@ -203,12 +295,13 @@ impl Groups {
         }
         if let Err(error) = self.inner.supervisor.add(child(&group, replica.clone())).await {
             self.inner.running.lock().remove(&group);
-            return Err(Error::Internal {
-                group,
-                why: error.to_string(),
-            });
+            return Err(replica.machine.failure().unwrap_or_else(|| replica.internal(error)));
         }
-        Ok(Group { replica })
+        let group = Group { replica };
+        if let (Age::Newborn, Some(founders)) = (age, founders) {
+            founding::assemble(group.clone(), founders);
+        }
+        Ok(group)
     }
 
     /// The replica of a group that runs here.
@@ -252,16 +345,13 @@ impl Groups {
         let owner = (group.clone(), replica);
         self.inner.log.forget(&owner).await?;
         let file = SnapshotFile::new(&self.inner.snapshots, &owner);
-        let removed = file.remove().and_then(|()| Past::remove_mark(&self.mark(&owner)));
+        let removed = file
+            .remove()
+            .and_then(|()| Mark::new(&self.inner.snapshots, &owner).remove());
         removed.map_err(|error| Error::Internal {
             group: group.clone(),
             why: error.to_string(),
         })
-    }
-
-    /// The file that exists while this replica recovers a lost log.
-    fn mark(&self, (group, replica): &Owner) -> PathBuf {
-        self.inner.snapshots.join(format!("{group}-{replica}.recovers"))
     }
 
     /// Watches whether the log accepts writes. When the log has failed, the process has to end and start again.

@@ -9,19 +9,24 @@
 
 mod absence;
 mod actor;
+mod arrival;
+mod aside;
 mod campaigns;
 mod dormancy;
 mod error;
 mod founding;
 mod group;
 mod groups;
+mod history;
 mod id;
 mod machine;
+mod mark;
 mod members;
 mod mesh;
 mod network;
 mod notices;
 mod options;
+mod parcel;
 mod park;
 mod parking;
 mod quorum_loss_mute;
@@ -29,11 +34,13 @@ mod recall;
 mod receive;
 mod recovery;
 mod replica;
+mod rollback;
 mod snapshot;
 mod state_machine;
 mod status;
 pub mod stored;
 mod transport;
+mod trouble;
 mod types;
 mod wal;
 mod wire;
@@ -42,20 +49,26 @@ mod work;
 #[cfg(test)]
 mod cluster_tests;
 #[cfg(test)]
+mod damage_tests;
+#[cfg(test)]
 mod recall_tests;
 #[cfg(test)]
 mod recovery_model_tests;
+#[cfg(test)]
+mod size_tests;
 #[cfg(test)]
 mod succession_tests;
 #[cfg(test)]
 mod testing;
 
 pub use absence::Absence;
+pub use aside::put_log_aside;
 pub use error::Error;
 pub use group::{Group, MAX_COMMAND};
 pub use groups::Groups;
 pub use id::{GroupId, LogIndex, ReplicaId};
 pub use options::{GroupOptions, Rest};
+pub use parcel::Parcel;
 pub use state_machine::StateMachine;
 pub use status::{Member, Role, Status};
 pub use transport::{CallError, Transport};

@@ -47,8 +47,8 @@ fn endpoint(groups: Groups, mesh: Mesh) -> ChildSpec {
     ChildSpec::actor(CHILD, "raft endpoint", Restart::Permanent, || Endpoint, (groups, mesh))
 }
 
-struct MeshTransport {
-    mesh: Mesh,
+pub(crate) struct MeshTransport {
+    pub(crate) mesh: Mesh,
 }
 
 impl Transport for MeshTransport {

@@ -21,6 +21,7 @@ use openraft::{Instant as _, OptionalSend, RPCTypes, RaftNetworkFactory, RaftNet
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::arrival;
 use crate::id::{GroupId, ReplicaId};
 use crate::notices;
 use crate::options::GroupOptions;
@@ -28,12 +29,15 @@ use crate::parking::Parking;
 use crate::quorum_loss_mute::QuorumLossMute;
 use crate::replica::Metrics;
 use crate::transport::{CallError, Transport};
-use crate::types::{Home, Snapshot, Types, Vote};
+use crate::types::{Home, LogId, Snapshot, Types, Vote};
 use crate::wire::{Ask, Reply, RpcEnvelope};
 
 /// Longest wait for one batch of entries. openraft offers 75 ms, which a busy disk exceeds; and a batch that timed out is sent again as a
 /// whole.
 const APPEND: Duration = Duration::from_secs(2);
+
+/// Longest wait for one piece of a snapshot.
+const PIECE: Duration = Duration::from_secs(10);
 
 /// Makes the clients of one replica.
 #[derive(Clone)]
@@ -78,6 +82,34 @@ impl Client {
         self.mute.holds((vote, round), answered, Instant::now())
     }
 
+    /// The last entry that the other replica has confirmed while this one led with `vote`.
+    fn confirmed(&self, vote: Vote) -> Option<LogId> {
+        let metrics = self.network.metrics.get()?.borrow_watched();
+        let replication = metrics.replication.as_ref().filter(|_| metrics.vote == vote)?;
+        *replication.get(&self.to.0)?
+    }
+
+    /// Sends one piece after the other. Only a piece has a deadline, so a snapshot may take as long as its size needs.
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot,
+        installs_within: Duration,
+    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
+        for piece in arrival::pieces(vote, snapshot.meta, snapshot.snapshot) {
+            let within = if piece.is_last() { installs_within } else { PIECE };
+            match self
+                .call(Ask::Snapshot(piece), RPCTypes::InstallSnapshot, within)
+                .await?
+            {
+                Reply::Noted => {}
+                Reply::Snapshot(response) => return Ok(response),
+                _ => break,
+            }
+        }
+        Err(unexpected())
+    }
+
     async fn call(&self, ask: Ask, action: RPCTypes, within: Duration) -> Result<Reply, RPCError<Types>> {
         let envelope = RpcEnvelope {
             group: self.network.group.clone(),
@@ -117,6 +149,7 @@ impl RaftNetworkV2<Types> for Client {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let round = self.network.parking.lock().round();
+        let confirmed = self.confirmed(request.vote);
         let within = if request.entries.is_empty() {
             if self.must_be_silent(request.vote, round) {
                 return Err(RPCError::Network(NetworkError::from_string(
@@ -128,7 +161,15 @@ impl RaftNetworkV2<Types> for Client {
             APPEND
         };
         match self
-            .call(Ask::Append { round, request }, RPCTypes::AppendEntries, within)
+            .call(
+                Ask::Append {
+                    round,
+                    confirmed,
+                    request,
+                },
+                RPCTypes::AppendEntries,
+                within,
+            )
             .await?
         {
             Reply::Append(response) => Ok(response),
@@ -183,16 +224,9 @@ impl RaftNetworkV2<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let ask = Ask::Snapshot {
-            vote,
-            meta: snapshot.meta,
-            state: snapshot.snapshot,
-        };
-        let sending = self.call(ask, RPCTypes::InstallSnapshot, option.soft_ttl());
+        let sending = self.send_snapshot(vote, snapshot, option.soft_ttl());
         match select(std::pin::pin!(sending), std::pin::pin!(cancel)).await {
-            Either::Left((Ok(Reply::Snapshot(response)), _)) => Ok(response),
-            Either::Left((Ok(_), _)) => Err(unexpected().into()),
-            Either::Left((Err(error), _)) => Err(error.into()),
+            Either::Left((sent, _)) => Ok(sent?),
             Either::Right((closed, _)) => Err(closed.into()),
         }
     }

@@ -44,8 +44,7 @@ impl Replica {
         if self.parking.lock().is_parked() {
             return true;
         }
-        let growth = self.machine.growth();
-        if growth.entries > WORTH_ENTRIES || growth.bytes > WORTH_BYTES {
+        if self.machine.has_grown_by(WORTH_ENTRIES, WORTH_BYTES) {
             let applied = raft.metrics().borrow_watched().last_applied;
             let built = |metrics: &Metrics| metrics.snapshot >= applied;
             if raft.trigger().snapshot().await.is_err()

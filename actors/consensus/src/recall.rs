@@ -1,9 +1,8 @@
 //! Asks the other replicas what they remember, and answers them: the shell of [`crate::recovery`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -18,9 +17,10 @@ use tokio::time::{Instant, timeout};
 
 use crate::error::Error;
 use crate::id::ReplicaId;
-use crate::recovery::{Memory, Recovery, judge};
+use crate::mark::{Loss, Mark};
+use crate::recovery::{Memory, Premise, Recovery};
 use crate::replica::{Raft, Replica};
-use crate::types::{LogId, Vote};
+use crate::types::{LogId, Vote, Voters, voters_of};
 use crate::wal::Store;
 use crate::wire::{Ask, Reply, RpcEnvelope};
 
@@ -35,8 +35,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// What a replica knows about its own past.
 pub(crate) struct Past {
     pub(crate) recovery: watch::Sender<Recovery>,
-    /// This file exists while the replica learns again what it lost, so that half a log does not pass for a whole one after a restart.
-    mark: PathBuf,
+    mark: Mark,
+    /// What the mark says.
+    loss: Mutex<Option<Loss>>,
+    /// The members of a group that never changes them.
+    fixed: Option<Voters>,
     answers: Mutex<BTreeMap<ReplicaId, Memory>>,
     /// Replicas that have led this one since it started. They are asked too, because its own log may not name the members.
     leaders: Mutex<BTreeMap<ReplicaId, NodeName>>,
@@ -46,11 +49,11 @@ pub(crate) struct Past {
 }
 
 impl Past {
-    /// Reads the replica's past from its log. An empty log may have been lost if the node's whole log is new.
-    pub(crate) async fn of(mut store: Store, young: bool, mark: PathBuf) -> io::Result<Self> {
-        let last = store.get_log_state().await?.last_log_id;
-        let voted = store.read_vote().await?.is_some_and(|vote| vote.leader_id.term > 0);
-        let recovery = if mark.exists() || (young && !voted && !is_written(last)) {
+    /// Reads the replica's past from its log. An empty log may have been lost if the node's whole log is new. In a group of `fixed`
+    /// members it may also be that of a node that was made a member by mistake.
+    pub(crate) async fn of(mut store: Store, young: bool, mark: Mark, fixed: Option<Voters>) -> io::Result<Self> {
+        let loss = mark.read()?;
+        let recovery = if loss.is_some() || ((young || fixed.is_some()) && is_blank(&mut store).await?) {
             Recovery::Asking
         } else {
             Recovery::Done
@@ -58,6 +61,8 @@ impl Past {
         Ok(Self {
             recovery: watch::Sender::new(recovery),
             mark,
+            loss: Mutex::new(loss),
+            fixed,
             answers: Mutex::default(),
             leaders: Mutex::default(),
             told: Mutex::default(),
@@ -81,23 +86,48 @@ impl Past {
         self.recovery.borrow().clone()
     }
 
-    fn set_mark(&self) -> io::Result<()> {
-        let dir = self
-            .mark
-            .parent()
-            .ok_or_else(|| io::Error::other("a mark needs a directory"))?;
-        nbos_private::make_dir(dir)?;
-        nbos_private::create(&self.mark)?.sync_all()?;
-        File::open(dir)?.sync_all()
+    pub(crate) fn is_forked(&self) -> bool {
+        *self.loss.lock() == Some(Loss::History)
     }
 
-    /// Removes the mark when the recovery has ended, or when the replica is destroyed.
-    pub(crate) fn remove_mark(mark: &Path) -> io::Result<()> {
-        match fs::remove_file(mark) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
+    pub(crate) fn has_lost_entries(&self) -> bool {
+        *self.loss.lock() >= Some(Loss::Entries)
+    }
+
+    fn premise(&self) -> Premise {
+        match (self.has_lost_entries(), &self.fixed) {
+            (true, _) => Premise::Old,
+            (false, Some(_)) => Premise::NewIfAllAgree,
+            (false, None) => Premise::MayBeNew,
         }
     }
+
+    /// Marks a loss, unless a greater one is marked.
+    fn note(&self, loss: Loss) -> io::Result<()> {
+        let mut known = self.loss.lock();
+        if *known < Some(loss) {
+            self.mark.set(loss)?;
+            *known = Some(loss);
+        }
+        Ok(())
+    }
+
+    fn clear(&self) -> io::Result<()> {
+        let mut known = self.loss.lock();
+        match *known {
+            None => return Ok(()),
+            Some(Loss::History) => return Err(io::Error::other("the replica has to start again")),
+            Some(Loss::Unknown | Loss::Entries) => self.mark.remove()?,
+        }
+        *known = None;
+        Ok(())
+    }
+}
+
+/// Whether the replica has never voted, and has at most the entry that every founder begins with.
+pub(crate) async fn is_blank(store: &mut Store) -> io::Result<bool> {
+    let voted = store.read_vote().await?.is_some_and(|vote| vote.leader_id.term > 0);
+    Ok(!voted && !is_written(store.get_log_state().await?.last_log_id))
 }
 
 /// Whether the log has more than the entry that every founder begins with.
@@ -106,23 +136,45 @@ fn is_written(last: Option<LogId>) -> bool {
 }
 
 impl Replica {
+    /// Asks the others whenever this replica is in doubt about its past.
+    pub(crate) async fn keep_recalling(self: Arc<Self>, raft: Raft) {
+        let mut recovery = self.past.recovery.subscribe();
+        while recovery.wait_for(|now| *now == Recovery::Asking).await.is_ok() && !self.past.is_forked() {
+            self.recall(&raft).await;
+        }
+    }
+
+    /// Makes a running replica give no vote and follow no leader, until it has asked the others.
+    pub(crate) fn doubt(&self, raft: &Raft, loss: Loss) -> io::Result<()> {
+        self.past.note(loss)?;
+        raft.runtime_config().elect(false);
+        self.past.answers.lock().clear();
+        *self.past.told.lock() = Default::default();
+        self.past.recovery.send_replace(Recovery::Asking);
+        self.note_recovering();
+        Ok(())
+    }
+
     /// Asks the others until their answers say what this replica may do.
-    pub(crate) async fn recall(&self, raft: &Raft) {
+    async fn recall(&self, raft: &Raft) {
         let (began, mut warned) = (Instant::now(), false);
         let mut pause = SHORTEST;
-        while *self.past.recovery.borrow() == Recovery::Asking {
+        while *self.past.recovery.borrow() == Recovery::Asking && !self.past.is_forked() {
             let voters = self.voters(raft);
             let known: BTreeMap<_, _> = self.past.leaders.lock().clone().into_iter().chain(voters).collect();
             let unheard: Vec<_> = {
                 let answers = self.past.answers.lock();
-                let open =
-                    |id: &ReplicaId| !matches!(answers.get(id), Some(Memory::Log { .. } | Memory::Nothing { .. }));
+                let open = |id: &ReplicaId| match answers.get(id) {
+                    Some(Memory::Log { .. }) => false,
+                    Some(Memory::Nothing { .. }) => self.past.has_lost_entries(),
+                    Some(Memory::Recovering) | None => true,
+                };
                 let others = known.iter().filter(|(id, _)| **id != self.me() && open(id));
                 others.map(|(id, node)| (*id, node.clone())).collect()
             };
             join_all(unheard.iter().map(|(id, node)| self.ask_memory(*id, node))).await;
             let voters: BTreeSet<ReplicaId> = self.voters(raft).into_keys().collect();
-            let verdict = judge(self.me(), &voters, &self.past.answers.lock());
+            let verdict = self.past.premise().judge(self.me(), &voters, &self.past.answers.lock());
             if let Some(verdict) = verdict.filter(|_| !voters.is_empty())
                 && self.begin_recovery(raft, verdict)
             {
@@ -133,6 +185,7 @@ impl Replica {
                 let waits_for: Vec<_> = unheard.iter().map(|(_, node)| node.as_str()).collect();
                 tracing::warn!(code = %Code::LogLost, group = %self.group(), replica = %self.me(), ?waits_for,
                     "replica has no log and may have lost it, waits for what the others remember");
+                self.note_recovering();
             }
             let _ = timeout(pause, self.past.news.notified()).await;
             pause = (pause * 2).min(LONGEST);
@@ -142,7 +195,7 @@ impl Replica {
     /// Begins the recovery. False when the mark cannot be written; the caller tries again.
     fn begin_recovery(&self, raft: &Raft, verdict: Recovery) -> bool {
         if let Recovery::Learning { floor, upto } = &verdict {
-            if let Err(error) = self.past.set_mark() {
+            if let Err(error) = self.past.note(Loss::Unknown) {
                 tracing::warn!(group = %self.group(), %error, "recovery cannot begin");
                 return false;
             }
@@ -150,11 +203,31 @@ impl Replica {
             if is_written(*upto) {
                 tracing::warn!(code = %Code::LogLost, group = %self.group(), replica = %self.me(), %floor, ?upto,
                     "replica has lost its log and learns it again");
+                self.note_recovering();
             }
+            self.past.recovery.send_replace(verdict);
+            return true;
         }
-        raft.runtime_config().elect(verdict == Recovery::Done);
-        self.past.recovery.send_replace(verdict);
+        self.end_recovery(raft)
+    }
+
+    /// False when the mark cannot be removed.
+    fn end_recovery(&self, raft: &Raft) -> bool {
+        if let Err(error) = self.past.clear() {
+            tracing::warn!(group = %self.group(), %error, "recovery cannot end yet");
+            return false;
+        }
+        raft.runtime_config().elect(true);
+        self.past.recovery.send_replace(Recovery::Done);
+        let is_over = |trouble: &mut Error| matches!(trouble, Error::Recovering { .. });
+        self.trouble
+            .send_if_modified(|trouble| trouble.take_if(is_over).is_some());
         true
+    }
+
+    pub(crate) fn note_recovering(&self) {
+        self.trouble
+            .send_if_modified(|trouble| trouble.is_none() && trouble.replace(self.recovering()).is_none());
     }
 
     async fn ask_memory(&self, of: ReplicaId, node: &NodeName) {
@@ -162,7 +235,9 @@ impl Replica {
             group: self.group().clone(),
             to: of,
             from: self.me(),
-            ask: Ask::Recall(Memory::Nothing { young: true }),
+            ask: Ask::Recall(Memory::Nothing {
+                young: !self.past.has_lost_entries(),
+            }),
         };
         let Ok(body) = codec::encode(&envelope) else { return };
         let answer = self.transport.call(node, body, ANSWER).await;
@@ -171,6 +246,18 @@ impl Replica {
                 Memory::Log { last, .. } => *last,
                 Memory::Nothing { .. } | Memory::Recovering => None,
             };
+            if let Some(fixed) = self
+                .past
+                .fixed
+                .as_ref()
+                .filter(|fixed| !voters.is_empty() && **fixed != voters)
+            {
+                // A node that has no history either may be the one with the wrong file.
+                if matches!(memory, Memory::Log { .. }) {
+                    self.trouble.send_replace(Some(Error::other_members(&voters, fixed)));
+                }
+                return;
+            }
             self.past.answers.lock().insert(of, memory);
             let mut told = self.past.told.lock();
             if last >= told.0 && !voters.is_empty() {
@@ -179,13 +266,11 @@ impl Replica {
         }
     }
 
-    /// Tells another replica what this one remembers. The question itself shows that the other's log is empty, even if this leader has
-    /// noted entries there.
+    /// Tells another replica what this one remembers.
     pub(crate) async fn testify(&self, raft: &Raft, from: ReplicaId, memory: Memory) -> Result<Reply, Error> {
         // The leader of a group at rest would never send entries to the other replica.
         self.touch(raft).await;
-        // The call fails on a replica that does not lead, and changes nothing there.
-        let _ = raft.trigger().allow_next_revert(&from.0, true).await;
+        self.trust_again(from);
         self.past.answers.lock().insert(from, memory);
         self.past.news.notify_one();
         let last = self.log.store(&self.owner).get_log_state().await;
@@ -202,7 +287,7 @@ impl Replica {
         let memory = match &*self.past.recovery.borrow() {
             Recovery::Learning { .. } => Memory::Recovering,
             _ if vote.leader_id.term == 0 && !is_written(last) => Memory::Nothing {
-                young: self.log.is_young(),
+                young: self.log.is_young() && !self.past.has_lost_entries(),
             },
             Recovery::Asking => Memory::Recovering,
             Recovery::Done => Memory::Log { vote, last, unheard },
@@ -219,14 +304,7 @@ impl Replica {
         if !self.past.is_whole() && !told.is_empty() {
             return told;
         }
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        let voters = membership.voter_ids().filter_map(|id| {
-            let home = membership.get_node(&id)?;
-            Some((ReplicaId(id), NodeName::from(home.0.as_str())))
-        });
-        voters.collect()
+        voters_of(raft.metrics().borrow_watched().membership_config.membership())
     }
 
     /// Returns when this replica may vote.
@@ -250,16 +328,10 @@ impl Replica {
 
     /// Notes that this replica's log is the leader's up to `matched`, and durable.
     pub(crate) fn note_learned(&self, raft: &Raft, matched: Option<LogId>) {
-        if !self.past.recovery.borrow().learned(matched) {
-            return;
+        let is_learned = self.past.recovery.borrow().learned(matched);
+        if is_learned && self.end_recovery(raft) {
+            tracing::info!(group = %self.group(), replica = %self.me(), "replica has its whole log again");
         }
-        if let Err(error) = Past::remove_mark(&self.past.mark) {
-            tracing::warn!(group = %self.group(), %error, "recovery cannot end yet");
-            return;
-        }
-        raft.runtime_config().elect(true);
-        self.past.recovery.send_replace(Recovery::Done);
-        tracing::info!(group = %self.group(), replica = %self.me(), "replica has its whole log again");
     }
 
     fn recovering(&self) -> Error {

@@ -8,7 +8,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
 use tokio::time::Instant;
 
+use crate::arrival::Arrival;
 use crate::error::Error;
+use crate::history::Claims;
 use crate::id::ReplicaId;
 use crate::replica::{Raft, Replica};
 use crate::types::{Home, Snapshot, Types};
@@ -40,13 +42,20 @@ impl Replica {
     async fn reply(&self, raft: &Raft, (from, node): (ReplicaId, &NodeName), ask: Ask) -> Result<Reply, Error> {
         let failed = |error: RaftError<Types>| self.internal(error);
         Ok(match ask {
-            Ask::Append { round, request } => {
+            Ask::Append {
+                round,
+                confirmed,
+                request,
+            } => {
                 let vote = request.vote;
+                self.check_history(raft, from, &Claims::of_append(&request, confirmed))?;
                 self.check_leader(from, node, &vote).await?;
                 let matched = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
                 *self.heard.lock() = Some(Instant::now());
                 if !request.entries.is_empty() {
                     *self.active.lock() = Instant::now();
+                    // A leader that sends entries has given up the snapshot that it may have begun.
+                    *self.arrival.lock() = Arrival::default();
                 }
                 let response = raft.append_entries(request).await.map_err(failed)?;
                 if response.is_success() {
@@ -60,12 +69,14 @@ impl Replica {
                 Reply::Append(response)
             }
             Ask::Vote(request) => {
+                self.check_candidate(from)?;
                 self.check_vote().await?;
                 let response = raft.vote(request).await.map_err(failed)?;
                 self.wake(raft).await;
                 Reply::Vote(response)
             }
             Ask::PreVote(request) => {
+                self.check_candidate(from)?;
                 self.check_vote().await?;
                 let response = raft.pre_vote(request).await.map_err(failed)?;
                 self.wake(raft).await;
@@ -80,10 +91,16 @@ impl Replica {
                 self.wake(raft).await;
                 Reply::Transfer(response)
             }
-            Ask::Snapshot { vote, meta, state } => {
-                self.check_leader(from, node, &vote).await?;
+            Ask::Snapshot(piece) => {
+                let (vote, meta) = (piece.whole.vote, piece.whole.meta.clone());
                 let matched = meta.last_log_id;
+                self.check_history(raft, from, &Claims::of_snapshot(vote, matched))?;
+                self.check_leader(from, node, &vote).await?;
                 *self.heard.lock() = Some(Instant::now());
+                let taken = self.arrival.lock().take(&piece);
+                let Some(state) = taken.map_err(|why| self.internal(why))? else {
+                    return Ok(Reply::Noted);
+                };
                 let snapshot = Snapshot { meta, snapshot: state };
                 let response = raft
                     .install_full_snapshot(vote, snapshot)
@@ -110,6 +127,7 @@ impl Replica {
                 Reply::Noted
             }
             Ask::Recall(memory) => self.testify(raft, from, memory).await?,
+            Ask::Parcel { number, at } => Reply::Parcel(self.parcels.piece(number, at)),
             Ask::Park { vote, last, round } => Reply::Parked(self.agree_to_rest(raft, vote, last, round)),
         })
     }

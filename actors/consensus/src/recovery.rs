@@ -42,6 +42,39 @@ pub(crate) enum Recovery {
     Done,
 }
 
+/// What a replica knows about its group before it asks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Premise {
+    /// The group may be new, and a majority may found it.
+    MayBeNew,
+    /// The group may be new if all its members say so. A majority of new machines must not found it beside an old one that has its state.
+    NewIfAllAgree,
+    /// The replica has lost entries, so the group is not new, even if no other replica remembers anything.
+    Old,
+}
+
+impl Premise {
+    /// Decides as [`judge`] does, with this knowledge.
+    pub(crate) fn judge(
+        self,
+        me: ReplicaId,
+        voters: &BTreeSet<ReplicaId>,
+        answers: &BTreeMap<ReplicaId, Memory>,
+    ) -> Option<Recovery> {
+        let mut answers = answers.clone();
+        for memory in answers.values_mut() {
+            match memory {
+                Memory::Nothing { young } => *young &= self == Self::MayBeNew,
+                Memory::Log { unheard, .. } => *unheard &= self != Self::Old,
+                Memory::Recovering => {}
+            }
+        }
+        let remembers = |voter: &ReplicaId| *voter != me && matches!(answers.get(voter), Some(Memory::Log { .. }));
+        let is_needed_and_missing = self == Self::Old && !voters.iter().any(remembers);
+        judge(me, voters, &answers).filter(|_| !is_needed_and_missing)
+    }
+}
+
 /// Decides by the answers so far; none while more of them are needed.
 pub(crate) fn judge(
     me: ReplicaId,

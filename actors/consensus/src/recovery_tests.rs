@@ -74,3 +74,30 @@ fn a_newcomer_that_never_voted_has_nothing_to_recover() {
     let voters = [2, 3, 4].map(ReplicaId).into();
     assert_eq!(judge(ReplicaId(1), &voters, &BTreeMap::new()), Some(Recovery::Done));
 }
+
+fn judged_with(premise: Premise, voters: &[u64], answers: &[(u64, Memory)]) -> Option<Recovery> {
+    let answers = answers.iter().map(|(id, memory)| (ReplicaId(*id), memory.clone()));
+    let voters = voters.iter().copied().map(ReplicaId).collect();
+    premise.judge(ReplicaId(1), &voters, &answers.collect())
+}
+
+#[test]
+fn control_nodes_found_a_cluster_only_all_together() {
+    let judged = |voters, answers| judged_with(Premise::NewIfAllAgree, voters, answers);
+    assert_eq!(judged(&[1, 2, 3], &[(2, YOUNG)]), None);
+    assert_eq!(judged(&[1, 2, 3], &[(2, YOUNG), (3, OLD)]), Some(Recovery::Done));
+    assert_eq!(judged(&[1], &[]), Some(Recovery::Done));
+}
+
+#[test]
+fn a_replica_that_has_lost_entries_never_begins_empty() {
+    assert_eq!(judged_with(Premise::Old, &[1], &[]), None);
+    assert_eq!(judged_with(Premise::Old, &[1, 2, 3], &[(2, YOUNG), (3, YOUNG)]), None);
+    let first_leader = Memory::Log {
+        vote: vote(1, 2),
+        last: last(1, 5),
+        unheard: true,
+    };
+    let verdict = judged_with(Premise::Old, &[1, 2, 3], &[(2, first_leader), (3, OLD)]);
+    assert!(matches!(verdict, Some(Recovery::Learning { upto, .. }) if upto == last(1, 5)));
+}

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::arrival::Arrival;
 use crate::campaigns::Campaigns;
 use crate::dormancy::Dormancy;
 use crate::error::Error;
@@ -19,11 +20,14 @@ use crate::id::{GroupId, LogIndex, ReplicaId};
 use crate::machine::Machine;
 use crate::network::Network;
 use crate::options::GroupOptions;
+use crate::parcel::Parcels;
 use crate::parking::Parking;
 use crate::recall::Past;
+use crate::rollback::Doubts;
 use crate::status::{Member, Role, Status};
 use crate::transport::Transport;
-use crate::types::{Home, Types};
+use crate::trouble::Trouble;
+use crate::types::{Home, LogId, Types};
 use crate::wal::{Log, record::Owner};
 
 pub(crate) type Raft = openraft::Raft<Types, Machine>;
@@ -36,7 +40,7 @@ const KEPT_ENTRIES: u64 = 64;
 /// A snapshot is begun after this many entries, or bytes of commands.
 const SNAPSHOT_ENTRIES: u64 = 512;
 const SNAPSHOT_BYTES: u64 = 4 << 20;
-/// A snapshot is sent as one body of up to 64 MiB; openraft's default of 200 ms is meant for chunks.
+/// Longest wait for the answer to the last piece of a snapshot, which comes when the snapshot is stored and read.
 const SNAPSHOT_SEND: Duration = Duration::from_secs(120);
 
 /// openraft's lease begins a moment after this node notes that it heard the leader.
@@ -57,6 +61,12 @@ pub(crate) struct Replica {
     pub(crate) notices_wait: Arc<Mutex<Duration>>,
     pub(crate) campaigns: Mutex<Campaigns>,
     pub(crate) past: Past,
+    /// The last committed entry that the log had when the replica started.
+    pub(crate) began_with: Option<LogId>,
+    pub(crate) doubts: Mutex<Doubts>,
+    pub(crate) trouble: Trouble,
+    pub(crate) arrival: Mutex<Arrival>,
+    pub(crate) parcels: Parcels,
     /// The founders of a new group that are known to have started.
     pub(crate) here: Mutex<BTreeSet<ReplicaId>>,
     /// When this replica last heard a leader.
@@ -94,8 +104,8 @@ impl Replica {
 
     /// Starts openraft from the log and the snapshot, or with an empty state.
     pub(crate) async fn start(&self) -> Result<Raft, Error> {
-        if self.machine.is_broken() {
-            return Err(self.internal("a command made the state machine panic"));
+        if let Some(failure) = self.machine.failure() {
+            return Err(failure);
         }
         let config = Arc::new(self.config().validate().map_err(|error| self.internal(error))?);
         let metrics = Arc::new(OnceLock::new());
@@ -138,6 +148,8 @@ impl Replica {
             // The state machine is in memory, and the saved `committed` may lag behind. So a leader that restarts has to be elected again
             // before it answers.
             enable_leader_restore: Some(false),
+            // A follower that has lost entries is sent them again. `recovery` keeps it from voting meanwhile.
+            allow_log_reversion: Some(true),
             // A leader sends entries while it writes them itself.
             broadcast_submitted_on_append: Some(true),
             snapshot_policy: SnapshotPolicy::Never,
@@ -198,8 +210,7 @@ impl Replica {
 
     /// Is it time for a snapshot?
     pub(crate) fn wants_snapshot(&self) -> bool {
-        let growth = self.machine.growth();
-        growth.entries > SNAPSHOT_ENTRIES || growth.bytes > SNAPSHOT_BYTES
+        self.machine.has_grown_by(SNAPSHOT_ENTRIES, SNAPSHOT_BYTES)
     }
 
     /// Notes that this replica was asked for something: this puts off parking, and wakes a resting replica.

@@ -30,10 +30,7 @@ impl SnapshotFile {
 
     /// The snapshot, if there is one.
     pub(crate) fn read(&self) -> Result<Option<(SnapshotMeta, Bytes)>, Error> {
-        let damaged = |why: &str| Error::SnapshotDamaged {
-            path: self.path.clone(),
-            why: why.into(),
-        };
+        let damaged = |why: &str| self.damaged(why);
         let bytes = match fs::read(&self.path) {
             Ok(bytes) => Bytes::from(bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -41,6 +38,17 @@ impl SnapshotFile {
         };
         let (meta, at) = decode(&bytes).map_err(damaged)?;
         Ok(Some((meta, bytes.slice(at..))))
+    }
+
+    pub(crate) fn damaged(&self, why: &str) -> Error {
+        Error::SnapshotDamaged {
+            path: self.path.clone(),
+            why: why.into(),
+        }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Replaces the snapshot: a reader, or a crash, finds the old one or the new one.

@@ -8,9 +8,12 @@ use bytes::Bytes;
 /// again, so `apply` must have no effect outside of `self`.
 pub trait StateMachine: Send + 'static {
     /// Called once for each committed command, in log order. Must not block: the group waits.
-    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes;
+    ///
+    /// # Errors
+    /// When the command cannot be read. The replica stops (`NB0317`), because without the command it would differ from the others.
+    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, String>;
 
-    /// The whole state. Called between two commands, so it should be quick; writing it out happens elsewhere.
+    /// The whole state. Called between two commands, on a thread that may block.
     fn snapshot(&self) -> Bytes;
 
     /// Replaces the state by one that `snapshot` made, here or on another replica.

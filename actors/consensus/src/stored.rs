@@ -26,14 +26,9 @@ pub enum Unreadable {
 
 /// Writes a value whose serialisation is derived.
 pub fn encode<T: Serialize>(format: u8, value: &T) -> Bytes {
-    let value = codec::to_bytes(value);
-    debug_assert!(
-        value.first() != Some(&NUMBERED),
-        "a stored structure begins with a byte"
-    );
-    let mut bytes = Vec::with_capacity(2 + value.len());
-    bytes.extend([NUMBERED, format]);
-    bytes.extend_from_slice(&value);
+    let mut bytes = vec![NUMBERED, format];
+    codec::encode_into(value, &mut bytes).expect("invariant: derived serialisation into memory does not fail");
+    debug_assert!(bytes.get(2) != Some(&NUMBERED), "a stored structure begins with a byte");
     bytes.into()
 }
 
@@ -45,13 +40,13 @@ pub fn split(bytes: &[u8]) -> (u8, &[u8]) {
     }
 }
 
-/// Reads a value of this format.
+/// Reads a value of this format, whatever its size: limits apply where data comes in.
 ///
 /// # Errors
 /// When the value has another format, or its bytes are not such a value.
 pub fn decode<T: DeserializeOwned>(format: u8, bytes: &[u8]) -> Result<T, Unreadable> {
     match split(bytes) {
-        (found, value) if found == format => Ok(codec::decode(value)?),
+        (found, value) if found == format => Ok(codec::decode_any_size(value)?),
         (found, _) => Err(Unreadable::Format { found, known: format }),
     }
 }
@@ -65,6 +60,20 @@ mod tests {
         let value = ("text".to_owned(), 7_u64);
         assert_eq!(decode(1, &encode(1, &value)), Ok(value.clone()));
         assert_eq!(decode(1, &codec::to_bytes(&value)), Ok(value));
+    }
+
+    #[test]
+    fn values_above_the_limit_of_a_message_are_read() {
+        let variables = vec![Bytes::from(vec![7; 60 << 10]); 1_200];
+        assert!(decode::<Vec<Bytes>>(1, &encode(1, &variables)).unwrap() == variables);
+        // The limit counts each of these as sixteen bytes, so a command that is small enough to be written reached it.
+        let numbers = vec![1_u128; codec::ALWAYS_READABLE + 1];
+        assert!(decode::<Vec<u128>>(1, &encode(1, &numbers)).unwrap() == numbers);
+    }
+
+    #[test]
+    fn a_length_that_a_short_value_only_claims_is_not_allocated() {
+        assert!(decode::<String>(1, &[NUMBERED, 1, 253, 0, 0, 0, 0, 0, 0, 0, 0x10]).is_err());
     }
 
     #[test]

@@ -22,6 +22,8 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
     commands: Arc<Mutex<Vec<Bytes>>>,
+    /// Bytes of all snapshots that were made.
+    pub(crate) written: Arc<AtomicU64>,
 }
 
 impl Journal {
@@ -31,11 +33,14 @@ impl Journal {
 }
 
 impl StateMachine for Journal {
-    fn apply(&mut self, _index: u64, command: &[u8]) -> Bytes {
+    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
         assert_ne!(command, b"panic");
+        if command == b"unreadable" {
+            return Err("no such command".into());
+        }
         let mut commands = self.commands.lock();
         commands.push(Bytes::copy_from_slice(command));
-        Bytes::from(commands.len().to_string())
+        Ok(Bytes::from(commands.len().to_string()))
     }
 
     fn snapshot(&self) -> Bytes {
@@ -44,6 +49,7 @@ impl StateMachine for Journal {
             out.extend_from_slice(&(command.len() as u32).to_le_bytes());
             out.extend_from_slice(command);
         }
+        self.written.fetch_add(out.len() as u64, Ordering::Relaxed);
         out.into()
     }
 
@@ -87,9 +93,9 @@ impl Net {
     }
 }
 
-struct Port {
-    net: Arc<Net>,
-    me: NodeName,
+pub(crate) struct Port {
+    pub(crate) net: Arc<Net>,
+    pub(crate) me: NodeName,
 }
 
 impl Transport for Port {
@@ -102,6 +108,9 @@ impl Transport for Port {
         let (lost, unanswered) = (silent || deaf(to), deaf(&self.me));
         let me = self.me.clone();
         Box::pin(async move {
+            if body.len() > nbos_mesh::MAX_MESSAGE {
+                return Err(CallError::Unreachable("too large for the mesh".into()));
+            }
             if lost {
                 tokio::time::sleep_until(deadline).await;
                 return Err(CallError::Timeout);

@@ -10,9 +10,10 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::arrival::Piece;
 use crate::id::{GroupId, ReplicaId};
 use crate::recovery::Memory;
-use crate::types::{LogId, SnapshotMeta, Types, Vote};
+use crate::types::{LogId, Types, Vote};
 
 /// One request, with its sender and its receiver. A node on which `to` does not run refuses it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -25,19 +26,17 @@ pub(crate) struct RpcEnvelope {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Ask {
-    /// `round` is the leader's; see `parking`.
+    /// `round` is the leader's; see `parking`. `confirmed` is the last entry that the receiver has confirmed to this leader.
     Append {
         round: u64,
+        confirmed: Option<LogId>,
         request: AppendEntriesRequest<Types>,
     },
     Vote(VoteRequest<Types>),
     PreVote(VoteRequest<Types>),
     Transfer(TransferLeaderRequest<Types>),
-    Snapshot {
-        vote: Vote,
-        meta: SnapshotMeta,
-        state: Bytes,
-    },
+    /// The last piece is answered with `Snapshot`, the others with `Noted`.
+    Snapshot(Piece),
     /// Work for the leader.
     Work {
         work: Work,
@@ -53,6 +52,11 @@ pub(crate) enum Ask {
     Here,
     /// Asks what the receiver remembers of this group, and tells what the sender remembers.
     Recall(Memory),
+    /// Asks for the piece of a large answer that begins `at` this byte.
+    Parcel {
+        number: u64,
+        at: usize,
+    },
 }
 
 /// Work that only a leader can do.
@@ -96,6 +100,7 @@ pub(crate) enum Reply {
     Work(Outcome),
     Parked(bool),
     Noted,
+    Parcel(Bytes),
     Recalled {
         memory: Memory,
         /// The voters, as the answering replica knows them.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use nbos_consensus::{StateMachine, stored};
 use nbos_mesh::codec::to_bytes;
 
-use crate::index::{Index, Put, Taken};
+use crate::index::{Index, Put};
 use crate::mirror::Mirror;
 use crate::register::Register;
 
@@ -23,16 +23,9 @@ impl Machine {
 }
 
 impl StateMachine for Machine {
-    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
-        let taken = match stored::decode::<Put>(FORMAT, command) {
-            Ok(put) => self.0.change(|files| files.put(put)),
-            Err(error) => {
-                // Every replica skips it alike.
-                tracing::error!(%error, index, "an entry of the files' log is not readable");
-                Taken::default()
-            }
-        };
-        to_bytes(&taken)
+    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+        let put = stored::decode::<Put>(FORMAT, command).map_err(|error| error.to_string())?;
+        Ok(to_bytes(&self.0.change(|files| files.put(put))))
     }
 
     fn snapshot(&self) -> Bytes {

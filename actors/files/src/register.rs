@@ -84,6 +84,10 @@ impl Register {
         for node in self.control.iter() {
             match self.mesh.ask(node, PATH, request, ASK_WITHIN).await {
                 Ok(FilesReply::TryAgain { why: reason }) => why = reason,
+                Ok(FilesReply::Large(parcel)) => match parcel.fetch(&self.mesh, node).await {
+                    Ok(reply) => return Ok(reply),
+                    Err(reason) => why = reason,
+                },
                 Ok(reply) => return Ok(reply),
                 Err(error) => why = format!("{node}: {error}"),
             }

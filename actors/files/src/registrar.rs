@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_consensus::{Group, stored};
+use nbos_consensus::{Group, Parcel, stored};
 use nbos_mesh::codec::{self, to_bytes};
 use nbos_mesh::{Mesh, Post};
 use nbos_protocol::{Code, Refusal};
@@ -41,6 +41,8 @@ pub(crate) enum FilesRequest {
 pub(crate) enum FilesReply {
     Taken(Taken),
     News(News),
+    /// Stands for a reply that is too large for one message.
+    Large(Parcel),
     /// The group has no leader at the moment.
     TryAgain {
         why: String,
@@ -117,7 +119,12 @@ impl Actor for Registrar {
                     FilesReply::News(mirror.read().news(version))
                 }
             };
-            caller.send(Ok(to_bytes(&reply)));
+            let busy = || FilesReply::TryAgain {
+                why: "too many large answers at once".to_owned(),
+            };
+            caller.send(Ok(
+                group.pack(&reply, |parcel| parcel.map_or_else(busy, FilesReply::Large))
+            ));
             drop(slot);
         });
         Ok(())

@@ -14,7 +14,7 @@ use nbos_mesh::{Delivery, Responder, codec};
 use nbos_objects::SWEEP_GRACE;
 use nbos_protocol::{Code, GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, Refusal};
 use nbos_scheduler::ControlHandle;
-use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
+use nbos_supervision::{ChildSpec, Restart, Status, SupervisorHandle, Tree};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 use crate::garbage::{Collection, Source, collect};
@@ -38,6 +38,9 @@ const COLLECT_AGAIN: u8 = 3;
 
 /// What could not be started is tried again after this.
 const RETRY: Duration = Duration::from_millis(500);
+
+/// The pause doubles up to this while a replica fails again and again: each attempt reads its whole snapshot.
+const LONGEST_RETRY: Duration = Duration::from_secs(16);
 
 pub struct Host;
 
@@ -67,9 +70,13 @@ pub struct State {
     running: Running,
     /// Those of `running` that have no actors.
     hibernating: BTreeMap<KernelId, Hibernating>,
+    /// Replicas whose last start has failed; the tree says why.
+    not_started: Vec<KernelId>,
     foreign: Keeper,
     /// When the last sweep was ordered.
     sweep_ordered: Option<Instant>,
+    /// The pause before the next attempt at what has failed, and when the attempt that is ordered is due.
+    retry: (Duration, Option<Instant>),
     background: Vec<tokio::task::JoinHandle<()>>,
 }
 
@@ -143,7 +150,9 @@ impl Actor for Host {
             myself,
             running,
             hibernating: BTreeMap::new(),
+            not_started: Vec::new(),
             sweep_ordered: None,
+            retry: (RETRY, None),
             background,
         })
     }
@@ -184,6 +193,12 @@ impl State {
             return;
         }
         let mut failed = false;
+        for kernel in std::mem::take(&mut self.not_started)
+            .into_iter()
+            .filter(|kernel| !self.running.contains_key(kernel))
+        {
+            self.arguments.tree.forget(&self.path_of(kernel));
+        }
         for change in plan(&view, self.arguments.services.mesh.local(), &self.running) {
             let stops = matches!(change, Change::Stop { .. });
             failed |= self.carry_out(change).await.is_err();
@@ -195,8 +210,12 @@ impl State {
             }
         }
         failed |= !self.foreign.reconcile(&view).await;
-        if failed {
-            myself.send_after(RETRY, || Message::Reconcile);
+        let (pause, due) = self.retry;
+        if !failed {
+            self.retry = (RETRY, None);
+        } else if due.is_none_or(|due| due <= Instant::now()) {
+            self.retry = ((pause * 2).min(LONGEST_RETRY), Some(Instant::now() + pause));
+            myself.send_after(pause, || Message::Reconcile);
         }
     }
 
@@ -266,6 +285,11 @@ impl State {
             }
             Err(error) => {
                 tracing::warn!(%error, %kernel, replica, "replica not started");
+                let (path, why) = (self.path_of(kernel), error.to_string());
+                self.arguments
+                    .tree
+                    .note(&path, "replica", Status::Restarting, Some(&why));
+                self.not_started.push(kernel);
                 Err(())
             }
         }
@@ -284,7 +308,12 @@ impl State {
 
     fn collect_garbage(&self, collection: Collection, again: u8) {
         let services = self.arguments.services.clone();
-        let changes = plan(&self.arguments.control.view(), services.mesh.local(), &self.running);
+        let view = self.arguments.control.view();
+        if view.version == 0 {
+            // Nothing is known yet, so any chunk may belong to a session that is placed here.
+            return;
+        }
+        let changes = plan(&view, services.mesh.local(), &self.running);
         let replicas: Option<Vec<_>> = self
             .running
             .keys()

@@ -1,6 +1,6 @@
 //! Encodes Rust values for the way between nodes, and for logs: bincode 2.0.1 with its standard configuration. No other module names it.
 //!
-//! Decoding is bounded and never panics, whatever the bytes are.
+//! [`decode`] is bounded and never panics, whatever the bytes are.
 
 use bytes::Bytes;
 use nbos_protocol::Code;
@@ -8,6 +8,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::wire::MAX_MESSAGE;
+
+/// Up to this size no value reaches the limit of [`decode`], which counts an integer of one byte as up to sixteen.
+pub const ALWAYS_READABLE: usize = MAX_MESSAGE / 16;
 
 /// Why bytes were refused, or a value could not be written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,8 +39,11 @@ pub fn to_bytes<T: Serialize>(message: &T) -> Bytes {
     encode(message).expect("invariant: derived serialisation into memory does not fail")
 }
 
-/// Appends a value to a buffer.
-pub(crate) fn encode_into<T: Serialize>(value: &T, buffer: &mut Vec<u8>) -> Result<usize, Error> {
+/// Appends a value to a buffer, and returns the number of its bytes.
+///
+/// # Errors
+/// As [`encode`].
+pub fn encode_into<T: Serialize>(value: &T, buffer: &mut Vec<u8>) -> Result<usize, Error> {
     bincode::serde::encode_into_std_write(value, buffer, bincode::config::standard())
         .map_err(|error| Error(format!("a message could not be written: {error}")))
 }
@@ -48,9 +54,24 @@ pub(crate) fn encode_into<T: Serialize>(value: &T, buffer: &mut Vec<u8>) -> Resu
 /// When the bytes are no such value, claim more than 64 MiB, or are too many. (Elements of size zero escape the limit: do not put a
 /// `Vec<()>` into a message.)
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    let (value, used) =
-        bincode::serde::decode_from_slice(bytes, bincode::config::standard().with_limit::<MAX_MESSAGE>())
-            .map_err(|error| Error(format!("a message could not be read: {error}")))?;
+    decode_with(bytes, bincode::config::standard().with_limit::<MAX_MESSAGE>())
+}
+
+/// Reads a value of any size that a node has written, and that a checksum or the mesh has kept intact.
+///
+/// # Errors
+/// When the bytes are no such value.
+pub fn decode_any_size<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    if bytes.len() <= ALWAYS_READABLE {
+        decode(bytes)
+    } else {
+        decode_with(bytes, bincode::config::standard())
+    }
+}
+
+fn decode_with<T: DeserializeOwned>(bytes: &[u8], config: impl bincode::config::Config) -> Result<T, Error> {
+    let (value, used) = bincode::serde::decode_from_slice(bytes, config)
+        .map_err(|error| Error(format!("a message could not be read: {error}")))?;
     if used == bytes.len() {
         Ok(value)
     } else {

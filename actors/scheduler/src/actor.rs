@@ -155,7 +155,12 @@ impl State {
                 Request::Journal(request) => Reply::Journal(around.planner.journal(&request)),
                 Request::Watch { version, extent } => around.watch(version, extent).await,
             };
-            responder.send(Ok(to_bytes(&reply)));
+            let busy = || Reply::TryAgain {
+                why: "too many large answers at once".to_owned(),
+            };
+            responder.send(Ok(around
+                .group
+                .pack(&reply, |parcel| parcel.map_or_else(busy, Reply::Large))));
             drop(slot);
         });
     }

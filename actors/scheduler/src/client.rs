@@ -254,7 +254,7 @@ impl ControlHandle {
             Reply::State(state) => Ok(Some(state)),
             Reply::Same | Reply::TryAgain { .. } => Ok(None),
             Reply::Outcome(outcome) => Err(unexpected(outcome)),
-            Reply::Left(_) | Reply::Scaling(_) | Reply::Journal(_) => Err(nonsense()),
+            Reply::Large(_) | Reply::Left(_) | Reply::Scaling(_) | Reply::Journal(_) => Err(nonsense()),
         }
     }
 
@@ -294,6 +294,10 @@ impl ControlHandle {
             match self.mesh.call(node, CONTROL_PATH, body.clone(), ASK_WITHIN).await {
                 Ok(answer) => match codec::decode::<Reply>(&answer) {
                     Ok(Reply::TryAgain { why: reason }) => why = reason,
+                    Ok(Reply::Large(parcel)) => match parcel.fetch(&self.mesh, node).await {
+                        Ok(reply) => return Ok(reply),
+                        Err(reason) => why = reason,
+                    },
                     Ok(reply) => return Ok(reply),
                     Err(error) => why = error.to_string(),
                 },

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nbos_consensus::stored;
 use nbos_mesh::codec::{self, to_bytes};
-use nbos_protocol::{Code, KernelId};
+use nbos_protocol::KernelId;
 use tokio::sync::watch;
 
 use crate::documents::Documents;
 use crate::people::People;
-use crate::state::{Command, ControlState, refused};
+use crate::state::{Command, ControlState};
 
 /// Of the control group's commands. A change of their structures needs a new number, and code that reads the old one.
 pub(crate) const FORMAT: u8 = 1;
@@ -39,25 +39,14 @@ impl ControlMachine {
 }
 
 impl nbos_consensus::StateMachine for ControlMachine {
-    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
-        let outcome = match stored::decode::<Command>(FORMAT, command) {
-            Ok(command) => {
-                let version = self.state.version;
-                let outcome = self.state.apply(command);
-                if self.state.version != version {
-                    self.publish.send_replace(Arc::new(self.state.clone()));
-                }
-                outcome
-            }
-            Err(error) => {
-                tracing::error!(%error, index, "control log entry is not readable");
-                refused(
-                    Code::ControlRequestUnreadable,
-                    "the control command is not readable".to_owned(),
-                )
-            }
-        };
-        to_bytes(&outcome)
+    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+        let command = stored::decode::<Command>(FORMAT, command).map_err(|error| error.to_string())?;
+        let version = self.state.version;
+        let outcome = self.state.apply(command);
+        if self.state.version != version {
+            self.publish.send_replace(Arc::new(self.state.clone()));
+        }
+        Ok(to_bytes(&outcome))
     }
 
     fn snapshot(&self) -> Bytes {
@@ -76,9 +65,11 @@ fn read(snapshot: &[u8]) -> Result<ControlState, stored::Unreadable> {
     let (documents, foreign) = (to_bytes(&Documents::default()), to_bytes(&BTreeSet::<KernelId>::new()));
     let people = to_bytes(&People::default());
     match stored::split(snapshot) {
-        (1, value) => Ok(codec::decode(&[value, &documents, &foreign, &people].concat())?),
-        (2, value) => Ok(codec::decode(&[value, &foreign, &people].concat())?),
-        (3, value) => Ok(codec::decode(&[value, &people].concat())?),
+        (1, value) => Ok(codec::decode_any_size(
+            &[value, &documents, &foreign, &people].concat(),
+        )?),
+        (2, value) => Ok(codec::decode_any_size(&[value, &foreign, &people].concat())?),
+        (3, value) => Ok(codec::decode_any_size(&[value, &people].concat())?),
         _ => stored::decode(SNAPSHOT_FORMAT, snapshot),
     }
 }

@@ -51,6 +51,8 @@ pub(crate) enum Reply {
     Outcome(Outcome),
     State(Arc<ControlState>),
     Same,
+    /// Stands for a reply that is too large for one message.
+    Large(nbos_consensus::Parcel),
     Left(BTreeMap<KernelId, RemainingReplica>),
     Scaling(ScalingInfo),
     Journal(JournalPage),

@@ -17,6 +17,8 @@ pub(super) struct Kernels {
 impl Kernels {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
         let answer = self.target.client()?.admin("kernels").await?;
-        self.output.print(answer, |list: &Vec<NamedKernel>| show::kernels(list))
+        self.output.print(answer, |list: &Vec<NamedKernel>| {
+            show::kernels(list) + &show::too_few_replicas(list)
+        })
     }
 }

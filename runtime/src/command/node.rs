@@ -1,8 +1,9 @@
 //! `nbos node`.
 
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,11 +115,24 @@ impl Node {
             tokio::time::sleep(ENDS_WITHIN).await;
         };
         tokio::select! {
-            ended = running => ended?,
+            ended = running => ended.map_err(start_again_if_forked)?,
             () = overdue => tracing::warn!(node = self.name, "node did not end in time, leaving"),
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Replaces the process by a new one of the same node when a group of the control nodes has another history than this node has applied
+/// (`NB0318`). Every part of the node has followed that history, and the next start puts it aside.
+fn start_again_if_forked(error: anyhow::Error) -> anyhow::Error {
+    let (Some(nbos_consensus::Error::Forked { .. }), Ok(program)) = (error.downcast_ref(), crate::program::program())
+    else {
+        return error;
+    };
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    let failure = Command::new(program).arg0(name).args(arguments).exec();
+    error.context(format!("the node cannot start itself again ({failure}); start it"))
 }
 
 /// Only a node that is a whole new cluster makes its secrets: no other node has them yet.

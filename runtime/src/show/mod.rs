@@ -3,6 +3,7 @@
 mod cell_progress;
 mod environments;
 mod files;
+mod health;
 mod load;
 mod move_progress;
 mod notebooks;
@@ -18,6 +19,7 @@ mod tree;
 pub(crate) use self::cell_progress::{CellProgress, Shown};
 pub(crate) use self::environments::{environments, failures, states as environment_states};
 pub(crate) use self::files::files;
+pub(crate) use self::health::too_few_replicas;
 pub(crate) use self::load::{follow, load};
 pub(crate) use self::move_progress::MoveProgress;
 pub(crate) use self::notebooks::NamedKernel;

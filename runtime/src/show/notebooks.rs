@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 
+use super::table::printable;
 use crate::client::Kernel;
 
 /// A kernel as the admin API tells of it, with its notebook.
@@ -58,11 +59,6 @@ impl Notebook {
                 .map_or_else(|| self.path.clone(), |folders| self.label(folders)),
         )
     }
-}
-
-/// Front ends choose these names; one must not break a line of the table or steer the terminal.
-fn printable(name: &str) -> String {
-    name.replace(char::is_control, "?")
 }
 
 #[cfg(test)]

@@ -84,6 +84,21 @@ pub(crate) fn scan(bytes: &[u8], segment: u64) -> Scan {
     Scan { frames, end, tail }
 }
 
+/// The records of every good frame of a segment, also behind damage.
+pub(crate) fn salvage(bytes: &[u8], segment: u64) -> Vec<&[u8]> {
+    let (mut frames, mut at) = (Vec::new(), SEGMENT_HEADER);
+    while at < bytes.len() {
+        match frame_at(bytes, segment, at) {
+            Some(length) => {
+                frames.push(&bytes[at + HEADER..][..length]);
+                at += HEADER + length;
+            }
+            None => at += 1,
+        }
+    }
+    frames
+}
+
 /// The length of the records of the good frame at `at`. None if no good frame begins there.
 fn frame_at(bytes: &[u8], segment: u64, at: usize) -> Option<usize> {
     let header: &[u8; HEADER] = bytes.get(at..)?.first_chunk()?;

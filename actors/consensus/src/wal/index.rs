@@ -86,6 +86,10 @@ impl GroupLog {
             .or_else(|| self.purged())
     }
 
+    pub(crate) fn id_at(&self, index: u64) -> Option<LogId> {
+        self.slots.get(&index).map(|slot| slot.log_id)
+    }
+
     /// Entries of `start..end` in order, stopping after the one with which they reach `max_bytes`.
     pub(crate) fn range(&self, start: Bound<u64>, end: Bound<u64>, max_bytes: usize) -> Vec<Found> {
         let empty = match (start, end) {

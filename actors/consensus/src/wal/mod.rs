@@ -42,9 +42,12 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use self::index::{GroupLog, Ticket};
 use self::record::{Kind, Owner};
+pub(crate) use self::recover::salvage_owners;
 pub(crate) use self::store::Store;
 use self::writer::{Done, Mark, Request};
 use crate::error::Error;
+use crate::history::{Claims, Finding, Stored};
+use crate::types::LogId;
 
 /// Requests that may wait for the writer. When there are more, the next group waits before it hands over its request.
 const QUEUE: usize = 1024;
@@ -193,6 +196,28 @@ impl Log {
     pub(crate) fn last_index(&self, owner: &Owner) -> Option<u64> {
         let cell = self.inner.cells.lock().get(owner).cloned()?;
         cell.log.lock().last().map(|last| last.index)
+    }
+
+    /// Compares what a leader says with a replica's log, the last entry of its snapshot, and what was committed when it started.
+    pub(crate) fn compare(
+        &self,
+        owner: &Owner,
+        (snapshot, began_with): (Option<LogId>, Option<LogId>),
+        claims: &Claims,
+    ) -> Finding {
+        let Some(cell) = self.inner.cells.lock().get(owner).cloned() else {
+            return Finding::Agrees;
+        };
+        let log = cell.log.lock();
+        let stored = Stored {
+            vote: log.vote(),
+            last: log.last().max(snapshot),
+            committed: log.committed(),
+            began_with,
+            purged: log.purged(),
+            at: |index| log.id_at(index),
+        };
+        stored.compare(claims)
     }
 
     /// Forgets a replica. Returns when that is durable.

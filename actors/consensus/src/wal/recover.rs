@@ -1,6 +1,6 @@
 //! Opens the log: reads every segment, tells a torn end from damage, and rebuilds the index.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -132,6 +132,25 @@ pub(super) fn open(dir: &Path, options: &LogOptions) -> Result<Log, Error> {
         _lock: lock,
     };
     Ok(Log { inner: Arc::new(inner) })
+}
+
+/// The replicas that a damaged log had, as far as its good frames tell.
+pub(crate) fn salvage_owners(dir: &Path) -> io::Result<BTreeSet<Owner>> {
+    let mut owners = BTreeSet::new();
+    for number in numbers(dir)? {
+        // A segment that the disk cannot read tells nothing.
+        let bytes = Segment::open(dir, number)?.read_all().unwrap_or_default();
+        for mut records in frame::salvage(&bytes, number) {
+            while let Ok(record) = record::read(records) {
+                records = &records[record.size..];
+                match record.kind {
+                    Kind::Drop => owners.remove(&record.owner),
+                    _ => owners.insert(record.owner),
+                };
+            }
+        }
+    }
+    Ok(owners)
 }
 
 /// Numbers of the segments in `dir`, ascending. Drafts of segments are removed.

@@ -28,7 +28,11 @@ impl StoreBuilder<Types, Store, Machine, (TempDir, Log)> for Builder {
         let owner = (GroupId::control(), ReplicaId(0));
         let store = log.store(&owner);
         let file = SnapshotFile::new(&dir.path().join("snapshots"), &owner);
-        Ok(((dir, log), store, Machine::new(Box::new(Journal::default()), file)))
+        Ok((
+            (dir, log),
+            store,
+            Machine::new(owner.0, Box::new(Journal::default()), file, None),
+        ))
     }
 }
 

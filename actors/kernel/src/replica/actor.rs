@@ -8,7 +8,7 @@ use nbos_consensus::{Group, GroupId, GroupOptions, ReplicaId};
 use nbos_gpu::Release;
 use nbos_mesh::codec::{self, to_bytes};
 use nbos_mesh::{Delivery, NodeName, PeerState, Responder};
-use nbos_protocol::{Channel, Code, Member, Refusal, ReplicaReply, ReplicaRequest, replica_path};
+use nbos_protocol::{Channel, Code, Member, Refusal, ReplicaReply, ReplicaRequest, Role, replica_path};
 use nbos_python::{ChildEvent, ChildHandle, Chunks, FetchPriority, Peers};
 use nbos_supervision::{StartFuture, Status, Tree};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
@@ -17,7 +17,7 @@ use super::cuda::{Cuda, Offspring};
 use super::files::Workplace;
 use super::gpus::Leases;
 use super::hibernation::Drowsiness;
-use super::log::LogMachine;
+use super::log::{LogMachine, attend};
 use super::members::reshape;
 use super::message::Message;
 use super::progress::Progress;
@@ -162,15 +162,19 @@ impl Actor for Replica {
             // Users begin with the first of them.
             groups
                 .found(id, replica, &founders, machine, GroupOptions::kernel())
-                .await?
+                .await
         } else {
-            groups.start(id, replica, machine, GroupOptions::kernel()).await?
+            groups.start(id, replica, machine, GroupOptions::kernel()).await
         };
+        let group = group.map_err(|error| format!("{}: {error}", error.code()))?;
         services
             .mesh
             .register(&replica_path(identity.kernel), myself.get_derived());
         let span = CellSpan::new(identity.kernel);
-        let mut background = vec![watch_peers(&services, myself.clone())];
+        let mut background = vec![
+            watch_peers(&services, myself.clone()),
+            attend(&group, &tree, &path, myself.clone()),
+        ];
         if identity.membership.has(identity.replica) && services.groups.last_log(group.id(), replica).is_none() {
             let members = identity.membership.members.iter();
             let members = members.map(|member| (ReplicaId(member.replica), member.host.clone()));
@@ -262,6 +266,8 @@ impl Actor for Replica {
             Message::Info(port) => {
                 let _ = port.send(state.info());
             }
+            // A replica that has lost its state may need any chunk. Without an answer none is dropped.
+            Message::Blobs(_) if state.group.trouble().is_some() => {}
             Message::Blobs(port) => {
                 let mut blobs = state.core.state().manifest().blobs();
                 blobs.extend(state.core.arriving());
@@ -301,6 +307,9 @@ impl State {
 
     pub(super) fn info(&self) -> nbos_protocol::ReplicaInfo {
         let mut info = self.core.info();
+        if info.role == Role::Standby && self.group.trouble().is_some() {
+            info.role = Role::Joining;
+        }
         info.connections = self.outbox.connections();
         info.replicating = self.chunks.progress();
         info.log = self.group.status().applied.map_or(0, |applied| applied.0);

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nbos_consensus::{ReplicaId, stored};
+use nbos_consensus::{Group, ReplicaId, stored};
 use nbos_mesh::codec::to_bytes;
-use nbos_supervision::spawn;
+use nbos_supervision::{Tree, spawn};
 use ractor::ActorRef;
 
 use super::actor::State;
 use super::message::Message;
 use crate::core::{Event, ProposalId};
-use crate::state::{Applied, Command, KernelState, ReplicaNumber};
+use crate::state::{Command, KernelState, ReplicaNumber};
 
 /// The format of the log's snapshots. A change of their structure needs a new number, and code that reads the old one.
 const FORMAT: u8 = 1;
@@ -47,20 +47,11 @@ impl LogMachine {
 }
 
 impl nbos_consensus::StateMachine for LogMachine {
-    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
-        let applied = match Command::decode(command) {
-            Ok(command) => {
-                let applied = self.state.apply(&command);
-                self.tell(Event::Applied(Arc::new(command)));
-                applied
-            }
-            Err(error) => {
-                // Every replica skips it alike.
-                tracing::error!(%error, index, "kernel log entry is not readable");
-                Applied::Stale
-            }
-        };
-        to_bytes(&applied)
+    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+        let command = Command::decode(command).map_err(|error| error.to_string())?;
+        let applied = self.state.apply(&command);
+        self.tell(Event::Applied(Arc::new(command)));
+        Ok(to_bytes(&applied))
     }
 
     fn snapshot(&self) -> Bytes {
@@ -72,6 +63,18 @@ impl nbos_consensus::StateMachine for LogMachine {
         self.tell(Event::Restored(Box::new(self.state.clone())));
         Ok(())
     }
+}
+
+/// Shows in the tree why the replica's log does not count. A replica that has applied another history than its group's starts again, because
+/// its Python process has that history too.
+pub(super) fn attend(
+    group: &Group,
+    tree: &Tree,
+    path: &str,
+    replica: ActorRef<Message>,
+) -> tokio::task::JoinHandle<()> {
+    let attending = group.attend(tree.clone(), format!("{path}/log"));
+    spawn(async move { replica.stop(Some(attending.await.to_string())) })
 }
 
 impl State {

@@ -1,0 +1,33 @@
+//! Why a replica does not count for its group at present.
+
+use nbos_supervision::{Status, Tree};
+use tokio::sync::watch;
+
+use crate::error::Error;
+
+/// None while the replica is sound.
+pub(crate) type Trouble = watch::Sender<Option<Error>>;
+
+/// Keeps an entry at `path` of the tree while the replica is in trouble. Returns the trouble that only the replica's user can end, by
+/// starting it anew or by giving up. Never returns for a replica that ends without such trouble.
+pub(crate) async fn show(mut trouble: watch::Receiver<Option<Error>>, tree: Tree, path: String) -> Error {
+    loop {
+        let now = trouble.borrow_and_update().clone();
+        match now {
+            None => tree.forget(&path),
+            Some(error) => {
+                let status = match error {
+                    Error::Recovering { .. } | Error::Forked { .. } => Status::Restarting,
+                    _ => Status::Failed,
+                };
+                tree.note(&path, "log", status, Some(&format!("{}: {error}", error.code())));
+                if matches!(error, Error::Forked { .. } | Error::OtherMembers { .. }) {
+                    return error;
+                }
+            }
+        }
+        if trouble.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
+}
