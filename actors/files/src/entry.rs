@@ -105,7 +105,10 @@ impl Stamp {
 
     /// Whether a file on a disk, which may keep times less exactly, has this version.
     pub(crate) fn is_of(&self, found: &Metadata) -> bool {
-        let there = Self::of(found);
+        self.is(Self::of(found))
+    }
+
+    pub(crate) fn is(&self, there: Self) -> bool {
         there.size == self.size
             && UNITS
                 .iter()

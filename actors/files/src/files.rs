@@ -432,8 +432,9 @@ impl Files {
         wanted.retain(|(name, known)| {
             let is_here = self.0.marks.see(&known.mark, &self.0.names) == Sight::Same
                 || matches!(&known.entry.kind, Kind::Stays(host) if *host == self.host())
-                || Entry::at(&self.0.names.path(name))
-                    .is_ok_and(|found| found.is_some_and(|found| found.is(&known.entry)));
+                || Entry::at(&self.0.names.path(name)).is_ok_and(|found| {
+                    found.is_some_and(|found| found.is(&known.entry) && !known.is_ambiguous(found.stamp))
+                });
             if is_here {
                 here.push((name.clone(), known.version));
             }

@@ -103,6 +103,13 @@ pub(crate) struct News {
     clashes: VecDeque<Clash>,
 }
 
+impl Known {
+    /// Whether an earlier version had this size and time too, so that only the content tells which one a file is.
+    pub(crate) fn is_ambiguous(&self, found: Stamp) -> bool {
+        matches!(self.entry.kind, Kind::File(_)) && self.before.iter().any(|before| before.is(found))
+    }
+}
+
 impl Index {
     pub(crate) fn version(&self) -> u64 {
         self.version

@@ -22,6 +22,7 @@ mod register;
 mod registrar;
 mod share;
 mod shelf;
+mod sqlite;
 mod workers;
 
 pub use files::{Files, Hosts};

@@ -21,10 +21,11 @@ use nix::sys::time::TimeSpec;
 use crate::entry::{Entry, Kind, Piece, Stamp, is_missing};
 use crate::index::{KEPT, Known};
 use crate::mark::PREFIX;
+use crate::sqlite;
 use crate::workers::Workers;
 
 /// A link or a pipe may have taken the place of a file since it was looked at.
-const PLAIN: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_NONBLOCK);
+pub(crate) const PLAIN: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_NONBLOCK);
 
 /// What became of a file.
 #[derive(Debug)]
@@ -83,6 +84,12 @@ impl<'a> Placer<'a> {
         for (path, known) in gone.iter().chain(&folders).chain(&files) {
             placed.push((path.clone(), self.put(path, known)));
         }
+        for (path, placed) in placed.iter_mut().filter(|(_, placed)| matches!(placed, Placed::Here)) {
+            let database = sqlite::database_of(path).unwrap_or(path);
+            if let Err(error) = sqlite::outdate_index(database, self.links) {
+                *placed = Placed::Lacking(format!("open connections cannot be told of the change: {error}"));
+            }
+        }
         // A directory's mode may forbid to write in it.
         for (path, known) in folders.iter().rev() {
             if fs::symlink_metadata(path).is_ok_and(|found| found.is_dir()) {
@@ -125,13 +132,19 @@ impl<'a> Placer<'a> {
             Kind::Link(target) => found.is_symlink() && fs::read_link(&at)?.as_os_str().as_bytes() == target.as_slice(),
             _ => found.is_file() && entry.stamp.is_of(&found),
         };
-        if is_here {
+        let is_ambiguous = is_here && known.is_ambiguous(Stamp::of(&found));
+        if is_here && (!is_ambiguous || self.holds(&at, &found, entry.pieces())?) {
             if found.is_file() && found.permissions().mode() & 0o777 != entry.mode {
                 self.set_mode(path, entry.mode)?;
             }
+            if is_ambiguous && Stamp::of(&found) != entry.stamp {
+                mark(&open_plain(&at)?, entry)?;
+            }
             return Ok(Placed::Here);
         }
-        if !found.is_dir() && !is_known(&found, known) && self.workers.may_have_written(path, Stamp::of(&found).changed)
+        if !found.is_dir()
+            && !is_known(path, &found, known)
+            && self.workers.may_have_written(path, Stamp::of(&found).changed)
         {
             return Ok(Placed::Changing);
         }
@@ -174,17 +187,25 @@ impl<'a> Placer<'a> {
                 return Ok(()); // a link leads elsewhere
             }
         }
+        let is_index = sqlite::is_index(path);
         let path = &self.links.entry(path)?;
         let found = fs::symlink_metadata(path)?;
         if found.is_dir() {
+            // Each host's Python makes this cache by itself, and it would keep a deleted directory alive.
+            let _ = fs::remove_dir_all(path.join("__pycache__"));
             // It may hold what the index does not have.
             let _ = fs::remove_dir(path);
             return Ok(());
         }
-        match is_known(&found, known) {
-            true => fs::remove_file(path),
-            false => Ok(()),
+        if !is_known(path, &found, known) || (is_index && self.is_open(&found)) {
+            return Ok(());
         }
+        if sqlite::database_of(path).is_some() && found.is_file() && self.is_open(&found) {
+            // A connection would go on with a deleted log, and copy its old pages into the database when it is closed.
+            let log = OpenOptions::new().write(true).custom_flags(PLAIN.bits()).open(path)?;
+            return log.set_len(0);
+        }
+        fs::remove_file(path)
     }
 
     fn replace(&self, path: &Path, found: Option<&Metadata>, known: &Known) -> io::Result<()> {
@@ -194,11 +215,11 @@ impl<'a> Placer<'a> {
             return DirBuilder::new().mode(0o700).create(path);
         }
         if let (Kind::File(pieces), Some(found)) = (&entry.kind, found.filter(|found| found.is_file())) {
-            if !is_known(found, known) && self.holds(path, found, pieces)? {
+            if !is_known(path, found, known) && self.holds(path, found, pieces)? {
                 return mark(&open_plain(path)?, entry);
             }
             // Variables that came from elsewhere have it open or mapped, and are to see the new content.
-            if is_known(found, known) && self.is_open(found) {
+            if is_known(path, found, known) && self.is_open(found) {
                 let file = OpenOptions::new().write(true).custom_flags(PLAIN.bits()).open(path)?;
                 reserve(&file, found, entry.stamp.size)?;
                 return self.write(&file, entry, pieces);
@@ -291,9 +312,11 @@ fn found_at(path: &Path) -> io::Result<Option<Metadata>> {
     }
 }
 
-fn is_known(found: &Metadata, known: &Known) -> bool {
+/// Whether nothing is lost with the file. Each connection to a database makes an empty log by itself.
+fn is_known(path: &Path, found: &Metadata, known: &Known) -> bool {
+    let is_empty_log = found.is_file() && found.len() == 0 && sqlite::database_of(path).is_some();
     let mut versions = known.before.iter().chain([&known.entry.stamp]);
-    versions.any(|version| version.is_of(found))
+    is_empty_log || versions.any(|version| version.is_of(found))
 }
 
 /// What is in the place of an entry may be replaced when this returns; or is away, where it could not be replaced.
@@ -304,7 +327,7 @@ fn make_room(path: &Path, found: Option<&Metadata>, known: &Known) -> io::Result
     if found.is_dir() {
         return fs::remove_dir(path).or_else(|_| keep(path, true));
     }
-    if is_known(found, known) {
+    if is_known(path, found, known) {
         return if is_folder { fs::remove_file(path) } else { Ok(()) };
     }
     let changed = known.entry.stamp.changed;

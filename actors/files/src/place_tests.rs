@@ -158,6 +158,10 @@ fn what_one_host_writes_is_on_the_other() {
             "touch -d '1960-01-01 00:00:00.5' run",
         ],
         &[
+            "mkdir -p repo/.git; echo x > repo/.git/HEAD; chmod 444 repo/.git/HEAD",
+            "rm -rf repo",
+        ],
+        &[
             "ln -s /etc/passwd out; ln -s nowhere dangling",
             "rm out; echo x > out",
             "ln -sf elsewhere dangling",
@@ -245,4 +249,40 @@ fn an_open_file_is_changed_in_place_and_one_that_a_cell_writes_is_left_to_it() {
     assert_eq!(std::io::read_to_string(open).expect("it can be read"), "two two\n");
     let b = fs::read_to_string(hosts.root(1).join("b"));
     assert_eq!(b.expect("it is there"), "not yet known\n");
+}
+
+#[test]
+fn versions_of_one_size_and_time_are_told_apart_by_their_content() {
+    // The process that finds such a version gives it one nanosecond more, and the version after it has the first time again.
+    let write = |text: &str, time: &str| format!("echo {text} > conf; touch -d @1577836800{time} conf");
+    for later in [
+        vec![write("two", ".000000001")],
+        vec![write("two", ".000000001"), write("six", "")],
+        vec!["rm conf".to_owned(), write("two", "")],
+        vec![write("one", ".000000001")],
+    ] {
+        let mut hosts = Hosts::new();
+        hosts.shell(0, &write("one", ""));
+        hosts.publish(0);
+        hosts.bring(1);
+        for step in &later {
+            hosts.shell(0, step);
+            hosts.publish(0);
+        }
+        assert_eq!(hosts.bring(1), Vec::<String>::new());
+        assert_eq!(hosts.listing(1), hosts.listing(0), "{later:?}");
+    }
+}
+
+#[test]
+fn a_cache_does_not_keep_a_deleted_directory_alive() {
+    let mut hosts = Hosts::new();
+    hosts.shell(0, "mkdir -p repo/lib; echo x > repo/lib/a.py");
+    hosts.publish(0);
+    hosts.bring(1);
+    hosts.shell(1, "mkdir repo/lib/__pycache__; echo x > repo/lib/__pycache__/a.pyc");
+    hosts.shell(0, "rm -r repo");
+    hosts.publish(0);
+    hosts.bring(1);
+    assert!(!hosts.root(1).join("repo").exists());
 }

@@ -1,5 +1,6 @@
 //! Tells all hosts what has changed in a directory of this one.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use crate::index::{Change, Put};
 use crate::mark::Mark;
 use crate::name::Name;
 use crate::place::open_plain;
+use crate::sqlite;
 
 /// Files up to this size share chunks: a thousand small ones are a few chunks.
 const SMALL: u64 = 256 << 10;
@@ -70,14 +72,22 @@ impl Files {
     pub async fn publish(&self, folder: &Path, paths: Vec<PathBuf>, chunks: &Chunks, waits: &Waits) -> Published {
         let mut published = Published::default();
         let (here, at) = (self.clone(), folder.to_owned());
-        let mut looked = blocking(move || here.look(&at, paths)).await;
+        let (mut looked, staying) = blocking(move || {
+            let (paths, staying) = here.in_units(&at, paths);
+            (here.look(&at, paths), staying)
+        })
+        .await;
         if let Ok((mark, changes, unread)) = &looked {
-            if changes.is_empty() && unread.is_empty() || self.is_shared(mark).await {
+            if changes.is_empty() && unread.is_empty() && staying.is_empty() || self.is_shared(mark).await {
                 return published;
             }
+            published.news.extend(staying.iter().map(|repository| {
+                let repository = shown(repository, folder);
+                format!("NB0914: '{repository}' stays on this host: no cell has made this repository, and a part of it is of no use elsewhere")
+            }));
             if self.was_shared(mark) {
                 let (here, at) = (self.clone(), folder.to_owned());
-                looked = blocking(move || here.look(&at, here.with_contents(std::slice::from_ref(&at)))).await;
+                looked = blocking(move || here.look(&at, here.with_contents(&at, std::slice::from_ref(&at)))).await;
             }
         }
         let (mark, mut changes, unread) = match looked {
@@ -126,6 +136,37 @@ impl Files {
         published
     }
 
+    /// Completes the paths by the files that are of no use without them, and leaves out the changes of repositories that other hosts do not
+    /// have. Returns those repositories too.
+    fn in_units(&self, folder: &Path, paths: Vec<PathBuf>) -> (Vec<PathBuf>, BTreeSet<PathBuf>) {
+        let is_known = |path: &Path| {
+            self.known(&self.name(path))
+                .0
+                .is_some_and(|entry| entry.kind != Kind::Gone)
+        };
+        let given: BTreeSet<PathBuf> = paths.into_iter().collect();
+        let (mut all, mut staying) = (BTreeSet::new(), BTreeSet::new());
+        for path in &given {
+            let mut above = path.ancestors().skip(1).take_while(|above| *above != folder);
+            let repository = above.find(|above| above.ends_with(".git"));
+            let is_partial = |repository: &&Path| !given.contains(*repository) && !is_known(repository);
+            if let Some(repository) = repository.filter(is_partial) {
+                staying.insert(repository.to_owned());
+                continue;
+            }
+            all.insert(path.clone());
+            all.extend(sqlite::database_of(path).map(Path::to_owned));
+            all.extend(Some(sqlite::log_of(path)).filter(|log| is_known(log)));
+        }
+        // Hidden files are the last to get room.
+        let is_hidden = |path: &PathBuf| {
+            let below = path.strip_prefix(folder).unwrap_or(path);
+            below.iter().any(|name| name.as_encoded_bytes().starts_with(b"."))
+        };
+        let (hidden, plain): (Vec<_>, Vec<_>) = all.into_iter().partition(is_hidden);
+        ([plain, hidden].concat(), staying)
+    }
+
     /// What differs from the index: with the files that have to be read.
     fn look(&self, folder: &Path, paths: Vec<PathBuf>) -> io::Result<(Mark, Vec<Change>, Vec<Unread>)> {
         let mark = self.mark(folder)?;
@@ -139,6 +180,7 @@ impl Files {
             let name = self.name(&path);
             let (known, had) = self.known(&name);
             let found = match self.links().entry(&path) {
+                _ if sqlite::is_index(&path) => Ok(Some(Entry::default())),
                 Err(error) if is_missing(&error) => Ok(Some(Entry::default())),
                 at => at.and_then(|at| Entry::at(&at)),
             };

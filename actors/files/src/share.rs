@@ -1,6 +1,7 @@
 //! Changes that no session made: what people upload, save, rename and delete at a gateway.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ const ATTEMPTS: usize = 10;
 /// As many files as the index has room for: no more of a directory are read.
 const MOST_FOUND: usize = 200_000;
 
-/// Made again by each host's tools. Other hidden names than this one stay on their host.
+/// Made again by each host's tools.
 const LEFT_OUT: [&str; 2] = ["__pycache__", "node_modules"];
 const CHECKPOINTS: &str = ".ipynb_checkpoints";
 
@@ -42,8 +43,8 @@ impl Files {
             let waits: Waits =
                 Arc::new(|failure: Refusal| tracing::info!(%failure, "a file is on this host only for now"));
             for _ in 0..ATTEMPTS {
-                let (here, given) = (files.clone(), paths.clone());
-                let all = blocking(move || here.with_contents(&given)).await;
+                let (here, at, given) = (files.clone(), folder.clone(), paths.clone());
+                let all = blocking(move || here.with_contents(&at, &given)).await;
                 let published = files.publish(&folder, all, &chunks, &waits).await;
                 for news in &published.news {
                     tracing::warn!(news, "a file is not on every host");
@@ -58,11 +59,15 @@ impl Files {
     }
 
     /// These paths, what is in those that are directories, and what the index has there.
-    pub(crate) fn with_contents(&self, paths: &[PathBuf]) -> Vec<PathBuf> {
-        let mut all: BTreeSet<PathBuf> = paths.iter().cloned().collect();
+    ///
+    /// A cell's process decides which hidden names travel. So such a name counts here only if the index has it below one of the paths, as
+    /// after a directory was renamed; and never directly in `folder`, which may be a home directory.
+    pub(crate) fn with_contents(&self, folder: &Path, paths: &[PathBuf]) -> Vec<PathBuf> {
+        let known: Vec<PathBuf> = paths.iter().flat_map(|path| self.paths_below(path)).collect();
+        let names: BTreeSet<&OsStr> = known.iter().filter_map(|path| path.file_name()).collect();
+        let mut all: BTreeSet<PathBuf> = paths.iter().chain(&known).cloned().collect();
         let (mut open, mut found) = (paths.to_vec(), 0);
         while let Some(path) = open.pop() {
-            all.extend(self.paths_below(&path));
             if !fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir()) {
                 continue;
             }
@@ -73,8 +78,9 @@ impl Files {
                 }
                 found += 1;
                 let name = entry.file_name();
+                let has_travelled = path != folder && names.contains(&*name);
                 let name = name.to_string_lossy();
-                if name == CHECKPOINTS || !name.starts_with('.') && !LEFT_OUT.contains(&&*name) {
+                if name == CHECKPOINTS || has_travelled || !name.starts_with('.') && !LEFT_OUT.contains(&&*name) {
                     open.push(path.join(entry.file_name()));
                     all.insert(path.join(entry.file_name()));
                 }

@@ -47,7 +47,7 @@ STEPS = {
     "links": [("import os\nos.symlink('/etc/passwd', 'out')", {"out"}), ("os.remove('out')", {"out"})],
     "names": [("open(b'caf\\xe9 %\\n', 'wb').write(b'latin')", {"caf\udce9 %\n"})],
     "shell": [("!echo one > s.txt && mkdir d && touch d/e", {"s.txt", "d", "d/e"})],
-    "hidden": [("!mkdir -p .git env __pycache__ sub/.ipynb_checkpoints && touch .git/x .env env/pyvenv.cfg env/lib __pycache__/m sub/.ipynb_checkpoints/n sub/file a.kept-1", {"sub", "sub/file"})],
+    "hidden": [("!mkdir -p .git __pycache__ .cache sub/.ipynb_checkpoints && touch .git/x .env .nbos-1 .cache/c __pycache__/m sub/.ipynb_checkpoints/n sub/file a.kept-1", {".git", ".git/x", ".env", "sub", "sub/file"})],
 }
 
 
@@ -65,6 +65,56 @@ def test_files_of_one_size_and_time_are_told_apart(host: Host) -> None:
     assert host.run("os.replace('a', 'b')") == {"a", "b"}
     host.run("print(os.stat('b').st_mtime_ns - before)")
     assert host.result.text == "1\n"
+
+
+@pytest.mark.parametrize("others", [0, 30])
+def test_what_a_cell_does_to_a_file_that_came_since_the_last_one_is_told(host: Host, others: int) -> None:
+    host.run(f"import os, shutil\nfor n in range({others}): open(str(n), 'w').close()")
+    for placed, code, files in (
+        ("b.csv", "os.rename('b.csv', 'done.csv')", {"b.csv", "done.csv"}),
+        ("a.zip", "os.remove('a.zip')", {"a.zip"}),
+        ("d/e/f", "shutil.rmtree('d')", {"d", "d/e", "d/e/f"}),
+    ):
+        (host.dir / placed).parent.mkdir(parents=True, exist_ok=True)
+        (host.dir / placed).write_text("theirs")
+        assert host.run(code) == files
+        assert host.run("os.system('true')") == set()
+    (host.dir / "conf").write_text("one")
+    os.utime(host.dir / "conf", (5, 5))
+    assert host.run("open('new', 'w').write('two'); os.utime('new', (5, 5)); os.replace('new', 'conf')") == {"conf"}
+    assert (host.dir / "conf").stat().st_mtime_ns == 5_000_000_001
+
+
+def test_what_must_not_travel_stays_and_is_named_once(host: Host) -> None:
+    made = {
+        ".ssh": ("mkdir .ssh; touch .ssh/id", "keys"),
+        "sub/.netrc": ("touch sub/.netrc", "passwords"),
+        ".venv": ("mkdir -p .venv/lib; touch .venv/pyvenv.cfg .venv/lib/x", "packages"),
+        "env": ("mkdir -p env/conda-meta; touch env/python", "packages"),
+        "node_modules": ("mkdir node_modules; touch node_modules/x", "packages"),
+        ".state": ("mkdir -p .state/nodes .state/secrets; touch .state/secrets/mesh", "state directory"),
+    }
+    host.run("!mkdir sub")
+    for name, (code, why) in made.items():
+        assert host.run(f"!{code}") == set()
+        assert f"NB0914: '{name}' stays on this host" in host.result.stderr and why in host.result.stderr
+        assert host.run(f"!touch {name}; rm -r {name}") == set() and host.result.stderr == ""
+        assert host.run(f"!{code}") == set() and host.result.stderr == ""
+
+
+def test_hidden_names_of_a_home_directory_stay(tmp_path: Path) -> None:
+    host = Host(tmp_path, HOME=str(tmp_path))
+    assert host.run("!mkdir -p .config/tool repo/.git; touch .config/tool/token .bash_history repo/.git/HEAD") == {"repo", "repo/.git", "repo/.git/HEAD"}
+    assert host.result.stderr.count("NB0914") == 1 and "'.bash_history' stays on this host" in host.result.stderr
+    host.child.end()
+
+
+def test_a_database_has_its_rows_in_its_own_file_after_a_cell(host: Host) -> None:
+    host.run("import sqlite3; db = sqlite3.connect('a.db'); db.execute('pragma journal_mode = wal'); db.execute('create table t (n)'); db.commit()")
+    assert "a.db" in host.run("db.execute('insert into t values (1)'); db.commit()")
+    assert (host.dir / "a.db-wal").stat().st_size == 0
+    host.run("print(db.execute('pragma busy_timeout').fetchone())")
+    assert host.result.text == "(5000,)\n"
 
 
 def test_what_was_there_before_stays_where_it_is(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import sqlite3
@@ -54,6 +55,8 @@ class Connection(Named):
         temporary = _temporary(connection) if any(name == "temp" for _, name, _ in databases) else []
         if temporary is None:
             return pickler.pin(connection, "it has temporary tables that SQL does not tell how to make again")
+        if "NBOS_SEPARATE_HOSTS" in os.environ:
+            _empty_logs(connection, databases)
         (_, path, content), *attached = [_stored(connection, name, file) for _, name, file in databases if name != "temp"]
         settings = {
             "attached": attached,
@@ -78,6 +81,20 @@ def _plain(connection: Any, query: str) -> list[Any]:
     finally:
         connection.row_factory, connection.text_factory = factories
     return rows
+
+
+def _empty_logs(connection: Any, databases: list[Any]) -> None:
+    """Copies what a database in WAL mode has in its log into its file. Otherwise a standby would do that when it closes its connection,
+    and its file would differ from that of other hosts. A reader that is in the way is not waited for: the log travels too."""
+    for _, name, file in databases:
+        with contextlib.suppress(OSError, sqlite3.Error):
+            if file and os.path.getsize(f"{file}-wal"):
+                [(patience,)] = _plain(connection, "PRAGMA busy_timeout")
+                _plain(connection, "PRAGMA busy_timeout = 0")
+                try:
+                    _plain(connection, f"PRAGMA {_quoted(name)}.wal_checkpoint(TRUNCATE)")
+                finally:
+                    _plain(connection, f"PRAGMA busy_timeout = {patience}")
 
 
 def _stored(connection: Any, name: str, file: str | None) -> tuple[str, str, bytes | None]:

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from nbos_kernel.project.disks import DISKS
-from nbos_kernel.project.tree import FOLDER, LEFT_OUT, MAX_FILES, Check, Stat, Tree, facts, look, why_it_stays
+from nbos_kernel.project.tree import FOLDER, MAX_FILES, Check, Stat, Tree, facts, is_left_out, look, why_it_stays, why_kept_back
 from nbos_kernel.project.watch import Watch
 from nbos_kernel.wire.questions import Ask, unanswered
 
@@ -27,7 +27,7 @@ FEW = 10
 _FILE_CLOCK = 5
 # Longest tick of that clock (s); a server's clock may differ by more, and is not waited for.
 _TICK = 0.02
-# Sockets, devices and the like that one cell is told of.
+# One cell is told of so many entries that stay on this host.
 _MOST_NAMED = 5
 
 # Has other hosts take in the files at these paths. Returns what the user is to be told, and whether they have to be sent again.
@@ -46,6 +46,8 @@ class Project:
         self._made: set[str] = set()
         # What was below the directory at the last look; None when another host has run cells since.
         self._seen: Tree | None = None
+        # What was there when the cell began: the replica may have put files there since the last look.
+        self._begun: Tree = {}
         # When this host began to run cells (ns), and whether all files have been seen since: else a file that comes into sight may be old.
         self._since, self._complete = 0, True
         # In a directory with many files.
@@ -78,9 +80,12 @@ class Project:
     def _carries(self, path: str) -> bool:
         """Whether the file at this real path is among those that go to other hosts."""
         parts = os.path.relpath(path, self._path).split(os.sep)
-        return not any(part.startswith(".") or part in LEFT_OUT for part in parts) and (
-            not self._shallow or len(parts) == 1 or parts[0] in self._made
-        )
+        if parts[0] == os.pardir or (self._shallow and len(parts) > 1 and parts[0] not in self._made):
+            return False
+        return not any(is_left_out(part) or self._is_kept_back("/".join(parts[:end])) for end, part in enumerate(parts, 1))
+
+    def _is_kept_back(self, path: str) -> bool:
+        return why_kept_back(path, (self._seen or {}).get(path), self._shallow) is not None
 
     def _held(self) -> int | None:
         """The directory, opened again when the notebook has closed a descriptor too many: the number may mean another file by now."""
@@ -104,11 +109,15 @@ class Project:
 
     def before(self) -> None:
         """A cell is about to run."""
-        if self._seen is None and (root := self._held()) is not None:
+        if (root := self._held()) is None:
+            return
+        if self._seen is not None:
+            self._begun = self._now(root, self._seen)
+        else:
             if self._shallow:
                 self._made.update(map(os.fsdecode, self.ask({"for": "folders"}).texts))
             self._since, self._complete = time.clock_gettime_ns(_FILE_CLOCK), True
-            self._seen = self._look(root, _go_on)
+            self._begun = self._seen = self._look(root, _go_on)
 
     def changed(self, check: Check | None = None) -> list[str]:
         """Publish what has changed since the last look. Returns what the user is to be told. With `check`, each file is looked at, also
@@ -117,17 +126,17 @@ class Project:
         if root is None or seen is None or not os.fstat(root).st_nlink:
             return []  # a directory that was deleted tells nothing of its files
         now = self._now(root, seen, check)
+        begun = self._begun
         changed: list[str] = []
         if now is not seen and now != seen:
-            changed = [path for path, found in now.items() if seen.get(path) != found and self._is_new(path, found, seen)]
-            _let_tick(max((now[path][3] for path in changed), default=0))
-            for path in changed:
-                if seen.get(path, ())[:3] == now[path][:3]:
-                    self._tell_apart(root, now, path)
-            staying = [(path, why) for path in changed if (why := why_it_stays(root, path, now[path]))]
-            for path, why in staying[:_MOST_NAMED]:
-                self._tell(f"NB0914: {path!r} stays on this host: {why}")
-            changed += [path for path in seen if path not in now and self._is_gone(root, path)]
+            changed = self._written(root, seen, now)
+        if now is not seen or begun is not seen:
+            gone = [path for path in {**seen, **begun} if path not in now and self._is_gone(root, path)]
+            for path in gone:
+                if self._is_kept_back(path):
+                    seen.pop(path, None)
+                else:
+                    changed.append(path)
         self._unsent = set(changed)
         if changed:
             news, again = self.publish(changed)
@@ -137,8 +146,31 @@ class Project:
                 self._unsent = set()
                 for path in changed:
                     self._learn(seen, path, now.get(path))
+        if not self._unsent:
+            self._begun = seen
         news, self._news = self._news, []
         return news
+
+    def _written(self, root: int, seen: Tree, now: Tree) -> list[str]:
+        """The new and changed entries that other hosts are to hear of. The user is told of those that stay."""
+        written, staying = [], []
+        for path in [path for path, found in now.items() if seen.get(path) != found and self._is_new(path, found, seen)]:
+            why = why_kept_back(path, now[path], self._shallow)
+            if why is None:
+                written.append(path)
+                why = why_it_stays(root, path, now[path])
+            else:
+                seen[path] = now[path]
+            if why:
+                staying.append(f"NB0914: {path!r} stays on this host: {why}")
+        for text in [text for text in staying if text not in self._told][:_MOST_NAMED]:
+            self._tell(text)
+        _let_tick(max((now[path][3] for path in written), default=0))
+        for path in written:
+            earlier = (seen.get(path, ()), self._begun.get(path, ()))
+            if any(found[:3] == now[path][:3] and found != now[path] for found in earlier):
+                self._tell_apart(root, now, path)
+        return written
 
     def _tell_apart(self, root: int, now: Tree, path: str) -> None:
         """Another file of the same size and time has taken the place of this one. Elsewhere nothing but these tells versions apart."""
@@ -150,7 +182,7 @@ class Project:
 
     def _learn(self, seen: Tree, path: str, found: Stat | None) -> None:
         if found is None:
-            del seen[path]
+            seen.pop(path, None)
         else:
             if stat.S_ISDIR(found[0]) and path not in seen:
                 self._made.add(path)
@@ -211,6 +243,8 @@ class Project:
         return self._complete or path in seen or found[3] > self._since
 
     def _enters(self, folder: str) -> bool:
+        if why_kept_back(folder, None, self._shallow) is not None:
+            return False
         return not self._shallow or folder.partition("/")[0] in self._made or (self._seen is not None and folder not in self._seen)
 
     def _is_gone(self, root: int, path: str) -> bool:
@@ -236,7 +270,7 @@ class Project:
 
     def moved_on(self) -> None:
         """Another host has run a cell: what differs here by now is not the work of this host's next one."""
-        self._seen = None
+        self._seen, self._begun = None, {}
         self._unwatch()
 
 

@@ -7,7 +7,7 @@ import errno
 import os
 import struct
 
-from nbos_kernel.project.tree import ENVIRONMENT, is_left_out
+from nbos_kernel.project.tree import SIGNS, is_left_out
 
 # inotify(7): what is written, created, deleted, renamed or given another mode. Not what is only read.
 _MODIFY, _ATTRIB, _MOVED, _CREATE, _DELETE, _ONLYDIR = 0x2, 0x4, 0xC0, 0x100, 0x200, 0x01000000
@@ -52,7 +52,7 @@ class Watch:
                 at += _HEADER.size + length
                 name = os.fsdecode(events[at - length : at].rstrip(b"\0"))
                 folder = self._folders.get(number)
-                if mask & (_OVERFLOW | _IGNORED | _ISDIR) or folder is None or name == ENVIRONMENT:
+                if mask & (_OVERFLOW | _IGNORED | _ISDIR) or folder is None or name in SIGNS:
                     everything = True
                 elif name and not is_left_out(name):
                     paths.add(f"{folder}/{name}" if folder else name)
