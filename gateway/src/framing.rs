@@ -23,6 +23,10 @@ pub(crate) const V1_PROTOCOL: &str = "v1.kernel.websocket.jupyter.org";
 /// Parts of a v1 frame before the buffers.
 const V1_FIXED_PARTS: usize = 5;
 
+/// Most levels of arrays and objects in a part of a message, as in the bodies of REST requests. Python cannot read about a thousand levels,
+/// and ipykernel never answers a request that it cannot read.
+const MAX_DEPTH: usize = 127;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Framing {
     Legacy,
@@ -59,6 +63,8 @@ pub enum Error {
     IncompleteHeader,
     #[error("a text frame came where the v1 framing has binary ones")]
     TextInV1,
+    #[error("{0} is nested more than {MAX_DEPTH} levels deep")]
+    TooDeep(&'static str),
 }
 
 impl Framing {
@@ -224,9 +230,27 @@ fn writable_channel(name: &[u8]) -> Option<Channel> {
 fn object(part: Bytes, name: &'static str) -> Result<Bytes, Error> {
     match part.as_ref() {
         b"" | b"null" => Ok(Bytes::from_static(b"{}")),
-        _ if starts_object(&part) => Ok(part),
-        _ => Err(Error::NotAnObject(name)),
+        _ if !starts_object(&part) => Err(Error::NotAnObject(name)),
+        _ if is_too_deep(&part) => Err(Error::TooDeep(name)),
+        _ => Ok(part),
     }
+}
+
+/// Brackets inside strings do not count.
+fn is_too_deep(mut json: &[u8]) -> bool {
+    let (mut depth, mut in_string) = (0_usize, false);
+    while let [byte, rest @ ..] = json {
+        json = rest;
+        match (*byte, in_string) {
+            (b'"', _) => in_string = !in_string,
+            (b'\\', true) => json = rest.get(1..).unwrap_or_default(),
+            (b'[' | b'{', false) if depth == MAX_DEPTH => return true,
+            (b'[' | b'{', false) => depth += 1,
+            (b']' | b'}', false) => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    false
 }
 
 /// A part that has not been parsed yet: malformed JSON is refused here, where its sender can be told, not in the kernel.

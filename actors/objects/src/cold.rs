@@ -83,7 +83,8 @@ impl Cold {
         let path = self.path(&id);
         match self.remote.head(&path).await {
             Ok(_) => {}
-            Err(object_store::Error::NotFound { .. }) => {
+            // S3 answers 403 for a missing object to an account that may not list the bucket.
+            Err(object_store::Error::NotFound { .. } | object_store::Error::PermissionDenied { .. }) => {
                 let store = Arc::clone(store);
                 let encoded = blocking(move || store.read_encoded(&id)).await?;
                 self.remote

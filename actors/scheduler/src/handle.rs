@@ -1,6 +1,7 @@
 //! How the rest of a node reads the control state and asks for changes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use nbos_mesh::{Mesh, NodeName};
 use tokio::sync::watch;
@@ -40,6 +41,13 @@ impl ControlHandle {
     /// The newest state this node has seen.
     pub fn view(&self) -> Arc<ControlState> {
         Arc::clone(&self.state.borrow())
+    }
+
+    /// How long ago this node was last in touch with a majority of the control nodes. The view may lack what was agreed since.
+    pub fn silence(&self) -> Duration {
+        let mut silences: Vec<_> = self.control_nodes.iter().map(|node| self.mesh.silence(node)).collect();
+        silences.sort_unstable();
+        silences.get(silences.len() / 2).copied().unwrap_or_default()
     }
 
     /// Wakes at every change.

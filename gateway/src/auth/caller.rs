@@ -35,6 +35,10 @@ impl Caller {
         matches!(self.proof, Proof::Cluster)
     }
 
+    pub(crate) fn has_named_token(&self) -> bool {
+        matches!(self.proof, Proof::Named(_))
+    }
+
     /// The token as the audit log names it.
     pub(crate) fn token_name(&self) -> String {
         match &self.proof {

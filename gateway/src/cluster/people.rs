@@ -1,16 +1,26 @@
 //! Named tokens and shares.
 
+use std::time::Duration;
+
+use nbos_protocol::{Code, Refusal};
 use nbos_scheduler::{PeopleCommand, TokenHash, TokenRecord};
 
 use super::kernels::VIEW_WITHIN;
 use super::{CONTROL_WITHIN, Cluster};
 use crate::error::Error;
 
+/// A gateway without the control nodes honours named tokens this long: it would not hear that one is removed. The time hides the restart of
+/// a node and a short outage of the network.
+const TRUSTED_ALONE: Duration = Duration::from_secs(15);
+
 impl Cluster {
     /// Waits a moment for a token that this node has not heard of yet.
     pub(crate) async fn token(&self, hash: &TokenHash) -> Result<Option<TokenRecord>, Error> {
         // An older view, as a node replays it at its start, may have a token that was removed.
         self.current_view().await?;
+        if self.control.silence() >= TRUSTED_ALONE {
+            return Err(not_checkable());
+        }
         let mut states = self.watch();
         let _ = tokio::time::timeout(
             VIEW_WITHIN,
@@ -20,7 +30,21 @@ impl Cluster {
         Ok(self.view().people.tokens.get(hash).cloned())
     }
 
+    /// Returns when named tokens cannot be checked any more.
+    pub(crate) async fn cut_off(&self) -> Error {
+        while let Some(left) = TRUSTED_ALONE.checked_sub(self.control.silence()) {
+            tokio::time::sleep(left).await;
+        }
+        not_checkable()
+    }
+
     pub(crate) async fn change_people(&self, command: PeopleCommand) -> Result<(), Error> {
         Ok(self.control.change_people(command, CONTROL_WITHIN).await?)
     }
+}
+
+fn not_checkable() -> Error {
+    let why =
+        "this gateway has lost the control nodes and cannot check named tokens; try again, or use another gateway";
+    Error::Refused(Refusal::new(Code::TokenNotCheckable, why))
 }

@@ -129,3 +129,28 @@ proptest! {
         let _ = framing.decode_binary(Bytes::from(damaged));
     }
 }
+
+#[test]
+fn a_part_that_is_nested_too_deeply_is_refused_in_both_framings() {
+    let nested = |depth: usize| format!(r#"{{"x":{}{}}}"#, "[".repeat(depth - 1), "]".repeat(depth - 1));
+    let read = |metadata: String, content: String| {
+        let message = JupyterMessage {
+            header: r#"{"msg_id":"1","msg_type":"execute_request"}"#.into(),
+            parent_header: "{}".into(),
+            metadata: metadata.into(),
+            content: content.into(),
+            buffers: Vec::new(),
+        };
+        [Framing::Legacy, Framing::V1].map(|framing| match framing.encode(Channel::Shell, &message) {
+            Payload::Text(text) => framing.decode_text(text.into()).err(),
+            Payload::Binary(frame) => framing.decode_binary(frame).err(),
+        })
+    };
+    let both = |name| [Some(Error::TooDeep(name)), Some(Error::TooDeep(name))];
+    assert_eq!(read(nested(20_000), nested(2)), both("metadata"));
+    assert_eq!(read(nested(2), nested(MAX_DEPTH + 1)), both("content"));
+    assert_eq!(read(nested(MAX_DEPTH), nested(MAX_DEPTH)), [None, None]);
+    let in_strings = format!(r#"{{"code":"\"{0}\\","more":"{0}"}}"#, "[{".repeat(500));
+    let wide = format!(r#"{{"x":[{}[]]}}"#, "[],".repeat(500));
+    assert_eq!(read(wide, in_strings), [None, None]);
+}

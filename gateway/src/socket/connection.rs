@@ -77,6 +77,13 @@ pub(crate) async fn channels(
         .attach(record.id, &guest::session(&caller, &record, &query.session_id))
         .await?;
     let withdrawn = guest::withdrawn(app.cluster.watch(), caller.clone(), record.id, access);
+    let (cluster, has_named_token) = (Arc::clone(&app.cluster), caller.has_named_token());
+    let withdrawn = async move {
+        tokio::select! {
+            error = withdrawn => reason(CloseCode::Policy, &error),
+            error = cluster.cut_off(), if has_named_token => reason(CloseCode::Again, &error),
+        }
+    };
     let stream = stream
         .max_frame_size(limit)
         .aggregate_continuations()
@@ -101,8 +108,8 @@ pub(crate) async fn channels(
     Connection::create(|context| {
         context.add_stream(stream);
         context.spawn(writer.into_actor(&connection).map(|(), _, context| context.stop()));
-        context.spawn(withdrawn.into_actor(&connection).map(|error, connection, context| {
-            connection.close(Some(reason(CloseCode::Policy, &error)), context);
+        context.spawn(withdrawn.into_actor(&connection).map(|reason, connection, context| {
+            connection.close(Some(reason), context);
         }));
         connection
     });

@@ -1,5 +1,6 @@
 //! The supervision tree.
 
+use super::table::printable;
 use crate::client::TreeNode;
 
 /// Every path of the tree, one a line, with what is worth knowing about it.
@@ -49,7 +50,7 @@ fn line(node: &TreeNode, parent: &str) -> String {
     if let Some(error) = &node.last_error {
         line.push_str(&format!("  last error: {}", error.lines().next().unwrap_or_default()));
     }
-    line
+    printable(&line)
 }
 
 #[cfg(test)]

@@ -102,3 +102,16 @@ def test_later_groups_replace_the_placeholders(child: Child) -> None:
     lost = {"key": "other", "names": ["other"], "why": "no host has it"}
     assert child.apply({**frame, "groups": [], "failed": [lost]}, b"") == []
     assert "no host has it" in late.run("other.append(1)")[0].evalue
+
+
+def test_a_cell_that_can_reach_a_lost_variable_is_told_once(child: Child) -> None:
+    late = Late([*CELLS, "def kind(): return type(other)"], {"other"}, child)
+    frame, _ = late.manifest.rebuild()
+    lost = {"key": "other", "names": ["other"], "why": "NB0801: no host has the chunk"}
+    assert child.apply({**frame, "groups": [], "failed": [lost]}, b"") == []
+    for code in ("import hashlib; hashlib.sha1(other)", "isinstance(other, list)", "kind()", "other\n%time other is None"):
+        said = late.run(code)[0].stderr
+        assert said.count("NB0801") == 1 and "'other'" in said, code
+    assert late.run("1 + 1")[0].stderr == ""
+    late.run("other = 1")
+    assert late.run("other")[0].stderr == ""

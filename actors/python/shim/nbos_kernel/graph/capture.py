@@ -77,6 +77,7 @@ class Capture:
         """A new cell; its statements are added to the plan as IPython runs them."""
         self._plan, self._before, self._before_reads = Plan(), set(), set()
         self._plain.begin()
+        self._session.deferred.begin()
         # What began since the last cell was begun by something that has everything looked at.
         self._beside_cells = self._beside_cells and self._background.runs()
         with suppress(OSError):  # code of the notebook may have closed its descriptor; `_files` says so
@@ -119,6 +120,8 @@ class Capture:
             self._plan.everything = True
             self._before |= session.groups.closure(list(session.groups.by_member), reads)
         self._plain.planned(self._plan.names | reads)
+        for text in session.deferred.lost_among(self._plan.names | reads, session.namespace):
+            _warn(text)
         if self._everything() or not self._plain.so_far:
             session.places.before(self._scope())
         if session.groups.unknown:

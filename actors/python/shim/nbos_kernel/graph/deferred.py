@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from nbos_kernel.objects.pins import absent
+from nbos_kernel.objects.pins import absent, describe, is_absent, pin_of
 from nbos_kernel.settings.history import OUTPUT_NAME
 
 ARRIVING = "NB0907: it has not arrived on this host yet; run the cell again"
+# The replica gives this code as the reason when no host has a chunk of a group any more.
+_LOST = "NB0801"
 # Names through which a cell reaches outputs.
 _OUTPUTS = frozenset({"Out", "_oh", "_", "__", "___"})
 
@@ -21,6 +23,8 @@ class Deferred:
     def __init__(self) -> None:
         self._keys: dict[str, list[str]] = {}
         self._by_name: dict[str, str] = {}
+        # The lost variables that the running cell was told of.
+        self._told: set[str] = set()
 
     def __bool__(self) -> bool:
         return bool(self._keys)
@@ -42,6 +46,17 @@ class Deferred:
             for name in self._keys.pop(gone, ()):
                 if self._by_name.get(name) == gone:
                     del self._by_name[name]
+
+    def begin(self) -> None:
+        """A new cell begins."""
+        self._told.clear()
+
+    def lost_among(self, names: set[str], namespace: dict[str, Any]) -> list[str]:
+        """What the cell is to be told of those variables whose bytes exist nowhere any more. A placeholder cannot say it by itself to code
+        that only checks its type."""
+        lost = sorted(name for name in names - self._told if is_absent(value := namespace.get(name)) and _LOST in pin_of(value).why)
+        self._told.update(lost)
+        return [describe(pin_of(namespace[name])) for name in lost]
 
     def knows(self, keys: Iterable[str]) -> bool:
         """Whether all of these were left for later."""
