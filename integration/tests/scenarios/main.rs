@@ -2,6 +2,7 @@
 //!
 //! One program for all of them: linked once, not twenty times. Each file is about one noun; numbers give the order, the quick ones first.
 
+mod lone_node;
 mod t00_tidy;
 mod t01_released;
 mod t02_protocol_page;
@@ -32,9 +33,12 @@ mod t33_packages;
 mod t34_environments;
 mod t35_background;
 mod t36_foreign;
+mod t37_moving_files;
 mod t40_restart;
 mod t41_released_state;
 mod t42_upgrade;
+mod t43_damage;
+mod t44_control_nodes;
 mod t45_sigstop;
 mod t46_slow;
 mod t50_gpus;
@@ -56,5 +60,7 @@ mod t65_people;
 mod t66_limits;
 mod t67_sleep;
 mod t68_hibernation;
+mod t69_many_variables;
 mod t70_corpus;
+mod t71_guards;
 mod t90_issue_02;
