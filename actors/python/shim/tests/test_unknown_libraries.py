@@ -212,6 +212,7 @@ SET = {
     "decorator": ("@lib.plugin\ndef double(x): return 2 * x", "lib._plugins['double'] is double", "True"),
     "class": ("class Mine: pass\nlib.Model.register('mine', Mine)", "lib.Model.backends['mine'] is Mine", "True"),
     "function of the notebook": ("def style(): lib.defaults.height = 4\nstyle()", "lib.defaults.height", "4"),
+    "method of the notebook": ("class Style:\n    def __init__(self): lib.dark()\nit = Style()", "lib._dark", "True"),
     "setattr": ("setattr(lib.config.plot, 'dpi', 9)", "lib.config.plot.dpi", "9"),
     "magic": ("%time lib.defaults.width = 8", "lib.defaults.width", "8"),
 }
@@ -227,6 +228,14 @@ def test_what_a_cell_sets_in_a_library_travels(session: Moving, site: Site, case
     session.move()
     assert session.run(question) == answer
     assert session.notices == [] and pinned(session, name) == []
+
+
+def test_a_constant_list_that_a_variable_holds_keeps_what_cells_add(session: Moving, site: Site) -> None:
+    session.run(f"from {site.python(OPTIONS)} import SEARCH as it", "it.append([1])", "it[1].append(2)")
+    session.move()
+    session.run("other = it[1]; it += ['c']", "other.append(3)")
+    session.move()
+    assert session.run("it") == "['a', [1, 2, 3], 'c']"
 
 
 def test_options_are_in_a_new_process_before_the_objects_that_need_them(site: Site) -> None:
@@ -252,6 +261,12 @@ def test_a_variable_stays_the_very_object_of_the_library(session: Moving, site: 
     session.move()
     shown = session.run("SETTINGS is lib.SETTINGS, config is lib.config, lib.SETTINGS, lib.config.plot.dpi, lib.themes['light']")
     assert shown == "(True, True, {'digits': 4, 'old': 1, 'more': 1}, 6, {'ink': 'blue'})"
+
+
+def test_a_variable_keeps_the_object_that_the_library_has_replaced(session: Moving, site: Site) -> None:
+    session.run(f"import {site.python(OPTIONS)} as lib; it = lib.SETTINGS", "lib.SETTINGS = {'new': 1}")
+    session.move()
+    assert session.run("it, lib.SETTINGS") == "({'digits': 3, 'old': 1}, {'new': 1})"
 
 
 def test_so_does_one_that_a_function_has_returned(session: Moving, site: Site) -> None:

@@ -46,6 +46,7 @@ _MOST_CHANGES = 500
 _MOST_FUNCTIONS, _MOST_HELD = 200, 200
 # How a member has its value: as it is, as a pickle of plain data, as the name of an attribute of a module, or not at all.
 _VALUE, _PICKLED, _NAMED, _NONE = "value", "pickled", "named", "none"
+_METHODS = (FunctionType, classmethod, staticmethod)
 
 
 @dataclass
@@ -123,6 +124,11 @@ class LibraryState(Setting):
             self._take(module.partition(".")[0], Outcome(list(survey.changes()), True))
         for member, place in list(self._places.items()):
             self._read(member, place)
+        for name, it in list(self.held.items()):
+            with suppress(LookupError):
+                if holders.find(self._paths[id(it)]) is it:
+                    continue
+            del self.held[name], self._paths[id(it)]  # the library has another one there now: this one travels by value
 
     def _ended(self, *, has_shown: bool) -> None:
         code, known, self._code, self._watches = self._code, self._watches or {}, None, None
@@ -150,17 +156,28 @@ class LibraryState(Setting):
         self._news.append(f"NB0904: what this cell set in a library may stay on this host: {type(error).__name__}: {error}")
 
     def _codes(self, code: CodeType) -> list[CodeType]:
-        """The code of a statement, of the magics in it, and of the notebook's functions that it names."""
+        """The code of a statement, of the magics in it, and of the notebook's functions and methods that it names."""
         found = list(statements.parts(code))
         if not {"run_cell_magic", "run_line_magic"}.isdisjoint(code.co_names):
             for text in [it for it in code.co_consts if type(it) is str]:
                 with suppress(SyntaxError, ValueError):
                     found += statements.parts(compile(text, "<nbos>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True))
         for part in found:
-            for value in map(self._namespace.get, part.co_names):
+            for value in self._functions(part.co_names):
                 if type(value) is FunctionType and value.__globals__ is self._namespace and len(found) < _MOST_FUNCTIONS:
                     found += [] if any(value.__code__ is it for it in found) else statements.parts(value.__code__)
         return found
+
+    def _functions(self, names: tuple[str, ...]) -> Iterator[Any]:
+        """The values of these variables, and the methods of the notebook's classes that code with these names may call on them."""
+        for value in map(self._namespace.get, names):
+            cls = value if is_a(value, type) else type(value)
+            if cls is FunctionType:
+                yield value
+            elif cls not in ATOMS and type.__getattribute__(cls, "__module__") == "__main__":
+                for methods in map(vars, cls.__mro__):
+                    for name in methods.keys() & {*names, "__init__" if cls is value else "__call__", "__enter__"}:
+                        yield from holders.functions_of(methods[name]) if type(methods[name]) in _METHODS else ()
 
     def _chains(self, codes: list[CodeType]) -> list[Chain]:
         """Those that may lead into a library. Most code names none, and is not read."""
@@ -214,7 +231,9 @@ class LibraryState(Setting):
         """The object that pickles call by this name."""
         module, *names = name.removeprefix(HELD).split(":")
         path = module, tuple((ATTRIBUTE, it) for it in names)
-        found = self.held[name] = holders.find(path)
+        found = holders.find(path)
+        self._paths.pop(id(self.held.get(name)), None)
+        self.held = {other: it for other, it in self.held.items() if it is not found} | {name: found}
         self._paths[id(found)] = path
         return found
 
