@@ -5,7 +5,6 @@
 //! what the log agrees on, `replica` performs. The Python processes are `nbos-python`.
 
 mod core;
-pub mod model;
 mod outbox;
 mod replica;
 mod state;

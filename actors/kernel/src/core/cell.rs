@@ -282,7 +282,7 @@ impl Core {
     }
 
     /// The cell had its outcome already: the clients that sent it again get that.
-    fn replay_to_all(&mut self, seq: CellSeq, msg_id: &str, origins: &[Origin]) {
+    pub(super) fn replay_to_all(&mut self, seq: CellSeq, msg_id: &str, origins: &[Origin]) {
         let outcome = self.log.state().outcomes().get(seq);
         for origin in origins {
             self.clients.replay(outcome, msg_id, origin, &mut self.step);

@@ -70,7 +70,7 @@ impl Core {
     /// Brings the child to the last committed state, or a step nearer.
     pub(super) fn sync_child(&mut self) {
         let serves = self.acting_here() && !self.process.rests();
-        let wanted = self.process.is_off() && (serves || self.members.is_joining());
+        let wanted = self.process.is_off() && (serves || self.members.is_joining() || self.handovers.are_waiting());
         if wanted || self.process.is_due(self.step.now) {
             self.start_child();
         }
@@ -335,7 +335,8 @@ impl Core {
 
     /// The session has been idle for long, or the host is short of memory: the process ends, and its state stays in the log.
     pub(super) fn unload(&mut self) {
-        if self.turn.is_idle() && !self.beside.runs() && !self.members.is_joining() && !self.process_is_kept() {
+        let is_awaited = self.members.is_joining() || self.handovers.are_waiting();
+        if self.turn.is_idle() && !self.beside.runs() && !is_awaited && !self.process_is_kept() {
             self.residue.unload(&self.process);
         }
     }

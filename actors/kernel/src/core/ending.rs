@@ -187,6 +187,7 @@ impl Core {
             deleted: delta.deleted,
             pinned: complete_pinned(delta.pinned, before, host, delta.execution_count),
             execution_count: delta.execution_count,
+            is_released: false,
         };
         self.propose(Command::CellFinished(Box::new(CellFinished {
             seq,

@@ -63,9 +63,12 @@ impl Log {
         self.state.executor() == Some(self.me)
     }
 
-    /// The log starts from a snapshot.
+    /// The log starts from a snapshot. The command under way may be in it, and would never be seen: it is proposed again.
     pub(super) fn restore(&mut self, state: KernelState) {
         self.state = state;
+        if let Some(proposal) = &mut self.under_way {
+            proposal.again_at = Some(0);
+        }
     }
 
     /// The next committed command.

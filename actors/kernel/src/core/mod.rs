@@ -36,6 +36,7 @@ mod requests;
 mod returning;
 mod role;
 mod routing;
+mod snapshot;
 mod step;
 mod takeover;
 mod turn;
@@ -249,14 +250,6 @@ impl Core {
         self.tell_recovery();
     }
 
-    fn restored(&mut self, state: KernelState) {
-        self.log.restore(state);
-        self.clients.set_generation(self.log.state().generation());
-        self.passes.forget_finds();
-        self.copies.want(self.log.state().manifest().blobs());
-        self.process.restored(&mut self.step);
-    }
-
     fn applied(&mut self, command: &Arc<Command>) {
         let generation = self.log.state().generation();
         let (executor, epoch, version) = (
@@ -288,6 +281,9 @@ impl Core {
         if self.log.state().executor() != executor {
             self.note_predecessor(executor, applied);
             self.tell_superseded(executor);
+            if let (Applied::Aborted { .. }, Some(old)) = (applied, executor) {
+                self.cell_was_taken_from(old);
+            }
             if !self.is_executor() {
                 self.lost_executor_role();
             }
@@ -331,6 +327,8 @@ impl Core {
         self.ticked = self.step.now;
         if Duration::from_micros(quorum_silent_us) > self.timing.silence() {
             self.fence();
+            // A cell that waits for its process must not begin either: another replica may have ended it.
+            self.pause();
         }
         self.gpus.expire_reservation(&mut self.step);
         self.check_deadlines();

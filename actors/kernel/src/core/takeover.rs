@@ -43,9 +43,8 @@ impl Core {
             Acting::Vacant if wanted => {
                 let host = self.members.executor_host(state);
                 if host.is_some_and(|host| self.members.liveness(host) == Liveness::Suspected) {
-                    // The old executor is only silent, not known to be gone: it needs time to end its own cell.
-                    let pause = Micros::try_from(self.timing.pause().as_micros()).unwrap_or(Micros::MAX);
-                    self.turn.run_after(self.step.now.saturating_add(pause));
+                    // The old executor is only silent, not known to be gone.
+                    self.pause();
                 }
                 self.propose_succession();
             }
@@ -53,6 +52,26 @@ impl Core {
             // that it would not run.
             Acting::Here if self.is_executor() && !self.has_running_cell() => self.end_orphan(),
             Acting::Vacant | Acting::Here | Acting::There(_) => {}
+        }
+    }
+
+    /// No code runs here until another executor has had the time to end its own, or this one to learn that it has been replaced.
+    pub(super) fn pause(&mut self) {
+        let pause = Micros::try_from(self.timing.pause().as_micros()).unwrap_or(Micros::MAX);
+        self.turn.run_after(self.step.now.saturating_add(pause));
+    }
+
+    /// The log has ended a cell of this executor without it. The code may run on until the executor hears of that, however long the take-over
+    /// was on its way, and whichever replica runs the next cell.
+    pub(super) fn cell_was_taken_from(&mut self, old: Executor) {
+        let may_run = |host| match self.members.liveness(host) {
+            Liveness::Up { incarnation } => incarnation == old.incarnation,
+            Liveness::Suspected => true,
+            Liveness::Down => false,
+        };
+        // This replica may not have heard yet that the executor is a member.
+        if old.replica != self.members.me().replica && self.members.host_of(old.replica).is_none_or(may_run) {
+            self.pause();
         }
     }
 

@@ -15,16 +15,29 @@ pub(crate) struct Delta {
     /// All that is pinned after the change.
     pub pinned: Vec<Pinned>,
     pub execution_count: u64,
+    /// A released version wrote it, and it has the effect that it had there.
+    #[serde(skip)]
+    pub is_released: bool,
 }
 
 impl KernelState {
     /// Makes the change the session's: its next version.
     pub(super) fn take_in(&mut self, delta: &Delta) {
         self.version = self.version.next();
+        // A variable whose home has ended or changed keeps its group, which holds all of it that can travel. Released versions dropped it.
+        let is_known = |new: &Pinned| {
+            self.pinned.iter().any(|old| {
+                if delta.is_released {
+                    old == new
+                } else {
+                    old.name == new.name
+                }
+            })
+        };
         let newly_pinned: Vec<String> = delta
             .pinned
             .iter()
-            .filter(|pinned| !self.pinned.contains(pinned))
+            .filter(|pinned| !is_known(pinned))
             .map(|pinned| pinned.name.clone())
             .collect();
         self.manifest.merge(self.version, delta, &newly_pinned);

@@ -50,12 +50,18 @@ impl Command {
                 base: None,
                 reply: old.reply,
                 outputs: old.outputs,
-                delta: old.delta,
+                delta: Delta {
+                    is_released: true,
+                    ..old.delta
+                },
             })),
             CommandWithoutBase::CellAborted(command) => Self::CellAborted(command),
             CommandWithoutBase::ExecutorChanged(command) => Self::ExecutorChanged(command),
             CommandWithoutBase::Restarted(command) => Self::Restarted(command),
-            CommandWithoutBase::StateScrubbed(command) => Self::StateScrubbed(command),
+            CommandWithoutBase::StateScrubbed(mut command) => {
+                command.delta.is_released = true;
+                Self::StateScrubbed(command)
+            }
         })
     }
 }
@@ -69,7 +75,7 @@ mod tests {
 
     #[test]
     fn a_cell_of_a_released_version_is_read_without_a_base() {
-        let finished = |base| {
+        let finished = |base: Option<Version>| {
             Command::CellFinished(Box::new(CellFinished {
                 seq: CellSeq(7),
                 epoch: Epoch(3),
@@ -78,6 +84,7 @@ mod tests {
                 outputs: Vec::new(),
                 delta: Delta {
                     deleted: vec!["x".to_owned()],
+                    is_released: base.is_none(),
                     ..Delta::default()
                 },
             }))

@@ -42,6 +42,7 @@ fn finished(seq: u64, epoch: u64, groups: &[(&str, &[&str])], deleted: &[&str]) 
         deleted,
         pinned: Vec::new(),
         execution_count: seq,
+        is_released: false,
     };
     let command = CellFinished {
         seq: CellSeq(seq),
@@ -210,5 +211,38 @@ proptest! {
         let bytes = nbos_mesh::codec::to_bytes(&state);
         let back: KernelState = nbos_mesh::codec::decode(&bytes).expect("a snapshot reads back");
         prop_assert_eq!(back, state);
+    }
+}
+
+#[test]
+fn a_variable_keeps_its_group_when_the_home_of_its_pinned_part_ends() {
+    for is_released in [false, true] {
+        let change = |home: &str, groups| Delta {
+            groups,
+            pinned: vec![nbos_protocol::Pinned {
+                name: "model".to_owned(),
+                type_name: "generator".to_owned(),
+                why: "it runs".to_owned(),
+                home: home.to_owned(),
+                cell: 1,
+            }],
+            is_released,
+            ..Delta::default()
+        };
+        let group = Group {
+            key: "model".to_owned(),
+            names: vec!["model".to_owned()],
+            rank: 3,
+            inline: Bytes::new(),
+            buffers: Vec::new(),
+        };
+        let mut state = KernelState::default();
+        state.take_in(&change("h1", vec![group]));
+        state.take_in(&change("", Vec::new()));
+        assert_eq!(
+            state.manifest().get("model").is_some(),
+            !is_released,
+            "old logs replay as they did"
+        );
     }
 }

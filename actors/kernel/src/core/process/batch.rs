@@ -99,6 +99,7 @@ mod tests {
             deleted: Vec::new(),
             pinned: Vec::new(),
             execution_count: number.into(),
+            is_released: false,
         }
     }
 

@@ -300,11 +300,9 @@ impl Process {
     }
 
     /// The log starts from a snapshot. Only a fresh process can follow: no kept change leads to a snapshot.
-    pub(super) fn restored(&mut self, step: &mut Step) {
+    pub(super) fn follows_snapshot(&mut self) -> bool {
         self.recent.clear();
-        if !self.child.is_fresh() {
-            self.kill(step);
-        }
+        self.child.is_fresh()
     }
 
     /// The session is empty.
@@ -340,9 +338,9 @@ impl Process {
         let (upto, delta, patience) = if live.holds.version == Version(0) {
             let all = Delta {
                 groups: state.manifest().in_order().into_iter().cloned().collect(),
-                deleted: Vec::new(),
                 pinned: state.pinned().to_vec(),
                 execution_count: state.execution_count(),
+                ..Delta::default()
             };
             // What is here at once; the rest follows.
             (Held::newest(log), all, 0)

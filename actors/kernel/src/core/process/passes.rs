@@ -403,6 +403,7 @@ impl Passes {
             deleted: find.delta.deleted.clone(),
             pinned,
             execution_count: find.delta.execution_count,
+            is_released: false,
         };
         Some(Command::StateScrubbed(Box::new(StateScrubbed {
             epoch: log.state().epoch(),

@@ -126,6 +126,7 @@ fn works_elsewhere() -> Solo {
             deleted: Vec::new(),
             pinned: Vec::new(),
             execution_count: 2,
+            is_released: false,
         },
     };
     kernel.step(Event::Applied(Arc::new(Command::CellStarted(started))));

@@ -79,12 +79,17 @@ impl Gpus {
         self.held.remove(&lease);
     }
 
+    /// Ends a lease without its holder, as the failure of a device does.
+    pub(super) fn revoke(&mut self) -> Option<LeaseId> {
+        self.held.pop_first().map(|(lease, _)| lease)
+    }
+
     /// Devices of one lease; none when it has ended.
     pub(super) fn lent_by(&self, lease: LeaseId) -> u32 {
         self.held.get(&lease).map_or(0, |held| held.count)
     }
 
-    fn held(&self) -> u32 {
+    pub(super) fn held(&self) -> u32 {
         self.held.values().map(|held| held.count).sum()
     }
 

@@ -214,6 +214,15 @@ fn a_hand_over_happens_when_its_process_has_the_last_change() {
 }
 
 #[test]
+fn a_process_that_a_hand_over_waits_for_does_not_go_to_sleep() {
+    let mut kernel = Solo::loading();
+    kernel.ask(ReplicaRequest::Handover);
+    kernel.step(Event::Unload);
+    kernel.has_loaded();
+    assert!(kernel.old_executor_passes() && !kernel.core.is_asleep());
+}
+
+#[test]
 fn a_process_that_makes_progress_is_not_ended() {
     let mut kernel = Solo::loading();
     for _ in 0..10 {

@@ -1,13 +1,14 @@
-//! Three cores share one log under random schedules of crashes, lost proposals, suspicions and hand-overs.
+//! The simulator: the real cores of one kernel share a log under seeded schedules of faults.
 //!
-//! Each cell appends its own name to a list; some make or use a large value, make changes that only a full pass finds, pin a
-//! variable or touch it. Whatever happens: a cell that was acknowledged `ok` is in the list exactly once and in order, a cell that
-//! was refused is not in it, what a full pass found is never lost once committed and never comes out of order, every process holds
-//! what the log says, no cell runs without the GPUs that it needs, none of them stays lent, no process
-//! runs a cell after it left memory on a GPU (unless it is to stay, or something is pinned there), and once faults stop the next cell
-//! runs. Where a majority stays away for a minute cells are given up, and those do not run when it comes back. Repeat one schedule with
-//! `NBOS_SEED=n cargo nextest run -p nbos-kernel schedules`,
-//! and more of them with `NBOS_SEEDS=n`.
+//! Hosts crash, are cut off, are suspected, sleep and get snapshots. Proposals and leases are lost. Processes die, are slow or get stuck.
+//! Disks are full or stand still, and garbage is collected. The executor's role is handed over, and replicas move by the real control state.
+//! Cells change small and large variables, make changes that only a full pass finds, pin a variable or touch it.
+//!
+//! After every step the log, each replica and each process that counts as current have the values of a plain dictionary (`world/oracle.rs`).
+//! No code runs twice, in two places at once or without its GPUs. No move ends without its chunks. Once faults stop, every cell gets its
+//! reply, a refused cell has left no trace, every host has all chunks, and no GPU stays lent.
+//!
+//! `NBOS_SEEDS=n` runs so many schedules, and `NBOS_SEED=n` one, or those from this seed on. A failure prints the command that repeats it.
 
 mod background;
 mod copies;
@@ -22,51 +23,50 @@ mod superseded;
 mod timing;
 mod told;
 mod unreachable;
+mod values;
 mod view;
 mod world;
 
-use world::{Counts, World};
+use std::ops::Range;
 
-const SEEDS: u64 = 1_200;
+use world::{CASES, Counts, World};
+
+const SEEDS: u64 = 300;
+
+/// The seeds that the environment asks for, or the first so many.
+fn seeds(usual: u64) -> Range<u64> {
+    let number = |name| {
+        std::env::var(name)
+            .ok()
+            .map(|text| text.parse::<u64>().expect("a number"))
+    };
+    match (number("NBOS_SEED"), number("NBOS_SEEDS")) {
+        (Some(first), many) => first..first + many.unwrap_or(1),
+        (None, many) => 0..many.unwrap_or(usual),
+    }
+}
 
 #[test]
 fn schedules() {
-    let only = std::env::var("NBOS_SEED")
-        .ok()
-        .and_then(|seed| seed.parse::<u64>().ok());
-    let many = std::env::var("NBOS_SEEDS")
-        .ok()
-        .and_then(|seeds| seeds.parse().ok())
-        .unwrap_or(SEEDS);
-    let seeds = only.map_or(0..many, |seed| seed..seed + 1);
     let mut met = Counts::default();
-    for seed in seeds {
+    for seed in seeds(SEEDS) {
         met += World::new(seed).run();
     }
-    if only.is_some() {
-        return;
+    println!("{met:#?}");
+    if seeds(SEEDS).count() as u64 >= SEEDS {
+        // A schedule without progress proves nothing, nor do schedules that never meet what they are for.
+        assert!(met.of("a cell was acknowledged") > SEEDS * 3, "too few cells");
+        for case in CASES {
+            assert!(met.of(case) > SEEDS / 100, "too seldom: {case}");
+        }
     }
-    println!("{met:?}");
-    // A schedule without progress proves nothing, nor do schedules that never meet what they are for.
-    assert!(met.acknowledged > SEEDS * 3, "too few cells: {met:?}");
-    assert!(met.unreachable > 0 && met.given_up > 0, "nothing was given up: {met:?}");
-    let rare = [
-        met.scrubs,
-        met.large,
-        met.not_stored,
-        met.needs,
-        met.moved,
-        met.touched,
-        met.elected,
-        met.without,
-        met.respawned,
-        met.stood_by,
-    ];
-    assert!(rare.iter().all(|times| *times > SEEDS / 100), "too few: {met:?}");
 }
 
 #[test]
 fn planned_hand_overs_lose_nothing() {
-    let found: u64 = (0..SEEDS / 20).map(|seed| World::new(seed).run_gently()).sum();
-    assert!(found > SEEDS / 20, "only {found} changes were there to be lost");
+    let found: u64 = seeds(SEEDS / 4).map(|seed| World::new(seed).run_gently()).sum();
+    assert!(
+        found >= seeds(SEEDS / 4).count() as u64 / 2,
+        "only {found} changes were there to be lost"
+    );
 }

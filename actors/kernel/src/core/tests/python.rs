@@ -8,37 +8,32 @@ use nbos_protocol::{Channel, JupyterMessage, Pinned};
 use nbos_python::{Apply, Buffer, Captured, ChildEvent, GpuUse, Group, LeftOnDevice, RawDelta, RawPinned, Released};
 use serde_json::json;
 
+use super::values::{self, BIG, LIST, PIN, TABLE, Values};
 use crate::core::ChildCommand;
 
-/// Small, changed by every cell.
-pub(super) const LIST: &str = "var:list";
 /// Changed behind the capture's back: only a full pass finds it.
-pub(super) const HIDDEN: &str = "var:hidden";
+pub(super) const HIDDEN: &str = "hidden";
 /// What the cell saw: how many hidden changes its process had reported, and the large value.
-pub(super) const SEEN: &str = "var:seen";
-/// One large buffer.
-pub(super) const BIG: &str = "var:big";
-
-/// Words in a cell's code.
-pub(super) const WORDS: [&str; 8] = [
-    "miss",
-    "make-big",
-    "use-big",
-    "pin",
-    "touch",
-    "leave",
-    "gives-back",
-    "gpu-free",
-];
+pub(super) const SEEN: &str = "seen";
+/// The value of a variable that has yet to arrive.
+pub(super) const ARRIVING: &str = "?";
 
 #[derive(Default)]
 pub(super) struct Python {
     pub(super) ready: bool,
-    pub(super) list: Vec<String>,
+    pub(super) values: Values,
+    /// It has begun a slow task, and does nothing before this time.
+    pub(super) busy_until: Option<u64>,
+    /// The slow task shows that it goes on.
+    pub(super) shows_progress: bool,
+    /// It has imported the session's modules.
+    pub(super) has_imported: bool,
+    /// It has not looked at `list` since that came from elsewhere. A pass reports it then, as the shim does when its own bytes differ.
+    is_unsure: bool,
     hidden: Vec<String>,
     /// The hidden changes that it has reported or was told of.
     pub(super) reported: Vec<String>,
-    pub(super) big: Option<String>,
+
     pub(super) arriving: BTreeSet<String>,
     /// It made the pinned object itself.
     live_pin: bool,
@@ -72,6 +67,20 @@ impl Python {
             return self.inbox.push_back(ChildEvent::Touched { id: *id, names, gpu });
         }
         self.tasks.push_back(command);
+    }
+
+    /// The task that it does next, unless a cell waits for variables.
+    pub(super) fn next_task(&self) -> Option<&ChildCommand> {
+        self.tasks.front().filter(|_| self.waiting.is_none())
+    }
+
+    /// The request of the cell whose code it has been given and has not run to its end.
+    pub(super) fn running(&self) -> Option<&JupyterMessage> {
+        let given = self.tasks.iter().find_map(|task| match task {
+            ChildCommand::Run { message, .. } => Some(message),
+            _ => None,
+        });
+        given.or(self.waiting.as_ref())
     }
 
     /// Does one thing, if there is one it can do now.
@@ -121,24 +130,29 @@ impl Python {
             self.reported.clone_from(&self.hidden);
             groups.push(small(HIDDEN, &self.hidden.join(",")));
         }
+        if std::mem::take(&mut self.is_unsure) && order.is_some() {
+            groups.push(small(LIST, &self.values[LIST]));
+        }
         let delta = self.delta(Captured::Scrub { order }, groups);
         self.inbox.push_back(ChildEvent::Delta(delta));
     }
 
     fn apply(&mut self, apply: &Apply, contents: &BTreeMap<BlobId, String>) {
+        for name in &apply.deleted {
+            self.values.remove(name);
+            self.arriving.remove(name);
+        }
         for group in &apply.groups {
             match group.key.as_str() {
-                LIST => self.list = words(group),
                 HIDDEN => {
                     self.hidden = words(group);
                     self.reported.clone_from(&self.hidden);
                 }
-                BIG => {
-                    let chunk = group.chunks().next().expect("one chunk");
-                    self.big = Some(contents[chunk].clone());
-                }
-                _ => {}
+                SEEN => {}
+                name => drop(self.values.insert(name.to_owned(), value(group, contents))),
             }
+            self.is_unsure |= group.key == LIST && !apply.pinned.is_empty();
+            self.live_pin &= group.key != PIN;
             self.arriving.remove(&group.key);
         }
         assert!(
@@ -147,7 +161,7 @@ impl Python {
             apply.failed
         );
         for group in &apply.deferred {
-            self.big = None;
+            self.values.insert(group.key.clone(), ARRIVING.to_owned());
             self.arriving.insert(group.key.clone());
         }
         self.pins.clone_from(&apply.pinned);
@@ -163,7 +177,7 @@ impl Python {
     }
 
     fn begin_cell(&mut self, message: JupyterMessage) {
-        if code_of(&message).contains("use-big") && !self.arriving.is_empty() {
+        if values::reads_large(&code_of(&message)) && !self.arriving.is_empty() {
             self.needs += 1;
             self.inbox.push_back(ChildEvent::Need {
                 id: self.needs,
@@ -180,19 +194,33 @@ impl Python {
         let code = code_of(message);
         let id = message.header_fields().expect("a header").msg_id;
         let touches_in_vain = code.contains("touch") && !self.pins.is_empty() && !self.live_pin;
+        self.is_unsure = false;
+        let metadata: serde_json::Value = serde_json::from_slice(&message.metadata).unwrap_or_default();
+        for pin in &mut self.pins {
+            if metadata["nbos"]["ended"]
+                .as_array()
+                .is_some_and(|ended| ended.contains(&json!(pin.home)))
+            {
+                pin.home.clear();
+            }
+        }
+        let before = self.values.clone();
         let mut groups = Vec::new();
         if !touches_in_vain {
-            self.list.push(id.clone());
             let saw = if code.contains("use-big") {
-                self.big.clone().unwrap_or_else(|| "none".to_owned())
+                before.get(BIG).map_or("none", String::as_str)
             } else {
-                "-".to_owned()
+                "-"
             };
-            groups.push(small(LIST, &self.list.join(",")));
             groups.push(small(SEEN, &format!("{},{saw}", self.reported.len())));
-            if code.contains("make-big") {
-                groups.push(self.make_big(&id));
+            values::run(&code, &id, &mut self.values);
+            for (name, value) in self.values.clone() {
+                if before.get(&name) != Some(&value) {
+                    groups.push(self.capture(&name, value));
+                }
             }
+            self.arriving
+                .retain(|name| self.values.get(name).is_some_and(|value| value == ARRIVING));
             if code.contains("pin") {
                 self.live_pin = true;
                 self.pins.clear();
@@ -215,20 +243,25 @@ impl Python {
                 left: if self.left { vec![left] } else { Vec::new() },
             }));
         }
-        let delta = self.delta(Captured::Cell { msg_id: id }, groups);
+        let mut delta = self.delta(Captured::Cell { msg_id: id }, groups);
+        delta.deleted = before
+            .into_keys()
+            .filter(|name| !self.values.contains_key(name))
+            .collect();
         self.inbox.push_back(ChildEvent::Delta(delta));
         let status = if touches_in_vain { "error" } else { "ok" };
         self.say(message, Channel::Shell, "execute_reply", &json!({"status": status}));
         self.say(message, Channel::Iopub, "status", &json!({"execution_state": "idle"}));
     }
 
-    fn make_big(&mut self, id: &str) -> Group {
-        self.big = Some(id.to_owned());
-        self.arriving.clear();
-        let chunk = BlobId::of(id.as_bytes());
-        self.made.push((chunk, id.to_owned()));
+    fn capture(&mut self, name: &str, value: String) -> Group {
+        if ![BIG, TABLE].contains(&name) {
+            return small(name, &value);
+        }
+        let chunk = BlobId::of(value.as_bytes());
+        self.made.push((chunk, value));
         self.inbox.push_back(ChildEvent::Chunk(chunk));
-        let mut group = small(BIG, "");
+        let mut group = small(name, "");
         group.buffers.push(Buffer {
             size: 100,
             chunks: vec![chunk],
@@ -256,7 +289,7 @@ impl Python {
             groups,
             deleted: Vec::new(),
             pinned: own.into_iter().chain(inherited).collect(),
-            execution_count: self.list.len() as u64,
+            execution_count: self.values.get(LIST).map_or(0, |list| list.matches(',').count() as u64),
         }
     }
 
@@ -270,11 +303,20 @@ impl Python {
 fn small(key: &str, text: &str) -> Group {
     Group {
         key: key.to_owned(),
-        names: vec![key.trim_start_matches("var:").to_owned()],
+        names: vec![key.to_owned()],
         rank: 3,
         inline: Bytes::from(text.to_owned()),
         buffers: Vec::new(),
     }
+}
+
+/// The value of a group's variable.
+pub(super) fn value(group: &Group, contents: &BTreeMap<BlobId, String>) -> String {
+    let inline = || String::from_utf8_lossy(&group.inline).into_owned();
+    group
+        .chunks()
+        .next()
+        .map_or_else(inline, |chunk| contents[chunk].clone())
 }
 
 pub(super) fn words(group: &Group) -> Vec<String> {
@@ -285,7 +327,7 @@ pub(super) fn words(group: &Group) -> Vec<String> {
         .collect()
 }
 
-fn code_of(message: &JupyterMessage) -> String {
+pub(super) fn code_of(message: &JupyterMessage) -> String {
     let content: serde_json::Value = serde_json::from_slice(&message.content).expect("JSON");
     content["code"].as_str().unwrap_or_default().to_owned()
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use nbos_objects::BlobId;
 
-use super::python::{BIG, HIDDEN, LIST, Python, SEEN, words};
+use super::python::{HIDDEN, Python, SEEN, words};
+use super::values::{BIG, LIST};
 use crate::core::Core;
 use crate::state::KernelState;
 
@@ -65,19 +66,14 @@ impl View {
     }
 
     pub(super) fn check_child(&self, python: &Python, core: &Core, context: &str) {
-        assert_eq!(python.list, self.list, "the child differs from the session: {context}");
+        assert!(core.child_is_current(), "the child never gets the session: {context}");
         assert_eq!(
             python.reported, self.hidden,
             "the child differs from the session: {context}"
         );
-        if python.arriving.contains(BIG) {
-            assert!(self.big.is_some(), "it waits for what does not exist: {context}");
-            assert!(
-                core.process.defer_above == 0 && !core.is_executor(),
-                "it had time to arrive: {context}"
-            );
-        } else {
-            assert_eq!(python.big, self.big, "the child differs from the session: {context}");
-        }
+        assert!(
+            python.arriving.is_empty() || core.process.defer_above == 0 && !core.is_executor(),
+            "it had time to arrive: {context}"
+        );
     }
 }

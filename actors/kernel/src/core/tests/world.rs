@@ -1,45 +1,69 @@
-//! The world around three cores: a log, Python children, one gateway, and chance.
+//! The world around the cores of one kernel: four hosts, a log, Python children, one gateway, and chance.
 
 mod absence;
 mod chance;
 mod counts;
+mod disks;
 mod hosts;
 mod log;
+mod moves;
+mod network;
 mod node;
+mod oracle;
+mod processes;
 mod requests;
+mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use nbos_mesh::NodeName;
+use nbos_mesh::{NodeName, Timing};
 use nbos_objects::BlobId;
-use nbos_protocol::{Channel, EventBody, JupyterMessage, KernelId, Origin, Refusal, ReplicaReply, ReplicaRequest};
-use nbos_python::ChildEvent;
+use nbos_protocol::{
+    Channel, Code, EventBody, JupyterMessage, Membership, Origin, Refusal, ReplicaReply, ReplicaRequest,
+};
 
-use super::gpus::Gpus;
-use super::python::WORDS;
+use super::values::WORDS;
 use super::view::View;
-use crate::core::{Action, Event, GpuResiduePolicy, Liveness, ProposalId, Settings, Ticket};
+use crate::core::{Action, Event, GpuResiduePolicy, ProposalId, Settings, Ticket};
 use crate::state::Command;
 use chance::Chance;
 use hosts::{Call, Errand, What};
-use node::Node;
+use moves::Control;
+use network::Cut;
+use node::{Node, Start};
+use oracle::Oracle;
 use requests::{gpus_in, request_message};
+use schedule::Faults;
 
-pub(in crate::core::tests) use counts::Counts;
+pub(in crate::core::tests) use counts::{CASES, Counts};
 
-const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
-const CELLS: usize = 8;
-const FAULTY_STEPS: usize = 400;
-const CALM_STEPS: usize = 6_000;
+/// The last one has no replica at first.
+const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
+const CELLS: usize = 12;
+/// `NBOS_TRACE=1` shows all that happens.
+static IS_TRACED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("NBOS_TRACE").is_some());
 
 pub(super) struct World {
     seed: u64,
     chance: Chance,
+    faults: Faults,
     now: u64,
-    kernel: KernelId,
-    log: Vec<Arc<Command>>,
+    control: Control,
+    /// The members, as the control state has them.
+    membership: Membership,
+    /// The committed commands, each with its time.
+    log: Vec<(u64, Arc<Command>)>,
+    oracle: Oracle,
     nodes: Vec<Node>,
+    cut: Option<Cut>,
+    /// Every process on this host needs so long for the session's imports.
+    slow_host: usize,
+    import_us: u64,
+    /// Processes that got stuck so far.
+    stuck: u32,
+    /// So many of the next steps take nearly no time.
+    rush: u32,
     proposals: VecDeque<(usize, ProposalId, Arc<Command>)>,
     /// Requests the gateway has not had a reply to, in order.
     pending: VecDeque<String>,
@@ -51,7 +75,6 @@ pub(super) struct World {
     calm: bool,
     gentle: bool,
     next_ticket: u64,
-    handover: Option<usize>,
     /// `msg_id` → code.
     codes: BTreeMap<String, String>,
     contents: BTreeMap<BlobId, String>,
@@ -60,30 +83,56 @@ pub(super) struct World {
     /// Requests of one replica to another that wait for an answer.
     calls: BTreeMap<Ticket, Call>,
     settings: Settings,
-    pub(super) counts: Counts,
+    counts: Counts,
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let (seed, test) = (self.seed, if self.gentle { "planned_hand_overs" } else { "schedules" });
+            eprintln!("seed {seed} has failed, with {:?}. To see all its steps:", self.faults);
+            eprintln!("    NBOS_SEED={seed} NBOS_TRACE=1 cargo test -p nbos-kernel --lib {test}");
+        }
+    }
 }
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
-        let kernel = KernelId::random();
         let settings = Settings {
             defer_above: if seed.is_multiple_of(2) { 0 } else { 1_000 },
             // Longer than any schedule, so that no cell runs out of patience.
-            gpu_wait: 1_000_000_000,
-            timing: nbos_mesh::Timing::default(),
+            gpu_wait: 1_000_000_000_000,
             residue: match seed % 3 {
                 0 | 1 => GpuResiduePolicy::OnDemand,
                 _ => GpuResiduePolicy::Ends,
             },
+            timing: Timing::default(),
         };
-        let nodes = (0..3).map(|index| Node::new(kernel, index, 0, settings)).collect();
+        let (control, mut chance) = (Control::new(), Chance::new(seed));
+        let (membership, faults) = (control.record().membership(), Faults::new(&mut chance));
+        let start = |index| Start {
+            kernel: control.kernel,
+            replica: control.replica_on(index),
+            membership: membership.clone(),
+            incarnation: 0,
+            life: 0,
+            settings,
+        };
         let mut world = Self {
             seed,
-            chance: Chance::new(seed),
+            faults,
             now: 1_000_000,
-            kernel,
+            nodes: (0..HOSTS.len()).map(|index| Node::new(index, start(index))).collect(),
+            control,
+            membership,
             log: Vec::new(),
-            nodes,
+            oracle: Oracle::default(),
+            cut: None,
+            slow_host: chance.below(HOSTS.len()),
+            import_us: [0, 3, 45, 600][chance.below(4)] * 1_000_000 * u64::from(faults.slowness),
+            stuck: 0,
+            rush: 0,
+            chance,
             proposals: VecDeque::new(),
             pending: VecDeque::new(),
             replies: BTreeMap::new(),
@@ -92,7 +141,6 @@ impl World {
             calm: false,
             gentle: false,
             next_ticket: 0,
-            handover: None,
             codes: BTreeMap::new(),
             contents: BTreeMap::new(),
             errands: VecDeque::new(),
@@ -102,91 +150,6 @@ impl World {
         };
         world.tell_liveness();
         world
-    }
-
-    /// No faults, only hand-overs: then not even what only a full pass finds may be lost.
-    pub(super) fn run_gently(mut self) -> u64 {
-        self.calm = true;
-        self.gentle = true;
-        for _ in 0..CALM_STEPS {
-            self.random_step();
-            if self.chance.one_in(100) {
-                let node = self.chance.below(3);
-                self.ask_handover(node);
-            }
-        }
-        self.settle();
-        self.check();
-        let missed: Vec<&String> = self
-            .order
-            .iter()
-            .filter(|id| self.codes[*id].contains("miss") && self.replies.get(*id).is_some_and(|status| status == "ok"))
-            .collect();
-        for node in &self.nodes {
-            let hidden = View::of(node.core.state(), &self.contents).hidden;
-            assert_eq!(
-                hidden.iter().collect::<Vec<_>>(),
-                missed,
-                "seed {}: a hand-over lost a change",
-                self.seed
-            );
-        }
-        missed.len() as u64
-    }
-
-    /// Runs one schedule; returns what it met.
-    pub(super) fn run(mut self) -> Counts {
-        for _ in 0..FAULTY_STEPS {
-            self.random_step();
-        }
-        self.calm_down();
-        let mut steps = 0;
-        while self.replies.len() < CELLS {
-            self.random_step();
-            steps += 1;
-            assert!(
-                steps < CALM_STEPS,
-                "seed {}: no progress after faults stopped; pending {:?}\n{}",
-                self.seed,
-                self.pending,
-                self.describe()
-            );
-        }
-        self.settle();
-        self.check();
-        self.counts.acknowledged = self.replies.values().filter(|status| *status == "ok").count() as u64;
-        self.counts
-    }
-
-    fn random_step(&mut self) {
-        // What takes a hundred steps here takes a moment in real life.
-        self.now += if self.gentle {
-            1_000
-        } else {
-            5_000 + self.chance.next() % 20_000
-        };
-        let node = self.chance.below(3);
-        match self.chance.below(if self.calm { 14 } else { 20 }) {
-            0 => self.submit_something(),
-            1 | 2 => self.commit_one(),
-            3 | 4 => self.apply_one(node),
-            5 | 6 => self.child_step(node),
-            7 => self.tick(node),
-            8 | 9 => self.run_errand(),
-            10 => self.child_step(node),
-            11 => self.scrub(node),
-            12 => self.serve_gpus(node),
-            13 if self.chance.one_in(4) => self.want_gpus(node),
-            13 if self.chance.one_in(4) => self.lack_memory(node),
-            13 => self.others_come_and_go(node),
-            14 => self.lose_one(),
-            15 if self.chance.one_in(6) => self.crash(node),
-            16 => self.restart(node),
-            17 if self.chance.one_in(4) => self.suspect(node),
-            18 if self.chance.one_in(4) => self.ask_handover(node),
-            19 => self.majority_stays_away(),
-            _ => self.tell_liveness(),
-        }
     }
 
     fn submit_something(&mut self) {
@@ -200,21 +163,23 @@ impl World {
             self.order.push(id);
         }
         // A gateway sends everything unanswered again, in order, to whomever it believes in: here, to anyone.
-        let up: Vec<usize> = (0..3).filter(|node| self.nodes[*node].up).collect();
+        let up: Vec<usize> = (0..HOSTS.len()).filter(|node| self.is_reachable(*node)).collect();
         if up.is_empty() {
             return;
         }
         let mut target = up[self.chance.below(up.len())];
         for id in self.pending.clone() {
-            for _ in 0..3 {
+            let mut redirects = 0;
+            loop {
                 match self.submit(target, &id) {
-                    Some(ReplicaReply::Redirect { executor }) => {
+                    Some(ReplicaReply::Redirect { executor })
+                        if redirects < 2 && self.is_reachable(position(&executor)) =>
+                    {
                         target = position(&executor);
-                        if !self.nodes[target].up {
-                            return;
-                        }
+                        redirects += 1;
                     }
                     Some(ReplicaReply::Accepted) => break,
+                    // No cell is sent ahead of one that was not taken.
                     _ => return,
                 }
             }
@@ -246,47 +211,13 @@ impl World {
     }
 
     fn ask_handover(&mut self, node: usize) {
-        if self.nodes[node].up {
-            self.handover = Some(node);
+        // Gateways and the mover ask only members.
+        if self.is_reachable(node)
+            && self.nodes[node]
+                .replica
+                .is_some_and(|replica| self.membership.has(replica))
+        {
             self.ask(node, ReplicaRequest::Handover);
-        }
-    }
-
-    fn child_step(&mut self, node: usize) {
-        if !self.nodes[node].up {
-            return;
-        }
-        if let Some(python) = self.nodes[node].child.as_mut().filter(|python| !python.ready) {
-            python.ready = true;
-            self.step(node, Event::Child(ChildEvent::Ready { pid: 7 }));
-            return;
-        }
-        let Some(python) = self.nodes[node].child.as_mut() else {
-            return;
-        };
-        if let Some(event) = python.inbox.pop_front() {
-            self.counts.needs += u64::from(matches!(event, ChildEvent::Need { .. }));
-            self.counts.touched += u64::from(matches!(&event, ChildEvent::Touched { names, .. } if !names.is_empty()));
-            return drop(self.step(node, Event::Child(event)));
-        }
-        let worked = python.work(&self.contents);
-        for (chunk, content) in std::mem::take(&mut python.made) {
-            self.contents.insert(chunk, content);
-            self.nodes[node].chunks.insert(chunk);
-        }
-        if !worked && !self.calm && self.chance.one_in(60) && self.nodes[node].child.take().is_some() {
-            self.step(
-                node,
-                Event::Child(ChildEvent::Exited {
-                    why: "killed".to_owned(),
-                }),
-            );
-        }
-    }
-
-    fn scrub(&mut self, node: usize) {
-        if let Some(python) = self.nodes[node].child.as_mut().filter(|python| python.ready) {
-            python.idle_scrub();
         }
     }
 
@@ -299,7 +230,7 @@ impl World {
                 message: "no room".to_owned(),
             });
             // CUDA may have started in the process with other GPUs than these.
-            let foreign = self.chance.one_in(4);
+            let foreign = self.faults.pressure && self.chance.one_in(4);
             let used = self.nodes[node].child.as_mut().filter(|python| python.used);
             if let Some(python) = used.filter(|_| result.is_ok() && foreign) {
                 python.foreign = true;
@@ -309,10 +240,12 @@ impl World {
         }
     }
 
-    /// The node's host is short of memory.
-    fn lack_memory(&mut self, node: usize) {
-        if self.nodes[node].up {
-            self.step(node, Event::Unload);
+    /// A device fails.
+    fn revoke_lease(&mut self, node: usize) {
+        if let Some(lease) = self.nodes[node].gpus.revoke() {
+            self.counts.note("a lease was taken away", true);
+            let why = "its device has failed".to_owned();
+            self.step(node, Event::LeaseLost { lease, why });
         }
     }
 
@@ -329,105 +262,11 @@ impl World {
         self.nodes[node].gpus.others = self.chance.below(most as usize + 1) as u32;
     }
 
-    fn tick(&mut self, node: usize) {
-        let silent = self.nodes.iter().filter(|node| node.up).count() < 2;
-        if self.nodes[node].up {
-            self.step(
-                node,
-                Event::Tick {
-                    quorum_silent_us: if silent { 2_000_000 } else { 0 },
-                },
-            );
-        }
-    }
-
-    fn crash(&mut self, node: usize) {
-        self.nodes[node].up = false;
-        self.nodes[node].child = None;
-        self.nodes[node].gpus = Gpus::default();
-        let lost: Vec<Ticket> = self
-            .calls
-            .iter()
-            .filter(|(_, call)| call.to == node)
-            .map(|(ticket, _)| *ticket)
-            .collect();
-        for ticket in lost {
-            self.answered(ticket, None);
-        }
-        self.proposals.retain(|(proposer, _, _)| *proposer != node);
-        self.tell_liveness();
-    }
-
-    fn restart(&mut self, node: usize) {
-        if !self.nodes[node].up {
-            let chunks = std::mem::take(&mut self.nodes[node].chunks);
-            self.nodes[node] = Node::new(self.kernel, node, self.now, self.settings);
-            self.nodes[node].chunks = chunks;
-            self.tell_liveness();
-        }
-    }
-
-    /// Everyone else takes a living node for silent for a while: two executors may believe in themselves.
-    fn suspect(&mut self, suspected: usize) {
-        for node in (0..3).filter(|node| *node != suspected) {
-            let mut liveness = self.liveness();
-            liveness.insert(NodeName::from(HOSTS[suspected]), Liveness::Suspected);
-            if self.nodes[node].up {
-                self.step(node, Event::Peers(liveness));
-            }
-        }
-    }
-
-    fn tell_liveness(&mut self) {
-        for node in 0..3 {
-            if self.nodes[node].up {
-                let liveness = self.liveness();
-                self.step(node, Event::Peers(liveness));
-            }
-        }
-    }
-
-    fn liveness(&self) -> BTreeMap<NodeName, Liveness> {
-        let of = |node: &Node| {
-            if node.up {
-                Liveness::Up { incarnation: node.life }
-            } else {
-                Liveness::Down
-            }
-        };
-        HOSTS
-            .iter()
-            .zip(&self.nodes)
-            .map(|(host, node)| (NodeName::from(*host), of(node)))
-            .collect()
-    }
-
-    fn calm_down(&mut self) {
-        for node in 0..3 {
-            self.restart(node);
-        }
-        self.calm = true;
-        self.tell_liveness();
-    }
-
-    /// Everything under way arrives.
-    fn settle(&mut self) {
-        for _ in 0..400 {
-            self.now += 50_000;
-            self.commit_one();
-            self.run_errand();
-            for node in 0..3 {
-                self.apply_one(node);
-                self.child_step(node);
-                self.scrub(node);
-                self.tick(node);
-                self.serve_gpus(node);
-            }
-        }
-    }
-
     fn step(&mut self, node: usize, event: Event) -> Vec<(Ticket, ReplicaReply)> {
-        let heard = traced().then(|| format!("{event:?}"));
+        if !self.nodes[node].runs() {
+            return Vec::new();
+        }
+        let heard = IS_TRACED.then(|| format!("{event:?}"));
         let actions = self.nodes[node].core.step(self.now, event);
         if let Some(heard) = heard {
             println!("{} {}: {heard}\n    {actions:?}", self.now, HOSTS[node]);
@@ -440,11 +279,17 @@ impl World {
                 Action::Publish {
                     body: EventBody::Reply { message, .. },
                     ..
-                } => self.reply_arrived(&message),
+                } if self.is_reachable(node) => self.reply_arrived(&message),
                 Action::Child(command) => self.command(node, command),
                 Action::Store { change, chunks, .. } => self.begin(node, What::Store { change, chunks }),
                 Action::Fetch { key, chunks } => self.begin(node, What::Fetch { key, chunks }),
-                Action::Pull { chunks, .. } => self.begin(node, What::Pull(chunks)),
+                Action::Pull { chunks, failures } => self.pull(node, chunks, failures),
+                Action::NoteKill { why } => self
+                    .counts
+                    .note("a process was ended as hung", why.contains("no progress")),
+                Action::TellSuperseded { host, epoch } => {
+                    self.ask_other(node, &host, ReplicaRequest::Superseded { epoch }, 0)
+                }
                 Action::AskScrub { asked, host, .. } => self.ask_other(node, &host, ReplicaRequest::Scrub, asked),
                 Action::AskMove { host, msg_id, lent } => {
                     self.ask_other(node, &host, ReplicaRequest::BecomeExecutorFor { msg_id, lent }, 0);
@@ -492,29 +337,38 @@ impl World {
                 Action::Publish { .. }
                 | Action::Forward { .. }
                 | Action::StopStoring
-                | Action::NoteKill { .. }
                 | Action::Spill { .. }
                 | Action::AskRelocation { .. }
                 | Action::Subscribe { .. }
                 | Action::Unsubscribe { .. }
                 | Action::NewEpoch(_)
-                | Action::TellSuperseded { .. }
                 | Action::OfferLeadership { .. }
                 | Action::ForwardInterrupt { .. } => {}
             }
         }
         for (ticket, reply) in &answers {
+            let is_late = matches!(reply, ReplicaReply::Refused(refusal) if refusal.code == Code::SessionLoading);
+            self.counts.note("a hand-over timed out", is_late);
             self.answered(*ticket, Some(reply.clone()));
         }
+        self.check_node(node);
         answers
     }
 
     fn reply_arrived(&mut self, message: &JupyterMessage) {
         let id = message.parent_fields().msg_id;
         let content: serde_json::Value = serde_json::from_slice(&message.content).expect("a reply is JSON");
-        let status = content["status"].as_str().expect("a reply has a status").to_owned();
+        let status = status_of(message);
+        assert!(
+            status != "ok" || self.oracle.finished.contains(&id),
+            "{id} is acknowledged before the log has it"
+        );
+        self.counts.note(
+            "a cell was acknowledged",
+            status == "ok" && !self.replies.contains_key(&id),
+        );
         if content["ename"] == "KernelUnreachable" {
-            self.counts.unreachable += 1;
+            self.counts.note("a cell could not start in time", true);
             if self.has_begun(&id) {
                 self.undecided.insert(id.clone());
             }
@@ -522,7 +376,7 @@ impl World {
         self.pending.retain(|pending| *pending != id);
         if let Some(before) = self.replies.insert(id.clone(), status.clone()) {
             let same = before == status || self.undecided.contains(&id);
-            assert!(same, "seed {}: two different replies to {id}", self.seed);
+            assert!(same, "two different replies to {id}");
         }
     }
 
@@ -533,11 +387,14 @@ impl World {
             .filter(|id| !self.undecided.contains(*id))
             .filter(|id| self.replies.get(*id).is_some_and(|status| status == "ok"))
             .collect();
-        for (host, node) in HOSTS.iter().zip(&self.nodes) {
+        for (host, node) in HOSTS.iter().zip(&self.nodes).filter(|(_, node)| node.runs()) {
+            assert!(node.gpus.is_idle(), "GPUs stay lent or asked for on {host}");
+            assert_eq!(node.core.cell(), None, "a cell stays at hand on {host}");
+            assert!(!node.core.log.is_proposing(), "a proposal of {host} is never settled");
+            let chunks = node.core.state().manifest().blobs();
             assert!(
-                node.gpus.is_idle(),
-                "seed {}: GPUs stay lent or asked for on {host}",
-                self.seed
+                chunks.iter().all(|chunk| node.chunks.contains_key(chunk)),
+                "the copy on {host} stays incomplete"
             );
             let view = View::of(node.core.state(), &self.contents);
             let mut list = view.list.clone();
@@ -546,7 +403,7 @@ impl World {
                 .iter()
                 .filter(|id| self.replies.get(*id).is_some_and(|status| status == "ok"))
                 .collect();
-            let context = format!("seed {}, {host}: list {list:?}, replies {:?}", self.seed, self.replies);
+            let context = format!("{host}: list {list:?}, replies {:?}", self.replies);
             assert_eq!(kept.len(), list.len(), "a refused cell left a trace: {context}");
             assert_eq!(
                 kept, acknowledged,
@@ -573,9 +430,9 @@ impl World {
     }
 }
 
-/// `NBOS_TRACE=1` shows all that happens.
-fn traced() -> bool {
-    std::env::var("NBOS_TRACE").is_ok()
+fn status_of(reply: &JupyterMessage) -> String {
+    let content: serde_json::Value = serde_json::from_slice(&reply.content).expect("a reply is JSON");
+    content["status"].as_str().expect("a reply has a status").to_owned()
 }
 
 fn position(host: &NodeName) -> usize {

@@ -1,42 +1,55 @@
 //! What schedules meet.
 
-/// What the schedules have met: the test fails when they no longer reach the cases that they are for.
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::core::tests) struct Counts {
-    pub(in crate::core::tests) acknowledged: u64,
-    pub(in crate::core::tests) scrubs: u64,
-    pub(in crate::core::tests) large: u64,
-    pub(in crate::core::tests) not_stored: u64,
-    pub(in crate::core::tests) needs: u64,
-    pub(in crate::core::tests) moved: u64,
-    pub(in crate::core::tests) touched: u64,
-    pub(in crate::core::tests) elected: u64,
-    /// Cells of a GPU kernel that ran without a GPU.
-    pub(in crate::core::tests) without: u64,
-    /// Processes replaced because of what they left on a GPU.
-    pub(in crate::core::tests) respawned: u64,
-    /// Processes that stayed for what cannot leave them when the session moved on.
-    pub(in crate::core::tests) stood_by: u64,
-    /// Cells that an executor without a majority could not start in time.
-    pub(in crate::core::tests) unreachable: u64,
-    /// Cells that no replica would take.
-    pub(in crate::core::tests) given_up: u64,
+use std::collections::BTreeMap;
+
+/// The cases that schedules are for. The test fails when they no longer reach one of them.
+pub(in crate::core::tests) const CASES: [&str; 23] = [
+    "a cell was acknowledged",
+    "a cell could not start in time",
+    "no replica took a cell",
+    "a pass found a change",
+    "a large value changed",
+    "a change was not stored",
+    "a cell waited for a variable",
+    "a cell touched a pinned variable",
+    "a cell went to its pinned variable",
+    "a cell went to its GPUs",
+    "a cell ran without a GPU",
+    "a lease was taken away",
+    "a process was replaced for GPUs",
+    "a process stood by",
+    "a process was ended as hung",
+    "a hand-over timed out",
+    "a sleeping replica started again",
+    "a running cell was cut off",
+    "a replica got a snapshot",
+    "a chunk waited for a disk",
+    "a chunk was collected",
+    "a replica moved",
+    "a move was undone",
+];
+
+/// How often each case was met.
+#[derive(Clone, Debug, Default)]
+pub(in crate::core::tests) struct Counts(BTreeMap<&'static str, u64>);
+
+impl Counts {
+    pub(super) fn note(&mut self, case: &'static str, is_met: bool) {
+        if is_met {
+            assert!(CASES.contains(&case), "`{case}` is not a case");
+            *self.0.entry(case).or_default() += 1;
+        }
+    }
+
+    pub(in crate::core::tests) fn of(&self, case: &str) -> u64 {
+        self.0.get(case).copied().unwrap_or_default()
+    }
 }
 
 impl std::ops::AddAssign for Counts {
     fn add_assign(&mut self, other: Self) {
-        self.acknowledged += other.acknowledged;
-        self.scrubs += other.scrubs;
-        self.large += other.large;
-        self.not_stored += other.not_stored;
-        self.needs += other.needs;
-        self.moved += other.moved;
-        self.touched += other.touched;
-        self.elected += other.elected;
-        self.without += other.without;
-        self.respawned += other.respawned;
-        self.stood_by += other.stood_by;
-        self.unreachable += other.unreachable;
-        self.given_up += other.given_up;
+        for (case, times) in other.0 {
+            *self.0.entry(case).or_default() += times;
+        }
     }
 }

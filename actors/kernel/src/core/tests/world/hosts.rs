@@ -1,4 +1,4 @@
-//! What the shells of three hosts do: storing, fetching, calls to each other, orders to processes. Each takes its time or fails.
+//! What the shells of the hosts do: fetching, calls to each other, orders to processes. Each takes its time or fails.
 
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
@@ -14,6 +14,8 @@ use crate::core::{Arrival, ChildCommand, Event, GpuResiduePolicy, Ticket};
 pub(super) struct Errand {
     node: usize,
     life: u64,
+    /// It does not end before this time.
+    due: u64,
     what: What,
 }
 
@@ -27,6 +29,8 @@ pub(super) enum What {
         chunks: Vec<BlobId>,
     },
     Pull(Vec<BlobId>),
+    /// The host hears what the control state says now.
+    Members,
     Ask {
         host: usize,
         request: ReplicaRequest,
@@ -46,86 +50,62 @@ pub(super) struct Call {
 }
 
 impl World {
-    /// One of the things that hosts have begun comes to its end.
-    pub(super) fn run_errand(&mut self) {
-        if self.errands.is_empty() {
-            return;
+    /// One of the things that hosts have begun comes to its end. False when none is due.
+    pub(super) fn run_errand(&mut self) -> bool {
+        let due: Vec<usize> = (0..self.errands.len())
+            .filter(|at| self.errands[*at].due <= self.now)
+            .collect();
+        if due.is_empty() {
+            return false;
         }
-        let at = self.chance.below(self.errands.len());
-        let Some(Errand { node, life, what }) = self.errands.remove(at) else {
-            return;
+        let errand = self.errands.remove(due[self.chance.below(due.len())]);
+        let Some(Errand { node, what, .. }) =
+            errand.filter(|it| self.nodes[it.node].runs() && self.nodes[it.node].life == it.life)
+        else {
+            return true;
         };
-        if !self.nodes[node].up || self.nodes[node].life != life {
-            return;
-        }
         match what {
             What::Store { change, chunks } => self.store(node, change, chunks),
             What::Fetch { key, chunks } => {
-                let result = if self.bring(node, &chunks) {
-                    Ok(())
-                } else if self.nodes.iter().all(|node| node.up) {
-                    Err(FetchFailure::Nowhere("no host has it".to_owned()))
-                } else {
-                    Err(FetchFailure::Later)
+                let result = match self.bring(node, chunks) {
+                    (_, nowhere)
+                        if nowhere
+                            .iter()
+                            .any(|chunk| self.oracle.session.manifest().blobs().contains(chunk)) =>
+                    {
+                        Err(FetchFailure::Nowhere("no host has it".to_owned()))
+                    }
+                    (later, nowhere) if later.is_empty() && nowhere.is_empty() => Ok(()),
+                    // A replica that is behind may also ask for a chunk that was replaced and collected.
+                    _ => Err(FetchFailure::Later),
                 };
                 self.step(node, Event::Fetched { key, result });
             }
-            What::Pull(mut missing) => {
-                self.bring(node, &missing);
-                missing.retain(|chunk| !self.nodes[node].chunks.contains(chunk));
+            What::Pull(chunks) => {
+                let (missing, _) = self.bring(node, chunks);
                 self.step(node, Event::Pulled { missing });
+            }
+            What::Members => {
+                self.nodes[node].membership.clone_from(&self.membership);
+                self.step(node, Event::Members(self.membership.clone()));
+                self.tell_liveness();
             }
             What::Ask { host, request, asked } => self.call(node, host, request, asked),
             What::Answer { event } => drop(self.step(node, event)),
         }
+        true
     }
 
-    fn store(&mut self, node: usize, change: Arrival, chunks: Vec<BlobId>) {
-        let failure = Refusal {
-            code: Code::ChunkDiskFull,
-            message: "full".to_owned(),
-        };
-        let peer = (0..3).find(|peer| *peer != node && self.nodes[*peer].up);
-        let life = self.nodes[node].life;
-        match peer {
-            Some(_) if !self.calm && self.chance.one_in(5) => {
-                self.counts.not_stored += 1;
-                self.step(
-                    node,
-                    Event::Stored {
-                        change,
-                        result: Err(failure),
-                    },
-                );
-            }
-            Some(peer) if self.calm || !self.chance.one_in(3) => {
-                self.nodes[peer].chunks.extend(chunks);
-                self.step(node, Event::Stored { change, result: Ok(()) });
-            }
-            _ => {
-                self.errands.push_back(Errand {
-                    node,
-                    life,
-                    what: What::Store { change, chunks },
-                });
-                self.step(node, Event::StoreWaits { change, failure });
-            }
-        }
-    }
-
-    /// Copies chunks from the hosts that have them; whether all are there then.
-    fn bring(&mut self, node: usize, chunks: &[BlobId]) -> bool {
-        for chunk in chunks {
-            if self.nodes.iter().any(|node| node.up && node.chunks.contains(chunk)) {
-                self.nodes[node].chunks.insert(*chunk);
-            }
-        }
-        chunks.iter().all(|chunk| self.nodes[node].chunks.contains(chunk))
+    /// An attempt to complete the host's copy begins after the shell's pause.
+    pub(super) fn pull(&mut self, node: usize, chunks: Vec<BlobId>, failures: u32) {
+        let pause = (50_000 << failures.min(8)).min(10_000_000);
+        let (life, due, what) = (self.nodes[node].life, self.now + pause, What::Pull(chunks));
+        self.errands.push_back(Errand { node, life, due, what });
     }
 
     fn call(&mut self, node: usize, to: usize, request: ReplicaRequest, asked: u64) {
         let life = self.nodes[node].life;
-        let reachable = self.nodes[to].up && (self.calm || !self.chance.one_in(10));
+        let reachable = self.are_linked(node, to) && (self.calm || !self.chance.one_in(10));
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
         let call = Call {
@@ -157,8 +137,9 @@ impl World {
             },
             ReplicaRequest::BecomeExecutorFor { msg_id, lent } => {
                 let done = matches!(reply, Some(ReplicaReply::Done));
-                self.counts.moved += u64::from(done && lent.is_none());
-                self.counts.elected += u64::from(done && lent.is_some());
+                self.counts
+                    .note("a cell went to its pinned variable", done && lent.is_none());
+                self.counts.note("a cell went to its GPUs", done && lent.is_some());
                 Event::Moved {
                     msg_id,
                     done,
@@ -182,13 +163,19 @@ impl World {
         self.errands.push_back(Errand {
             node: call.node,
             life: call.life,
+            due: 0,
             what: What::Answer { event },
         });
     }
 
     pub(super) fn begin(&mut self, node: usize, what: What) {
         let life = self.nodes[node].life;
-        self.errands.push_back(Errand { node, life, what });
+        self.errands.push_back(Errand {
+            node,
+            life,
+            due: 0,
+            what,
+        });
     }
 
     pub(super) fn ask_other(&mut self, node: usize, host: &NodeName, request: ReplicaRequest, asked: u64) {
@@ -202,7 +189,10 @@ impl World {
             ChildCommand::Start => self.nodes[node].child = Some(Python::default()),
             ChildCommand::Kill => {
                 let keeps = |python: Python| python.foreign || python.asked > 1;
-                self.counts.respawned += u64::from(self.nodes[node].child.take().is_some_and(keeps));
+                self.counts.note(
+                    "a process was replaced for GPUs",
+                    self.nodes[node].child.take().is_some_and(keeps),
+                );
             }
             ChildCommand::Interrupt => {}
             ChildCommand::StandBy { mut again } => {
@@ -210,14 +200,14 @@ impl World {
                     let session = View::of(self.nodes[node].core.state(), &self.contents);
                     again = std::iter::once(HIDDEN.to_owned()).chain(session.hidden).collect();
                 }
-                self.counts.stood_by += 1;
+                self.counts.note("a process stood by", true);
                 if let Some(python) = self.nodes[node].child.as_mut() {
                     python.order(ChildCommand::StandBy { again });
                 }
             }
             ChildCommand::Apply(mut apply) => {
                 let chunks = &self.nodes[node].chunks;
-                let here = |group: &Group| group.chunks().all(|chunk| chunks.contains(chunk));
+                let here = |group: &Group| group.chunks().all(|chunk| chunks.contains_key(chunk));
                 let (groups, left): (Vec<Group>, Vec<Group>) = apply.groups.into_iter().partition(here);
                 apply.groups = groups;
                 let event = ChildEvent::Applying {
@@ -235,7 +225,11 @@ impl World {
                 let code = content["code"].as_str().unwrap_or_default();
                 let needs = gpus_in(code);
                 let held = lease.map_or(0, |lease| self.nodes[node].gpus.lent_by(lease));
-                self.counts.without += u64::from(held == 0 && !code.contains("gpus="));
+                let id = message.header_fields().expect("a header").msg_id;
+                assert!(self.oracle.begun.insert(id), "the code of a cell runs twice");
+                assert!(!self.knows_its_cut(node), "code begins on a host that is cut off");
+                self.counts
+                    .note("a cell ran without a GPU", held == 0 && !code.contains("gpus="));
                 let child = self.nodes[node].child.as_ref();
                 let ended = child.is_some_and(|python| match self.settings.residue {
                     GpuResiduePolicy::OnDemand | GpuResiduePolicy::Suspends => {
@@ -247,14 +241,9 @@ impl World {
                 let pins = pinned.iter().any(|pinned| pinned.home == HOSTS[node]);
                 assert!(
                     !ended || pins,
-                    "seed {}: a cell runs in a process that was to end for what it has on a GPU",
-                    self.seed
+                    "a cell runs in a process that was to end for what it has on a GPU"
                 );
-                assert!(
-                    held >= needs,
-                    "seed {}: a cell runs on {held} GPUs and needs {needs}",
-                    self.seed
-                );
+                assert!(held >= needs, "a cell runs on {held} GPUs and needs {needs}");
                 if let Some(python) = self.nodes[node].child.as_mut() {
                     if lease.is_some() {
                         python.asked = 0;

@@ -1,19 +1,26 @@
-//! The log of the three replicas: what it takes, loses and passes on.
+//! The log of the replicas: what it takes, loses and passes on.
 
 use std::sync::Arc;
 
 use super::{HOSTS, View, World};
 use crate::core::Event;
+use crate::state::{Command, KernelState};
 
 impl World {
-    pub(super) fn commit_one(&mut self) {
-        if self.nodes.iter().filter(|node| node.up).count() < 2 || self.proposals.is_empty() {
-            return;
+    pub(super) fn commit_one(&mut self) -> bool {
+        if self.proposals.is_empty() || !self.has_quorum() {
+            return false;
         }
-        let at = self.chance.below(self.proposals.len());
-        if let Some((_, _, command)) = self.proposals.remove(at) {
-            self.log.push(command);
+        let open: Vec<usize> = (0..self.proposals.len())
+            .filter(|at| self.is_reachable(self.proposals[*at].0))
+            .collect();
+        if open.is_empty() {
+            return false;
         }
+        if let Some((_, _, command)) = self.proposals.remove(open[self.chance.below(open.len())]) {
+            self.append(command);
+        }
+        true
     }
 
     pub(super) fn lose_one(&mut self) {
@@ -21,28 +28,65 @@ impl World {
             return;
         }
         let at = self.chance.below(self.proposals.len());
-        let committed = self.chance.one_in(2) && self.nodes.iter().filter(|node| node.up).count() >= 2;
         if let Some((node, id, command)) = self.proposals.remove(at) {
-            if committed {
-                self.log.push(command);
+            if self.chance.one_in(2) && self.has_quorum() && self.is_reachable(node) {
+                self.append(command);
             }
-            if self.nodes[node].up {
-                self.step(node, Event::ProposalFailed(id));
+            self.step(node, Event::ProposalFailed(id));
+        }
+    }
+
+    /// False when the replica has all of the log, or cannot get it.
+    pub(super) fn apply_one(&mut self, node: usize) -> bool {
+        let applied = self.nodes[node].applied;
+        if !self.is_reachable(node) || applied == self.log.len() {
+            return false;
+        }
+        self.nodes[node].applied += 1;
+        let command = Arc::clone(&self.log[applied].1);
+        let before = View::of(self.nodes[node].core.state(), &self.contents);
+        self.step(node, Event::Applied(command));
+        let after = View::of(self.nodes[node].core.state(), &self.contents);
+        before.check_step(&after, &format!("{} at {applied}", HOSTS[node]));
+        self.check_replica(node);
+        self.counts
+            .note("a pass found a change", after.hidden.len() > before.hidden.len());
+        self.counts.note("a large value changed", after.big != before.big);
+        true
+    }
+
+    /// The leader has folded entries that the replica lacks into a snapshot.
+    pub(super) fn send_snapshot(&mut self, node: usize) {
+        let applied = self.nodes[node].applied;
+        if !self.is_reachable(node) || applied == self.log.len() {
+            return;
+        }
+        let upto = applied + 1 + self.chance.below(self.log.len() - applied);
+        let mut state = KernelState::default();
+        for (_, command) in &self.log[..upto] {
+            state.apply(command);
+        }
+        self.nodes[node].applied = upto;
+        self.step(node, Event::Restored(Box::new(state)));
+        self.check_replica(node);
+        self.counts.note("a replica got a snapshot", true);
+    }
+
+    /// The log takes all that it can, and every replica that can be reached applies it.
+    pub(super) fn drain_log(&mut self) {
+        loop {
+            let mut has_moved = self.commit_one();
+            for node in 0..HOSTS.len() {
+                has_moved |= self.apply_one(node);
+            }
+            if !has_moved {
+                return;
             }
         }
     }
 
-    pub(super) fn apply_one(&mut self, node: usize) {
-        let applied = self.nodes[node].applied;
-        if self.nodes[node].up && applied < self.log.len() {
-            self.nodes[node].applied += 1;
-            let command = Arc::clone(&self.log[applied]);
-            let before = View::of(self.nodes[node].core.state(), &self.contents);
-            self.step(node, Event::Applied(command));
-            let after = View::of(self.nodes[node].core.state(), &self.contents);
-            before.check_step(&after, &format!("seed {}, {} at {applied}", self.seed, HOSTS[node]));
-            self.counts.scrubs += u64::from(after.hidden.len() > before.hidden.len());
-            self.counts.large += u64::from(after.big != before.big);
-        }
+    fn append(&mut self, command: Arc<Command>) {
+        self.check_commit(&command);
+        self.log.push((self.now, command));
     }
 }

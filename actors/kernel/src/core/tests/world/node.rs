@@ -1,64 +1,100 @@
-//! One of the three.
+//! A host, and the replica that it runs.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
-use nbos_protocol::{KernelId, KernelSpec, Member, Membership};
+use nbos_protocol::{CellSeq, KernelId, KernelSpec, Membership};
 
 use super::HOSTS;
+use super::disks::Disk;
 use super::requests::KERNEL_GPUS;
 use crate::core::tests::gpus::Gpus;
 use crate::core::tests::python::Python;
-use crate::core::{Core, Settings};
+use crate::core::{Core, Liveness, Settings};
 use crate::state::Executor;
 
-/// A host with its replica.
 pub(super) struct Node {
     pub(super) core: Core,
+    /// The replica's number. None on a host without a replica, whose core hears nothing.
+    pub(super) replica: Option<u64>,
+    /// The start of the host's process, and that of the replica.
+    pub(super) incarnation: u64,
     pub(super) life: u64,
     pub(super) applied: usize,
     pub(super) up: bool,
     pub(super) child: Option<Python>,
-    /// Chunks on its disk.
-    pub(super) chunks: BTreeSet<BlobId>,
+    /// The members and their hosts' states, as the core was told.
+    pub(super) membership: Membership,
+    pub(super) peers: BTreeMap<NodeName, Liveness>,
+    /// Chunks on its disk, with the time of their last use.
+    pub(super) chunks: BTreeMap<BlobId, u64>,
+    pub(super) disk: Disk,
+    /// The note of a replica that was asleep when its host ended.
+    pub(super) slept: Option<(u64, CellSeq)>,
     pub(super) gpus: Gpus,
 }
 
+/// What a replica is started with.
+pub(super) struct Start {
+    pub(super) kernel: KernelId,
+    pub(super) replica: Option<u64>,
+    pub(super) membership: Membership,
+    pub(super) incarnation: u64,
+    pub(super) life: u64,
+    pub(super) settings: Settings,
+}
+
 impl Node {
-    pub(super) fn new(kernel: KernelId, index: usize, life: u64, settings: Settings) -> Self {
-        let members = HOSTS
-            .iter()
-            .zip(1..)
-            .map(|(host, replica)| Member {
-                replica,
-                host: NodeName::from(*host),
-            })
-            .collect();
+    pub(super) fn new(index: usize, start: Start) -> Self {
+        let Start {
+            kernel,
+            replica,
+            membership,
+            incarnation,
+            life,
+            settings,
+        } = start;
         let me = Executor {
-            replica: index as u64 + 1,
-            incarnation: life,
+            replica: replica.unwrap_or_default(),
+            incarnation,
             life,
         };
-        let core = Core::new(
-            kernel,
-            me,
-            NodeName::from(HOSTS[index]),
-            KernelSpec {
-                gpus: KERNEL_GPUS,
-                ..KernelSpec::default()
-            },
-            Membership { members, change: None },
-            settings,
-        );
+        let spec = KernelSpec {
+            gpus: KERNEL_GPUS,
+            ..KernelSpec::default()
+        };
         Self {
-            core,
+            core: Core::new(
+                kernel,
+                me,
+                NodeName::from(HOSTS[index]),
+                spec,
+                membership.clone(),
+                settings,
+            ),
+            replica,
+            incarnation,
             life,
             applied: 0,
             up: true,
             child: None,
-            chunks: BTreeSet::new(),
+            membership,
+            peers: BTreeMap::new(),
+            chunks: BTreeMap::new(),
+            disk: Disk::Fine,
+            slept: None,
             gpus: Gpus::default(),
         }
+    }
+
+    /// Its replica runs.
+    pub(super) fn runs(&self) -> bool {
+        self.up && self.replica.is_some()
+    }
+
+    /// Its process runs a cell's code.
+    pub(super) fn runs_code(&self) -> bool {
+        self.child.as_ref().is_some_and(|python| python.running().is_some())
     }
 }

@@ -1,0 +1,132 @@
+//! What the session has to be: a plain dictionary, on which the code of each finished cell is run once. It never sees a delta.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nbos_objects::BlobId;
+
+use super::{HOSTS, World, gpus_in};
+use crate::core::tests::python::{ARRIVING, HIDDEN, SEEN, code_of, value};
+use crate::core::tests::values::{self, Values};
+use crate::state::{Applied, Command, KernelState};
+
+#[derive(Default)]
+pub(super) struct Oracle {
+    /// The session at the end of the log.
+    pub(super) session: KernelState,
+    plain: Values,
+    /// The dictionary at each version after the empty one.
+    versions: BTreeMap<u64, Values>,
+    /// The cells whose change the log has taken.
+    pub(super) finished: BTreeSet<String>,
+    /// The cells whose code has begun.
+    pub(super) begun: BTreeSet<String>,
+}
+
+impl World {
+    /// The log has taken this command.
+    pub(super) fn check_commit(&mut self, command: &Command) {
+        let oracle = &mut self.oracle;
+        let summary = |it: &KernelState| {
+            (
+                it.epoch(),
+                it.executor(),
+                it.version(),
+                it.cells(),
+                it.running().cloned(),
+            )
+        };
+        let before = summary(&oracle.session);
+        let applied = oracle.session.apply(command);
+        assert!(
+            epoch_of(command) >= before.0 || summary(&oracle.session) == before,
+            "an old epoch changed the session: {command:?}"
+        );
+        assert!(
+            !matches!(applied, Applied::Outdated { .. }),
+            "a cell ran on an older state"
+        );
+        if let (Command::CellFinished(cell), Applied::Finished { .. }) = (command, applied) {
+            let id = before.4.expect("it was running").msg_id;
+            if super::status_of(&cell.reply) == "ok" {
+                values::run(&self.codes[&id], &id, &mut oracle.plain);
+            }
+            assert!(oracle.finished.insert(id), "a cell has two results");
+        }
+        oracle.versions.insert(oracle.session.version().0, oracle.plain.clone());
+        let held = values_of(&oracle.session, &self.contents);
+        assert_eq!(held, oracle.plain, "the log has lost, doubled or changed a value");
+    }
+
+    /// Comes after each step of a core.
+    pub(super) fn check_node(&self, index: usize) {
+        let (host, node) = (HOSTS[index], &self.nodes[index]);
+        let Some(python) = &node.child else {
+            return;
+        };
+        let version = node.core.state().version().0;
+        if version > 0 && node.core.child_is_current() && !node.core.turn.has_begun() {
+            let plain = &self.oracle.versions[&version];
+            let is_right =
+                |(name, value): (&String, &String)| plain.get(name).is_some_and(|it| it == value || value == ARRIVING);
+            assert!(
+                python.values.len() == plain.len() && python.values.iter().all(is_right),
+                "the process on {host} has {:?}, and version {version} is {plain:?}",
+                python.values
+            );
+        }
+        if let Some(request) = python.running() {
+            let needs = gpus_in(&code_of(request));
+            assert!(
+                node.gpus.held() >= needs,
+                "code runs on {host} without its {needs} GPUs"
+            );
+            assert_eq!(
+                self.nodes.iter().filter(|node| node.runs_code()).count(),
+                1,
+                "two executors run code"
+            );
+        }
+    }
+
+    /// The values of a replica that has applied something are those of its version.
+    pub(super) fn check_replica(&self, index: usize) {
+        let state = self.nodes[index].core.state();
+        let held = values_of(state, &self.contents);
+        assert_eq!(
+            held,
+            self.oracle.versions[&state.version().0],
+            "the replica on {} differs",
+            HOSTS[index]
+        );
+    }
+
+    /// Comes after chunks were dropped or a replica has left.
+    pub(super) fn check_chunks(&self) {
+        for chunk in self.oracle.session.manifest().blobs() {
+            let is_kept = self
+                .nodes
+                .iter()
+                .any(|node| node.replica.is_some() && node.chunks.contains_key(&chunk));
+            assert!(is_kept, "no replica's host has {:?}", self.contents[&chunk]);
+        }
+    }
+}
+
+fn values_of(state: &KernelState, contents: &BTreeMap<BlobId, String>) -> Values {
+    let groups = state.manifest().in_order().into_iter();
+    let variables = groups.filter(|group| ![HIDDEN, SEEN].contains(&group.key.as_str()));
+    variables
+        .map(|group| (group.key.clone(), value(group, contents)))
+        .collect()
+}
+
+fn epoch_of(command: &Command) -> nbos_protocol::Epoch {
+    match command {
+        Command::CellStarted(it) => it.epoch,
+        Command::CellFinished(it) => it.epoch,
+        Command::CellAborted(it) => it.epoch,
+        Command::ExecutorChanged(it) => it.epoch,
+        Command::Restarted(it) => it.epoch,
+        Command::StateScrubbed(it) => it.epoch,
+    }
+}
