@@ -77,6 +77,7 @@ class Capture:
         """A new cell; its statements are added to the plan as IPython runs them."""
         self._plan, self._before, self._before_reads = Plan(), set(), set()
         self._plain.begin()
+        self._session.deferred.begin()
         # What began since the last cell was begun by something that has everything looked at.
         self._beside_cells = self._beside_cells and self._background.runs()
         with suppress(OSError):  # code of the notebook may have closed its descriptor; `_files` says so
@@ -119,6 +120,8 @@ class Capture:
             self._plan.everything = True
             self._before |= session.groups.closure(list(session.groups.by_member), reads)
         self._plain.planned(self._plan.names | reads)
+        for text in session.deferred.lost_among(self._plan.names | reads, session.namespace):
+            _warn(text)
         if self._everything() or not self._plain.so_far:
             session.places.before(self._scope())
         if session.groups.unknown:
@@ -146,10 +149,18 @@ class Capture:
                 self._step(self._work, delta)
         else:
             self._beside(delta)
+            for text in self._session.libraries.news(self._named):
+                _warn(text)
         self.look_at_everything = False
         while self._session.lost:
             _warn(self._session.lost.popitem()[1])
         return self._end_look(delta)
+
+    def _named(self) -> set[str]:
+        """The names of the cell's code, and of the functions that it can call."""
+        reads: set[str] = set()
+        self._session.groups.closure(self._plan.names, reads)
+        return self._plan.names | reads
 
     def full_pass(self) -> Delta:
         """Between cells: all that is not in the manifest, for whatever reason."""
@@ -208,6 +219,7 @@ class Capture:
         if found is None:
             return named + others
         reached, reads = found
+        reached |= self._session.libraries.used_by(reached)
         return named + [name for name in self._but_idle_histories(code, others, reads) if name in reached]
 
     def _reaches(self, code: str) -> tuple[set[str], set[str]] | None:
@@ -438,7 +450,7 @@ class Capture:
 
     def _pinned(self) -> list[dict[str, Any]]:
         """Everything that is pinned now; what is new is named on the cell's stderr, but for histories of tensors, which are normal."""
-        entries: dict[str, dict[str, Any]] = {}
+        entries = self._session.libraries.pinned()
         fresh = []
         for group in self._session.groups.with_pins.values():
             for name, pin in group.pinned_names:
