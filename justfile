@@ -125,6 +125,7 @@ corpus filter="":
 
 # what a kernel does with a real GPU between cells: writes docs/results/gpu.md; without an NVIDIA GPU it says so and rehearses
 gpu:
+    .ci/python --for-scenarios
     python3 integration/gpu/measure.py
 
 # eighteen kernels on six GPUs, a day of the real trace if it is there, else of one that is made; results in target/load-18
