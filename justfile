@@ -59,9 +59,9 @@ leases kills="200":
     NBOS_RUNS={{kills}} cargo test -p nbos-integration --test scenarios t56_leases:: -- --nocapture
     NBOS_CELLS={{kills}} cargo test -p nbos-integration --test scenarios t58_gpu_turns:: -- --nocapture --test-threads=1
 
-# the model check of elections, leases and moves with larger bounds: steps from each state of an undisturbed run
-model steps="14":
-    NBOS_MODEL={{steps}} cargo test --release -p nbos-integration --test model -- --nocapture --test-threads=1
+# seeded schedules of elections, leases, hand-overs and faults in the simulator; NBOS_SEED=k begins at k
+model seeds="10000":
+    NBOS_SEEDS={{seeds}} cargo test --release -p nbos-kernel --lib -- schedules planned_hand_overs
 
 # Jupyter's public suites and programs against a gateway, with all their cases: three minutes
 suites:
@@ -80,7 +80,7 @@ flood:
     cargo build --release -p nbos
     NBOS_MB=1000 cargo test --release -p nbos-integration --test scenarios t28_slow_reader:: -- --nocapture
 
-# the Python shim's tests, in an environment of their own
+# the quick tier of the Python shim's tests, in an environment of their own
 python:
     .ci/python
 

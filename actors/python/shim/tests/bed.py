@@ -127,7 +127,9 @@ class Notebook:
     def lose(self, code: str) -> Ended:
         """Runs a cell with a lease whose process ends without a change, and goes on in a new process."""
         here, start = self.here, time.time_ns() // 1000
-        here.client.shell_channel.send(here.client.session.msg("execute_request", {"code": code, "silent": False}, metadata={"nbos": {"devices": self.gpus}}))
+        here.client.shell_channel.send(
+            here.client.session.msg("execute_request", {"code": code, "silent": False}, metadata={"nbos": {"devices": self.gpus}})
+        )
         while (frame := frames.read_frame(here.side)) is not None:
             assert frame[0]["t"] != "delta" or frame[0]["kind"] == "scrub", "the cell has a change"
         self.leases += [(here.pid, gpu["index"], start, time.time_ns() // 1000) for gpu in self.gpus]
@@ -151,7 +153,9 @@ class Notebook:
 def cells_of(notebook: str) -> list[dict[str, Any]]:
     """The code cells of a notebook in the repository: their `code`, and whether they are to run `without` a lease."""
     cells = json.loads((ROOT / notebook).read_text())["cells"]
-    return [{"code": "".join(it["source"]), "without": "no-gpu" in it["metadata"].get("tags", ())} for it in cells if it["cell_type"] == "code"]
+    return [
+        {"code": "".join(it["source"]), "without": "no-gpu" in it["metadata"].get("tags", ())} for it in cells if it["cell_type"] == "code"
+    ]
 
 
 @pytest.fixture(scope="session")
@@ -186,7 +190,10 @@ def run_example(notebook: Notebook, path: str, *, moves: bool) -> list[str]:
         why = notebook.why(cell["code"])
         assert (why is None) == cell["without"], (why, cell["code"])
         results.append(notebook.run(cell["code"]))
-        assert "NB0" not in results[-1].stderr and all(it["left"] == [] for it in notebook.here.released), (results[-1].stderr, cell["code"])
+        assert "NB0" not in results[-1].stderr and all(it["left"] == [] for it in notebook.here.released), (
+            results[-1].stderr,
+            cell["code"],
+        )
         if standby is not None:
             standby = notebook.move(standby)
             notebook.gpus = [notebook.machine.gpus[notebook.children.index(notebook.here) % len(notebook.machine.gpus)]]

@@ -46,6 +46,7 @@ def test_the_bed_keeps_the_rules_of_cuda(machine: Machine, tmp_path: Path) -> No
     assert launched.status == "ok" and all("device-side assert" in it.evalue for it in later)
 
 
+@pytest.mark.heavy
 def test_the_short_example_moves_after_every_cell(notebook: Notebook) -> None:
     check_example(notebook, SHORT, moves=True)
 
@@ -55,15 +56,19 @@ def test_the_short_example_moves_after_every_cell(notebook: Notebook) -> None:
 
 @heavy
 def test_seeds_and_generators_travel(notebook: Notebook) -> None:
-    same_as_plain(notebook, [
-        "import torch; torch.manual_seed(3); None",  # only queued, in a process that starts CUDA after the other one
-        "torch.rand(2, device='cuda')",
-        "torch.rand(2, device='cuda')",
-        "own = torch.Generator('cuda').manual_seed(5); default = torch.cuda.default_generators[0]; torch.rand(2, device='cuda', generator=own)",
-        "torch.rand(2, device='cuda', generator=own), default is torch.cuda.default_generators[0], torch.rand(1, device='cuda', generator=default)",
-        "torch.cuda.manual_seed(9); torch.cuda.set_device(1)",
-        "torch.rand(2, device='cuda'), torch.rand(2, device='cuda:0'), torch.rand(2, device='cuda', generator=own)",
-    ], gpus=2)
+    same_as_plain(
+        notebook,
+        [
+            "import torch; torch.manual_seed(3); None",  # only queued, in a process that starts CUDA after the other one
+            "torch.rand(2, device='cuda')",
+            "torch.rand(2, device='cuda')",
+            "own = torch.Generator('cuda').manual_seed(5); default = torch.cuda.default_generators[0]; torch.rand(2, device='cuda', generator=own)",
+            "torch.rand(2, device='cuda', generator=own), default is torch.cuda.default_generators[0], torch.rand(1, device='cuda', generator=default)",
+            "torch.cuda.manual_seed(9); torch.cuda.set_device(1)",
+            "torch.rand(2, device='cuda'), torch.rand(2, device='cuda:0'), torch.rand(2, device='cuda', generator=own)",
+        ],
+        gpus=2,
+    )
     notebook.move()
     assert not notebook.machine.has_started(notebook.here)
     assert notebook.why("1 + 1") is None and notebook.show("1 + 1") == "2" and not notebook.machine.has_started(notebook.here)
@@ -72,12 +77,16 @@ def test_seeds_and_generators_travel(notebook: Notebook) -> None:
 
 @heavy
 def test_calls_that_torch_has_queued_travel_in_their_order(notebook: Notebook) -> None:
-    same_as_plain(notebook, [
-        "import torch; torch.manual_seed(1); None",
-        "torch.cuda.manual_seed_all(2)",
-        "torch.cuda.manual_seed(3)",
-        "torch.rand(2, device='cuda:0'), torch.rand(2, device='cuda:1')",
-    ], gpus=2)
+    same_as_plain(
+        notebook,
+        [
+            "import torch; torch.manual_seed(1); None",
+            "torch.cuda.manual_seed_all(2)",
+            "torch.cuda.manual_seed(3)",
+            "torch.rand(2, device='cuda:0'), torch.rand(2, device='cuda:1')",
+        ],
+        gpus=2,
+    )
 
 
 @heavy
@@ -90,15 +99,18 @@ def test_a_seed_reaches_gpus_that_the_session_gets_later(notebook: Notebook) -> 
 
 @heavy
 def test_switches_of_gpus_travel(notebook: Notebook) -> None:
-    shown = same_as_plain(notebook, [
-        "import torch; from torch import backends as b; torch.set_float32_matmul_precision('medium'); b.cudnn.allow_tf32 = False",
-        "torch.get_float32_matmul_precision(), b.cuda.matmul.allow_tf32, b.cudnn.allow_tf32, b.cudnn.conv.fp32_precision",
-        "torch.set_float32_matmul_precision('highest'); b.cuda.matmul.fp32_precision = 'none'; b.fp32_precision = 'tf32'",
-        "torch.set_grad_enabled(False); b.cudnn.enabled = False; b.cuda.enable_flash_sdp(False); b.cudnn.rnn.fp32_precision = 'ieee'",
-        "b.fp32_precision, b.cuda.matmul.fp32_precision, b.cudnn.rnn.fp32_precision, torch.is_grad_enabled(), b.cudnn.enabled, b.cuda.flash_sdp_enabled()",
-        "b.cuda.matmul.allow_fp16_reduced_precision_reduction = False; torch.set_default_device('cuda'); torch.set_autocast_enabled('cuda', True)",
-        "b.cuda.matmul.allow_fp16_reduced_precision_reduction, torch.ones(1, 1) @ torch.ones(1, 1)",
-    ])
+    shown = same_as_plain(
+        notebook,
+        [
+            "import torch; from torch import backends as b; torch.set_float32_matmul_precision('medium'); b.cudnn.allow_tf32 = False",
+            "torch.get_float32_matmul_precision(), b.cuda.matmul.allow_tf32, b.cudnn.allow_tf32, b.cudnn.conv.fp32_precision",
+            "torch.set_float32_matmul_precision('highest'); b.cuda.matmul.fp32_precision = 'none'; b.fp32_precision = 'tf32'",
+            "torch.set_grad_enabled(False); b.cudnn.enabled = False; b.cuda.enable_flash_sdp(False); b.cudnn.rnn.fp32_precision = 'ieee'",
+            "b.fp32_precision, b.cuda.matmul.fp32_precision, b.cudnn.rnn.fp32_precision, torch.is_grad_enabled(), b.cudnn.enabled, b.cuda.flash_sdp_enabled()",
+            "b.cuda.matmul.allow_fp16_reduced_precision_reduction = False; torch.set_default_device('cuda'); torch.set_autocast_enabled('cuda', True)",
+            "b.cuda.matmul.allow_fp16_reduced_precision_reduction, torch.ones(1, 1) @ torch.ones(1, 1)",
+        ],
+    )
     assert shown[4] == "('tf32', 'tf32', 'ieee', False, False, False)"
 
 
@@ -127,27 +139,39 @@ def test_wrapper_tensors_leave_their_gpu_and_travel(notebook: Notebook) -> None:
 def test_parameters_of_a_librarys_class_keep_it(notebook: Notebook) -> None:
     library = notebook.cwd / "site-packages"
     library.mkdir()
-    (library / "packed.py").write_text("import torch\nclass Packed(torch.nn.Parameter):\n    def unpack(self): return self.data * self.scale\n")
-    same_as_plain(notebook, [
-        f"import sys; sys.path.append({str(library)!r})\nimport packed, torch\nlayer = torch.nn.Linear(1, 1); layer.lazy = torch.nn.UninitializedParameter()\n"
-        "layer.weight = packed.Packed(torch.ones(2, dtype=torch.uint8, device='cuda'), requires_grad=False); layer.weight.scale = 3",
-        "type(layer.weight), layer.weight.unpack(), layer.weight.requires_grad, type(layer.lazy)",
-    ])
+    (library / "packed.py").write_text(
+        "import torch\nclass Packed(torch.nn.Parameter):\n    def unpack(self): return self.data * self.scale\n"
+    )
+    same_as_plain(
+        notebook,
+        [
+            f"import sys; sys.path.append({str(library)!r})\nimport packed, torch\nlayer = torch.nn.Linear(1, 1); layer.lazy = torch.nn.UninitializedParameter()\n"
+            "layer.weight = packed.Packed(torch.ones(2, dtype=torch.uint8, device='cuda'), requires_grad=False); layer.weight.scale = 3",
+            "type(layer.weight), layer.weight.unpack(), layer.weight.requires_grad, type(layer.lazy)",
+        ],
+    )
 
 
 @heavy
 def test_no_cell_finds_the_tensors_of_a_gpu_in_host_memory(notebook: Notebook) -> None:
-    same_as_plain(notebook, [
-        "import copy, torch; torch.manual_seed(0); model = torch.nn.Linear(2, 2).cuda(); x = torch.ones(2, device='cuda'); kept = {'a': [x[1:]]}\n"
-        "optimizer = torch.optim.SGD(model.parameters(), momentum=0.5); model(x).sum().backward(); optimizer.step()\n"
-        "torch.save(optimizer.state_dict(), 'saved'); host = x.cpu(); x * 2",
-        "x", "print(kept)", "_", "f'{x}'", "%whos Tensor",
-        "try: x.numpy()\nexcept TypeError as error: print(error)",
-        "optimizer.load_state_dict(torch.load('saved', map_location='cpu')); twin = copy.deepcopy(model); half = copy.deepcopy(model).half()",
-        "optimizer.state[model.bias], twin.bias, half.bias",
-        "model.cpu(); None",
-        "model.bias, twin.bias.device",
-    ])
+    same_as_plain(
+        notebook,
+        [
+            "import copy, torch; torch.manual_seed(0); model = torch.nn.Linear(2, 2).cuda(); x = torch.ones(2, device='cuda'); kept = {'a': [x[1:]]}\n"
+            "optimizer = torch.optim.SGD(model.parameters(), momentum=0.5); model(x).sum().backward(); optimizer.step()\n"
+            "torch.save(optimizer.state_dict(), 'saved'); host = x.cpu(); x * 2",
+            "x",
+            "print(kept)",
+            "_",
+            "f'{x}'",
+            "%whos Tensor",
+            "try: x.numpy()\nexcept TypeError as error: print(error)",
+            "optimizer.load_state_dict(torch.load('saved', map_location='cpu')); twin = copy.deepcopy(model); half = copy.deepcopy(model).half()",
+            "optimizer.state[model.bias], twin.bias, half.bias",
+            "model.cpu(); None",
+            "model.bias, twin.bias.device",
+        ],
+    )
     assert notebook.why("host.numpy(), print(host)") is None
     assert all(notebook.why(code) for code in ("%page x", "x?", "Out[1]", "_1", "host.to(x)", "import pandas; pandas.Series(kept)"))
 
@@ -174,11 +198,14 @@ def test_a_history_leaves_its_gpu_and_comes_back(notebook: Notebook) -> None:
 
 
 @heavy
-@pytest.mark.parametrize("failing", [
-    "torch.nn.functional.cross_entropy(weights[None], torch.tensor([9], device='cuda')).item()",
-    "row = torch.nn.Embedding(2, 2).cuda()(torch.tensor([5], device='cuda'))",  # the cell ends before the error shows
-    "try: weights[torch.tensor([4], device='cuda')].item()\nexcept RuntimeError: pass",
-])
+@pytest.mark.parametrize(
+    "failing",
+    [
+        "torch.nn.functional.cross_entropy(weights[None], torch.tensor([9], device='cuda')).item()",
+        "row = torch.nn.Embedding(2, 2).cuda()(torch.tensor([5], device='cuda'))",  # the cell ends before the error shows
+        "try: weights[torch.tensor([4], device='cuda')].item()\nexcept RuntimeError: pass",
+    ],
+)
 def test_after_a_failed_assert_the_session_is_as_before_the_cell(notebook: Notebook, failing: str) -> None:
     notebook.show("import torch; weights = torch.ones(3, device='cuda'); step = 1")
     assert notebook.run("weights + torch.ones(3)").ename == "RuntimeError", "other errors leave the process alone"
@@ -191,11 +218,14 @@ def test_after_a_failed_assert_the_session_is_as_before_the_cell(notebook: Noteb
 
 
 @heavy
-@pytest.mark.parametrize(("code", "is_told"), [
-    ("torch.amp.GradScaler()", True),
-    ("torch.ones(1, requires_grad=True).sum().backward()", False),
-    ("torch.cuda.device_count()", True),
-])
+@pytest.mark.parametrize(
+    ("code", "is_told"),
+    [
+        ("torch.amp.GradScaler()", True),
+        ("torch.ones(1, requires_grad=True).sum().backward()", False),
+        ("torch.cuda.device_count()", True),
+    ],
+)
 def test_a_process_that_has_learned_that_there_is_no_gpu_says_so(notebook: Notebook, code: str, is_told: bool) -> None:
     notebook.show("import torch; host = torch.ones(2, requires_grad=True)", lease=False)
     notebook.show("(host * 2).tolist()")
@@ -270,7 +300,9 @@ def test_numbers_in_the_variable_are_positions_among_the_lent_gpus(notebook: Not
     notebook.show("%env CUDA_VISIBLE_DEVICES=1,0,5", lease=False)
     notebook.move()
     assert notebook.show(show) == f"{first},{second}"
-    notebook.show("before = os.environ['CUDA_VISIBLE_DEVICES']; os.environ['CUDA_VISIBLE_DEVICES'] = '-1'; os.environ['CUDA_VISIBLE_DEVICES'] = before")
+    notebook.show(
+        "before = os.environ['CUDA_VISIBLE_DEVICES']; os.environ['CUDA_VISIBLE_DEVICES'] = '-1'; os.environ['CUDA_VISIBLE_DEVICES'] = before"
+    )
     notebook.move()
     notebook.gpus = notebook.machine.gpus
     assert notebook.show(show) == f"{second},{first}"
@@ -292,13 +324,17 @@ def test_numbers_in_the_variable_are_positions_among_the_lent_gpus(notebook: Not
 
 @heavy
 def test_cuda_keeps_the_gpus_that_the_notebook_chose_before_it_started(notebook: Notebook) -> None:
-    same_as_plain(notebook, [
-        "import os; os.environ['CUDA_VISIBLE_DEVICES'] = '1'",
-        "import torch; x = torch.ones(300, device='cuda'); torch.cuda.device_count(), torch.cuda.get_device_properties(0).uuid.bytes",
-        "os.environ['CUDA_VISIBLE_DEVICES'] = ''",
-        "x.sum()",
-        "x.sum(), torch.cuda.device_count(), torch.cuda.get_device_properties(0).uuid.bytes",
-    ], gpus=2)
+    same_as_plain(
+        notebook,
+        [
+            "import os; os.environ['CUDA_VISIBLE_DEVICES'] = '1'",
+            "import torch; x = torch.ones(300, device='cuda'); torch.cuda.device_count(), torch.cuda.get_device_properties(0).uuid.bytes",
+            "os.environ['CUDA_VISIBLE_DEVICES'] = ''",
+            "x.sum()",
+            "x.sum(), torch.cuda.device_count(), torch.cuda.get_device_properties(0).uuid.bytes",
+        ],
+        gpus=2,
+    )
     own = {child.pid for child in notebook.children}
     assert {gpu for pid, gpu, _ in notebook.machine.work() if pid in own} == {1}
     assert notebook.children[1].released[-1]["kept"] == [{"index": 1, "bytes": 1204}], "x and its sum"
@@ -309,8 +345,10 @@ def test_cuda_keeps_the_gpus_that_the_notebook_chose_before_it_started(notebook:
 
 @heavy
 def test_the_idle_workers_of_the_compiler_are_not_at_work(notebook: Notebook) -> None:
-    notebook.show("from torch._inductor.compile_worker.subproc_pool import SubprocPool\nimport os, torch\n"
-                  "assert SubprocPool(1).submit(os.getpid).result()")
+    notebook.show(
+        "from torch._inductor.compile_worker.subproc_pool import SubprocPool\nimport os, torch\n"
+        "assert SubprocPool(1).submit(os.getpid).result()"
+    )
     assert notebook.why("1 + 1") is None
     end = time.monotonic() + DEADLINE
     while notebook.manifest.barrier(notebook.here) and "@work" in notebook.manifest.groups:

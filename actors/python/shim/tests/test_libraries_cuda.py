@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 from bed import LARGE, Notebook, check_example
 
-pytestmark = [pytest.mark.heavy, pytest.mark.skipif(importlib.util.find_spec("peft") is None, reason="the large libraries are not installed")]
+pytestmark = [
+    pytest.mark.heavy,
+    pytest.mark.skipif(importlib.util.find_spec("peft") is None, reason="the large libraries are not installed"),
+]
 
 
 @pytest.mark.parametrize("moves", [False, True], ids=["undisturbed", "moving"])
