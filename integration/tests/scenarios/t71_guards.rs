@@ -32,14 +32,14 @@ async fn a_deep_request_is_refused_and_odd_names_stay_text() {
     );
     assert_eq!(cells.value("x").await, json!(1));
 
-    let thread = "import threading, time\nthreading.Thread(target=time.sleep, args=[600], name='odd\\x1b[2J\\nsecond', daemon=True).start()";
+    let thread = "import threading, time\nthreading.Thread(target=lambda: time.sleep(600), name='odd\\x1b[2J\\nsecond', daemon=True).start()";
     cells.ok(thread).await;
     ada.client
         .upload("odd\u{1b}[2J\nsecond", "", None)
         .await
         .expect("a file");
     for command in [["kernel", &kernel.id].as_slice(), &["files", "ls", "users/ada"]] {
-        let shown = eventually("the name is shown", LONG, async || {
+        let shown = eventually(command[0], LONG, async || {
             Some(cluster.nbos(command).await.stdout).filter(|shown| shown.contains("odd"))
         });
         let shown = shown.await;

@@ -54,7 +54,8 @@ class Deferred:
     def lost_among(self, names: set[str], namespace: dict[str, Any]) -> list[str]:
         """What the cell is to be told of those variables whose bytes exist nowhere any more. A placeholder cannot say it by itself to code
         that only checks its type."""
-        lost = sorted(name for name in names - self._told if is_absent(value := namespace.get(name)) and _LOST in pin_of(value).why)
+        missing = [name for name in names - self._told if is_absent(namespace.get(name))]
+        lost = sorted(name for name in missing if _LOST in pin_of(namespace[name]).why)
         self._told.update(lost)
         return [describe(pin_of(namespace[name])) for name in lost]
 
