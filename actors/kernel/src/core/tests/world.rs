@@ -351,6 +351,8 @@ impl World {
             self.counts.note("a hand-over timed out", is_late);
             self.answered(*ticket, Some(reply.clone()));
         }
+        let has_cell = self.nodes[node].core.cell().is_some();
+        self.nodes[node].was_suspected &= has_cell;
         self.check_node(node);
         answers
     }

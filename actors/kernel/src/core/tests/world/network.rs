@@ -162,6 +162,7 @@ impl World {
 
     /// Everyone else takes a living node for silent for a while: two executors may believe in themselves.
     pub(super) fn suspect(&mut self, suspected: usize) {
+        self.nodes[suspected].was_suspected = true;
         for node in (0..HOSTS.len()).filter(|node| *node != suspected) {
             let mut liveness = self.liveness(node);
             liveness.insert(NodeName::from(HOSTS[suspected]), Liveness::Suspected);

@@ -23,6 +23,8 @@ pub(super) struct Node {
     pub(super) life: u64,
     pub(super) applied: usize,
     pub(super) up: bool,
+    /// Others have taken it for silent while it still heard a majority, as over a single broken link, since its cell came to hand.
+    pub(super) was_suspected: bool,
     pub(super) child: Option<Python>,
     /// The members and their hosts' states, as the core was told.
     pub(super) membership: Membership,
@@ -78,6 +80,7 @@ impl Node {
             life,
             applied: 0,
             up: true,
+            was_suspected: false,
             child: None,
             membership,
             peers: BTreeMap::new(),
