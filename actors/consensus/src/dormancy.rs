@@ -35,8 +35,14 @@ impl Replica {
     /// The running openraft, which is started if the replica is dormant.
     pub(crate) async fn roused(&self) -> Result<Raft, Error> {
         if self.dormancy.is_dormant.send_if_modified(std::mem::take) {
-            let _ = tokio::time::timeout(RISES_WITHIN, self.raft.subscribe().wait_for(Option::is_some)).await;
+            return self.risen().await;
         }
+        self.raft()
+    }
+
+    /// The running openraft, which may still be starting because a peer's message has roused the replica.
+    pub(crate) async fn risen(&self) -> Result<Raft, Error> {
+        let _ = tokio::time::timeout(RISES_WITHIN, self.raft.subscribe().wait_for(Option::is_some)).await;
         self.raft()
     }
 

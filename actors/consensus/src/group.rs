@@ -64,7 +64,7 @@ impl Group {
         let deadline = Instant::now() + within;
         match self.replica.on_leader(Work::Barrier, deadline).await? {
             Outcome::Index(index) => {
-                let raft = self.replica.raft()?;
+                let raft = self.replica.risen().await?;
                 let applied = |metrics: &crate::replica::Metrics| {
                     metrics.last_applied.is_some_and(|applied| applied.index >= index)
                 };
