@@ -5,6 +5,7 @@
 //! what the log agrees on, `replica` performs. The Python processes are `nbos-python`.
 
 mod core;
+pub mod model;
 mod outbox;
 mod replica;
 mod state;
