@@ -2,7 +2,7 @@
 
 Everything in every way takes most of an hour on two cores, so by default about every third case runs in one way. The
 names of a case and its theme alone say whether and which (`in_short_run`), so that a new case changes nothing for
-the others; ``NBOS_CORPUS_ALL=1`` runs all of it, and ``NBOS_CORPUS_PART=30`` a thirtieth. Cases that import torch are skipped where it is not installed.
+the others; ``NBOS_CORPUS_ALL=1`` runs all of it, and ``CORPUS_PART=30`` a thirtieth. Cases that import torch are skipped where it is not installed.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from corpus import Case
 def in_short_run(case: Case, way: str) -> bool:
     """The sum is the same in every process and on every machine, unlike ``hash``."""
     rest, place = divmod(zlib.crc32(f"{case.theme}-{case.name}".encode()), 2 * len(corpus.WAYS))
-    is_in_part = rest // 3 % max(1, int(os.environ.get("NBOS_CORPUS_PART", "3")) // 3) == 0
+    is_in_part = rest // 3 % max(1, int(os.environ.get("CORPUS_PART", "3")) // 3) == 0
     return place < len(corpus.WAYS) and corpus.WAYS[place] == way and rest % 3 != 0 and is_in_part
 
 
