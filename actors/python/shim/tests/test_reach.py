@@ -92,6 +92,18 @@ def test_may_touch_one(kernel: Child, code: str, because: str) -> None:
     assert because in (gpu(kernel, code) or "nothing")
 
 
+@pytest.mark.parametrize("code", ["%%capture\nx = 1", "%%capture out\n!echo 1", "%%bash\necho 1", "%%sh --out said\necho 1"])
+def test_a_cell_magic_leaves_no_doubt_behind(child: Child, code: str) -> None:
+    assert child.execute(code).status == "ok"
+    assert gpu(child, "y = 2") is None
+
+
+def test_a_loop_of_the_notebook_on_a_thread_does(child: Child) -> None:
+    child.execute("%%bash\necho 1")
+    child.execute("import asyncio, threading; threading.Thread(target=asyncio.new_event_loop().run_forever, daemon=True).start()")
+    assert "threads" in (gpu(child, "y = 2") or "nothing")
+
+
 # Each hides something that imports a library with a GPU, behind the last line.
 HIDDEN = {
     "a wrapper in numpy": ("np.hidden_mean = late", "np.hidden_mean(array)"),
