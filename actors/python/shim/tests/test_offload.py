@@ -137,6 +137,7 @@ WHERE = "cuda.fake.position(big.untyped_storage()), cuda.fake.position(weight_of
 
 
 @needs_torch
+@pytest.mark.heavy
 def test_a_training_moves_between_hosts_cell_by_cell(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
     manifest, losses = Manifest(), []
     first = fake_pair[0].lend(TRAINING + "cuda.fake.put()", gpus["h1"])
@@ -238,6 +239,7 @@ def test_a_session_keeps_its_copies_while_nobody_reaches_them(fake_pair: tuple[C
     "mine.numpy()[3] = 7", "np.asarray(view)[2] = 7", "mine[3] = 7", "array[3] = 7", "table['rows'][0].numpy()[0] = 7", "later()",
     "import gc; [it for it in gc.get_objects() if type(it) is torch.Tensor and it.shape == (1000,)][0].numpy()[3] = 7",
 ])
+@pytest.mark.heavy
 def test_a_cell_without_gpus_changes_what_the_next_one_with_gpus_sees(fake_pair: tuple[Child, Child], gpus: dict[str, Any], change: str) -> None:
     child = fake_pair[0]
     ok(child.lend(KEEP + "\ntable = {'rows': [view[2:]]}\ndef later(): view.data.numpy()[2] = 7", gpus["h1"]))

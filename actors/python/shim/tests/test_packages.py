@@ -118,6 +118,7 @@ def installed(environment: Path) -> dict[str, bytes]:
     return found
 
 
+@pytest.mark.heavy
 def test_every_way_to_install_is_the_projects(tmp_path: Path) -> None:
     first, second = hello(tmp_path, "1.0"), hello(tmp_path, "2.0")
     before = subprocess.run([sys.executable, "-m", "pip", "list"], capture_output=True, check=True).stdout

@@ -105,6 +105,7 @@ def ran(child: Child, manifest: Manifest, code: str, **how: bool) -> Result:
 
 
 @pytest.mark.parametrize("way", ["up", "down"])
+@pytest.mark.heavy
 def test_functions_and_classes_are_there_after_a_change_of_python(way: str, other: str, begin: Begin) -> None:
     before, after = (sys.executable, other) if way == "up" else (other, sys.executable)
     manifest = Manifest()
