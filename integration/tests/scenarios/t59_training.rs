@@ -1,7 +1,7 @@
 //! Notebooks that were written for any GPU machine, with the real libraries, on the stand-in GPUs and with no setting but `nvml = true`.
 
 use futures_util::future::join_all;
-use nbos::client::Framing;
+use nbos::client::{Execute, Framing};
 use nbos_integration::{Drivers, Example, assert_work_was_leased, kill_9, python_with_torch};
 
 #[tokio::test]
@@ -40,10 +40,11 @@ async fn heavy_a_failed_assert_leaves_the_session_as_before_the_cell() {
     cells
         .ok("import torch; w = torch.ones(3, device='cuda'); steps = 1")
         .await;
-    let error = cells
-        .fails("w += 1; steps = 2; w[torch.tensor([7], device='cuda')].item()")
-        .await;
-    assert!(error.evalue.contains("NB0919"), "{error:?}");
+    let failing = Execute::new("w += 1; steps = 2; w[torch.tensor([7], device='cuda')].item()");
+    let outcome = cells.run(&failing).await;
+    let (error, said) = (format!("{:?}", outcome.error()), outcome.stderr());
+    assert!(said.contains("NB0919") && said.contains("device-side assert"), "{said}");
+    assert!(error.contains("NB0402"), "{error}");
     assert_eq!(
         cells.ok("print(w, steps)").await,
         "tensor([1., 1., 1.], device='cuda:0') 1\n"
