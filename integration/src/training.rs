@@ -30,6 +30,7 @@ pub struct Training {
     session: KernelSession,
     cells: std::vec::IntoIter<(String, bool)>,
     printed: String,
+    shares_gpus: bool,
 }
 
 /// The interpreter of an environment that `.ci/python` makes, if it is there and has torch.
@@ -88,11 +89,20 @@ impl Example {
             kernel: Kernel::new(client, id.to_owned()),
             cells: self.cells.clone().into_iter(),
             printed: String::new(),
+            shares_gpus: false,
         }
     }
 }
 
 impl Training {
+    /// A cell may get another GPU than the last one, and is then told that its new process still imports.
+    pub fn sharing_gpus(self) -> Self {
+        Self {
+            shares_gpus: true,
+            ..self
+        }
+    }
+
     /// Runs the next cell; false when there is none. The cell must end well, have a lease only if it may use a GPU, and get no notice.
     pub async fn step(&mut self) -> bool {
         let Some((code, may_use_gpu)) = self.cells.next() else {
@@ -113,7 +123,10 @@ impl Training {
             outcome.metadata
         );
         // On a slow machine an import holds a GPU for a minute, which is said rightly.
-        let notices = outcome.stderr().replace("[NB0423]", "");
+        let mut notices = outcome.stderr().replace("[NB0423]", "");
+        if self.shares_gpus {
+            notices = notices.replace("[NB0417]", "");
+        }
         assert!(!notices.contains("NB0"), "`{code}`: {notices}");
         self.printed += &outcome.stdout();
         true

@@ -97,6 +97,7 @@ async fn heavy_eight_notebooks_share_two_gpus() {
         example
             .open(cluster.client(), &format!("{number}.ipynb"))
             .await
+            .sharing_gpus()
             .finish()
             .await
     };
