@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use nbos::client::{Execute, Framing};
-use nbos_integration::{Drivers, Example, assert_work_was_leased, kill_9, python_with_torch};
+use nbos_integration::{Drivers, Example, LONG, assert_work_was_leased, eventually, kill_9, python_with_torch};
 
 #[tokio::test]
 async fn an_unchanged_notebook_trains_on_the_gpu_and_outlives_its_process() {
@@ -20,7 +20,11 @@ async fn an_unchanged_notebook_trains_on_the_gpu_and_outlives_its_process() {
     for _ in 0..3 {
         training.step().await;
     }
-    kill_9(training.kernel.record().await.replicas[0].pid.expect("a process"));
+    let pid = async || training.kernel.record().await.replicas[0].pid;
+    let killed = pid().await.expect("a process");
+    kill_9(killed);
+    // The kill is between two cells only once the replica has noticed it.
+    eventually("a new process", LONG, async || pid().await.filter(|pid| *pid != killed)).await;
     training.kernel.settled().await;
     assert_eq!(training.finish().await, plain);
     assert_work_was_leased(&cluster.client(), &drivers, 1).await;
