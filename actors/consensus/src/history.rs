@@ -8,7 +8,7 @@ use openraft::raft::AppendEntriesRequest;
 
 use crate::types::{LogId, Types, Vote};
 
-/// What a request says about its sender's log.
+/// The claims that a request makes about its sender's log.
 #[derive(Debug)]
 pub(crate) struct Claims {
     pub(crate) vote: Vote,
@@ -21,13 +21,13 @@ pub(crate) struct Claims {
     confirmed: Option<LogId>,
 }
 
-/// What a replica has stored.
+/// A replica's stored vote and log, against which a request's claims are checked.
 pub(crate) struct Stored<F> {
     pub(crate) vote: Option<Vote>,
     /// The last entry of the log or of the snapshot.
     pub(crate) last: Option<LogId>,
     pub(crate) committed: Option<LogId>,
-    /// What was committed when the replica started. No request that is still on its way is older than that.
+    /// The last entry that was committed when the replica started. No request that is still on its way is older.
     pub(crate) began_with: Option<LogId>,
     pub(crate) purged: Option<LogId>,
     /// The entry at an index, while the log has it.

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use crate::wal::record::Owner;
 
-/// What a replica knows that it has lost.
+/// The loss that a replica has found in its own state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Loss {
     /// The log was empty. The replica may only have been late for its group's founding.
     Unknown,
     /// The replica had entries that it does not have now.
     Entries,
-    /// What the replica has is not its group's history. Its next start puts that aside.
+    /// The replica's stored state is not its group's history. Its next start puts that state aside.
     History,
 }
 

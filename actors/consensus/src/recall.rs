@@ -36,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) struct Past {
     pub(crate) recovery: watch::Sender<Recovery>,
     mark: Mark,
-    /// What the mark says.
+    /// The loss that the mark on disk records.
     loss: Mutex<Option<Loss>>,
     /// The members of a group that never changes them.
     fixed: Option<Voters>,

@@ -42,7 +42,7 @@ pub(crate) enum Recovery {
     Done,
 }
 
-/// What a replica knows about its group before it asks.
+/// A replica's knowledge of its group before it asks the other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Premise {
     /// The group may be new, and a majority may found it.
