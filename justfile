@@ -92,28 +92,28 @@ cold-copies:
         cargo nextest run -p nbos-objects -p nbos-integration --features nbos-objects/s3,nbos-integration/s3 \
         -E 'binary(t40_cold) | test(t19_cold_copies::)'
 
-# measures the main job beside jupyter_server, in a release build; writes docs/results/main-job.md
+# measures the main job beside jupyter_server, in a release build; writes docs/internals/results/main-job.md
 bench:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench main_job
 
-# measures what keeping the state costs, in a release build; writes docs/results/state.md
+# measures what keeping the state costs, in a release build; writes docs/internals/results/state.md
 bench-state:
     .ci/python --version
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench state
 
-# measures how fast a kernel starts beside jupyter_server, and as root also under isolation, in a release build; writes docs/results/start.md
+# measures how fast a kernel starts beside jupyter_server, and as root also under isolation, in a release build; writes docs/internals/results/start.md
 bench-start:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench start
 
-# measures a thousand sleeping sessions, in a release build, a quarter of an hour; writes docs/results/idle.md
+# measures a thousand sleeping sessions, in a release build, a quarter of an hour; writes docs/internals/results/idle.md
 bench-idle:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench idle
 
-# measures how fast the scheduling policy decides and simulates, two minutes; writes docs/results/policy.md
+# measures how fast the scheduling policy decides and simulates, two minutes; writes docs/internals/results/policy.md
 bench-policy:
     cargo bench -p nbos-integration --bench policy
 
@@ -123,7 +123,7 @@ corpus filter="":
     cargo build -p nbos
     NBOS_CORPUS_ALL=1 NBOS_CORPUS={{filter}} cargo test -p nbos-integration --test scenarios t70_corpus:: -- --nocapture --test-threads=1
 
-# what a kernel does with a real GPU between cells: writes docs/results/gpu.md; without an NVIDIA GPU it says so and rehearses
+# what a kernel does with a real GPU between cells: writes docs/internals/results/gpu.md; without an NVIDIA GPU it says so and rehearses
 gpu:
     .ci/python --for-scenarios
     python3 integration/gpu/measure.py

@@ -1,7 +1,7 @@
 """A load on three hosts of two simulated GPUs, and a simulation of the same cells, side by side: `just calibrate`.
 
 The simulator knows the cluster by its costs. What a cell costs on this machine is measured first, by a load of another part of the trace; the
-load that is compared has no say in them. docs/results/calibration.md has a run, and what it means.
+load that is compared has no say in them. docs/internals/results/calibration.md has a run, and what it means.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 //! How fast the live scheduling policy decides, and how long months of a large cluster take to simulate: `just bench-policy`. Writes
-//! `docs/results/policy.md`. No cluster runs.
+//! `docs/internals/results/policy.md`. No cluster runs.
 
 use std::fmt::Write;
 use std::fs;
@@ -17,7 +17,7 @@ fn main() {
     // Cargo passes `--bench`; nothing else is understood.
     let mut text = String::from(
         "# How fast the policy decides, measured\n\n\
-         The live policy runs simulated clusters of made-up sessions (`adobe-coarse` of [SCHEDULING.md](../SCHEDULING.md#traces)), on one thread.\n\n",
+         The live policy runs simulated clusters of made-up sessions (`adobe-coarse` of [scheduling.md](../scheduling.md#traces)), on one thread.\n\n",
     );
     text.push_str(&facts("just bench-policy"));
     text.push_str(&decisions());
@@ -33,7 +33,7 @@ fn main() {
          is not counted: it takes a sixth of that time.\n",
     );
     print!("{text}");
-    let path = root().join("docs/results/policy.md");
+    let path = root().join("docs/internals/results/policy.md");
     fs::write(&path, &text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
 }
 

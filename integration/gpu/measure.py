@@ -5,7 +5,7 @@ of tensors and runs another cell, for which nothing has to move. Then it gives w
 goes on where it was. Beside the times stands what a plain copy of page-locked memory takes over the same bus. At the end a small training
 has to show the same losses whether the other kernel takes the device between its cells or not; a cell runs two more processes; and
 the driver suspends a third kernel. Memory is read from nvidia-smi, outside
-the processes. The training notebooks of the tests run too (`examples.py`). Writes docs/results/gpu.md.
+the processes. The training notebooks of the tests run too (`examples.py`). Writes docs/internals/results/gpu.md.
 
 Without a GPU it says so, measures nothing, and rehearses the same turns with a few MiB on the stand-ins of integration/drivers,
 so that time on a machine that has one is not spent on mistakes in this file.
@@ -31,7 +31,7 @@ ROOT = Path(__file__).resolve().parents[2]
 SHIM = ROOT / "actors" / "python" / "shim"
 PYTHON = ROOT / "target" / "python-tests" / "bin" / "python"
 LIBRARIES = ROOT / "target" / "python-libraries" / "bin" / "python"
-RESULT = ROOT / "docs" / "results" / "gpu.md"
+RESULT = ROOT / "docs" / "internals" / "results" / "gpu.md"
 SIZES_GIB = (1, 2, 4, 8, 16, 32, 64)
 REHEARSED_MIB = (16, 64)
 # What the process keeps of the device as long as it lives (CUDA's context and loaded kernels) is some hundred MiB.
@@ -124,7 +124,7 @@ def main() -> int:
     real = has_gpu()
     if "--inside" not in sys.argv:
         if not real:
-            print("no NVIDIA GPU here (nvidia-smi lists none): nothing is measured, docs/results/gpu.md is not written; this is a rehearsal")
+            print("no NVIDIA GPU here (nvidia-smi lists none): nothing is measured, docs/internals/results/gpu.md is not written; this is a rehearsal")
         subprocess.run([ROOT / ".ci" / "python", "--version"], check=True, stdout=subprocess.DEVNULL)
         os.execv(PYTHON, [str(PYTHON), str(Path(__file__).resolve()), "--inside"])
     sys.path[:0] = [str(SHIM), str(SHIM / "tests")]

@@ -69,10 +69,10 @@ pub fn facts(command: &str) -> String {
     facts.map(|(name, fact)| format!("- {name}: {fact}\n")).concat()
 }
 
-/// Prints new figures and writes them to their page in `docs/results`. The sections below them, which people write, stay.
+/// Prints new figures and writes them to their page in `docs/internals/results`. The sections below them, which people write, stay.
 pub fn write_results(page: &str, figures: &str) {
     print!("{figures}");
-    let path = root().join("docs/results").join(page);
+    let path = root().join("docs/internals/results").join(page);
     let old = std::fs::read_to_string(&path).unwrap_or_default();
     let sections = old.find("\n## ").map_or("", |at| &old[at..]);
     std::fs::write(&path, [figures, sections].concat()).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

@@ -1,6 +1,6 @@
 //! The program that ties the rooms together: configuration, the nodes of a cluster, the `nbos` commands, and a Jupyter client.
 //!
-//! Others embed it through [`config`], [`node`] and [`client`]; see `docs/EMBEDDING.md`.
+//! Others embed it through [`config`], [`node`] and [`client`]; see `docs/embedding/index.md`.
 
 pub mod command;
 pub mod config;

@@ -84,7 +84,7 @@ impl Default for Options {
             // The original system's `max-subscribed-ratio`.
             max_subscription: Ratio::from_millis(7_000),
             policy: Policy::Own,
-            // Whether a host is worth keeping is decided by what is likely; see docs/SCHEDULING.md.
+            // Whether a host is worth keeping is decided by what is likely; see docs/internals/scheduling.md.
             cool_down: 0,
             hosts: Hosts::default(),
         }

@@ -1,4 +1,4 @@
-//! `docs/results/main-job.md`.
+//! `docs/internals/results/main-job.md`.
 
 use std::fmt::Write;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! A kernel from nothing to its first reply, from the warm pool, forked, started the ordinary way and isolated, beside jupyter_server, and
-//! what a standby's Python process keeps for itself: `just bench-start`. Writes `docs/results/start.md`.
+//! what a standby's Python process keeps for itself: `just bench-start`. Writes `docs/internals/results/start.md`.
 //!
 //! All ways run at once on this machine and start their kernels in turns, so that all see the same noise.
 

@@ -1,4 +1,4 @@
-//! `docs/results/start.md`.
+//! `docs/internals/results/start.md`.
 
 use std::fmt::Write;
 use std::time::Duration;

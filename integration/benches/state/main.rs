@@ -1,4 +1,4 @@
-//! What keeping the state costs, on a real cluster of this machine: `just bench-state`. Writes `docs/results/state.md`.
+//! What keeping the state costs, on a real cluster of this machine: `just bench-state`. Writes `docs/internals/results/state.md`.
 //!
 //! A plain copy over loopback runs in turns with the large arrays, so that both see the same noise; before each the
 //! machine comes to rest.

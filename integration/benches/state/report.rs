@@ -1,4 +1,4 @@
-//! `docs/results/state.md`.
+//! `docs/internals/results/state.md`.
 
 use std::fs;
 use std::time::Duration;
@@ -131,7 +131,7 @@ impl Report {
             took.as_secs_f64(),
             load()
         ));
-        let path = root().join("docs/results/state.md");
+        let path = root().join("docs/internals/results/state.md");
         fs::write(&path, &self.text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
 

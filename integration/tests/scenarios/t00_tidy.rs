@@ -88,12 +88,13 @@ fn no_source_file_is_too_long() {
 
 #[test]
 fn the_code_map_names_every_crate() {
-    let map = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).expect("docs/ARCHITECTURE.md");
+    let map =
+        fs::read_to_string(root().join("docs/internals/architecture.md")).expect("docs/internals/architecture.md");
     for manifest in files("Cargo.toml").into_keys().filter(|path| path != "Cargo.toml") {
         let folder = manifest.trim_end_matches("Cargo.toml");
         assert!(
             map.contains(&format!("`{folder}`")),
-            "docs/ARCHITECTURE.md does not mention `{folder}`"
+            "docs/internals/architecture.md does not mention `{folder}`"
         );
     }
 }

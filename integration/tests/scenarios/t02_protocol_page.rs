@@ -1,4 +1,4 @@
-//! `docs/PROTOCOL.md` has every message that nodes send each other, and no other.
+//! `docs/internals/protocol.md` has every message that nodes send each other, and no other.
 //!
 //! A column of a table that is headed by the name of an enum lists the variants of that enum. The test finds enums by their names, wherever in
 //! the sources they are.
@@ -82,7 +82,7 @@ fn columns(page: &str) -> Vec<(String, Variants)> {
 
 #[test]
 fn the_protocol_page_lists_exactly_the_messages_that_there_are() {
-    let page = fs::read_to_string(root().join("docs/PROTOCOL.md")).expect("docs/PROTOCOL.md");
+    let page = fs::read_to_string(root().join("docs/internals/protocol.md")).expect("docs/internals/protocol.md");
     let sources = files(".rs").into_iter().filter(|(path, _)| !path.contains("test"));
     let sources: Vec<String> = sources.map(|(_, text)| text).collect();
     let columns = columns(&page);
@@ -112,7 +112,7 @@ fn the_protocol_page_lists_exactly_the_messages_that_there_are() {
             ));
         }
     }
-    assert!(wrong.is_empty(), "docs/PROTOCOL.md is not true: {wrong:#?}");
+    assert!(wrong.is_empty(), "docs/internals/protocol.md is not true: {wrong:#?}");
     assert_eq!(
         columns.len(),
         LISTED.len(),

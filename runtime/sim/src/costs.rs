@@ -127,7 +127,7 @@ impl Costs {
         }
     }
 
-    /// This system, on the machine of `docs/results`. Hosts start as the original's do: a provider's machines are not ours to measure.
+    /// This system, on the machine of `docs/internals/results`. Hosts start as the original's do: a provider's machines are not ours to measure.
     fn measured() -> Self {
         Self {
             // load.md: the median from ready to first words.

@@ -15,7 +15,7 @@ pub struct Prices {
     pub standby_hour: f64,
     /// What a GiB of a host's memory costs for an hour.
     pub gib_hour: f64,
-    /// MiB that a standby of ours takes: 22, see `docs/results/start.md`.
+    /// MiB that a standby of ours takes: 22, see `docs/internals/results/start.md`.
     pub standby_mib: f64,
     /// MiB that one takes which holds everything that the executor does: 52 of a kernel (`main-job.md`) and a state of 185 MB.
     pub copy_mib: f64,

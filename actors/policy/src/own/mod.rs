@@ -56,7 +56,7 @@ impl Default for OwnOptions {
     }
 }
 
-/// The model behind this policy is in `docs/SCHEDULING.md`.
+/// The model behind this policy is in `docs/internals/scheduling.md`.
 #[derive(Clone, Debug)]
 pub struct Own {
     options: OwnOptions,
