@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix_web::HttpResponse;
 use actix_web::ResponseError;
 use actix_web::http::StatusCode;
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::{Code, Refusal, Subcode};
 use serde_json::json;
 
 /// Codes are documented in `docs/errors/`.
@@ -231,7 +231,7 @@ impl ResponseError for Error {
         HttpResponse::build(status).json(json!({
             "message": self.to_string(),
             "reason": reason,
-            "code": self.code(),
+            "code": Subcode::shown(self.code(), &self.to_string()),
             "traceback": "",
         }))
     }

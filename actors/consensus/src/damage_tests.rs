@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nbos_protocol::Code;
+use nbos_protocol::{Code, Subcode};
 
 use crate::replica::Metrics;
 use crate::testing::{Cluster, Journal, LONG, leader, name, options, three};
@@ -149,6 +149,10 @@ fn flip(path: &Path, at: usize) -> Vec<u8> {
 
 fn code(group: &Group) -> Option<Code> {
     group.trouble().map(|trouble| trouble.code())
+}
+
+fn subcode(error: Option<impl ToString>) -> Option<Subcode> {
+    Subcode::split(&error?.to_string()).map(|(subcode, _)| subcode)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -314,13 +318,16 @@ async fn an_entry_that_cannot_be_read_stops_its_replica_also_after_a_restart() {
     let leads = scene.replicas[&1].0.leader().unwrap().0.0;
     let (group, journal) = scene.replicas[&leads].clone();
     assert!(group.propose("unreadable".into(), IN_VAIN).await.is_err());
-    eventually("the replica stops", || code(&group) == Some(Code::EntryUnreadable)).await;
+    eventually("the replica stops", || {
+        subcode(group.trouble()) == Some(Subcode::EntryUnreadable)
+    })
+    .await;
     assert_eq!(journal.commands(), scene.acknowledged);
     let groups = scene.cluster.groups(leads).clone();
     groups.stop(&id()).await.unwrap();
     scene.replicas.clear();
     let again = groups.start(id(), ReplicaId(leads), Box::new(Journal::default()), options());
-    assert_eq!(again.await.err().map(|error| error.code()), Some(Code::EntryUnreadable));
+    assert_eq!(subcode(again.await.err()), Some(Subcode::EntryUnreadable));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -335,7 +342,7 @@ async fn stored_members_are_compared_with_the_wanted_ones() {
         let groups = scene.cluster.groups(node);
         assert!(groups.check_members(&id(), &three()).await.unwrap());
         let refused = groups.check_members(&id(), &other).await.unwrap_err();
-        assert_eq!(refused.code(), Code::ControlGroupDiffers);
+        assert_eq!(subcode(Some(&refused)), Some(Subcode::ControlGroupDiffers));
         assert!(
             refused
                 .to_string()
@@ -362,7 +369,10 @@ async fn two_new_members_do_not_found_a_group_beside_the_old_one() {
     assert!(new[0].propose("x".into(), IN_VAIN).await.is_err());
     cluster.net.heal();
     for group in &new {
-        eventually("it is refused", || code(group) == Some(Code::ControlGroupDiffers)).await;
+        eventually("it is refused", || {
+            subcode(group.trouble()) == Some(Subcode::ControlGroupDiffers)
+        })
+        .await;
     }
     old.propose("still".into(), LONG).await.unwrap();
     // The attempt leaves nothing that would keep the node from starting with the right file.

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::Code;
+use nbos_protocol::{Code, Subcode};
 
 use crate::id::{GroupId, ReplicaId};
 use crate::types::Voters;
@@ -43,22 +43,22 @@ pub enum Error {
     SnapshotDamaged { path: PathBuf, why: String },
 
     /// An entry or a snapshot has the right checksum, and the state machine cannot read it. The replica stays stopped.
-    #[error("the replica of group {group} has stopped, because it cannot read {what}: {why}")]
+    #[error("NB0317: the replica of group {group} has stopped, because it cannot read {what}: {why}")]
     Unreadable { group: GroupId, what: String, why: String },
 
     /// Nodes were restored from copies of different times, and the group has gone on without what this replica has applied.
     #[error(
-        "replica {replica} of group {group} has applied entries that its group does not have; it starts again and learns the group's state"
+        "NB0318: replica {replica} of group {group} has applied entries that its group does not have; it starts again and learns the group's state"
     )]
     Forked { group: GroupId, replica: ReplicaId },
 
     /// The sender of a request has a log that contradicts what this replica has applied, and no majority for it.
-    #[error("the log of replica {replica} of group {group} contradicts what the group has committed")]
+    #[error("NB0318: the log of replica {replica} of group {group} contradicts what the group has committed")]
     Contradicts { group: GroupId, replica: ReplicaId },
 
     /// The control nodes of `cluster.toml` are not those with which the cluster was founded.
     #[error(
-        "this cluster was founded with the control nodes {stored}, but cluster.toml names {wanted}. The control nodes of a cluster cannot \
+        "NB0127: this cluster was founded with the control nodes {stored}, but cluster.toml names {wanted}. The control nodes of a cluster cannot \
          be changed: give the role `control` to {stored} again. To replace a machine, give the new one the name of the old one"
     )]
     OtherMembers { stored: String, wanted: String },
@@ -99,9 +99,9 @@ impl Error {
             Error::AlreadyRunning { .. } => Code::GroupAlreadyRuns,
             Error::Internal { .. } => Code::GroupFailed,
             Error::Recovering { .. } => Code::LogLost,
-            Error::Unreadable { .. } => Code::EntryUnreadable,
-            Error::Forked { .. } | Error::Contradicts { .. } => Code::LogWentBack,
-            Error::OtherMembers { .. } => Code::ControlGroupDiffers,
+            Error::Unreadable { .. } => Subcode::EntryUnreadable.general(),
+            Error::Forked { .. } | Error::Contradicts { .. } => Subcode::LogWentBack.general(),
+            Error::OtherMembers { .. } => Subcode::ControlGroupDiffers.general(),
         }
     }
 

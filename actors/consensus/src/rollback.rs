@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use nbos_protocol::Code;
+use nbos_protocol::Subcode;
 
 use crate::error::Error;
 use crate::history::{Claims, Finding};
@@ -38,7 +38,7 @@ impl Replica {
             Finding::WentBack => {
                 if self.past.is_whole() {
                     self.doubt(raft, Loss::Entries).map_err(|error| self.internal(error))?;
-                    tracing::warn!(code = %Code::LogWentBack, %group, %replica,
+                    tracing::warn!(code = %Subcode::LogWentBack, %group, %replica,
                         "replica lacks entries that it had confirmed, as after a restore from a copy, and learns them again");
                 }
                 doubts.shown_by = Some(claims.vote);

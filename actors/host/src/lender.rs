@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nbos_gpu::{Claim, Gpus, lent_twice};
 use nbos_mesh::Mesh;
-use nbos_protocol::{Code, HOST_PATH, HostReply, HostRequest, Refusal};
+use nbos_protocol::{HOST_PATH, HostReply, HostRequest, Refusal, Subcode};
 use nbos_scheduler::ControlHandle;
 
 /// A host that does not answer is asked so often. If it is down, it asks this one when it starts.
@@ -34,7 +34,7 @@ impl Lender {
                 .unwrap_or(false)
         {
             let why = "/dev/nvidia-uvm is missing, and isolated kernels cannot load its module: run `nvidia-modprobe -u -c=0` as root";
-            return Err(Refusal::new(Code::UvmMissing, why));
+            return Err(Subcode::UvmMissing.refusal(why));
         }
         Ok(Self {
             mesh: mesh.clone(),

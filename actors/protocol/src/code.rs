@@ -1,4 +1,4 @@
-//! Every error code of the product, by the name that the sources use. Each has a page in `docs/errors`.
+//! The error codes that programs can match in full. New ones are [`crate::Subcode`]s. Each has a page in `docs/errors`.
 
 use std::fmt;
 
@@ -74,8 +74,6 @@ codes! {
     SecretMissing = "NB0125",
     /// a secret protects nothing
     SecretWeak = "NB0126",
-    /// the stored control group has other members than `cluster.toml`
-    ControlGroupDiffers = "NB0127",
     /// no cluster is running there
     NoClusterRuns = "NB0130",
     /// not a gateway's address
@@ -206,10 +204,6 @@ codes! {
     TooManyMessages = "NB0315",
     /// a replica has lost its log
     LogLost = "NB0316",
-    /// an entry of a replica's log cannot be read
-    EntryUnreadable = "NB0317",
-    /// a replica's stored state is older than what it had confirmed
-    LogWentBack = "NB0318",
     /// ExecutorLost: a cell's executor was lost while it ran
     ExecutorLost = "NB0401",
     /// KernelDied: the Python process died while it ran a cell
@@ -240,18 +234,12 @@ codes! {
     GpuCountUnclear = "NB0414",
     /// A cell of a subshell was cut
     SubshellCellCut = "NB0415",
-    /// a change was not made from the session's newest state
-    DeltaOutdated = "NB0416",
-    /// a Python process is still loading the session
-    SessionLoading = "NB0417",
     /// memory stays on GPUs that a cell has given back
     GpuMemoryLeft = "NB0420",
     /// background work of a session ended, or stayed on another host
     WorkLeftBehind = "NB0421",
     /// a session could not leave GPUs as it was, or could not go back to them
     ProcessNotSuspended = "NB0422",
-    /// a cell held GPUs without using them
-    GpusUnused = "NB0423",
     /// a kernel that is not replicated has lost its process
     ForeignKernelLost = "NB0430",
     /// a kernel in another language cannot be started
@@ -342,8 +330,6 @@ codes! {
     PlainHttp = "NB0552",
     /// the gateway's certificate or key cannot be used
     GatewayTls = "NB0553",
-    /// the gateway cannot check named tokens
-    TokenNotCheckable = "NB0554",
     /// No control node answered in time
     NoControlNode = "NB0601",
     /// No suitable hosts for a kernel
@@ -434,10 +420,6 @@ codes! {
     GpuNotSimulated = "NB0716",
     /// the host has no GPU of this number
     NoSuchGpu = "NB0717",
-    /// another node lends the same GPU
-    GpuLentTwice = "NB0718",
-    /// the module `nvidia_uvm` is not loaded
-    UvmMissing = "NB0719",
     /// a chunk is nowhere to be found
     ChunkMissing = "NB0801",
     /// no space left for a chunk
@@ -468,8 +450,6 @@ codes! {
     ReplicationInterrupted = "NB0906",
     /// a variable has not arrived on this host yet
     VariableNotHere = "NB0907",
-    /// the history of a tensor is gone
-    TensorHistoryGone = "NB0908",
     /// the session's tensors do not fit on the GPUs of the cell
     TensorsDoNotFit = "NB0910",
     /// CUDA runs in this process with other GPUs
@@ -488,8 +468,6 @@ codes! {
     PackageNotHere = "NB0917",
     /// two hosts changed a file at once
     FileChangedTwice = "NB0918",
-    /// a GPU reported an error that lasts as long as the process
-    CudaFaulted = "NB0919",
     /// no Python was found
     NoPython = "NB0921",
     /// Python cannot make a private environment

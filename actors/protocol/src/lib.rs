@@ -18,6 +18,7 @@ mod refusal;
 mod replica;
 mod search;
 mod spec;
+mod subcode;
 pub mod time;
 mod tree;
 pub mod usage;
@@ -42,5 +43,6 @@ pub use replica::{
 };
 pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
 pub use spec::KernelSpec;
+pub use subcode::Subcode;
 pub use tree::{Status, TreeNode};
 pub use wish::{GpuKind, GpuWish};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Subcode;
 use nbos_scheduler::{PeopleCommand, TokenHash, TokenRecord};
 
 use super::kernels::VIEW_WITHIN;
@@ -46,5 +46,5 @@ impl Cluster {
 fn not_checkable() -> Error {
     let why =
         "this gateway has lost the control nodes and cannot check named tokens; try again, or use another gateway";
-    Error::Refused(Refusal::new(Code::TokenNotCheckable, why))
+    Error::Refused(Subcode::TokenNotCheckable.refusal(why))
 }

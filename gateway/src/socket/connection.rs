@@ -10,8 +10,8 @@ use actix_web::error::PayloadError;
 use actix_web::http::header::{SEC_WEBSOCKET_PROTOCOL, UPGRADE, USER_AGENT};
 use actix_web::{FromRequest, HttpRequest, HttpResponse, dev, web};
 use actix_ws::{AggregatedMessage, CloseCode, CloseReason, ProtocolError, Session};
-use nbos_protocol::KernelId;
 use nbos_protocol::users::Access;
+use nbos_protocol::{KernelId, Subcode};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
@@ -284,7 +284,9 @@ fn reason_for(error: &ProtocolError, limit: usize) -> Option<CloseReason> {
 }
 
 fn reason(code: CloseCode, error: &Error) -> CloseReason {
-    named(code, &format!("{} {error}", error.code()))
+    let message = error.to_string();
+    let why = Subcode::split(&message).map_or(message.as_str(), |(_, why)| why);
+    named(code, &format!("{} {why}", Subcode::shown(error.code(), &message)))
 }
 
 fn named(code: CloseCode, description: &str) -> CloseReason {

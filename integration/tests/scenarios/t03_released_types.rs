@@ -95,3 +95,36 @@ fields!(gateway_options: nbos_gateway::Options { workers allow_origin tls plain_
 fields!(gateway_gateway_options: nbos_gateway::GatewayOptions { listen token options lab closed files users
     disk_reserve accounts prices audit audit_file });
 fields!(protocol_environment_spec: nbos_protocol::EnvironmentSpec { display_name interpreter packages python });
+variants!(protocol_code: nbos_protocol::Code { ConfigUnreadable ConfigUnknownKey ConfigBadValue ConfigNoNodes
+    ConfigBadName ConfigDuplicateName ConfigUnknownRole ConfigBadAddress ConfigDuplicateAddress ConfigControlCount
+    ConfigTooManyReplicas ConfigGatewayAddress PortUnusable StateInUse StateUnusable ClusterNotReady UnknownNode
+    SecretMissing SecretWeak NoClusterRuns BadGatewayAddress GatewayUnreachable GatewayRefused AnswerNotUnderstood
+    ConnectionLost NoSingleKernel TraceUnreadable LoadImpossible LoadResultsUnwritable NotebookUnreadable
+    NotebookUnwritable LoadJournalBrokeOff ParametersUnusable KernelNotInTime SimulationImpossible
+    SimulationResultsUnwritable JournalNotReplayable RunPlaceUnusable ConnectionFileUnusable KernelspecUnusable
+    HelperNotStarted HelperUnreachable MeshAddressUnusable MeshStrangeConnection MeshWrongSecret MeshVersionMismatch
+    MeshTooManyHandshakes MeshHandshakeLate MeshNotAPeer MeshTls MeshConnectionFailed NodeUnreachable NodeSilent
+    NodeBusy NoSuchPath RemoteFailure MessageTooLarge EndpointSilent MessageExpired MeshConfig MessageUnreadable
+    UnknownReason ActorNotStarted ActorAlreadyThere ActorBadName NoSuchActor SupervisorSilent SupervisorGaveUp
+    LogDamaged LogUnavailable LogFailed LogDiskFull NoLeader OutcomeUnknown NotAMember ReplicaStopped SnapshotDamaged
+    MembersNotChanged BadGroupName CommandTooLarge GroupAlreadyRuns GroupFailed TooManyMessages LogLost ExecutorLost
+    KernelDied OutcomeForgotten RequestUnreadable HandoverLate PythonNotStarted GpuRequestUnanswered NoExecutorYet
+    StateNotStored LateChangeNotStored PinnedHomeEnded GpusNotFreeInTime GpusNotHeld GpuCountUnclear SubshellCellCut
+    GpuMemoryLeft WorkLeftBehind ProcessNotSuspended ForeignKernelLost ForeignNotStarted OutOfMemory NotIsolated
+    GpuWithoutLease DiskReserveTaken GatewayAddressUnusable Unauthorized ForeignOrigin BadRequest BodyTooLarge
+    NoSuchKernel NoSuchKernelSpec NoSuchSession NoSuchPage MethodNotAllowed KernelUnreachable TooManyPending
+    WebSocketMessageMalformed WebSocketMessageTooLarge OutputLost BadEnvironment TooManyKernels NoSuchNode SlowClient
+    NotWebSocket KernelGone HttpServerEnded OutputNotPassedOn NoLab ReplicaNotMoved NoJournal NoSuchFile FileExists
+    FileDenied FileFailed FileTooLarge NoNotebooks FileNotDiscarded DiskSilent NoRoomForFile Forbidden HubSilent
+    PlainHttp GatewayTls NoControlNode NoSuitableHosts KernelUnknown ReplicaUnknown SessionUnknown
+    ControlRequestUnreadable UnexpectedAnswer ActorNotRestarted ReplicaLeaving AlreadyMoving NoHostForReplica
+    TooManyMoves MoveNotAtStep HostUnknown HostsFull TooManyHosts HostHasReplicas HostNotScaled HostLeaving
+    EnvironmentUnknown EnvironmentTaken EnvironmentInUse EnvironmentsFull NotReplicated LimitReached LimitInUse
+    LimitNear TokenUnknown GpusImpossible NoRoomForGpus GpuLineFull StaleEpoch LeaseOver LedgerSilent DriverUnusable
+    GpuUnreadable NoGpuVisible CheckpointUnavailable CheckpointFailed CheckpointSilent CheckpointFixedDevice
+    UserGpuLineFull LeasedGpuFailed GpuNotSimulated NoSuchGpu ChunkMissing ChunkDiskFull ChunkDamaged ChunkCopiesMissing
+    ChunkStoreUnusable ChunkTooLarge ChunkLate ColdStoreUnusable VariablePinned NodeLost SideChannelFrame CaptureFailed
+    AuditDiffers ReplicationInterrupted VariableNotHere TensorsDoNotFit CudaHasOtherGpus NoSuchSimulatedGpu CellHasNoGpu
+    FileStays FileNotHere PackageStays PackageNotHere FileChangedTwice NoPython NoVirtualEnvironment
+    PackagesNotInstalled PythonLacksPackages PythonTooOld PythonDirectoryUnusable PythonDoesNotRun
+    FunctionOfAnotherPython ScriptBlockUnreadable NotebookNeedsAnotherPython NotebookPackageNotInstalled });

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use nbos_protocol::Code;
+use nbos_protocol::Subcode;
 
 use super::kernel_id;
 use super::target::Target;
@@ -68,7 +68,7 @@ impl Handover {
 }
 
 fn is_loading(error: &Error) -> bool {
-    matches!(error, Error::Refused { message, .. } if message.contains(Code::SessionLoading.as_str()))
+    matches!(error, Error::Refused { message, .. } if message.contains(Subcode::SessionLoading.as_str()))
 }
 
 /// What the hand-over waits for. Without `to` the cluster takes the first standby by name.

@@ -32,7 +32,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
-use nbos_protocol::Refusal;
+use nbos_protocol::{Refusal, Subcode};
 
 use crate::{client, config, load as replay, notebook, python, relay, sim as simulation, state_dir, up as cluster};
 
@@ -145,6 +145,7 @@ pub fn describe(error: &anyhow::Error) -> String {
         }
     }
     match code(error) {
+        Some(_) if Subcode::split(&told).is_some() => format!("error {told}"),
         Some(code) => format!("error {code}: {told}"),
         None => format!("error: {told}"),
     }

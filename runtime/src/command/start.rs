@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use nbos_gpu::GpuOptions;
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::{Code, Subcode};
 
 use crate::config::{ClusterConfig, Error, FoundPorts, Loaded, Ports, PythonTable, Source, load_here};
 use crate::program::program;
@@ -44,7 +44,7 @@ impl Wanted<'_> {
                 "nodes {} and {} would lend the same GPUs of this machine: keep `nvml = true` for one node, best with `replicas = 1`",
                 first.name, second.name
             );
-            return Err(Refusal::new(Code::GpuLentTwice, why).into());
+            return Err(Subcode::GpuLentTwice.refusal(why).into());
         }
         let secrets = Secrets::open(&state, self.token)?;
         let python = python(&state, self.python, &loaded.config.python)?;

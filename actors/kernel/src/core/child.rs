@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nbos_protocol::{Code, Refusal, ReplicaReply};
+use nbos_protocol::{Refusal, ReplicaReply, Subcode};
 use nbos_python::{Captured, ChildEvent, Group, LeftOnDevice, RawDelta};
 
 use super::process::{After, Found, Pressure, Process, Wanted, delta_of, keys_of, pass_takes_us};
@@ -134,7 +134,7 @@ impl Core {
             self.tell_busy();
             self.tell(&format!(
                 "[{}] the Python process on {} is still loading this session's modules and variables; the cell runs when that is done\n",
-                Code::SessionLoading,
+                Subcode::SessionLoading,
                 self.members.host()
             ));
         }
@@ -186,7 +186,7 @@ impl Core {
             // the process will not report it again.
             let why = format!(
                 "{}: it changed a state that the session has left behind",
-                Code::DeltaOutdated
+                Subcode::DeltaOutdated
             );
             self.step.push(Action::NoteKill { why });
             self.kill_child();

@@ -1,6 +1,6 @@
 //! How a cell ends on its executor: its change is stored and committed, or it is cut, refused or void; then its clients hear.
 
-use nbos_protocol::{CellSeq, Channel, Code, ExecutionState, JupyterMessage, Refusal};
+use nbos_protocol::{CellSeq, Channel, ExecutionState, JupyterMessage, Refusal, Subcode};
 use nbos_python::Group;
 use serde_json::Value;
 
@@ -75,7 +75,7 @@ impl Core {
     /// The log has refused the change of the cell at hand, because its process held an older version.
     pub(super) fn cell_outdated(&mut self, seq: CellSeq) {
         if self.turn.phase() == Some(&Phase::Committing { seq }) {
-            self.end_child(&format!("{}: it ran a cell on an older state", Code::DeltaOutdated));
+            self.end_child(&format!("{}: it ran a cell on an older state", Subcode::DeltaOutdated));
             self.cut_cell(seq, AbortReason::Outdated, None);
         }
     }

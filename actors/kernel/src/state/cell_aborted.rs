@@ -1,6 +1,6 @@
 //! `CellAborted`: a cell that was cut in mid-run ends with an error; the session stays as of the cell before.
 
-use nbos_protocol::{CellSeq, Code, Epoch, JupyterMessage};
+use nbos_protocol::{CellSeq, Code, Epoch, JupyterMessage, Subcode};
 use serde::{Deserialize, Serialize};
 
 use super::{Applied, Executor, KernelState, NumberedOutput, Outcome};
@@ -40,12 +40,12 @@ impl AbortReason {
         }
     }
 
-    pub(crate) fn code(self) -> Code {
+    pub(crate) fn code(self) -> &'static str {
         match self {
-            Self::ExecutorLost => Code::ExecutorLost,
-            Self::KernelDied => Code::KernelDied,
-            Self::NotStored => Code::StateNotStored,
-            Self::Outdated => Code::DeltaOutdated,
+            Self::ExecutorLost => Code::ExecutorLost.as_str(),
+            Self::KernelDied => Code::KernelDied.as_str(),
+            Self::NotStored => Code::StateNotStored.as_str(),
+            Self::Outdated => Subcode::DeltaOutdated.as_str(),
         }
     }
 

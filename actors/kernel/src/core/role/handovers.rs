@@ -2,7 +2,7 @@
 //! pass finds is not lost. It goes on with its cells for as long as this replica's process is loading the session.
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, Epoch, LentCell, Refusal, ReplicaReply, Version};
+use nbos_protocol::{Code, Epoch, LentCell, Refusal, ReplicaReply, Subcode, Version};
 
 use crate::core::{Action, Micros, Step, Ticket};
 
@@ -87,30 +87,31 @@ pub(in crate::core) enum Obstacle {
 
 impl Obstacle {
     fn refusal(self) -> Refusal {
+        let (loading, late) = (Subcode::SessionLoading.as_str(), Code::HandoverLate.as_str());
         let (code, why) = match self {
             Self::Loading => (
-                Code::SessionLoading,
+                loading,
                 "the Python process there is still loading the session; the executor has not changed",
             ),
             Self::LoadingAsExecutor => (
-                Code::SessionLoading,
+                loading,
                 "that replica is the executor, and its Python process is still loading the session",
             ),
             Self::Pass => (
-                Code::SessionLoading,
+                loading,
                 "the executor's Python process is still saving the session; the executor has not changed",
             ),
             Self::Cell => (
-                Code::HandoverLate,
+                late,
                 "the hand-over did not finish in time, because a cell runs; the executor has not changed",
             ),
             Self::Log => (
-                Code::HandoverLate,
+                late,
                 "the hand-over did not finish in time; it may still happen when most of the kernel's hosts answer",
             ),
         };
         // A client gets only the message, and asks again when it finds the code of a process that is loading in it.
-        Refusal::new(code, format!("{code}: {why}"))
+        Refusal::new(Code::HandoverLate, format!("{code}: {why}"))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nbos_protocol::{Channel, Code, ReplicaReply, ReplicaRequest, Version};
+use nbos_protocol::{Channel, Code, ReplicaReply, ReplicaRequest, Subcode, Version};
 use nbos_python::{Buffer, Captured, ChildEvent, Group, RawDelta};
 use serde_json::json;
 
@@ -105,12 +105,12 @@ impl Solo {
             .is_some()
     }
 
-    fn said(&self, code: Code) -> usize {
+    fn said(&self, code: impl ToString) -> usize {
         let texts = self
             .messages
             .iter()
             .map(|message| String::from_utf8_lossy(&message.content));
-        texts.filter(|text| text.contains(code.as_str())).count()
+        texts.filter(|text| text.contains(&code.to_string())).count()
     }
 }
 
@@ -163,7 +163,7 @@ fn the_log_refuses_a_cell_that_ran_on_an_older_version() {
     kernel.says_state("a", "idle");
     kernel.commit();
     assert_eq!(kernel.value("log"), b"newer");
-    assert!(kernel.said(Code::DeltaOutdated) > 0 && kernel.core.state().running().is_none());
+    assert!(kernel.said(Subcode::DeltaOutdated) > 0 && kernel.core.state().running().is_none());
     assert_eq!(kernel.kills(), 1);
 }
 
@@ -189,7 +189,9 @@ fn a_hand_over_to_a_process_that_loads_has_not_happened() {
     kernel.ask(ReplicaRequest::Handover);
     kernel.wait(31);
     assert!(!kernel.old_executor_passes(), "the old executor is left to its cells");
-    assert!(matches!(&kernel.answers[..], [ReplicaReply::Refused(it)] if it.code == Code::SessionLoading));
+    assert!(
+        matches!(&kernel.answers[..], [ReplicaReply::Refused(it)] if it.subcode() == Some(Subcode::SessionLoading))
+    );
     kernel.has_loaded();
     assert!(kernel.proposed.is_empty(), "nor does it happen later");
 }
@@ -241,11 +243,11 @@ fn a_silent_import_of_ten_minutes_ends_in_the_second_process_and_its_cell_is_tol
     kernel.submit("a", 0);
     kernel.commit();
     kernel.wait(21);
-    assert_eq!(kernel.said(Code::SessionLoading), 1);
+    assert_eq!(kernel.said(Subcode::SessionLoading), 1);
     kernel.wait(101);
     kernel.python_starts();
     kernel.wait(600);
-    assert_eq!((kernel.kills(), kernel.said(Code::SessionLoading)), (1, 2));
+    assert_eq!((kernel.kills(), kernel.said(Subcode::SessionLoading)), (1, 2));
     kernel.has_loaded();
     assert_eq!(kernel.ran(), ["a"]);
 }

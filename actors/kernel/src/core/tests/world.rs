@@ -20,7 +20,7 @@ use std::sync::{Arc, LazyLock};
 use nbos_mesh::{NodeName, Timing};
 use nbos_objects::BlobId;
 use nbos_protocol::{
-    Channel, Code, EventBody, JupyterMessage, Membership, Origin, Refusal, ReplicaReply, ReplicaRequest,
+    Channel, EventBody, JupyterMessage, Membership, Origin, Refusal, ReplicaReply, ReplicaRequest, Subcode,
 };
 
 use super::values::WORDS;
@@ -347,7 +347,8 @@ impl World {
             }
         }
         for (ticket, reply) in &answers {
-            let is_late = matches!(reply, ReplicaReply::Refused(refusal) if refusal.code == Code::SessionLoading);
+            let is_late =
+                matches!(reply, ReplicaReply::Refused(refusal) if refusal.subcode() == Some(Subcode::SessionLoading));
             self.counts.note("a hand-over timed out", is_late);
             self.answered(*ticket, Some(reply.clone()));
         }

@@ -1,0 +1,112 @@
+//! The error codes that [`Code`] does not have. Programs match that enum in full, so it cannot grow.
+//!
+//! A subcode is a special case of a [`Code`], which is what programs get. People read the subcode: it stands at the beginning of the
+//! message, and takes the place of the general code wherever the error is shown. Each has a page in `docs/errors`.
+
+use std::fmt;
+
+use crate::{Code, Refusal};
+
+macro_rules! subcodes {
+    ($($(#[doc = $title:literal])+ $name:ident = $text:literal of $general:ident,)+) => {
+        /// A stable error code that is a special case of a [`Code`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
+        pub enum Subcode {
+            $($(#[doc = $title])+ $name,)+
+        }
+
+        impl Subcode {
+            /// All of them, in the order of their numbers.
+            pub const ALL: &'static [Self] = &[$(Self::$name,)+];
+
+            /// As users see it: `NB0417`.
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$name => $text,)+
+                }
+            }
+
+            /// The code that programs get for it.
+            pub const fn general(self) -> Code {
+                match self {
+                    $(Self::$name => Code::$general,)+
+                }
+            }
+        }
+    };
+}
+
+subcodes! {
+    /// the stored control group has other members than `cluster.toml`
+    ControlGroupDiffers = "NB0127" of MembersNotChanged,
+    /// an entry of a replica's log cannot be read
+    EntryUnreadable = "NB0317" of GroupFailed,
+    /// a replica's stored state is older than what it had confirmed
+    LogWentBack = "NB0318" of LogLost,
+    /// a change was not made from the session's newest state
+    DeltaOutdated = "NB0416" of StateNotStored,
+    /// a Python process is still loading the session
+    SessionLoading = "NB0417" of HandoverLate,
+    /// a cell held GPUs without using them
+    GpusUnused = "NB0423" of GpuMemoryLeft,
+    /// the gateway cannot check named tokens
+    TokenNotCheckable = "NB0554" of NoControlNode,
+    /// another node lends the same GPU
+    GpuLentTwice = "NB0718" of GpuUnreadable,
+    /// the module `nvidia_uvm` is not loaded
+    UvmMissing = "NB0719" of DriverUnusable,
+    /// the history of a tensor is gone
+    TensorHistoryGone = "NB0908" of VariableNotHere,
+    /// a GPU reported an error that lasts as long as the process
+    CudaFaulted = "NB0919" of KernelDied,
+}
+
+impl Subcode {
+    /// A refusal with the general code, whose message begins with this one.
+    pub fn refusal(self, why: impl fmt::Display) -> Refusal {
+        Refusal::new(self.general(), format!("{self}: {why}"))
+    }
+
+    /// The subcode with which a message begins, and the rest of the message.
+    pub fn split(message: &str) -> Option<(Self, &str)> {
+        let (text, rest) = message.split_once(": ")?;
+        let subcode = Self::ALL.iter().find(|subcode| subcode.as_str() == text)?;
+        Some((*subcode, rest))
+    }
+
+    /// The code that people read for an error with this code and message.
+    pub fn shown(code: Code, message: &str) -> &'static str {
+        Self::split(message).map_or(code.as_str(), |(subcode, _)| subcode.as_str())
+    }
+}
+
+impl fmt::Display for Subcode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_ascend_and_none_is_a_general_code() {
+        assert!(Subcode::ALL.is_sorted_by(|a, b| a.as_str() < b.as_str()));
+        assert!(Subcode::ALL.iter().all(|it| Code::parse(it.as_str()).is_none()));
+    }
+
+    #[test]
+    fn programs_get_the_general_code_and_people_read_the_subcode() {
+        let refusal = Subcode::SessionLoading.refusal("still loading");
+        assert_eq!(refusal.code, Code::HandoverLate);
+        assert_eq!(refusal.to_string(), "NB0417: still loading");
+        assert_eq!(refusal.subcode(), Some(Subcode::SessionLoading));
+        let plain = Refusal::new(Code::HandoverLate, "a cell runs: NB0417");
+        assert_eq!(
+            (plain.subcode(), plain.to_string()),
+            (None, "NB0405: a cell runs: NB0417".to_owned())
+        );
+    }
+}
