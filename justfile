@@ -30,8 +30,8 @@ scenarios filter="":
 # a checkpoint, a file of 1 GB and a million files on hosts with disks of their own; needs root
 files:
     .ci/python --version
-    cargo build -p nbos
-    cargo test -p nbos-integration --test scenarios files_at_full_size -- --ignored --nocapture
+    cargo build --release -p nbos
+    cargo test --release -p nbos-integration --test scenarios files_at_full_size -- --ignored --nocapture
 
 # scenarios of lost and moved sessions, on nodes that have disks of their own; needs root
 disks:
@@ -50,14 +50,14 @@ faults:
 
 # moves of a small and of a 1 GiB session, and their times
 migration:
-    cargo build -p nbos
-    NBOS_MIB=1024 cargo nextest run -p nbos-integration --no-capture -E 'test(t52_migration::) and (test(fast) or test(large))'
+    cargo build --release -p nbos
+    NBOS_MIB=1024 cargo test --release -p nbos-integration --test scenarios t52_migration:: -- --nocapture --test-threads=1
 
 # who holds which GPU, watched under load through two hundred random kills: a quarter of an hour
 leases kills="200":
-    cargo build -p nbos
-    NBOS_RUNS={{kills}} cargo test -p nbos-integration --test scenarios t56_leases:: -- --nocapture
-    NBOS_CELLS={{kills}} cargo test -p nbos-integration --test scenarios t58_gpu_turns:: -- --nocapture --test-threads=1
+    cargo build --release -p nbos
+    NBOS_RUNS={{kills}} cargo test --release -p nbos-integration --test scenarios t56_leases:: -- --nocapture
+    NBOS_CELLS={{kills}} cargo test --release -p nbos-integration --test scenarios t58_gpu_turns:: -- --nocapture --test-threads=1
 
 # seeded schedules of elections, leases, hand-overs and faults in the simulator; NBOS_SEED=k begins at k
 model seeds="10000":
@@ -116,6 +116,11 @@ bench-idle:
 # measures how fast the scheduling policy decides and simulates, two minutes; writes docs/internals/results/policy.md
 bench-policy:
     cargo bench -p nbos-integration --bench policy
+
+# simulates the tables and charts of docs/internals/results/scheduling.md again, from AdobeTrace's sensei_june_60sec.csv; seconds
+bench-scheduling trace:
+    cargo build --release -p nbos
+    python3 integration/benches/scheduling.py target/release/nbos {{trace}}
 
 # every sequence of the corpus on real clusters, in every way: half an hour and more
 corpus filter="":

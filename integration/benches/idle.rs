@@ -6,6 +6,15 @@ use futures_util::{StreamExt, stream};
 use nbos::client::{Framing, StartOptions};
 use nbos_integration::{Cluster, Effort, Kernel, LONG, Sample, Shape, facts, millis, private_kib, write_results};
 
+const INTRODUCTION: &str = "\
+# What sleeping sessions cost
+
+Three nodes run on one machine. Each session has run twenty cells with outputs, and has then fallen asleep. Browser
+pages are open only in the last row. Processor time and private memory are those of the three nodes together. The time
+of a first cell includes opening its WebSocket.
+
+";
+
 /// The scheduler writes down new sessions within a minute, and its group is parked ten seconds later.
 const SETTLES: Duration = Duration::from_secs(75);
 
@@ -23,8 +32,7 @@ const CELLS: usize = 20;
 async fn main() {
     let most: usize = std::env::var("NBTEST_SESSIONS").map_or(1_000, |count| count.parse().expect("a number"));
     let mut text = format!(
-        "# Sleeping sessions, measured\n\nThree nodes on one machine. Each session has run twenty cells with outputs and has fallen asleep; pages are open in the last row only. \
-         Processor time and private memory are those of the three nodes together. A first cell is timed from before its WebSocket opens.\n\n{}\n\
+        "{INTRODUCTION}{}\n\
          | sessions | % of a core | memory, MiB | KB for each session | first cell, median / longest ms |\n|---|---|---|---|---|\n",
         facts("just bench-idle")
     );

@@ -5,20 +5,25 @@ use std::fmt::Write;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use nbos_integration::{facts, root};
+use nbos_integration::{facts, write_results};
 use nbos_policy::{Action, Bounds, Event, Micros, Own, OwnOptions, Policy, Ratio};
 use nbos_sim::{Costs, Declares, Election, Preset, Rules, Run, Workload, find, simulate};
 use nbos_trace::{Options, Profile, Window, synth};
+
+const INTRODUCTION: &str = "\
+# How fast the scheduling policy decides
+
+The live policy runs simulated clusters on one thread. No real cluster runs. The sessions are
+[synthetic](../simulator.md#traces), with the profile `adobe-coarse`.
+
+";
 
 /// No limit: the policy orders as many hosts as it wants.
 const HOSTS_MAX: u32 = 1_000_000;
 
 fn main() {
     // Cargo passes `--bench`; nothing else is understood.
-    let mut text = String::from(
-        "# How fast the policy decides, measured\n\n\
-         The live policy runs simulated clusters of made-up sessions (`adobe-coarse` of [scheduling.md](../scheduling.md#traces)), on one thread.\n\n",
-    );
+    let mut text = String::from(INTRODUCTION);
     text.push_str(&facts("just bench-policy"));
     text.push_str(&decisions());
     text.push_str(
@@ -28,13 +33,7 @@ fn main() {
     );
     text.push_str(&months(50_000));
     text.push_str(&months(100_000));
-    text.push_str(
-        "\nThe target is 30 s and 1 GB for 10 000 GPUs and 100 000 sessions; so many sessions of this profile want twice as many GPUs. Making the trace \
-         is not counted: it takes a sixth of that time.\n",
-    );
-    print!("{text}");
-    let path = root().join("docs/internals/results/policy.md");
-    fs::write(&path, &text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    write_results("policy.md", &text);
 }
 
 /// Times every step of the policy on some 1250 hosts.
@@ -66,14 +65,15 @@ fn decisions() -> String {
     let total = Duration::from_nanos(steps.iter().map(|step| u64::from(*step)).sum());
     let mut text = format!(
         "\n## One decision\n\n\
-         {} events on {:.0} hosts of 8 GPUs on average, {:.2} million a second (target 1). From an event to the policy's orders, in µs:\n\n\
-         | p50 | p90 | p99 | p99.9 | longest | target |\n|---|---|---|---|---|---|\n",
+         {} events on {:.0} hosts of 8 GPUs on average, {:.2} million a second.\n\
+         The table gives the time from an event to the policy's orders, in µs:\n\n\
+         | p50 | p90 | p99 | p99.9 | longest |\n|---|---|---|---|---|\n",
         steps.len(),
         hosts(&run),
         steps.len() as f64 / total.as_secs_f64() / 1e6,
     );
     let shares = [0.5, 0.9, 0.99, 0.999, 1.0].map(|share| format!("{:.1}", micros(share)));
-    let _ = writeln!(text, "| {} | p99 50 at 1250 hosts |", shares.join(" | "));
+    let _ = writeln!(text, "| {} |", shares.join(" | "));
     text
 }
 

@@ -173,20 +173,30 @@ def measure() -> int:
     cpu = next((line.split(":")[1].strip() for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name")), "?")
     RESULT.write_text(f"""# GPU memory between cells, on a real device
 
-{datetime.date.today().isoformat()}, {name}, driver {driver}, torch and its CUDA {version}, {os.cpu_count()} × {cpu}. Repeat with `just gpu`.
+- date: {datetime.date.today().isoformat()}
+- GPU: {name}, driver {driver}, torch and its CUDA {version}
+- machine: {os.cpu_count()} × {cpu}
+- command: `just gpu`
 
-Two kernel processes take turns on one device.
+Two kernel processes take turns on one GPU.
 
-- The first line of a cell with a GPU runs {with_gpu:.1f} ms after its request where nobody else has wanted the GPU since the last one, that of a cell
-  without one {without:.1f} ms after: {with_gpu - without:.1f} ms more; the target is {TARGET_MS} (a small session, the median of {CELLS} cells).
-- A small training shows the same losses whether the other kernel takes the device between its cells or not: {losses}.
+- If no other kernel has used the GPU, a cell's first line runs {with_gpu:.1f} ms after its request. Without a GPU,
+  it takes {without:.1f} ms. The target for the difference is {TARGET_MS} ms (a small session, median of {CELLS} cells).
+- A small training has the same losses whether or not the other kernel takes the GPU between its cells:
+  {losses}.
 
-*Give back*: from the cell's end until the tensors are in host memory. *Next cell*: from the request until the first line runs, with the memory still
-on the device. *Give way*: until the device is free for the other kernel. *Come back*: from the request until the first line runs, with all memory
-brought anew. *Page-locked*: a plain copy to the device and from it. *Second kernel*: what it could allocate meanwhile, of {int(total)} MiB. Memory is
-what nvidia-smi shows above the idle device; {contexts} MiB of it are the CUDA contexts of the two processes, which stay as long as they live.
+The columns of the table are:
 
-| session | during the cell, MiB | after giving way, MiB | give back, GB/s | next cell, s | give way, s | GB/s | come back, s | GB/s | page-locked, GB/s | second kernel, MiB |
+- *In cell*, *after*: MiB above the idle GPU in nvidia-smi, during the cell and after the kernel has freed the GPU.
+  {contexts} MiB of that are the CUDA contexts of the two processes.
+- *Out*: GB/s from the cell's end until the tensors are in host memory.
+- *Next*: seconds from a request until its first line runs, if the memory is still on the GPU.
+- *Free*: seconds until the GPU is free for the other kernel, and the speed.
+- *Back*: seconds from a request until its first line runs, if all memory must be copied back, and the speed.
+- *Plain*: GB/s of a plain copy of page-locked memory to the GPU and from it.
+- *Other*: MiB that the other kernel could allocate meanwhile, of {int(total)} MiB.
+
+| session | in cell | after | out | next | free | GB/s | back | GB/s | plain | other |
 |---|---|---|---|---|---|---|---|---|---|---|
 """ + "\n".join(rows) + "\n")
     # Last, because a driver that hangs must not cost the other figures.

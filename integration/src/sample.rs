@@ -69,12 +69,14 @@ pub fn facts(command: &str) -> String {
     facts.map(|(name, fact)| format!("- {name}: {fact}\n")).concat()
 }
 
-/// Prints new figures and writes them to their page in `docs/internals/results`. The sections below them, which people write, stay.
+/// Prints new figures and writes them to their page in `docs/internals/results`. The sections "Targets" and "What limits
+/// it", which people write, stay below them.
 pub fn write_results(page: &str, figures: &str) {
     print!("{figures}");
     let path = root().join("docs/internals/results").join(page);
     let old = std::fs::read_to_string(&path).unwrap_or_default();
-    let sections = old.find("\n## ").map_or("", |at| &old[at..]);
+    let first = old.find("\n## Targets").or_else(|| old.find("\n## What limits it"));
+    let sections = first.map_or("", |at| &old[at..]);
     std::fs::write(&path, [figures, sections].concat()).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
 }
 

@@ -78,6 +78,6 @@ pub(crate) async fn compare(clients: &mut [Acknowledging; 2], code: &str, when: 
         .map(|times| format!("{} / {}", millis(times.median()), millis(times.percentile(0.99))));
     let (runs, ratio) = (times[0].count(), times[0].median().div_duration_f64(times[1].median()));
     report.line(&format!(
-        "| `{code}`{when}, acknowledging client: → reply and idle, p50 / p99 ms | {runs} | {ours} ({ratio:.2} times) | {theirs} |"
+        "| `{code}`{when}, quick ACK: → idle, p50 / p99 ms | {runs} | {ours} ({ratio:.2}×) | {theirs} |"
     ));
 }

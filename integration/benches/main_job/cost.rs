@@ -75,9 +75,7 @@ impl Pair {
         let cost = |(pid, before): (&u32, Effort)| millis((Effort::of(&[*pid]) - before).processor / (CELLS * ROUNDS));
         let costs: Vec<_> = pids.iter().zip(before).map(cost).collect();
         let (ours, theirs) = (costs[..4].join(", "), costs[4..].join(", "));
-        report.line(&format!(
-            "| … processor ms of the processes as above | | {ours} | {theirs} |"
-        ));
+        report.line(&format!("| the same, CPU ms | | {ours} | {theirs} |"));
         self.end().await;
     }
 
@@ -106,7 +104,7 @@ pub(crate) async fn of_one_kernel(cluster: &Cluster, jupyter: &Jupyter, report: 
     let ours = efforts(&mut pair.clients[0], pair.ours).await;
     let theirs = efforts(&mut pair.clients[1], pair.theirs).await;
     let names = [
-        "the executor's node with its gateway",
+        "the executor's node and gateway",
         "the executor's Python",
         "a standby's node",
         "a standby's Python",
@@ -114,7 +112,7 @@ pub(crate) async fn of_one_kernel(cluster: &Cluster, jupyter: &Jupyter, report: 
     for (at, (name, ours)) in names.into_iter().zip(ours).enumerate() {
         let (runs, theirs) = (CELLS * ROUNDS, theirs.get(at).map_or("", String::as_str));
         report.line(&format!(
-            "| `pass` costs {name}: processor ms, voluntary + forced switches | {runs} | {ours} | {theirs} |"
+            "| `pass` costs {name}: CPU ms, voluntary + forced switches | {runs} | {ours} | {theirs} |"
         ));
     }
     // A cell that calls a library may have changed any setting, so its capture looks further.
@@ -179,7 +177,9 @@ pub(crate) async fn of_many(cluster: &Cluster, jupyter: &Jupyter, servers: &[Ser
     let cells = AT_ONCE * CELLS as usize;
     let [ours, theirs] = times.map(|times| cells as f64 / times.median().as_secs_f64());
     let (runs, ratio) = (cells * crate::ROUNDS, ours / theirs);
-    report.line(&format!("| {AT_ONCE} kernels at once, acknowledging clients: cells a second | {runs} | {ours:.0} ({ratio:.2} times) | {theirs:.0} |"));
+    report.line(&format!(
+        "| {AT_ONCE} kernels at once, quick ACK: cells a second | {runs} | {ours:.0} ({ratio:.2}×) | {theirs:.0} |"
+    ));
     for (server, kernels) in servers.iter().zip(&kernels) {
         join_all(kernels.iter().map(|(id, _)| server.delete(id))).await;
     }

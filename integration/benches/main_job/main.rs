@@ -20,8 +20,6 @@ use crate::server::Server;
 
 /// Fresh starts of each server.
 const STARTS: usize = 3;
-/// Fresh kernels of each server.
-const KERNELS: usize = 7;
 /// Rounds over all cells, framings and servers.
 const ROUNDS: usize = 3;
 /// Kernels that work at once.
@@ -62,7 +60,7 @@ async fn run() {
     }
     report.row(
         "time to ready",
-        "start of the program → a kernel can start (jupyter_server: `/api` answers)",
+        "program start → a kernel can start, or `/api` answers",
         &ours,
         &theirs,
     );
@@ -72,15 +70,6 @@ async fn run() {
     let servers = [Server::of_cluster(&cluster), Server::of_jupyter(&jupyter)];
     step(began, "memory");
     let idle = servers.each_ref().map(|server| server.memory_kib());
-
-    step(began, "kernel start");
-    let mut starts = [work::Starts::default(), work::Starts::default()];
-    for _ in 0..KERNELS {
-        for (server, starts) in servers.iter().zip(&mut starts) {
-            work::start(server, starts).await;
-        }
-    }
-    report.starts(&starts);
 
     step(began, "round trips");
     round_trips(&servers, &mut report).await;

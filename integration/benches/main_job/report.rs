@@ -7,7 +7,20 @@ use nbos_integration::{Sample, facts, millis, write_results};
 
 use crate::CELLS;
 use crate::jupyter::version;
-use crate::work::{AtOnce, Starts, Trips};
+use crate::work::{AtOnce, Trips};
+
+const INTRODUCTION: &str = "\
+# Running cells, beside a plain Jupyter server
+
+This benchmark compares three nbos nodes on one machine with one jupyter_server. nbos copies every cell to three Python
+processes and three logs on disk before it replies. jupyter_server does neither. The same client uses both in turns.
+
+Most rows use an ordinary WebSocket client. jupyter_server leaves Nagle's algorithm on, so such a client waits about
+40 ms for a delayed TCP acknowledgement in most cells. The rows marked \"quick ACK\" use a client that avoids this wait,
+and are the fair comparison. \"Idle\" means that the kernel has also reported that it is idle again. \"CPU ms\" is processor
+time for each cell. A row with four such values lists the executor's node and Python, then a standby's node and Python.
+
+";
 
 #[derive(Debug)]
 pub(crate) struct Report {
@@ -16,13 +29,7 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn new() -> Self {
-        let mut text = String::from(
-            "# The main job, measured\n\n\
-             A cluster of three nodes on one machine (every cell replicated to three Python processes and committed to three \
-             logs on disk before its reply) beside one jupyter_server (neither), by the same client in turns. The client is an \
-             ordinary WebSocket client: no TCP_QUICKACK, unless a row calls it acknowledging. jupyter_server leaves Nagle's algorithm on, which costs such a client a \
-             delayed acknowledgement, about 40 ms, on most cells.\n\n",
-        );
+        let mut text = String::from(INTRODUCTION);
         text.push_str(&facts("just bench"));
         text.push_str(&format!("- beside: {}\n", version()));
         text.push_str("\n| what | runs | nbos | jupyter_server |\n|---|---|---|---|\n");
@@ -39,18 +46,6 @@ impl Report {
         ));
     }
 
-    pub(crate) fn starts(&mut self, starts: &[Starts; 2]) {
-        let [ours, theirs] = starts;
-        self.row("kernel start", "POST → 201", &ours.created, &theirs.created);
-        self.row("kernel start", "POST → kernel_info reply", &ours.info, &theirs.info);
-        self.row(
-            "kernel start",
-            "POST → first execute reply",
-            &ours.executed,
-            &theirs.executed,
-        );
-    }
-
     pub(crate) fn trips(&mut self, code: &str, framing: &str, trips: &[Trips; 2]) {
         let both = |sample: &Sample| format!("{} / {}", millis(sample.median()), millis(sample.percentile(0.99)));
         let [ours, theirs] = trips;
@@ -61,7 +56,7 @@ impl Report {
             both(&theirs.reply)
         ));
         self.line(&format!(
-            "| `{code}`, {framing} framing: → reply and idle, p50 / p99 ms | {runs} | {} | {} |",
+            "| `{code}`, {framing} framing: → idle, p50 / p99 ms | {runs} | {} | {} |",
             both(&ours.idle),
             both(&theirs.idle)
         ));
@@ -109,7 +104,7 @@ impl Report {
     pub(crate) fn handed_over(&mut self, before: &Sample, after: &Sample) {
         for (sample, when) in [(before, "before"), (after, "after")] {
             self.line(&format!(
-                "| `pass` at the executor's host, {when} a hand-over: → reply, p50 / p99 ms | {} | {} / {} | stays on its host |",
+                "| `pass` at the executor, {when} a hand-over: → reply, p50 / p99 ms | {} | {} / {} | stays on its host |",
                 sample.count(),
                 millis(sample.median()),
                 millis(sample.percentile(0.99))
@@ -120,13 +115,13 @@ impl Report {
     pub(crate) fn failover(&mut self, answered: &Sample, carried_on: &Sample) {
         let both = |sample: &Sample| format!("{} / {}", millis(sample.median()), millis(sample.longest()));
         let runs = answered.count();
-        let what = format!("executor's node `kill -9`ed within {CELLS} cells");
+        let what = format!("`kill -9` of the executor within {CELLS} cells");
         self.line(&format!(
-            "| {what}: → next reply, median / longest ms | {runs} | {} | session lost |",
+            "| {what}: → next reply, p50 / max ms | {runs} | {} | session lost |",
             both(answered)
         ));
         self.line(&format!(
-            "| {what}: → next good cell, median / longest ms | {runs} | {} | session lost |",
+            "| {what}: → next good cell, p50 / max ms | {runs} | {} | session lost |",
             both(carried_on)
         ));
     }

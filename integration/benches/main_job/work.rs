@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use nbos::client::{Channel, Framing, KernelConnection};
+use nbos::client::{Framing, KernelConnection};
 use nbos_integration::{Cluster, Kernel, LONG, Sample, within};
-use serde_json::json;
 
 use crate::server::{Memory, Server};
 
@@ -14,14 +13,6 @@ const WARM_UP: usize = 20;
 const TRIPS: usize = 100;
 /// Cells of each of several kernels at once.
 const TRIPS_AT_ONCE: usize = 60;
-
-/// Times since `POST /api/kernels` was sent.
-#[derive(Debug, Default)]
-pub(crate) struct Starts {
-    pub(crate) created: Sample,
-    pub(crate) info: Sample,
-    pub(crate) executed: Sample,
-}
 
 /// Times since an `execute_request` was sent.
 #[derive(Debug, Default)]
@@ -39,21 +30,6 @@ pub(crate) struct AtOnce {
     pub(crate) per_kernel: Memory,
     /// Of the server without any.
     pub(crate) idle: Memory,
-}
-
-/// A kernel from nothing to its first cell.
-pub(crate) async fn start(server: &Server, starts: &mut Starts) {
-    let began = Instant::now();
-    let kernel = server.start_kernel().await;
-    starts.created.add(began.elapsed());
-    let mut connection = server.connect(&kernel, Framing::V1).await;
-    let info = connection.request(Channel::Shell, "kernel_info_request", json!({}));
-    within("kernel_info", LONG, info).await.expect("a reply");
-    starts.info.add(began.elapsed());
-    execute(&mut connection, "pass").await;
-    starts.executed.add(began.elapsed());
-    drop(connection);
-    server.delete(&kernel).await;
 }
 
 /// A kernel that has run some cells.

@@ -8,6 +8,21 @@ use nbos_integration::{Sample, facts, millis, write_results};
 use crate::jupyter::version;
 use crate::way::Way;
 
+const INTRODUCTION: &str = "\
+# How fast a kernel starts
+
+This benchmark compares three nbos nodes on one machine with one jupyter_server. An nbos kernel is three Python
+processes, and its first cell is committed to three logs. A kernel of jupyter_server is one process.
+
+Times are p50 / p95 in ms, from the moment when the client sends `POST /api/kernels`. The columns are the answer 201,
+the open WebSocket, the reply to `kernel_info` and the reply to the first cell. Each start finds the machine idle.
+\"Memory\" is the private memory of an idle standby's Python process, median / largest, in MiB.
+
+The rows with an isolation level need root. These clusters are limited to one core, and their user has had a kernel
+before. The last column is the time in ms for that user's very first kernel.
+
+";
+
 #[derive(Debug)]
 pub(crate) struct Report {
     text: String,
@@ -15,18 +30,11 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn new() -> Self {
-        let mut text = String::from(
-            "# How fast a kernel starts, measured\n\n\
-             Clusters of three nodes (a kernel is three Python processes, and its first cell is committed to three logs before its \
-             reply) and one jupyter_server (one process, no replication) on one machine, in turns, by one client. Times are since \
-             `POST /api/kernels` was sent; each start finds the machine at rest and, for the pool, one kernel ready on each host. Private memory \
-             is Private_Clean + Private_Dirty of an idle standby's Python process. The rows that name an isolation need root; each of \
-             these clusters is held to one core, and its user has had a kernel before.\n\n",
-        );
+        let mut text = String::from(INTRODUCTION);
         text.push_str(&facts("just bench-start"));
         let _ = write!(text, "- beside: {}\n\n", version());
         text.push_str(
-            "| way | runs | → 201, p50 / p95 ms | → WebSocket open | → kernel_info reply | → first execute reply | private memory, median / largest MiB | a user's first kernel, ms |\n\
+            "| way | runs | 201 | WebSocket | kernel_info | first cell | memory | first kernel |\n\
              |---|---|---|---|---|---|---|---|\n",
         );
         Self { text }

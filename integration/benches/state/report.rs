@@ -3,9 +3,17 @@
 use std::fs;
 use std::time::Duration;
 
-use nbos_integration::{Sample, facts, millis, root};
+use nbos_integration::{Sample, facts, millis, write_results};
 
 use crate::notebook::Memory;
+
+const INTRODUCTION: &str = "\
+# What copying the variables costs
+
+Three nodes share one machine. So every byte is stored three times on one disk, and six Python processes and three nodes
+share the cores. The first table times the *hook*, the code that captures a change after each cell.
+
+";
 
 #[derive(Debug)]
 pub(crate) struct Report {
@@ -14,11 +22,7 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn new() -> Self {
-        let text = format!(
-            "# What keeping the state costs, measured\n\n{}\nA cluster of three nodes shares this machine: every byte is stored three times on one disk, and \
-             six Python processes and three nodes share its cores.\n",
-            facts("just bench-state")
-        );
+        let text = [INTRODUCTION, &facts("just bench-state")].concat();
         Self { text }
     }
 
@@ -49,12 +53,12 @@ impl Report {
         let speed = |time: Duration| bytes as f64 / 1e9 / time.as_secs_f64();
         let (copy, array) = (speed(copies.median()), speed(arrays.median()));
         self.row(
-            "1 GiB, plain copy over loopback into a file, machine at rest before, median GB/s",
+            "a plain copy of 1 GiB over loopback into a file, median GB/s",
             copies.count(),
             &format!("{copy:.2}"),
         );
         self.row(
-            "1 GiB array, new, machine at rest before: end of the cell → reply, on a quorum, median GB/s",
+            "a new 1 GiB array: end of the cell → reply, median GB/s",
             arrays.count(),
             &format!("{array:.2}"),
         );
@@ -68,7 +72,7 @@ impl Report {
     pub(crate) fn at_rest(&mut self, without: &Sample, with: &Sample) {
         let times = format!("{} / {}", millis(without.median()), millis(with.median()));
         self.row(
-            "`x += 1` without and with a 1 GiB array at rest, p50 ms",
+            "`x += 1` without and with an unchanged 1 GiB array, p50 ms",
             with.count(),
             &times,
         );
@@ -131,8 +135,7 @@ impl Report {
             took.as_secs_f64(),
             load()
         ));
-        let path = root().join("docs/internals/results/state.md");
-        fs::write(&path, &self.text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        write_results("state.md", &self.text);
     }
 
     fn row(&mut self, what: &str, runs: usize, result: &str) {

@@ -135,14 +135,14 @@ impl Costs {
             // Not measured yet: the GPUs of load.md are simulated, and nothing has to come back to them.
             restore_us: 0,
             transfer_us: 0,
-            // Scenario t50: a cell whose host is full starts 50 to 59 ms later at another replica.
+            // Assumed from what scenario t50 prints: a cell whose host is full starts some 50 ms later at another replica.
             takeover_us: 50 * MS,
-            // migration.md: small sessions, the slower of two medians.
-            migration_us: 216 * MS,
-            // start.md: until the first reply, medians: from the pool, and in the ordinary way.
-            warm_start_us: 21 * MS,
-            cold_start_us: 342 * MS,
-            // state.md: 185 MB at 0.46 GB/s.
+            // migration.md: the median of a small session.
+            migration_us: 165 * MS,
+            // start.md: the medians until the first reply, from the pool and in the ordinary way.
+            warm_start_us: 41 * MS,
+            cold_start_us: 1_076 * MS,
+            // state.md: 185 MB at the speed of a new array.
             load_us: 402 * MS,
             save_us: 402 * MS,
             ..Self::documented()
@@ -252,6 +252,37 @@ mod tests {
                 .into_iter()
                 .all(|(now, before)| (now.1 - before.1 - 1.0).abs() < 1e-9)
         );
+    }
+
+    /// The first number in a column, counted from 1, of the row that begins with these words.
+    fn figure(page: &str, row: &str, column: usize) -> f64 {
+        let path = format!("{}/../../docs/internals/results/{page}", env!("CARGO_MANIFEST_DIR"));
+        let text = std::fs::read_to_string(path).unwrap();
+        let line = text.lines().find(|line| line.starts_with(&format!("| {row}")));
+        let cell = line.and_then(|line| line.split('|').nth(column));
+        let number = cell.and_then(|cell| cell.split([' ', '*']).find_map(|word| word.parse().ok()));
+        number.unwrap_or_else(|| panic!("{page} has no figure in column {column} of the row `{row}`"))
+    }
+
+    #[test]
+    fn the_measured_costs_are_those_of_their_pages() {
+        let us = |millis: f64| millis.round() as u64 * MS;
+        let state_us = us(185.0 / figure("state.md", "a new 1 GiB array", 3));
+        let pages = Costs {
+            bind_us: us(figure("load.md", "delay p50", 3)),
+            migration_us: us(figure("migration.md", "small session", 3)),
+            warm_start_us: us(figure("start.md", "warm pool", 6)),
+            cold_start_us: us(figure("start.md", "ordinary", 6)),
+            load_us: state_us,
+            save_us: state_us,
+            ..Costs::measured()
+        };
+        assert_eq!(
+            Costs::measured(),
+            pages,
+            "change the costs, then run `just bench-scheduling`"
+        );
+        assert_eq!(crate::Prices::default().standby_mib, figure("start.md", "warm pool", 7));
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub struct Prices {
     pub standby_hour: f64,
     /// What a GiB of a host's memory costs for an hour.
     pub gib_hour: f64,
-    /// MiB that a standby of ours takes: 22, see `docs/internals/results/start.md`.
+    /// MiB that a standby of ours takes; see `docs/internals/results/start.md`.
     pub standby_mib: f64,
     /// MiB that one takes which holds everything that the executor does: 52 of a kernel (`main-job.md`) and a state of 185 MB.
     pub copy_mib: f64,
@@ -61,7 +61,7 @@ impl Default for Prices {
             gpu_hour: 1.5,
             standby_hour: 0.05,
             gib_hour: 0.001,
-            standby_mib: 22.0,
+            standby_mib: 23.6,
             copy_mib: 228.0,
         }
     }
@@ -123,6 +123,7 @@ mod tests {
         };
         let mut prices = Prices::default();
         prices.set("standby-hour", "0.25").unwrap();
+        prices.set("standby-mib", "22").unwrap();
         prices.set("copy-mib", "1046").unwrap();
         let bill = prices.bill(&run);
         assert_eq!((bill.cost, bill.revenue, bill.margin_pct), (8.0, 20.0, Some(60.0)));
