@@ -21,7 +21,7 @@ def table(printed: str) -> str:
     head, *rows = (re.split(r" {2,}", line.strip()) for line in printed.split("\n\n")[1].splitlines())
     cells = [[row[head.index(column)].removesuffix(" s") for column in COLUMNS] for row in rows]
     lines = [[column.lower().replace("gpu", "GPU") for column in COLUMNS], ["---"] * len(COLUMNS)]
-    lines += [[f"**{cell}**" for cell in row] if row[0] == "nbos" else row for row in cells]
+    lines += [["**nbos**" if name == "nbos" else name, *figures] for name, *figures in cells]
     return "".join(f"| {' | '.join(line)} |\n" for line in lines)
 
 
