@@ -24,7 +24,7 @@ unit:
 
 # scenarios across real processes, minutes; `just scenarios t30` picks some
 scenarios filter="":
-    cargo build -p nbos
+    cargo build -p nbos --bins --examples
     cargo nextest run -p nbos-integration {{filter}}
 
 # a checkpoint, a file of 1 GB and a million files on hosts with disks of their own; needs root

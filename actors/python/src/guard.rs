@@ -47,6 +47,7 @@ impl Guard {
         let mut command = tokio::process::Command::new(program);
         // User code of the same account can read its environment.
         withhold(&mut command, true);
+        crate::guard_entry::mark(&mut command, sockets)?;
         let mut child = command
             .arg("guard")
             .arg(sockets)

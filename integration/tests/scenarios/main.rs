@@ -26,6 +26,7 @@ mod t25_kernelspec;
 mod t26_suites;
 mod t27_subshells;
 mod t28_slow_reader;
+mod t29_embedded;
 mod t30_failover;
 mod t31_networks;
 mod t32_files;

@@ -1,6 +1,5 @@
-//! `nbos guard`: started by a node, never by people.
+//! `nbos guard`: started by a node of an earlier release, never by people. Today's guards begin before `main`.
 
-use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -14,9 +13,7 @@ pub(super) struct Guard {
 impl Guard {
     /// Blocks until the node's end of standard input is closed.
     pub(super) fn run(self) -> anyhow::Result<ExitCode> {
-        // Not `Stdin` itself: it reads ahead, and the guard waits for the descriptor to become readable.
-        let orders = std::fs::File::from(std::io::stdin().as_fd().try_clone_to_owned()?);
-        nbos_python::run_guard(orders, &self.sockets)?;
+        nbos_python::guard_standard_input(&self.sockets)?;
         Ok(ExitCode::SUCCESS)
     }
 }
