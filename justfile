@@ -63,6 +63,11 @@ leases kills="200":
 model seeds="10000":
     NBOS_SEEDS={{seeds}} cargo test --release -p nbos-kernel --lib -- schedules planned_hand_overs
 
+# random cells, file changes and faults on real processes against a model; as root also disks and networks; h1 is not ended in the first rounds
+campaign minutes="60" spared="0":
+    cargo build -p nbos
+    NBOS_MINUTES={{minutes}} NBOS_SPARED={{spared}} cargo test -p nbos-integration --test scenarios t49_campaign:: -- --nocapture
+
 # Jupyter's public suites and programs against a gateway, with all their cases: three minutes
 suites:
     .ci/python --for-scenarios

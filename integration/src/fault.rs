@@ -154,7 +154,7 @@ impl Drop for Frozen {
 }
 
 /// State of each thread of a process, as in `ps`.
-fn threads(pid: u32) -> Vec<char> {
+pub(crate) fn threads(pid: u32) -> Vec<char> {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task"))
         .into_iter()
         .flatten()

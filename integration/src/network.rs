@@ -36,15 +36,30 @@ impl Isolation {
     /// # Panics
     /// When it failed there, when there is no such test, and when it left a process or a namespace behind.
     pub fn of(scenario: &str) -> Self {
+        Self::in_namespaces(scenario, &APART)
+    }
+
+    /// As [`Isolation::of`], with this machine's process ids: a process that thaws a disk can outlive the scenario.
+    pub fn with_common_processes(scenario: &str) -> Self {
+        Self::in_namespaces(scenario, &APART[..2])
+    }
+
+    /// Whether this machine allows namespaces with networks and firewalls.
+    pub fn is_possible() -> bool {
+        let script = "ip link add nbtest type bridge && nft list ruleset";
+        let tried = unshare(&APART, "sh", &["-c", script])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .status();
+        tried.is_ok_and(|status| status.success())
+    }
+
+    fn in_namespaces(scenario: &str, kinds: &[&str]) -> Self {
         if let Some(notes) = std::env::var_os(INSIDE) {
             note_namespace(Path::new(&notes), "self");
             return Self::Inside;
         }
-        let tried = unshare("sh", &["-c", "ip link add nbtest type bridge && nft list ruleset"])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status();
-        if !tried.is_ok_and(|status| status.success()) {
+        if !Self::is_possible() {
             println!("skipped: network namespaces need root, and the packages iproute2 and nftables");
             return Self::Done;
         }
@@ -56,6 +71,7 @@ impl Isolation {
         let notes = dir.path().join("namespaces");
         let program = std::env::current_exe().expect("the path of this program");
         let ended = unshare(
+            kinds,
             program,
             &[
                 scenario,
@@ -258,9 +274,9 @@ fn address(number: usize) -> String {
     format!("10.77.0.{}", number + 11)
 }
 
-fn unshare(program: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> Command {
+fn unshare(kinds: &[&str], program: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> Command {
     let mut command = Command::new("unshare");
-    command.args(APART).arg(program).args(arguments);
+    command.args(kinds).arg(program).args(arguments);
     command
 }
 

@@ -16,6 +16,11 @@ impl Seed {
         Self(seed)
     }
 
+    /// The value of `NBOS_SEED` that gives the choices from here on.
+    pub fn state(&self) -> u64 {
+        self.0
+    }
+
     /// A number from `low` to `high`, both included.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.next() % (high - low + 1)

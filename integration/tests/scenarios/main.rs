@@ -42,6 +42,7 @@ mod t43_damage;
 mod t44_control_nodes;
 mod t45_sigstop;
 mod t46_slow;
+mod t49_campaign;
 mod t50_gpus;
 mod t51_faults;
 mod t52_migration;

@@ -1,0 +1,254 @@
+//! A campaign: random cells, file changes and faults on real processes, compared with a plain model.
+//!
+//! It goes in rounds. Two users run a few cells each while one fault strikes, and often a hand-over or a move is asked for as well. Then the
+//! cluster has to heal, and each session is compared with its model on a host that is drawn by lot. The seed fixes all choices but not
+//! the timing, so a failure may need several runs to show again.
+
+mod fault;
+mod machines;
+mod model;
+mod user;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use futures_util::future::join_all;
+use nbos::client::{Client, Kernel, TreeNode};
+
+use self::fault::Fault;
+use self::machines::{Machines, NAMES};
+use self::model::Model;
+use self::user::User;
+use crate::network::Network;
+use crate::process::memory_kib;
+use crate::seed::Seed;
+use crate::wait::{SHORT, eventually, holds};
+
+/// The longest wait for anything. A successor may wait for minutes for a cell whose host is silent.
+const PATIENCE: Duration = Duration::from_secs(400);
+
+/// The node whose memory is watched.
+const WATCHED: &str = NAMES[0];
+
+/// The plan of a campaign.
+#[derive(Clone, Copy, Debug)]
+pub struct Campaign {
+    /// No round begins after this time.
+    pub lasts: Duration,
+    /// In so many first rounds no fault ends the node h1, so that its memory shows a leak.
+    pub spared_rounds: u64,
+    /// The campaign runs in namespaces of its own, where each node gets a network and a disk.
+    pub has_namespaces: bool,
+}
+
+/// How often each thing has happened.
+#[derive(Debug, Default)]
+struct Tally(BTreeMap<String, u64>);
+
+/// Prints the command that repeats a campaign, when it fails.
+struct Repeat(String);
+
+impl Campaign {
+    /// # Panics
+    /// When a value or a file is lost, doubled or changed, when a node panics, and when the cluster does not heal.
+    pub async fn run(self) {
+        let mut seed = Seed::announced();
+        let (minutes, spared) = (self.lasts.as_secs().div_ceil(60), self.spared_rounds);
+        let _repeat = Repeat(format!("NBOS_SEED={} just campaign {minutes} {spared}", seed.state()));
+        let mut machines = Machines::start(self.has_namespaces.then(|| Network::of(&NAMES)));
+        heal(&mut machines).await;
+        let mut users = [
+            User::start(&machines, "pinning", Model::with_pins()).await,
+            User::start(&machines, "plain", Model::default()).await,
+        ];
+        let (began, mut tally, mut deck) = (Instant::now(), Tally::default(), Vec::new());
+        for round in (0..).take_while(|_| began.elapsed() < self.lasts) {
+            let (seconds, mib) = (began.elapsed().as_secs(), memory_kib(machines.pid(WATCHED)) >> 10);
+            println!("round {round} after {seconds} s; {WATCHED} has {mib} MiB");
+            if deck.is_empty() {
+                deck = self.faults(round);
+            }
+            // Every fault comes once before any comes again.
+            let fault = deck.swap_remove(seed.between(0, deck.len() as u64 - 1) as usize);
+            let spared = (round < self.spared_rounds && fault.ends_node()).then_some(WATCHED);
+            let errand = play(&mut machines, &mut users, fault, spared, seed.fork()).await;
+            tally.add(&format!("{fault:?}"));
+            tally.add(errand);
+        }
+        users.iter().for_each(|user| tally.merge(&user.tally));
+        println!("nothing was lost in {:.0?}: {:#?}", began.elapsed(), tally.0);
+    }
+
+    fn faults(self, round: u64) -> Vec<Fault> {
+        let mut faults = Fault::ALL.to_vec();
+        faults.retain(|fault| self.has_namespaces || !fault.needs_namespaces());
+        faults.retain(|fault| round >= self.spared_rounds || !fault.ends_all());
+        faults
+    }
+}
+
+/// Plays one round, and says what became of its errand.
+async fn play(
+    machines: &mut Machines,
+    users: &mut [User],
+    fault: Fault,
+    spared: Option<&str>,
+    mut seed: Seed,
+) -> &'static str {
+    let client = machines.client();
+    let kernel = record(&client, &seed.one_of(users).kernel).await;
+    // Executors are struck more often than their share.
+    let mut hosts = NAMES.to_vec();
+    hosts.extend([kernel.executor.as_deref().unwrap_or(NAMES[1]); 3]);
+    let drawn = *seed.one_of(&hosts);
+    let host = if spared == Some(drawn) { NAMES[1] } else { drawn };
+
+    let work = users.iter_mut().map(|user| {
+        let gateway = seed.between(0, NAMES.len() as u64 - 1) as usize;
+        user.work(machines.client_first_at(gateway), seed.fork())
+    });
+    let work = join_all(work);
+    let errand = errand(&client, &kernel, seed.fork());
+    let (_, errand, ()) = tokio::join!(work, errand, fault.strike(machines, host, seed.fork()));
+    heal(machines).await;
+
+    if fault == Fault::Sleep {
+        users.iter_mut().for_each(User::leave);
+        holds("a session hibernates", PATIENCE, async || {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            let tree = client.get("/api/cluster/tree", SHORT).await;
+            tree.is_ok_and(|tree| tree.to_string().matches("hibernating replica").count() >= 3)
+        })
+        .await;
+    }
+    let comparisons = users.iter_mut().map(|user| compare(&client, user, seed.fork()));
+    join_all(comparisons).await;
+    heal(machines).await;
+    errand
+}
+
+/// Asks for a hand-over, a move or nothing. A fault may make either fail, which must cost nothing.
+async fn errand(client: &Client, kernel: &Kernel, mut seed: Seed) -> &'static str {
+    tokio::time::sleep(seed.up_to(Duration::from_millis(1_500))).await;
+    let host = Some(seed.one_of(&kernel.replicas).host.as_str());
+    let (answer, done, failed) = match seed.between(0, 2) {
+        0 => (
+            client.handover(&kernel.id, host).await,
+            "hand-overs",
+            "hand-overs refused",
+        ),
+        1 => (client.migrate(&kernel.id, host, None).await, "moves", "moves refused"),
+        _ => return "rounds without an errand",
+    };
+    println!(
+        "{} {done} of {} at {host:?}: {:?}",
+        now(),
+        kernel.id,
+        answer.as_ref().err()
+    );
+    if answer.is_ok() { done } else { failed }
+}
+
+/// Compares a session with its model on one of its hosts.
+async fn compare(client: &Client, user: &mut User, mut seed: Seed) {
+    eventually("a healed cluster hands over", PATIENCE, async || {
+        let kernel = record(client, &user.kernel).await;
+        let host = &seed.one_of(&kernel.replicas).host;
+        let answer = client.handover(&kernel.id, Some(host)).await;
+        println!(
+            "{} {} is compared on {host}: {:?}",
+            now(),
+            kernel.id,
+            answer.as_ref().err()
+        );
+        answer.ok()
+    })
+    .await;
+    user.look().await;
+}
+
+/// Returns when all hosts are up and every replica has its whole log and all chunks, so that the next fault is the only one.
+async fn heal(machines: &mut Machines) {
+    let began = Instant::now();
+    loop {
+        for name in NAMES {
+            let log = machines.log(name);
+            let panic = log
+                .find("panicked at")
+                .map(|at| log[at..].lines().take(3).collect::<Vec<_>>());
+            assert!(panic.is_none(), "{name}: {panic:?}");
+        }
+        machines.assert_running();
+        let Err(trouble) = health(machines).await else { return };
+        assert!(began.elapsed() < PATIENCE, "the cluster does not heal: {trouble}");
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
+
+async fn health(machines: &Machines) -> Result<(), String> {
+    for client in machines.clients() {
+        let hosts = client.hosts(SHORT).await.map_err(|error| error.to_string())?;
+        if hosts.iter().filter(|host| host.is_up()).count() < NAMES.len() {
+            return Err(format!("{hosts:?}"));
+        }
+    }
+    let client = machines.client();
+    for kernel in client.cluster_kernels().await.map_err(|error| error.to_string())? {
+        // Processes may still be loading, or be asleep: the next fault meets them so.
+        let is_behind = kernel
+            .replicas
+            .iter()
+            .any(|replica| replica.role == "joining" || replica.lacks != Some(0));
+        if is_behind || kernel.replicas.len() != 3 || !kernel.moves.is_empty() {
+            return Err(format!("{kernel:?}"));
+        }
+    }
+    recovering(&client.tree().await.map_err(|error| error.to_string())?)
+}
+
+/// Finds a log that is in trouble.
+fn recovering(node: &TreeNode) -> Result<(), String> {
+    if node.kind == "log" {
+        return Err(format!("{node:?}"));
+    }
+    node.children.iter().try_for_each(recovering)
+}
+
+async fn record(client: &Client, kernel: &str) -> Kernel {
+    eventually("the kernel has a record", PATIENCE, async || {
+        client.cluster_kernel(kernel).await.ok()
+    })
+    .await
+}
+
+/// The time of day as the nodes' logs have it.
+fn now() -> String {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let (seconds, millis) = (since.as_secs(), since.subsec_millis());
+    format!(
+        "{:02}:{:02}:{:02}.{millis:03}",
+        seconds / 3_600 % 24,
+        seconds / 60 % 60,
+        seconds % 60
+    )
+}
+
+impl Tally {
+    fn add(&mut self, what: &str) {
+        *self.0.entry(what.to_owned()).or_default() += 1;
+    }
+
+    fn merge(&mut self, other: &Self) {
+        for (what, count) in &other.0 {
+            *self.0.entry(what.clone()).or_default() += count;
+        }
+    }
+}
+
+impl Drop for Repeat {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("---- the campaign has failed; repeat it with: {}", self.0);
+        }
+    }
+}
