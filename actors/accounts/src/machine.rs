@@ -19,7 +19,11 @@ pub(crate) const FORMAT: u8 = 2;
 pub struct Machine(pub(crate) Arc<RwLock<Book>>);
 
 impl StateMachine for Machine {
-    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
+        self.try_apply(index, command).unwrap_or_default()
+    }
+
+    fn try_apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
         let entry = read::<format1::Entry, Entry>(command).map_err(|error| error.to_string())?;
         Ok(to_bytes(&self.0.write().apply(entry)))
     }

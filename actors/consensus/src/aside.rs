@@ -58,10 +58,7 @@ pub(crate) async fn mend(dir: &Path, log: &Log, owner: &Owner, copies: Copies) -
         .await
         .map(|meta| meta.and_then(|meta| meta.last_log_id))
     {
-        _ if is_forked => Error::Forked {
-            group: owner.0.clone(),
-            replica: owner.1,
-        },
+        _ if is_forked => Error::forked(&owner.0, owner.1),
         Ok(last) if last >= state.last_purged_log_id => return Ok(last),
         Ok(_) => file.damaged("it is missing, or older than the beginning of the log"),
         Err(error) => error,

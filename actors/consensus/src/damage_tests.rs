@@ -10,7 +10,7 @@ use nbos_protocol::{Code, Subcode};
 
 use crate::replica::Metrics;
 use crate::testing::{Cluster, Journal, LONG, leader, name, options, three};
-use crate::{Error, Group, GroupId, ReplicaId, put_log_aside};
+use crate::{Group, GroupId, ReplicaId, put_log_aside};
 
 /// Long enough for several elections.
 const IN_VAIN: Duration = Duration::from_secs(2);
@@ -297,7 +297,7 @@ async fn newer_copy(changes_of_leader: usize) {
     let tree = nbos_supervision::Tree::new("n3");
     let attending = scene.replicas[&3].0.attend(tree.clone(), "log".into());
     let trouble = tokio::time::timeout(LONG, attending).await.unwrap();
-    assert!(matches!(trouble, Error::Forked { .. }), "{trouble}");
+    assert_eq!(trouble.subcode(), Some(Subcode::LogWentBack), "{trouble}");
     assert!(
         tree.snapshot().children[0]
             .last_error

@@ -42,27 +42,6 @@ pub enum Error {
     #[error("snapshot {path} is damaged: {why}")]
     SnapshotDamaged { path: PathBuf, why: String },
 
-    /// An entry or a snapshot has the right checksum, and the state machine cannot read it. The replica stays stopped.
-    #[error("NB0317: the replica of group {group} has stopped, because it cannot read {what}: {why}")]
-    Unreadable { group: GroupId, what: String, why: String },
-
-    /// Nodes were restored from copies of different times, and the group has gone on without what this replica has applied.
-    #[error(
-        "NB0318: replica {replica} of group {group} has applied entries that its group does not have; it starts again and learns the group's state"
-    )]
-    Forked { group: GroupId, replica: ReplicaId },
-
-    /// The sender of a request has a log that contradicts what this replica has applied, and no majority for it.
-    #[error("NB0318: the log of replica {replica} of group {group} contradicts what the group has committed")]
-    Contradicts { group: GroupId, replica: ReplicaId },
-
-    /// The control nodes of `cluster.toml` are not those with which the cluster was founded.
-    #[error(
-        "NB0127: this cluster was founded with the control nodes {stored}, but cluster.toml names {wanted}. The control nodes of a cluster cannot \
-         be changed: give the role `control` to {stored} again. To replace a machine, give the new one the name of the old one"
-    )]
-    OtherMembers { stored: String, wanted: String },
-
     /// The members are not those the caller expected, or another change is under way.
     #[error("members of group {group} were not changed: {why}")]
     MembersChanged { group: GroupId, why: String },
@@ -76,8 +55,9 @@ pub enum Error {
     #[error("a replica of group {group} already runs on this node under another id")]
     AlreadyRunning { group: GroupId },
 
-    /// openraft or the supervisor refused an operation that always succeeds in a working group.
-    #[error("group {group} could not go on: {why}")]
+    /// openraft or the supervisor refused an operation that always succeeds in a working group. Causes that are newer than this enum
+    /// are here too, because programs match it in full: their `why` begins with a [`Subcode`], which [`Error::subcode`] gives.
+    #[error("{}", internal(.group, .why))]
     Internal { group: GroupId, why: String },
 }
 
@@ -97,20 +77,63 @@ impl Error {
             Error::BadGroupId { .. } => Code::BadGroupName,
             Error::TooLarge { .. } => Code::CommandTooLarge,
             Error::AlreadyRunning { .. } => Code::GroupAlreadyRuns,
-            Error::Internal { .. } => Code::GroupFailed,
+            Error::Internal { .. } => self.subcode().map_or(Code::GroupFailed, Subcode::general),
             Error::Recovering { .. } => Code::LogLost,
-            Error::Unreadable { .. } => Subcode::EntryUnreadable.general(),
-            Error::Forked { .. } | Error::Contradicts { .. } => Subcode::LogWentBack.general(),
-            Error::OtherMembers { .. } => Subcode::ControlGroupDiffers.general(),
         }
     }
 
-    pub(crate) fn other_members(stored: &Voters, wanted: &Voters) -> Self {
+    /// The special case of the code, if there is one.
+    pub fn subcode(&self) -> Option<Subcode> {
+        let Error::Internal { why, .. } = self else { return None };
+        Subcode::split(why).map(|(subcode, _)| subcode)
+    }
+
+    /// An entry or a snapshot has the right checksum, and the state machine cannot read it. The replica stays stopped.
+    pub(crate) fn unreadable(group: &GroupId, what: &str, why: &str) -> Self {
+        let why = format!("the replica of group {group} has stopped, because it cannot read {what}: {why}");
+        Self::special(Subcode::EntryUnreadable, group, &why)
+    }
+
+    /// Nodes were restored from copies of different times, and the group has gone on without what this replica has applied.
+    pub(crate) fn forked(group: &GroupId, replica: ReplicaId) -> Self {
+        let why = format!(
+            "replica {replica} of group {group} has applied entries that its group does not have; it starts again and learns the \
+             group's state"
+        );
+        Self::special(Subcode::LogWentBack, group, &why)
+    }
+
+    /// The sender of a request has a log that contradicts what this replica has applied, and no majority for it.
+    pub(crate) fn contradicts(group: &GroupId, sender: ReplicaId) -> Self {
+        let why = format!("the log of replica {sender} of group {group} contradicts what the group has committed");
+        Self::special(Subcode::LogWentBack, group, &why)
+    }
+
+    /// The control nodes of `cluster.toml` are not those with which the cluster was founded.
+    pub(crate) fn other_members(group: &GroupId, stored: &Voters, wanted: &Voters) -> Self {
         let names = |voters: &Voters| voters.values().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
-        Self::OtherMembers {
-            stored: names(stored),
-            wanted: names(wanted),
+        let (stored, wanted) = (names(stored), names(wanted));
+        let why = format!(
+            "this cluster was founded with the control nodes {stored}, but cluster.toml names {wanted}. The control nodes of a \
+             cluster cannot be changed: give the role `control` to {stored} again. To replace a machine, give the new one the name \
+             of the old one"
+        );
+        Self::special(Subcode::ControlGroupDiffers, group, &why)
+    }
+
+    fn special(subcode: Subcode, group: &GroupId, why: &str) -> Self {
+        Self::Internal {
+            group: group.clone(),
+            why: format!("{subcode}: {why}"),
         }
+    }
+}
+
+/// A subcode has to stay at the beginning of its message.
+fn internal(group: &GroupId, why: &str) -> String {
+    match Subcode::split(why) {
+        Some(_) => why.to_owned(),
+        None => format!("group {group} could not go on: {why}"),
     }
 }
 

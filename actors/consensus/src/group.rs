@@ -94,7 +94,7 @@ impl Group {
     }
 
     /// Shows the replica's trouble at `path` of the tree while it lasts. Ends only with a trouble that the caller has to act on: after
-    /// [`Error::Forked`] it starts the replica anew, with all that follows its state; after [`Error::OtherMembers`] it ends the node.
+    /// NB0318 it starts the replica anew, with all that follows its state; after NB0127 it ends the node.
     pub fn attend(&self, tree: Tree, path: String) -> impl Future<Output = Error> + use<> {
         crate::trouble::show(self.replica.trouble.subscribe(), tree, path)
     }

@@ -165,7 +165,7 @@ impl Groups {
     }
 
     /// As [`Self::found`], for a group of the control nodes, whose members never change. Such a group is new only if all its members say
-    /// so. A replica that learns from another one that the group has other members is in trouble with [`Error::OtherMembers`].
+    /// so. A replica that learns from another one that the group has other members is in trouble with NB0127.
     pub async fn found_fixed(
         &self,
         group: GroupId,
@@ -182,7 +182,7 @@ impl Groups {
     /// of other members that has never voted is dropped. Returns whether this node has taken part in the group.
     ///
     /// # Errors
-    /// [`Error::OtherMembers`].
+    /// NB0127.
     pub async fn check_members(&self, group: &GroupId, wanted: &BTreeMap<ReplicaId, NodeName>) -> Result<bool, Error> {
         let failed = |error: io::Error| Error::LogFailed { why: error.to_string() };
         let (mut other, mut has_taken_part) = (None, false);
@@ -206,7 +206,7 @@ impl Groups {
         }
         // Released versions left the log of a second group behind after such a change; the group of the file still counts.
         match other {
-            Some(stored) if !has_taken_part => Err(Error::other_members(&stored, wanted)),
+            Some(stored) if !has_taken_part => Err(Error::other_members(group, &stored, wanted)),
             _ => Ok(has_taken_part),
         }
     }
@@ -215,7 +215,7 @@ impl Groups {
     ///
     /// # Errors
     /// [`Error::AlreadyRunning`] when the group runs here. [`Error::SnapshotDamaged`] when no other replica has the state,
-    /// [`Error::Unreadable`], [`Error::Internal`].
+    /// [`Error::Internal`].
     pub async fn start(
         &self,
         group: GroupId,

@@ -156,16 +156,11 @@ impl Inner {
 
     /// Runs code of the application. When that fails, the replica stops for good.
     fn guarded<T>(&self, what: impl Fn() -> String, work: impl FnOnce() -> Result<T, String>) -> io::Result<T> {
-        let group = || self.group.clone();
         let failure = match catch_unwind(AssertUnwindSafe(work)) {
             Ok(Ok(done)) => return Ok(done),
-            Ok(Err(why)) => Error::Unreadable {
-                group: group(),
-                what: what(),
-                why,
-            },
+            Ok(Err(why)) => Error::unreadable(&self.group, &what(), &why),
             Err(_) => Error::Internal {
-                group: group(),
+                group: self.group.clone(),
                 why: format!("{} made the state machine panic", what()),
             },
         };
@@ -235,7 +230,7 @@ impl State {
             EntryPayload::Normal(command) => {
                 to.bytes.fetch_add(command.0.len() as u64, Ordering::Relaxed);
                 let what = || format!("entry {} of its log", id.index);
-                to.guarded(what, || self.application.apply(id.index, &command.0))?
+                to.guarded(what, || self.application.try_apply(id.index, &command.0))?
             }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(id), membership);

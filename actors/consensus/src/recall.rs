@@ -254,7 +254,8 @@ impl Replica {
             {
                 // A node that has no history either may be the one with the wrong file.
                 if matches!(memory, Memory::Log { .. }) {
-                    self.trouble.send_replace(Some(Error::other_members(&voters, fixed)));
+                    self.trouble
+                        .send_replace(Some(Error::other_members(self.group(), &voters, fixed)));
                 }
                 return;
             }

@@ -28,11 +28,11 @@ impl Replica {
             .compare(&self.owner, (self.machine.stored(), self.began_with), claims);
         let mut doubts = self.doubts.lock();
         if self.past.is_forked() {
-            return Err(Error::Forked { group, replica });
+            return Err(Error::forked(&group, replica));
         }
         match finding {
             // Heartbeats name no entry. If they were answered, such a leader would keep its lease for ever.
-            Finding::Agrees if doubts.contradicting.contains(&from) => Err(Error::Contradicts { group, replica: from }),
+            Finding::Agrees if doubts.contradicting.contains(&from) => Err(Error::contradicts(&group, from)),
             Finding::Agrees => Ok(()),
             Finding::WentBack if doubts.shown_by == Some(claims.vote) => Ok(()),
             Finding::WentBack => {
@@ -46,14 +46,14 @@ impl Replica {
             }
             Finding::Forked => {
                 self.doubt(raft, Loss::History).map_err(|error| self.internal(error))?;
-                let error = Error::Forked { group, replica };
+                let error = Error::forked(&group, replica);
                 tracing::warn!(code = %error.code(), %error, "replica is out of step");
                 self.trouble.send_replace(Some(error.clone()));
                 Err(error)
             }
             Finding::Contradicts => {
                 doubts.contradicting.insert(from);
-                Err(Error::Contradicts { group, replica: from })
+                Err(Error::contradicts(&group, from))
             }
         }
     }
@@ -61,8 +61,7 @@ impl Replica {
     /// Fails for a candidate that could not lead this replica.
     pub(crate) fn check_candidate(&self, from: ReplicaId) -> Result<(), Error> {
         if self.doubts.lock().contradicting.contains(&from) {
-            let group = self.group().clone();
-            return Err(Error::Contradicts { group, replica: from });
+            return Err(Error::contradicts(self.group(), from));
         }
         Ok(())
     }

@@ -8,10 +8,15 @@ use bytes::Bytes;
 /// again, so `apply` must have no effect outside of `self`.
 pub trait StateMachine: Send + 'static {
     /// Called once for each committed command, in log order. Must not block: the group waits.
+    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes;
+
+    /// As [`Self::apply`], for a machine that can meet a command that it cannot read. The group calls only this one.
     ///
     /// # Errors
     /// When the command cannot be read. The replica stops (`NB0317`), because without the command it would differ from the others.
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, String>;
+    fn try_apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, String> {
+        Ok(self.apply(index, command))
+    }
 
     /// The whole state. Called between two commands, on a thread that may block.
     fn snapshot(&self) -> Bytes;

@@ -33,7 +33,11 @@ impl Journal {
 }
 
 impl StateMachine for Journal {
-    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
+        self.try_apply(index, command).unwrap_or_default()
+    }
+
+    fn try_apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
         assert_ne!(command, b"panic");
         if command == b"unreadable" {
             return Err("no such command".into());

@@ -1,5 +1,6 @@
 //! Why a replica does not count for its group at present.
 
+use nbos_protocol::{Code, Refusal, Subcode};
 use nbos_supervision::{Status, Tree};
 use tokio::sync::watch;
 
@@ -16,12 +17,20 @@ pub(crate) async fn show(mut trouble: watch::Receiver<Option<Error>>, tree: Tree
         match now {
             None => tree.forget(&path),
             Some(error) => {
-                let status = match error {
-                    Error::Recovering { .. } | Error::Forked { .. } => Status::Restarting,
+                let status = match error.code() {
+                    Code::LogLost => Status::Restarting,
                     _ => Status::Failed,
                 };
-                tree.note(&path, "log", status, Some(&format!("{}: {error}", error.code())));
-                if matches!(error, Error::Forked { .. } | Error::OtherMembers { .. }) {
+                tree.note(
+                    &path,
+                    "log",
+                    status,
+                    Some(&Refusal::new(error.code(), error.to_string()).to_string()),
+                );
+                if matches!(
+                    error.subcode(),
+                    Some(Subcode::LogWentBack | Subcode::ControlGroupDiffers)
+                ) {
                     return error;
                 }
             }

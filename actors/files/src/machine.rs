@@ -23,7 +23,11 @@ impl Machine {
 }
 
 impl StateMachine for Machine {
-    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
+        self.try_apply(index, command).unwrap_or_default()
+    }
+
+    fn try_apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
         let put = stored::decode::<Put>(FORMAT, command).map_err(|error| error.to_string())?;
         Ok(to_bytes(&self.0.change(|files| files.put(put))))
     }

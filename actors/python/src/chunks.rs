@@ -9,7 +9,7 @@ use nbos_mesh::NodeName;
 use nbos_objects::{BlobId, Error, Hold, Objects};
 use nbos_protocol::users::Limit;
 use nbos_protocol::{Code, Refusal, Replicating};
-
+use nbos_supervision::spawn;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
@@ -36,6 +36,10 @@ const PULL_SOON: Duration = Duration::from_millis(50);
 
 /// Each attempt that failed doubles the pause before the next one, up to this.
 const PULL_LATEST: Duration = Duration::from_secs(10);
+
+/// Attempts of [`Chunks::pull`]: ten minutes of pauses.
+const PULLS: u32 = 64;
+
 /// A chunk that is not stored after this time waits for a disk that stands still. It is half of the time for which a replica waits for
 /// any news of a cell's end.
 const STALLED: Duration = Duration::from_secs(5);
@@ -58,6 +62,8 @@ pub struct Chunks {
     /// No single change may be larger.
     limit: Option<Limit>,
     progress: Arc<Mutex<Progress>>,
+    /// The chunks that [`Chunks::pull`] has yet to bring.
+    wanted: Arc<Mutex<BTreeSet<BlobId>>>,
 }
 
 /// Who else keeps the kernel's chunks.
@@ -102,6 +108,7 @@ impl Chunks {
             within,
             limit: None,
             progress: Arc::default(),
+            wanted: Arc::default(),
         }
     }
 
@@ -252,9 +259,34 @@ impl Chunks {
         }
     }
 
+    /// Brings chunks here in the background, and gives up after ten minutes. Returns at once. Replicas use [`Self::pull_once`], because a
+    /// move must know whether the chunks have come.
+    pub fn pull(&self, ids: Vec<BlobId>) {
+        self.wanted.lock().extend(&ids);
+        let chunks = self.clone();
+        spawn(async move {
+            let mut missing = ids.clone();
+            for failures in 0..PULLS {
+                missing = chunks.pull_once(&missing, failures).await;
+                if missing.is_empty() {
+                    break;
+                }
+            }
+            let mut wanted = chunks.wanted.lock();
+            for id in &ids {
+                wanted.remove(id);
+            }
+        });
+    }
+
+    /// How many of those are yet to come.
+    pub fn lacking(&self) -> u64 {
+        self.objects.missing(self.wanted.lock().iter()).len() as u64
+    }
+
     /// Makes one attempt to bring chunks here, when there is time: the later, the more attempts have failed before. Returns those that are
     /// still missing, except for chunks that no host has.
-    pub async fn pull(&self, ids: &[BlobId], failures: u32) -> Vec<BlobId> {
+    pub async fn pull_once(&self, ids: &[BlobId], failures: u32) -> Vec<BlobId> {
         let pause = match self.peers.read().priority {
             FetchPriority::Background => PULL_AFTER,
             FetchPriority::Awaited => PULL_SOON,

@@ -39,7 +39,11 @@ impl ControlMachine {
 }
 
 impl nbos_consensus::StateMachine for ControlMachine {
-    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
+        self.try_apply(index, command).unwrap_or_default()
+    }
+
+    fn try_apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
         let command = stored::decode::<Command>(FORMAT, command).map_err(|error| error.to_string())?;
         let version = self.state.version;
         let outcome = self.state.apply(command);

@@ -128,3 +128,26 @@ variants!(protocol_code: nbos_protocol::Code { ConfigUnreadable ConfigUnknownKey
     FileStays FileNotHere PackageStays PackageNotHere FileChangedTwice NoPython NoVirtualEnvironment
     PackagesNotInstalled PythonLacksPackages PythonTooOld PythonDirectoryUnusable PythonDoesNotRun
     FunctionOfAnotherPython ScriptBlockUnreadable NotebookNeedsAnotherPython NotebookPackageNotInstalled });
+variants!(consensus_error: nbos_consensus::Error { LogDamaged LogUnavailable LogFailed NoLeader Timeout NotMember
+    Recovering Stopped SnapshotDamaged MembersChanged BadGroupId TooLarge AlreadyRunning Internal });
+variants!(objects_error: nbos_objects::Error { NotFound NoSpace Corrupt NotEnough Storage TooLarge Late Cold Supervision });
+
+/// A program's own state machine has these methods and no others.
+struct Machine;
+
+impl nbos_consensus::StateMachine for Machine {
+    fn apply(&mut self, _index: u64, _command: &[u8]) -> bytes::Bytes {
+        bytes::Bytes::new()
+    }
+
+    fn snapshot(&self) -> bytes::Bytes {
+        bytes::Bytes::new()
+    }
+
+    fn restore(&mut self, _snapshot: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+const _: fn(&nbos_python::Chunks, Vec<nbos_objects::BlobId>) = nbos_python::Chunks::pull;
+const _: fn(&nbos_python::Chunks) -> u64 = nbos_python::Chunks::lacking;

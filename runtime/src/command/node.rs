@@ -125,8 +125,8 @@ impl Node {
 /// Replaces the process by a new one of the same node when a group of the control nodes has another history than this node has applied
 /// (`NB0318`). Every part of the node has followed that history, and the next start puts it aside.
 fn start_again_if_forked(error: anyhow::Error) -> anyhow::Error {
-    let (Some(nbos_consensus::Error::Forked { .. }), Ok(program)) = (error.downcast_ref(), crate::program::program())
-    else {
+    let subcode = error.downcast_ref().and_then(nbos_consensus::Error::subcode);
+    let (Some(nbos_protocol::Subcode::LogWentBack), Ok(program)) = (subcode, crate::program::program()) else {
         return error;
     };
     let mut arguments = std::env::args_os();

@@ -47,7 +47,11 @@ impl LogMachine {
 }
 
 impl nbos_consensus::StateMachine for LogMachine {
-    fn apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+    fn apply(&mut self, index: u64, command: &[u8]) -> Bytes {
+        self.try_apply(index, command).unwrap_or_default()
+    }
+
+    fn try_apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
         let command = Command::decode(command).map_err(|error| error.to_string())?;
         let applied = self.state.apply(&command);
         self.tell(Event::Applied(Arc::new(command)));

@@ -212,7 +212,7 @@ impl State {
     pub(super) fn pull(&self, chunks: Vec<BlobId>, failures: u32) {
         let (here, myself) = (self.chunks.clone(), self.myself.clone());
         spawn(async move {
-            let missing = here.pull(&chunks, failures).await;
+            let missing = here.pull_once(&chunks, failures).await;
             let _ = myself.cast(Message::Event(Event::Pulled { missing }));
         });
     }
