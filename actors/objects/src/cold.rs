@@ -106,6 +106,11 @@ impl Cold {
     pub(crate) async fn get(&self, id: BlobId, store: &Arc<Store>) -> Result<u64, Error> {
         let failed = |error: object_store::Error| match error {
             object_store::Error::NotFound { .. } => Error::NotFound(id),
+            // An account that may not list the bucket gets this for a missing object. Wrong credentials have other codes, and are waited out.
+            object_store::Error::PermissionDenied { .. } if error.to_string().contains("<Code>AccessDenied</Code>") => {
+                tracing::warn!(%id, "there is no cold copy, or this account lacks s3:GetObject");
+                Error::NotFound(id)
+            }
             error => Error::Cold(error.to_string()),
         };
         let found = self.remote.get(&self.path(&id)).await.map_err(failed)?;

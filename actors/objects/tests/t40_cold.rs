@@ -1,19 +1,21 @@
 //! Cold copies against a real S3-compatible server, when `NBOS_S3_SERVER` names its program: one that takes
 //! `-H HOST -p PORT`, as `moto_server` of the Python package `moto[server]` does. `AWS_ACCESS_KEY_ID` and
-//! `AWS_SECRET_ACCESS_KEY` have to be set, to anything.
+//! `AWS_SECRET_ACCESS_KEY` have to be set, to anything. A bucket that may not be listed is played by a server in this file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nbos_mesh::{Mesh, MeshOptions, NodeName, Secret};
 use nbos_objects::{BlobId, Objects, Options, S3};
 use nbos_protocol::Code;
-use nbos_supervision::{Supervisor, Tree};
+use nbos_supervision::{Supervisor, SupervisorHandle, Tree};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -63,7 +65,89 @@ async fn what_all_hosts_lost_comes_back_from_the_cold_copy() {
         assert!(Instant::now() < end, "the server does not answer");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    let (_dir, _objects, root) = loses_and_fetches(address).await;
+    root.stop().await.expect("stops");
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cold_copies_need_no_right_to_list_the_bucket() {
+    // Without credentials the client would ask this machine's cloud for some.
+    if ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_none())
+    {
+        println!("skipped: AWS_ACCESS_KEY_ID and its secret have to be set");
+        return;
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listens");
+    let (address, is_key_revoked) = (
+        listener.local_addr().expect("has an address"),
+        Arc::<AtomicBool>::default(),
+    );
+    let revoked = Arc::clone(&is_key_revoked);
+    std::thread::spawn(move || {
+        let mut bucket = BTreeMap::new();
+        for stream in listener.incoming().flatten() {
+            let _ = answer_without_listing(stream, &mut bucket, &revoked);
+        }
+    });
+    let (_dir, objects, root) = loses_and_fetches(address).await;
+
+    // A key that does not count says nothing about the chunk.
+    is_key_revoked.store(true, Ordering::SeqCst);
+    let unknown = objects
+        .fetch(&[BlobId::of(b"else")], &[], Duration::from_secs(1), |_| {})
+        .await;
+    assert_eq!(unknown.expect_err("is not fetched").code(), Code::ChunkLate);
+    root.stop().await.expect("stops");
+}
+
+/// Answers one request as S3 does for an account with `s3:GetObject` and `s3:PutObject` alone: a missing object is 403, not 404.
+fn answer_without_listing(
+    mut stream: TcpStream,
+    bucket: &mut BTreeMap<String, Vec<u8>>,
+    is_key_revoked: &AtomicBool,
+) -> std::io::Result<()> {
+    let mut reader = BufReader::new(&stream);
+    let head: Vec<String> = reader
+        .by_ref()
+        .lines()
+        .map_while(Result::ok)
+        .take_while(|line| !line.is_empty())
+        .collect();
+    let length = head
+        .iter()
+        .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut content = vec![0; length.unwrap_or(0)];
+    reader.read_exact(&mut content)?;
+    let mut words = head.first().map_or("", String::as_str).split(' ');
+    let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let refusal = |code| {
+        (
+            "403 Forbidden",
+            format!("<Error><Code>{code}</Code></Error>").into_bytes(),
+        )
+    };
+    let (status, body) = match bucket.get(path) {
+        _ if is_key_revoked.load(Ordering::SeqCst) => refusal("InvalidAccessKeyId"),
+        _ if method == "PUT" => {
+            bucket.insert(path.to_owned(), content);
+            ("200 OK", Vec::new())
+        }
+        Some(object) => ("200 OK", object.clone()),
+        None => refusal("AccessDenied"),
+    };
+    let length = body.len();
+    write!(
+        stream,
+        "HTTP/1.1 {status}\r\nETag: \"1\"\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
+    )?;
+    stream.write_all(if method == "HEAD" { &[] } else { &body })
+}
+
+/// A node copies chunks to the bucket `cold` of this server, loses them, and gets them back. A chunk that it never had is nowhere.
+async fn loses_and_fetches(address: SocketAddr) -> (tempfile::TempDir, Objects, SupervisorHandle) {
+    let end = Instant::now() + SOON;
     let tree = Tree::new("n1");
     let root = Supervisor::start(&tree, None, "", nbos_supervision::Options::one_for_one())
         .await
@@ -128,5 +212,5 @@ async fn what_all_hosts_lost_comes_back_from_the_cold_copy() {
     }
     let nowhere = first.fetch(&[BlobId::of(b"else")], &[], SOON, |_| {}).await;
     assert_eq!(nowhere.expect_err("is nowhere").code(), Code::ChunkMissing);
-    root.stop().await.expect("stops");
+    (dir, first, root)
 }
