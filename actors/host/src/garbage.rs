@@ -1,11 +1,11 @@
 //! Drops the chunks that no session and no file on this host refers to.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_consensus::GroupId;
 use nbos_kernel::{HostServices, ReplicaHandle, Summary};
+use nbos_objects::Census;
 use nbos_protocol::KernelId;
 
 /// A replica answers, and applies what its log has, at once or is hung.
@@ -27,39 +27,34 @@ pub(crate) enum Source {
 
 /// A replica that does not answer, or has woken meanwhile, may refer to any chunk: then nothing is dropped, and the result is false.
 pub(crate) async fn collect(services: HostServices, sessions: Vec<Source>, collection: Collection) -> bool {
-    let mut sweep = match collection {
+    let mut census = Census::new(match collection {
         Collection::Sweep => services.objects.prepare_sweep(&services.mesh).await,
         Collection::Old => None,
-    };
-    let mut live = BTreeSet::new();
+    });
     if let Some(files) = &services.files {
         files.keep().await;
-        live = files.chunks();
+        census.count(files.chunks());
     }
     for source in sessions {
         let (kernel, replica) = match source {
             Source::Replica(kernel, replica) => (kernel, replica),
             Source::Summary(summary) if summary.is_current(&services.groups) => {
-                live.extend(&summary.blobs);
+                census.count(summary.blobs.iter().copied());
                 continue;
             }
             Source::Summary(_) => return false,
         };
-        if sweep.is_some() && !applies_its_log(&services, kernel).await {
-            sweep = None;
+        if census.is_sweep() && !applies_its_log(&services, kernel).await {
+            census.doubt();
         }
         let Some(blobs) = replica.blobs(WITHIN).await else {
             return false;
         };
-        live.extend(blobs);
+        census.count(blobs);
     }
-    let dropped = match sweep {
-        Some(sweep) => services.objects.sweep(sweep, &live).await,
-        None => services.objects.retain(&live).await,
-    };
-    match dropped {
+    match services.objects.collect(census).await {
         Ok(0) => {}
-        Ok(dropped) => tracing::info!(dropped, kept = live.len(), "objects dropped"),
+        Ok(dropped) => tracing::info!(dropped, kept = services.objects.stats().blobs, "objects dropped"),
         Err(error) => tracing::warn!(%error, "objects not dropped"),
     }
     true

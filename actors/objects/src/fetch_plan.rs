@@ -10,13 +10,13 @@ use crate::BlobId;
 
 /// A place to fetch from: a peer by its number, or the store of cold copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Source {
+pub enum Source {
     Peer(usize),
     Reserve,
 }
 
 #[derive(Debug)]
-pub(crate) struct FetchPlan {
+pub struct FetchPlan {
     sources: BTreeSet<Source>,
     /// Sources to which the last connection failed.
     away: BTreeSet<Source>,
@@ -41,7 +41,7 @@ struct Search {
 
 impl FetchPlan {
     /// Chunks are asked for in the order given. A chunk that is given twice counts once.
-    pub(crate) fn new(ids: impl IntoIterator<Item = BlobId>, sources: impl IntoIterator<Item = Source>) -> Self {
+    pub fn new(ids: impl IntoIterator<Item = BlobId>, sources: impl IntoIterator<Item = Source>) -> Self {
         let mut plan = Self {
             sources: sources.into_iter().collect(),
             away: BTreeSet::new(),
@@ -64,7 +64,7 @@ impl FetchPlan {
     }
 
     /// The chunk to ask this source for next.
-    pub(crate) fn next(&mut self, source: Source) -> Option<BlobId> {
+    pub fn next(&mut self, source: Source) -> Option<BlobId> {
         let (sources, away) = (&self.sources, &self.away);
         let hopeless = |search: &Search| {
             let is_tried =
@@ -82,14 +82,14 @@ impl FetchPlan {
     }
 
     /// Notes that the chunk is here.
-    pub(crate) fn arrived(&mut self, id: &BlobId) {
+    pub fn arrived(&mut self, id: &BlobId) {
         if let Some(place) = self.places.remove(id) {
             self.open.remove(&place);
         }
     }
 
     /// Notes that the source does not have the chunk, or has a damaged copy.
-    pub(crate) fn without(&mut self, source: Source, id: &BlobId) {
+    pub fn without(&mut self, source: Source, id: &BlobId) {
         if let Some(search) = self.places.get(id).and_then(|place| self.open.get_mut(place)) {
             search.without.insert(source);
             if search.asked == Some(Asked::Of(source)) {
@@ -99,32 +99,32 @@ impl FetchPlan {
     }
 
     /// Notes that another connection or call brings the chunk here, so that no source is asked for it.
-    pub(crate) fn leave(&mut self, id: &BlobId) {
+    pub fn leave(&mut self, id: &BlobId) {
         if let Some(search) = self.places.get(id).and_then(|place| self.open.get_mut(place)) {
             search.asked = Some(Asked::Elsewhere);
         }
     }
 
     /// The chunks that another connection or call brings here.
-    pub(crate) fn left(&self) -> Vec<BlobId> {
+    pub fn left(&self) -> Vec<BlobId> {
         let left = |search: &&Search| search.asked == Some(Asked::Elsewhere);
         self.open.values().filter(left).map(|search| search.id).collect()
     }
 
     /// Lets sources be asked for a chunk again that another connection or call was to bring.
-    pub(crate) fn retry(&mut self, id: &BlobId) {
+    pub fn retry(&mut self, id: &BlobId) {
         if let Some(search) = self.places.get(id).and_then(|place| self.open.get_mut(place)) {
             search.asked = None;
         }
     }
 
     /// Notes that the source can be reached.
-    pub(crate) fn reached(&mut self, source: Source) {
+    pub fn reached(&mut self, source: Source) {
         self.away.remove(&source);
     }
 
     /// Notes that the connection to the source broke or could not be made. Its chunks are asked for again, of any source.
-    pub(crate) fn lost(&mut self, source: Source) {
+    pub fn lost(&mut self, source: Source) {
         self.away.insert(source);
         for search in self
             .open
@@ -135,19 +135,19 @@ impl FetchPlan {
         }
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         self.open.is_empty()
     }
 
     /// A chunk that no source has.
-    pub(crate) fn nowhere(&self) -> Option<BlobId> {
+    pub fn nowhere(&self) -> Option<BlobId> {
         let nowhere =
             |search: &&Search| search.asked != Some(Asked::Elsewhere) && search.without.is_superset(&self.sources);
         self.open.values().find(nowhere).map(|search| search.id)
     }
 
     /// The first chunk that is not here yet.
-    pub(crate) fn first_open(&self) -> Option<BlobId> {
+    pub fn first_open(&self) -> Option<BlobId> {
         self.open.values().next().map(|search| search.id)
     }
 }

@@ -12,8 +12,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::acceptor::Acceptor;
 use crate::actor::{Arguments, ObjectsActor};
-use crate::holds::{Hold, SWEEP_GRACE};
-use crate::node::{GRACE, Node};
+use crate::collection::{Census, Sweep};
+use crate::holds::Hold;
+use crate::node::Node;
 use crate::store::Store;
 use crate::wire::{PATH, Question};
 use crate::{BlobId, Error, Options, Stats};
@@ -25,18 +26,12 @@ pub const MAX_CHUNK: u64 = 4 << 20;
 #[derive(Clone)]
 pub struct Objects {
     node: Arc<Node>,
-    /// A node that has found chunks at its start needs time to read all the logs that refer to them.
-    sweeps_from: Instant,
+    /// When the store was opened, unless it was empty.
+    found_chunks_at: Option<Instant>,
 }
 
 /// Nodes answer from memory.
 const HELD_WITHIN: Duration = Duration::from_secs(2);
-
-/// What all nodes held at one moment.
-pub struct Sweep {
-    asked: Instant,
-    held: BTreeSet<BlobId>,
-}
 
 fn child(arguments: Arguments) -> ChildSpec {
     ChildSpec::actor("objects", "objects", Restart::Permanent, || ObjectsActor, arguments)
@@ -64,7 +59,7 @@ impl Objects {
     ) -> Result<Self, Error> {
         let path = dir.to_owned();
         let store = Arc::new(blocking(move || Store::open(&path, Instant::now())).await?);
-        let sweeps_from = Instant::now() + if store.totals().0 > 0 { GRACE } else { Duration::ZERO };
+        let found_chunks_at = (store.totals().0 > 0).then(Instant::now);
         let ended = CancellationToken::new();
         let port = |source| Error::Storage {
             what: "open its port",
@@ -81,7 +76,7 @@ impl Objects {
         tokio::spawn(acceptor.run());
         let added = supervisor.add(child(args)).await;
         added.map_err(|error| Error::Supervision(Arc::new(error)))?;
-        Ok(Self { node, sweeps_from })
+        Ok(Self { node, found_chunks_at })
     }
 
     /// Stores a chunk under its name after verifying it, and starts pushing it to the peers at once.
@@ -167,41 +162,51 @@ impl Objects {
     /// # Errors
     /// [`Error::Storage`]; what was deleted until then stays deleted.
     pub async fn retain(&self, keep: &BTreeSet<BlobId>) -> Result<usize, Error> {
-        self.node.retain(keep).await
+        let mut census = Census::new(None);
+        census.count(keep.iter().copied());
+        self.collect(census).await
+    }
+
+    /// Deletes the chunks that the census does not have, once they are old enough. Returns how many chunks were deleted.
+    ///
+    /// # Errors
+    /// [`Error::Storage`]
+    pub async fn collect(&self, census: Census) -> Result<usize, Error> {
+        self.node.collect(census).await
     }
 
     /// Comes before chunks are ingested or settled for a log entry.
     pub fn hold(&self, ids: &[BlobId]) -> Hold {
-        self.node.holds.hold(ids)
+        Hold::new(&self.node.holds, ids)
     }
 
     /// Asks every node which chunks it holds; none when one does not answer, or this one has just started. The caller looks at its logs after this.
     pub async fn prepare_sweep(&self, mesh: &Mesh) -> Option<Sweep> {
-        let asked = Some(Instant::now()).filter(|now| *now >= self.sweeps_from)?;
-        let mut held = self.node.holds.held(asked);
+        let mut sweep = Sweep::begin(Instant::now(), self.found_chunks_at)?;
+        sweep.spare(self.node.holds.lock().held(Instant::now()));
         let peers: Vec<NodeName> = mesh.subscribe().borrow().keys().cloned().collect();
         for peer in &peers {
             match mesh
                 .ask::<_, Vec<BlobId>>(peer, PATH, &Question::WhichHeld, HELD_WITHIN)
                 .await
             {
-                Ok(there) => held.extend(there),
+                Ok(there) => sweep.spare(there),
                 // That node stores no chunks.
                 Err(nbos_mesh::Error::NoSuchPath { .. }) => {}
                 Err(_) => return None,
             }
         }
-        Some(Sweep { asked, held })
+        Some(sweep)
     }
 
-    /// As [`Self::retain`], after [`SWEEP_GRACE`] instead of ten minutes.
+    /// As [`Self::retain`], after [`crate::SWEEP_GRACE`] instead of ten minutes.
     ///
     /// # Errors
     /// [`Error::Storage`]
-    pub async fn sweep(&self, Sweep { asked, mut held }: Sweep, keep: &BTreeSet<BlobId>) -> Result<usize, Error> {
-        held.extend(keep);
-        let store = Arc::clone(&self.node.store);
-        blocking(move || store.retain(&held, asked, SWEEP_GRACE)).await
+    pub async fn sweep(&self, sweep: Sweep, keep: &BTreeSet<BlobId>) -> Result<usize, Error> {
+        let mut census = Census::new(Some(sweep));
+        census.count(keep.iter().copied());
+        self.collect(census).await
     }
 }
 

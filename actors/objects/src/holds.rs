@@ -19,40 +19,48 @@ pub(crate) const FRESH: Duration = Duration::from_secs(10);
 
 /// By chunk: how many holds it has, and when one last ended.
 #[derive(Default)]
-pub(crate) struct Holds(Mutex<BTreeMap<BlobId, (usize, Instant)>>);
+pub struct Holds(BTreeMap<BlobId, (usize, Instant)>);
 
 /// Keeps chunks from being swept on any node, until a while after it is dropped.
 pub struct Hold {
-    holds: Arc<Holds>,
+    holds: Arc<Mutex<Holds>>,
     ids: Vec<BlobId>,
 }
 
 impl Holds {
-    pub(crate) fn hold(self: &Arc<Self>, ids: &[BlobId]) -> Hold {
-        let (mut held, now) = (self.0.lock(), Instant::now());
+    pub fn begin(&mut self, ids: &[BlobId], now: Instant) {
         for id in ids {
-            held.entry(*id).or_insert((0, now)).0 += 1;
+            self.0.entry(*id).or_insert((0, now)).0 += 1;
         }
-        Hold {
-            holds: Arc::clone(self),
-            ids: ids.to_vec(),
+    }
+
+    pub fn end(&mut self, ids: &[BlobId], now: Instant) {
+        for id in ids {
+            self.0.entry(*id).and_modify(|entry| *entry = (entry.0 - 1, now));
         }
     }
 
     /// Forgets the holds that are over, and gives the chunks of the others.
-    pub(crate) fn held(&self, now: Instant) -> BTreeSet<BlobId> {
-        let mut held = self.0.lock();
-        held.retain(|_, (count, ended)| *count > 0 || now.saturating_duration_since(*ended) < SWEEP_GRACE);
-        held.keys().copied().collect()
+    pub fn held(&mut self, now: Instant) -> BTreeSet<BlobId> {
+        self.0
+            .retain(|_, (count, ended)| *count > 0 || now.saturating_duration_since(*ended) < SWEEP_GRACE);
+        self.0.keys().copied().collect()
+    }
+}
+
+impl Hold {
+    pub(crate) fn new(holds: &Arc<Mutex<Holds>>, ids: &[BlobId]) -> Self {
+        holds.lock().begin(ids, Instant::now());
+        Self {
+            holds: Arc::clone(holds),
+            ids: ids.to_vec(),
+        }
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        let (mut held, now) = (self.holds.0.lock(), Instant::now());
-        for id in &self.ids {
-            held.entry(*id).and_modify(|entry| *entry = (entry.0 - 1, now));
-        }
+        self.holds.lock().end(&self.ids, Instant::now());
     }
 }
 
@@ -62,10 +70,10 @@ mod tests {
 
     #[test]
     fn a_chunk_is_held_until_a_while_after_its_last_hold() {
-        let (holds, one, other) = (Arc::<Holds>::default(), BlobId::of(b"1"), BlobId::of(b"2"));
-        let (_long, short) = (holds.hold(&[one]), holds.hold(&[one, other]));
+        let (holds, one, other) = (Arc::default(), BlobId::of(b"1"), BlobId::of(b"2"));
+        let (_long, short) = (Hold::new(&holds, &[one]), Hold::new(&holds, &[one, other]));
         drop(short);
-        assert_eq!(holds.held(Instant::now()), [one, other].into());
-        assert_eq!(holds.held(Instant::now() + SWEEP_GRACE), [one].into());
+        assert_eq!(holds.lock().held(Instant::now()), [one, other].into());
+        assert_eq!(holds.lock().held(Instant::now() + SWEEP_GRACE), [one].into());
     }
 }

@@ -7,13 +7,15 @@
 //! a peer that has them: each is asked first, and a broken transfer goes on with the next chunk. Small settlements
 //! overtake large ones. [`Objects::retain`] deletes what nothing refers to any more.
 //!
-//! What is decided is pure: `push_queue` (what to send next) and `fetch_plan` (what to fetch where).
+//! What is decided is pure: `push_queue` (what to send next), `outcomes` (which acknowledgements count), `fetch_plan` (what to fetch
+//! where), `holds` and `collection` (what is garbage).
 
 mod acceptor;
 mod actor;
 mod background_pool;
 #[cfg_attr(not(feature = "s3"), path = "cold_none.rs")]
 mod cold;
+mod collection;
 mod dial;
 mod encoding;
 mod error;
@@ -24,6 +26,7 @@ mod holds;
 mod id;
 mod node;
 mod options;
+mod outcomes;
 mod push;
 mod push_connection;
 mod push_queue;
@@ -35,9 +38,22 @@ mod store;
 mod wire;
 mod write_buffer;
 
+pub use collection::{Census, Sweep};
 pub use error::Error;
-pub use handle::{MAX_CHUNK, Objects, Sweep};
+pub use handle::{MAX_CHUNK, Objects};
 pub use holds::{Hold, SWEEP_GRACE};
 pub use id::BlobId;
 pub use options::{Durability, Options, S3};
 pub use stats::Stats;
+
+/// The pure parts, for the simulator of the kernel. They are no interface for programs, and change without notice.
+#[doc(hidden)]
+pub mod decisions {
+    pub use crate::collection::Retention;
+    pub use crate::fetch_plan::{FetchPlan, Source};
+    pub use crate::holds::Holds;
+    pub use crate::outcomes::Outcomes;
+    pub use crate::push_queue::{Followers, Nonsense, Outcome, PushQueue, Rank, Step};
+    pub use crate::store::Level;
+    pub use crate::wire::{Has, Refusal};
+}

@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::background_pool::BackgroundPool;
 use crate::cold::Cold;
+use crate::collection::Census;
 use crate::dial::Dialer;
 use crate::encoding::{Encoded, Encoding};
 use crate::fetch::Fetching;
@@ -25,15 +27,12 @@ use crate::settle::Settling;
 use crate::store::{Flusher, Level, Store};
 use crate::{BlobId, Durability, Error, Options, Stats};
 
-/// How long a chunk is kept that no session refers to. This is much longer than the way from `ingest` to the log entry that names the
-/// chunk, which ends with the deadlines of a settlement (minutes) and a proposal (seconds).
-pub(crate) const GRACE: Duration = Duration::from_secs(600);
 /// Most `fetch` calls at once; others wait. Each call has a connection and a thread for each peer.
 const MAX_FETCHES: usize = 8;
 
 pub(crate) struct Node {
     pub(crate) store: Arc<Store>,
-    pub(crate) holds: Arc<Holds>,
+    pub(crate) holds: Arc<Mutex<Holds>>,
     pool: BackgroundPool,
     pushes: Arc<Pushes>,
     dialer: Dialer,
@@ -203,21 +202,22 @@ impl Node {
 
     /// The chunks that a node has to keep when it sweeps now.
     pub(crate) fn held_at(&self, sweeper: &NodeName) -> BTreeSet<BlobId> {
-        let held = self.holds.held(Instant::now());
+        let held = self.holds.lock().held(Instant::now());
         self.pushes.expect_sweep(sweeper, &held);
         // A settlement that began meanwhile may have counted an acknowledgement before it was forgotten.
-        &held | &self.holds.held(Instant::now())
+        &held | &self.holds.lock().held(Instant::now())
     }
 
     /// Deletes all other chunks, and makes sure that the kept ones have a cold copy.
-    pub(crate) async fn retain(&self, keep: &BTreeSet<BlobId>) -> Result<usize, Error> {
+    pub(crate) async fn collect(&self, census: Census) -> Result<usize, Error> {
+        let held = self.holds.lock().held(Instant::now());
+        let retention = census.retention(held, Instant::now());
         if let Some(cold) = &self.cold {
-            keep.iter()
-                .filter(|id| self.store.contains(id))
-                .for_each(|id| cold.want(*id));
+            let kept = retention.keep.iter().filter(|id| self.store.contains(id));
+            kept.for_each(|id| cold.want(*id));
         }
-        let (store, keep) = (Arc::clone(&self.store), keep | &self.holds.held(Instant::now()));
-        blocking(move || store.retain(&keep, Instant::now(), GRACE)).await
+        let store = Arc::clone(&self.store);
+        blocking(move || store.retain(&retention)).await
     }
 
     pub(crate) fn stats(&self) -> Stats {

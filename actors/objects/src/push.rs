@@ -11,17 +11,12 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::dial::Dialer;
-use crate::holds::FRESH;
+use crate::outcomes::Outcomes;
 use crate::push_queue::{Followers, Outcome, PushQueue, Rank};
 use crate::store::{Level, Store};
 use crate::write_buffer::WriteBuffer;
 use crate::{BlobId, Error, background_pool, push_connection};
 
-/// How long an acknowledgement counts before the peer is asked again. This is half of the time for which a peer keeps a chunk that no
-/// session refers to.
-const TRUST: Duration = Duration::from_secs(300);
-/// Outcomes remembered for a peer before old ones are forgotten.
-const MAX_OUTCOMES: usize = 65_536;
 /// Chunks up to this size have a connection and threads of their own, so that they never wait behind full ones.
 pub(crate) const EXPRESS_BYTES: u64 = 256 << 10;
 /// Background chunks are sent when no call has waited for a chunk for this long, which is longer than the gaps in a stream of chunks.
@@ -51,7 +46,7 @@ pub(crate) struct Peer {
     pub(crate) name: NodeName,
     express: Arc<PushConnection>,
     bulk: Arc<PushConnection>,
-    outcomes: Mutex<BTreeMap<BlobId, (Outcome, Instant)>>,
+    outcomes: Mutex<Outcomes>,
     /// Why the last connection to the peer failed, for people.
     pub(crate) failure: Mutex<Option<String>>,
 }
@@ -114,9 +109,7 @@ impl Pushes {
     /// Forgets the acknowledgements that a sweep of this peer may make untrue.
     pub(crate) fn expect_sweep(&self, name: &NodeName, held: &BTreeSet<BlobId>) {
         if let Some(peer) = self.peers.lock().get(name) {
-            peer.outcomes
-                .lock()
-                .retain(|id, (_, at)| held.contains(id) || at.elapsed() < FRESH);
+            peer.outcomes.lock().expect_sweep(held, Instant::now());
         }
     }
 
@@ -155,15 +148,11 @@ impl Pushes {
         if news.is_empty() {
             return;
         }
-        let now = Instant::now();
         let mut outcomes = peer.outcomes.lock();
-        for (id, outcome) in news {
-            self.write_buffer.release(&id, &peer.name);
-            outcomes.insert(id, (outcome, now));
+        for (id, _) in &news {
+            self.write_buffer.release(id, &peer.name);
         }
-        if outcomes.len() > MAX_OUTCOMES {
-            outcomes.retain(|_, (_, at)| now.saturating_duration_since(*at) < TRUST / 10);
-        }
+        outcomes.note(news, Instant::now());
         drop(outcomes);
         self.changed.send_modify(|count| *count += 1);
     }
@@ -195,23 +184,17 @@ impl Pushes {
 impl Peer {
     /// How safe the chunk is at the peer, if the peer said so recently.
     pub(crate) fn held(&self, id: &BlobId) -> Option<Level> {
-        match self.outcomes.lock().get(id) {
-            Some((Outcome::Held(level), at)) if at.elapsed() < TRUST => Some(*level),
-            Some(_) | None => None,
-        }
+        self.outcomes.lock().held(id, Instant::now())
     }
 
     /// Why the peer did not take the chunk, if it said so after `after`.
     pub(crate) fn refused(&self, id: &BlobId, after: Instant) -> Option<Outcome> {
-        match self.outcomes.lock().get(id) {
-            Some((outcome @ (Outcome::Refused(_) | Outcome::Late), at)) if *at >= after => Some(outcome.clone()),
-            Some(_) | None => None,
-        }
+        self.outcomes.lock().refused(id, after)
     }
 
     /// Forgets what the peer said. The peer has started anew, and may not have what it had.
     pub(crate) fn forget(&self) {
-        self.outcomes.lock().clear();
+        *self.outcomes.lock() = Outcomes::default();
     }
 
     fn connection(&self, bytes: u64) -> &PushConnection {

@@ -29,30 +29,30 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The order in which chunks are sent: lower ranks first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Rank(u64);
+pub struct Rank(u64);
 
 impl Rank {
     /// The peer's acknowledgement will be needed soon.
-    pub(crate) const FIRST: Self = Self(1 << 40);
+    pub const FIRST: Self = Self(1 << 40);
     /// The peer gets the chunk in the background.
-    pub(crate) const FOLLOW: Self = Self(1 << 41);
+    pub const FOLLOW: Self = Self(1 << 41);
 
     /// A call waits for this many bytes in all. Small calls come first.
-    pub(crate) fn awaited(bytes: u64) -> Self {
+    pub fn awaited(bytes: u64) -> Self {
         Self(bytes.min(Self::FIRST.0 - 1))
     }
 }
 
 /// Whether chunks may be sent now for which no call waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Followers {
+pub enum Followers {
     Go,
     Wait,
 }
 
 /// What to say next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     Ask { batch: u64, ids: Vec<BlobId> },
     Put(BlobId),
     Flush { batch: u64, ids: Vec<BlobId> },
@@ -60,7 +60,7 @@ pub(crate) enum Step {
 
 /// What the peer has said about a chunk, or what came of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Held(Level),
     Refused(Refusal),
     /// The peer was away for too long, or too many chunks are queued for it.
@@ -69,10 +69,10 @@ pub(crate) enum Outcome {
 
 /// The peer answered a question that was not asked, or only a part of one.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Nonsense;
+pub struct Nonsense;
 
 #[derive(Debug, Default)]
-pub(crate) struct PushQueue {
+pub struct PushQueue {
     items: BTreeMap<BlobId, Item>,
     /// Chunks that the peer is still to be asked about, by rank and age.
     unasked: BTreeSet<(Rank, u64, BlobId)>,
@@ -113,14 +113,7 @@ enum Phase {
 impl PushQueue {
     /// Queues a chunk for the peer. A second call can make the chunk more urgent and its level safer, never less, and its waiting time
     /// begins anew.
-    pub(crate) fn want(
-        &mut self,
-        id: BlobId,
-        bytes: u64,
-        rank: Rank,
-        level: Level,
-        now: Instant,
-    ) -> Result<(), Outcome> {
+    pub fn want(&mut self, id: BlobId, bytes: u64, rank: Rank, level: Level, now: Instant) -> Result<(), Outcome> {
         if let Some(item) = self.items.get_mut(&id) {
             item.level = item.level.max(level);
             item.since = now;
@@ -151,12 +144,12 @@ impl PushQueue {
     }
 
     /// Notes that no call waits for the chunk any more.
-    pub(crate) fn demote(&mut self, id: &BlobId) {
+    pub fn demote(&mut self, id: &BlobId) {
         self.rerank(*id, Rank::FOLLOW);
     }
 
     /// Notes that a call on the peer's node waits for the chunk.
-    pub(crate) fn hurry(&mut self, id: &BlobId) {
+    pub fn hurry(&mut self, id: &BlobId) {
         if let Some(item) = self.items.get(id) {
             let rank = item.rank.min(Rank::FIRST);
             self.rerank(*id, rank);
@@ -164,7 +157,7 @@ impl PushQueue {
     }
 
     /// Has the peer asked again about the chunks that it expected from elsewhere: they should be there by now.
-    pub(crate) fn ask_again(&mut self) {
+    pub fn ask_again(&mut self) {
         let elsewhere = self.items.iter().filter(|(_, item)| item.phase == Phase::Elsewhere);
         for id in elsewhere.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.set_phase(id, Phase::Unasked);
@@ -172,21 +165,21 @@ impl PushQueue {
     }
 
     /// How many chunks have a call that waits for them, or soon will.
-    pub(crate) fn urgent(&self) -> usize {
+    pub fn urgent(&self) -> usize {
         self.urgent
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
     /// Whether the peer owes an answer.
-    pub(crate) fn awaits(&self) -> bool {
+    pub fn awaits(&self) -> bool {
         !(self.asked.is_empty() && self.flushing.is_empty() && self.sent.is_empty())
     }
 
     /// What to say next. None when an answer has to come first.
-    pub(crate) fn next(&mut self, followers: Followers) -> Option<Step> {
+    pub fn next(&mut self, followers: Followers) -> Option<Step> {
         if self.flushing.len() < MAX_BATCHES
             && let Some(ids) = self.take_batch(Phase::Unflushed, Phase::Flushing, MAX_FLUSH)
         {
@@ -226,7 +219,7 @@ impl PushQueue {
     }
 
     /// Takes the answer to `Ask`, and returns what it says about chunks.
-    pub(crate) fn known(&mut self, batch: u64, held: &[Has]) -> Result<Vec<(BlobId, Outcome)>, Nonsense> {
+    pub fn known(&mut self, batch: u64, held: &[Has]) -> Result<Vec<(BlobId, Outcome)>, Nonsense> {
         let ids = self.asked.remove(&batch).ok_or(Nonsense)?;
         if ids.len() != held.len() {
             return Err(Nonsense);
@@ -245,7 +238,7 @@ impl PushQueue {
     }
 
     /// Takes the answer to `Put`. An answer about a chunk that was not sent changes nothing.
-    pub(crate) fn taken(&mut self, id: BlobId, outcome: Result<Level, Refusal>) -> Vec<(BlobId, Outcome)> {
+    pub fn taken(&mut self, id: BlobId, outcome: Result<Level, Refusal>) -> Vec<(BlobId, Outcome)> {
         let mut news = Vec::new();
         let Some(bytes) = self.sent.remove(&id) else {
             return news;
@@ -263,11 +256,7 @@ impl PushQueue {
     }
 
     /// Takes the answer to `Flush`. If the peer has lost a chunk of the order, it is asked again about each of them.
-    pub(crate) fn flushed(
-        &mut self,
-        batch: u64,
-        outcome: &Result<(), Refusal>,
-    ) -> Result<Vec<(BlobId, Outcome)>, Nonsense> {
+    pub fn flushed(&mut self, batch: u64, outcome: &Result<(), Refusal>) -> Result<Vec<(BlobId, Outcome)>, Nonsense> {
         let mut news = Vec::new();
         for id in self.flushing.remove(&batch).ok_or(Nonsense)? {
             match outcome {
@@ -284,7 +273,7 @@ impl PushQueue {
     }
 
     /// Drops a chunk that cannot be read here, so that there is nothing to send.
-    pub(crate) fn give_up(&mut self, id: &BlobId) {
+    pub fn give_up(&mut self, id: &BlobId) {
         if let Some(bytes) = self.sent.remove(id) {
             self.sent_bytes -= bytes;
         }
@@ -292,7 +281,7 @@ impl PushQueue {
     }
 
     /// Notes that the connection ended. The peer is asked again about all unacknowledged chunks on the next one.
-    pub(crate) fn lost(&mut self) {
+    pub fn lost(&mut self) {
         self.asked.clear();
         self.flushing.clear();
         self.sent.clear();
@@ -304,7 +293,7 @@ impl PushQueue {
     }
 
     /// Gives up the chunks that have waited too long for a peer that is away.
-    pub(crate) fn expire(&mut self, now: Instant) -> Vec<(BlobId, Outcome)> {
+    pub fn expire(&mut self, now: Instant) -> Vec<(BlobId, Outcome)> {
         let late = |item: &Item| now.saturating_duration_since(item.since) >= PATIENCE;
         let late = self.items.iter().filter(|(_, item)| late(item));
         let ids: Vec<BlobId> = late.map(|(id, _)| *id).collect();

@@ -6,17 +6,18 @@
 //!
 //! All functions here block on the disk, except those that only read the index.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
+use crate::collection::Retention;
 use crate::encoding::{Encoded, Encoding};
 use crate::{BlobId, Error};
 
@@ -91,7 +92,7 @@ enum Place {
 
 /// How safe a chunk is on a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
-pub(crate) enum Level {
+pub enum Level {
     /// The chunk is in a file: it survives the end of the process.
     Stored,
     /// The chunk is on the disk: it survives the end of the system.
@@ -241,14 +242,14 @@ impl Store {
         Err(Error::Corrupt(*id))
     }
 
-    /// Deletes the chunks that are not in `keep` and were not touched within the grace period. Returns how many chunks were deleted.
-    pub(crate) fn retain(&self, keep: &BTreeSet<BlobId>, now: Instant, grace: Duration) -> Result<usize, Error> {
-        let is_old = |entry: &Entry| now.saturating_duration_since(entry.touched) >= grace;
-        let unused = |(id, entry): (&BlobId, &Entry)| (!keep.contains(id) && is_old(entry)).then_some(*id);
+    /// Deletes the chunks that the retention drops. Returns how many chunks were deleted.
+    pub(crate) fn retain(&self, retention: &Retention) -> Result<usize, Error> {
+        let unused = |(id, entry): (&BlobId, &Entry)| retention.drops(id, entry.touched).then_some(*id);
         let candidates: Vec<BlobId> = self.index.lock().entries.iter().filter_map(unused).collect();
         let mut deleted = 0;
         for id in candidates {
             // The age is checked again, because the chunk may have been touched meanwhile.
+            let is_old = |entry: &Entry| retention.drops(&id, entry.touched);
             deleted += usize::from(self.discard_if(&id, is_old).map_err(storage("delete a chunk"))?);
         }
         Ok(deleted)

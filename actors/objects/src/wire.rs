@@ -90,7 +90,7 @@ pub(crate) enum Answer {
 
 /// What a node knows of a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Has {
+pub enum Has {
     /// The chunk is not there.
     Nothing,
     /// The chunk is not there yet, but another connection or call is bringing it.
@@ -101,7 +101,7 @@ pub(crate) enum Has {
 
 /// Why a node did not do what the request asks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// The node does not have the chunk.
     Missing,
     /// The node's disk is full. The same request may succeed later.

@@ -1,4 +1,6 @@
+use std::collections::BTreeSet;
 use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::time::Duration;
 
 use nbos_protocol::Code;
 use proptest::prelude::*;
@@ -227,7 +229,12 @@ fn retain_spares_what_is_kept_young_or_touched() {
     let young = put(&store, b"young", later).expect("stores");
     store.touch(&touched, later);
     put(&store, b"same", later).expect("stores");
-    assert_eq!(store.retain(&BTreeSet::from([kept]), later, GRACE).expect("retains"), 1);
+    assert_eq!(
+        store
+            .retain(&retention(&BTreeSet::from([kept]), later))
+            .expect("retains"),
+        1
+    );
     assert!(!store.contains(&old) && matches!(store.read(&old), Err(Error::NotFound(_))));
     for id in [kept, touched, again, young] {
         store.read(&id).expect("is still there");
@@ -253,7 +260,9 @@ fn stores_reads_flushes_and_deletions_at_once_lose_nothing_that_was_acknowledged
         }
         scope.spawn(|| {
             for _ in 0..200 {
-                store.retain(&BTreeSet::new(), Instant::now(), GRACE).expect("retains");
+                store
+                    .retain(&retention(&BTreeSet::new(), Instant::now()))
+                    .expect("retains");
             }
         });
     });
@@ -327,7 +336,7 @@ proptest! {
                 }
                 Op::Retain(keep) => {
                     let ids = keep.iter().map(|&chunk| BlobId::of(&content(chunk))).collect();
-                    store.retain(&ids, now, GRACE).expect("retains");
+                    store.retain(&retention(&ids, now)).expect("retains");
                     promised.retain(|chunk, at| keep.contains(chunk) || now < *at + GRACE);
                 }
                 Op::Wait(seconds) => now += Duration::from_secs(seconds),
@@ -351,5 +360,13 @@ proptest! {
             let index = store.index.lock();
             prop_assert_eq!(index.bytes, index.entries.values().map(|entry| entry.len).sum::<u64>());
         }
+    }
+}
+
+fn retention(keep: &BTreeSet<BlobId>, now: Instant) -> Retention {
+    Retention {
+        keep: keep.clone(),
+        at: now,
+        grace: GRACE,
     }
 }

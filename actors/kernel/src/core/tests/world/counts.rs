@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The cases that schedules are for. The test fails when they no longer reach one of them.
-pub(in crate::core::tests) const CASES: [&str; 23] = [
+pub(in crate::core::tests) const CASES: [&str; 24] = [
     "a cell was acknowledged",
     "a cell could not start in time",
     "no replica took a cell",
@@ -25,6 +25,7 @@ pub(in crate::core::tests) const CASES: [&str; 23] = [
     "a replica got a snapshot",
     "a chunk waited for a disk",
     "a chunk was collected",
+    "a chunk was swept",
     "a replica moved",
     "a move was undone",
 ];

@@ -7,7 +7,7 @@ use nbos_objects::BlobId;
 use nbos_protocol::{CellSeq, KernelId, KernelSpec, Membership};
 
 use super::HOSTS;
-use super::disks::Disk;
+use super::disks::{Disk, Transfers};
 use super::requests::KERNEL_GPUS;
 use crate::core::tests::gpus::Gpus;
 use crate::core::tests::python::Python;
@@ -32,6 +32,7 @@ pub(super) struct Node {
     /// Chunks on its disk, with the time of their last use.
     pub(super) chunks: BTreeMap<BlobId, u64>,
     pub(super) disk: Disk,
+    pub(super) transfers: Transfers,
     /// The note of a replica that was asleep when its host ended.
     pub(super) slept: Option<(u64, CellSeq)>,
     pub(super) gpus: Gpus,
@@ -86,6 +87,7 @@ impl Node {
             peers: BTreeMap::new(),
             chunks: BTreeMap::new(),
             disk: Disk::Fine,
+            transfers: Transfers::default(),
             slept: None,
             gpus: Gpus::default(),
         }

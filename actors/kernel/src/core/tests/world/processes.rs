@@ -34,7 +34,7 @@ impl World {
             return self.work(node);
         };
         match &event {
-            ChildEvent::Chunk(chunk) => self.keep(node, *chunk),
+            ChildEvent::Chunk(chunk) => self.take_in(node, *chunk),
             ChildEvent::Need { .. } => self.counts.note("a cell waited for a variable", true),
             ChildEvent::Touched { names, .. } => {
                 self.counts.note("a cell touched a pinned variable", !names.is_empty())
