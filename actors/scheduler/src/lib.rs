@@ -23,6 +23,7 @@ mod moves;
 mod options;
 mod people;
 mod planner;
+mod progress;
 mod protocol;
 mod rehome;
 mod relocator;

@@ -8,11 +8,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nbos_mesh::{NodeName, PeerState};
 use nbos_protocol::{KernelId, Known, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, replica_path};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::actor::{Arguments, unix_us};
 use crate::moves::{Mark, Move, Phase, Step, Why};
+use crate::progress::Progress;
 use crate::state::{Command, KernelRecord, Placement};
 
 /// Between two looks at the moves under way, when nothing changes meanwhile.
@@ -37,10 +39,6 @@ const HANDOVER_WITHIN: Duration = Duration::from_secs(35);
 
 /// This node's view shows what the group has agreed on within a heartbeat.
 const SEEN_WITHIN: Duration = Duration::from_secs(1);
-
-/// A new replica that has not come so far in this time is given up, and so is an old one that a cell still runs on: ten minutes carry
-/// 60 GB over 1 Gbit/s.
-const MOVE_WITHIN_US: u64 = 600_000_000;
 
 /// A replica on its way back that does not answer for so long, though its host does, is not waited for.
 const SILENT: Duration = Duration::from_secs(10);
@@ -73,6 +71,7 @@ pub(crate) async fn keep_moving(around: Arguments) {
                             around,
                             kernel,
                             replica: key.1,
+                            progress: Mutex::new(Progress::new(unix_us())),
                         }
                         .run()
                         .await;
@@ -96,6 +95,7 @@ struct Mover {
     kernel: KernelId,
     /// The new replica's id.
     replica: u64,
+    progress: Mutex<Progress>,
 }
 
 impl Mover {
@@ -112,6 +112,7 @@ impl Mover {
                 Some(step) => {
                     self.advance(moving.phase, step).await;
                     waits_since = Instant::now();
+                    *self.progress.lock() = Progress::new(unix_us());
                 }
                 None => tokio::time::sleep(pause(waits_since)).await,
             }
@@ -175,8 +176,11 @@ impl Mover {
         let since = Instant::now();
         loop {
             let info = self.info(&moving.to).await;
-            if info.as_ref().is_some_and(|info| is_there(moving, info, mark)) {
-                return Some(Ok(()));
+            match &info {
+                Some(info) if is_there(moving, info, mark) => return Some(Ok(())),
+                Some(info) if moving.has_copy(info, mark) => self.progress.lock().loads(unix_us()),
+                Some(info) => self.progress.lock().lacks(info.lacks, unix_us()),
+                None => {}
             }
             if let Some(why) = self.hopeless(moving) {
                 let why = match info.map(|info| info.lacks) {
@@ -248,7 +252,7 @@ impl Mover {
         if self.is_down(to) {
             return Some(format!("host {to} was lost"));
         }
-        if unix_us().saturating_sub(moving.began_us) < MOVE_WITHIN_US {
+        if !self.progress.lock().is_stuck(unix_us()) {
             return None;
         }
         Some(match moving.phase {
