@@ -201,12 +201,13 @@ impl Boot<'_> {
             };
             return Ok(ControlHandle::remote(mesh.clone(), nodes, extent));
         };
+        let handle = ControlHandle::local(mesh.clone(), nodes, view.clone()).fed_by(&group);
         let hosts = self.config.with_role(Role::Host);
         let hosts = hosts.map(|node| NodeName::from(node.name.as_str())).collect();
         let arguments = nbos_scheduler::Arguments {
             mesh: mesh.clone(),
             group,
-            view: view.clone(),
+            view,
             replicas: self.config.cluster.replicas,
             users: Arc::new(self.config.users.clone()),
             idle: self.config.idle,
@@ -214,7 +215,7 @@ impl Boot<'_> {
             planner: Planner::new(self.config.scheduler.clone(), hosts, self.config.cluster.replicas),
         };
         self.root.add(Scheduler::child(arguments)).await?;
-        Ok(ControlHandle::local(mesh.clone(), nodes, view))
+        Ok(handle)
     }
 
     /// Control nodes keep the accounts.

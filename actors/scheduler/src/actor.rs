@@ -341,6 +341,11 @@ impl Arguments {
     }
 
     async fn watch(&self, version: u64, extent: Extent) -> Reply {
+        if crate::handle::leader_silence(&self.mesh, &self.group.status()) > WATCH_PATIENCE {
+            // The follower asks the next control node, whose view may be newer.
+            let why = "this control node does not hear the leader".to_owned();
+            return Reply::TryAgain { why };
+        }
         let mut view = self.view.clone();
         let newer = view.wait_for(|state| state.version > version);
         match tokio::time::timeout(WATCH_PATIENCE, newer).await {

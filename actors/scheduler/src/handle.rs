@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_consensus::{Group, Status};
 use nbos_mesh::{Mesh, NodeName};
 use tokio::sync::watch;
 
@@ -16,6 +17,8 @@ pub struct ControlHandle {
     /// This node first if it is one of them.
     pub(crate) control_nodes: Arc<[NodeName]>,
     state: watch::Receiver<Arc<ControlState>>,
+    /// On a control node, what its replica knows of the group.
+    replica: Option<watch::Receiver<Status>>,
 }
 
 impl ControlHandle {
@@ -27,7 +30,15 @@ impl ControlHandle {
             mesh,
             control_nodes: control_nodes.into(),
             state: view,
+            replica: None,
         }
+    }
+
+    /// Names the replica that feeds the view of a control node. It learns from the leader alone, so [`Self::silence`] counts that link too.
+    #[must_use]
+    pub fn fed_by(mut self, group: &Group) -> Self {
+        self.replica = Some(group.watch());
+        self
     }
 
     /// On any other node: follows the control nodes.
@@ -47,11 +58,23 @@ impl ControlHandle {
     pub fn silence(&self) -> Duration {
         let mut silences: Vec<_> = self.control_nodes.iter().map(|node| self.mesh.silence(node)).collect();
         silences.sort_unstable();
-        silences.get(silences.len() / 2).copied().unwrap_or_default()
+        let of_majority = silences.get(silences.len() / 2).copied().unwrap_or_default();
+        let replica = self.replica.as_ref();
+        replica.map_or(of_majority, |status| {
+            leader_silence(&self.mesh, &status.borrow()).max(of_majority)
+        })
     }
 
     /// Wakes at every change.
     pub fn watch(&self) -> watch::Receiver<Arc<ControlState>> {
         self.state.clone()
     }
+}
+
+/// How long ago a control node last heard the node that it takes for the leader. An election among those it hears takes no time to speak of.
+pub(crate) fn leader_silence(mesh: &Mesh, status: &Status) -> Duration {
+    status
+        .leader
+        .as_ref()
+        .map_or(Duration::ZERO, |(_, node)| mesh.silence(node))
 }

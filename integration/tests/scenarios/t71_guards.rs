@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use nbos_integration::{Cluster, LONG, Person, eventually, holds};
+use nbos::client::{Client, UserRole};
+use nbos_integration::{Cluster, Hosts, Isolation, LONG, Person, eventually, holds};
 use serde_json::json;
 
 #[tokio::test]
@@ -79,4 +80,33 @@ async fn heavy_a_gateway_without_the_control_nodes_stops_honouring_named_tokens(
 
     drop(away);
     holds("the token counts again", LONG, async || listing().await.status == 200).await;
+}
+
+#[tokio::test]
+async fn heavy_a_removed_token_ends_at_a_control_node_that_lost_only_the_leader() {
+    if Isolation::of("t71_guards::heavy_a_removed_token_ends_at_a_control_node_that_lost_only_the_leader")
+        == Isolation::Done
+    {
+        return;
+    }
+    let hosts = Hosts::start("[gateway]\nplain_http = true\n").await;
+    // One of these links is the leader's.
+    for (one, other, third) in [("h1", "h2", "h3"), ("h1", "h3", "h2"), ("h2", "h3", "h1")] {
+        let admin = hosts.client_of(&[third]);
+        let made = admin.add_token(third, UserRole::User).await.expect("a token");
+        let token = made.token.expect("its secret");
+        let at = |host| Client::at(&format!("http://{}:8888", hosts.network.address(host)), &token).expect("a URL");
+        for host in [one, other] {
+            holds("the token counts", LONG, async || at(host).kernels().await.is_ok()).await;
+        }
+        hosts.network.cut_link(one, other);
+        admin.remove_token(third).await.expect("it is removed");
+        for host in [one, other] {
+            let is_refused = async || at(host).kernels().await.is_err_and(|error| error.status().is_some());
+            holds("the token is refused", Duration::from_secs(30), is_refused).await;
+        }
+        hosts.network.join(one);
+        hosts.whole().await;
+    }
+    hosts.end().await;
 }
