@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::entry::{Entry, Kind, Piece};
+use crate::had::Had;
 use crate::index::{Change, Clash, Known, Put};
 use crate::lookout::Shared;
 use crate::mark::{Mark, Marks, Sight};
@@ -64,8 +65,7 @@ struct Inner {
     links: Links,
     marks: Marks,
     workers: Workers,
-    /// The version of each file that this host has in its directories.
-    had: Mutex<BTreeMap<Name, u64>>,
+    had: Had,
     folders: Mutex<BTreeMap<PathBuf, Arc<Folder>>>,
     shared: Shared,
     /// All hosts of the cluster.
@@ -113,7 +113,7 @@ impl Files {
             links,
             marks: Marks::new(links),
             workers: Workers::default(),
-            had: Mutex::default(),
+            had: Had::default(),
             folders: Mutex::default(),
             shared: Shared::default(),
             hosts,
@@ -352,8 +352,14 @@ impl Files {
     /// What the index has at a name, and the version that this host has there.
     pub(crate) fn known(&self, name: &Name) -> (Option<Entry>, u64) {
         let index = self.0.register.mirror.read();
-        let had = self.0.had.lock().get(name).copied().unwrap_or_default();
-        (index.get(name).map(|known| known.entry.clone()), had)
+        (
+            index.get(name).map(|known| known.entry.clone()),
+            self.0.had.version(name),
+        )
+    }
+
+    pub(crate) fn had(&self) -> &Had {
+        &self.0.had
     }
 
     /// Bytes of the files below a directory, these left out.
@@ -369,11 +375,10 @@ impl Files {
     }
 
     /// Has the control nodes take changes in. Returns what the user is to be told.
-    pub(crate) async fn put(&self, folder: &Path, put: Put, names: Vec<Name>) -> Result<Vec<String>, String> {
-        let taken = self.0.register.put(put).await?;
-        {
-            let mut had = self.0.had.lock();
-            had.extend(names.into_iter().map(|name| (name, taken.version)));
+    pub(crate) async fn put(&self, folder: &Path, put: Put) -> Result<Vec<String>, String> {
+        let taken = self.0.register.put(put.clone()).await?;
+        for change in put.changes {
+            self.0.had.note(change.name, taken.version, &change.entry);
         }
         let here = self.folder(folder);
         here.newest.fetch_max(taken.version, Ordering::AcqRel);
@@ -428,7 +433,6 @@ impl Files {
 
     /// What is not in the directory yet, and the chunks that this host lacks for it.
     fn sort_out(&self, folder: &Path, mut wanted: Vec<(Name, Known)>) -> (Vec<(Name, Known)>, Vec<BlobId>) {
-        let mut here = Vec::new();
         wanted.retain(|(name, known)| {
             let is_here = self.0.marks.see(&known.mark, &self.0.names) == Sight::Same
                 || matches!(&known.entry.kind, Kind::Stays(host) if *host == self.host())
@@ -436,11 +440,10 @@ impl Files {
                     found.is_some_and(|found| found.is(&known.entry) && !known.is_ambiguous(found.stamp))
                 });
             if is_here {
-                here.push((name.clone(), known.version));
+                self.0.had.note(name.clone(), known.version, &known.entry);
             }
             !is_here
         });
-        self.0.had.lock().extend(here);
         let chunks: BTreeSet<BlobId> = wanted
             .iter()
             .flat_map(|(_, known)| known.entry.pieces())
@@ -466,10 +469,8 @@ impl Files {
             let folders = below.filter(|(_, known)| known.entry.kind == Kind::Folder);
             folders.map(|(name, _)| self.0.names.path(name)).collect()
         };
-        let versions: BTreeMap<PathBuf, (Name, u64)> = wanted
-            .iter()
-            .map(|(name, known)| (self.0.names.path(name), (name.clone(), known.version)))
-            .collect();
+        let versions: BTreeMap<PathBuf, &(Name, Known)> =
+            wanted.iter().map(|file| (self.0.names.path(&file.0), file)).collect();
         let last: RefCell<Option<(BlobId, Bytes)>> = RefCell::new(None);
         let content = |piece: &Piece| self.content(piece, &last);
         let placer = match Placer::new(folder, self.links(), folders, &self.0.workers, &content) {
@@ -479,22 +480,18 @@ impl Files {
                 return all.collect();
             }
         };
-        let wanted = wanted
-            .into_iter()
-            .map(|(name, known)| (self.0.names.path(&name), known));
-        for (path, placed) in placer.put_all(wanted.collect()) {
-            let Some((name, version)) = versions.get(&path).cloned() else {
+        let paths = versions.iter().map(|(path, (_, known))| (path.clone(), known.clone()));
+        for (path, placed) in placer.put_all(paths.collect()) {
+            let Some((name, known)) = versions.get(&path) else {
                 continue;
             };
             match placed {
-                Placed::Here => {
-                    self.0.had.lock().insert(name, version);
-                }
+                Placed::Here => self.0.had.note(name.clone(), known.version, &known.entry),
                 Placed::Changing => {
-                    lacking.insert(name, None);
+                    lacking.insert(name.clone(), None);
                 }
                 Placed::Lacking(why) => {
-                    lacking.insert(name, Some(why));
+                    lacking.insert(name.clone(), Some(why));
                 }
             }
         }

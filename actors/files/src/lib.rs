@@ -7,6 +7,7 @@
 
 mod entry;
 mod files;
+mod had;
 mod index;
 mod listing;
 mod lookout;

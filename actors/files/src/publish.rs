@@ -123,13 +123,12 @@ impl Files {
         if changes.is_empty() {
             return published;
         }
-        let names: Vec<Name> = changes.iter().map(|change| change.name.clone()).collect();
         let put = Put {
             id: uuid::Uuid::new_v4().as_u64_pair().0,
             mark,
             changes,
         };
-        match self.put(folder, put, names).await {
+        match self.put(folder, put).await {
             Ok(news) => published.news.extend(news),
             Err(why) => return not_yet(published, &why),
         }
@@ -187,7 +186,9 @@ impl Files {
             let Ok(Some(entry)) = found else {
                 continue;
             };
-            if known.map_or(entry.kind == Kind::Gone, |known| entry.is(&known)) {
+            // An older version that nobody here has touched must not take the place of the newest.
+            let is_old = |known| entry.is(&known) || self.had().is_untouched(&name, &entry);
+            if known.map_or(entry.kind == Kind::Gone, is_old) {
                 continue;
             }
             if matches!(entry.kind, Kind::File(_)) {

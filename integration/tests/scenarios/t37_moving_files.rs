@@ -43,6 +43,19 @@ async fn deletions_archives_and_repositories_reach_the_next_host() {
         .ok("os.remove('a.zip'); os.rename('b.csv', 'done.csv'); os.remove('c.txt')")
         .await;
 
+    // The session's host gets two changes beside its cells, and has missed the next two when it hands over.
+    notebook.ok("open('again', 'w').close()").await;
+    let (here, there) = (hosts.client_of(&["h1"]), hosts.client_of(&["h2"]));
+    there.delete_file("again").await.expect("it is deleted");
+    there.upload("twice", "MQ==", None).await.expect("a file");
+    holds("h1 has followed", LONG, async || here.file("twice").await.is_ok()).await;
+    for name in ["again", "twice"] {
+        there.upload(name, "Mg==", None).await.expect("a file");
+    }
+    kernel.handover(Some("h2")).await;
+    assert_eq!(shell(&mut notebook, "cat again* twice*; rm again twice").await, "22");
+    kernel.handover(Some("h1")).await;
+
     let unpack =
         |rate| format!("echo 'rate = 0.{rate}' > conf.new; touch -d 2020-01-01 conf.new; mv conf.new conf.txt");
     shell(&mut notebook, &unpack(1)).await;
