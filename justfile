@@ -118,6 +118,12 @@ bench-idle:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench idle
 
+# measures a training of ResNet-18 with save points, whose host is killed, in a release build, four minutes; writes docs/internals/results/save-points.md
+bench-save-points:
+    .ci/python --version
+    cargo build --release -p nbos
+    cargo bench -p nbos-integration --bench save_points
+
 # measures how fast the scheduling policy decides and simulates, two minutes; writes docs/internals/results/policy.md
 bench-policy:
     cargo bench -p nbos-integration --bench policy

@@ -47,6 +47,13 @@ impl Hosts {
         Self::with("", Some(mib)).await
     }
 
+    /// As [`Hosts::with_disks`], with this Python for the kernels.
+    pub async fn with_disks_and_python(mib: u64, interpreter: &Path) -> Self {
+        let mut hosts = Self::prepared("", Some(mib));
+        hosts.change_python(interpreter).await;
+        hosts
+    }
+
     /// As [`Hosts::with_disks`], with one replica of each kernel: what one notebook's host has, another one's has to get.
     pub async fn with_disks_and_single_replicas(mib: u64) -> Self {
         Self::with("[cluster]\nreplicas = 1\n", Some(mib)).await
@@ -104,7 +111,8 @@ impl Hosts {
 
     /// Kills all nodes, and starts them with this Python in place of their own.
     pub async fn change_python(&mut self, interpreter: &Path) {
-        NAMES.iter().for_each(|name| self.kill_9(name));
+        let running: Vec<String> = self.running.keys().cloned().collect();
+        running.iter().for_each(|name| self.kill_9(name));
         let file = self.path("cluster.toml");
         let before = fs::read_to_string(&file).expect("cluster.toml is read");
         let changed = before.replace("[python]\n", &format!("[python]\ninterpreter = {interpreter:?}\n"));

@@ -313,6 +313,10 @@ impl Files {
         &self.0.register
     }
 
+    pub(crate) fn workers(&self) -> &Workers {
+        &self.0.workers
+    }
+
     pub(crate) fn mesh(&self) -> &Mesh {
         &self.0.mesh
     }

@@ -9,6 +9,7 @@ mod entry;
 mod files;
 mod had;
 mod index;
+mod leftovers;
 mod listing;
 mod lookout;
 mod machine;
@@ -27,6 +28,7 @@ mod sqlite;
 mod workers;
 
 pub use files::{Files, Hosts};
+pub use leftovers::CellNotes;
 pub use lookout::Lookout;
 pub use machine::Machine;
 pub use publish::{Published, Waits};

@@ -40,6 +40,13 @@ pub struct Published {
     pub again: bool,
 }
 
+/// Whoever has written the files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writer {
+    Done,
+    Runs,
+}
+
 /// A file that has to be read.
 struct Unread {
     path: PathBuf,
@@ -70,6 +77,26 @@ impl Files {
     /// Makes these files of a directory known: changed, new or deleted ones. Returns when a majority of the hosts of `chunks` has their content
     /// and the control nodes have their names. What the index has already costs a look.
     pub async fn publish(&self, folder: &Path, paths: Vec<PathBuf>, chunks: &Chunks, waits: &Waits) -> Published {
+        self.publish_for(Writer::Done, folder, paths, chunks, waits).await
+    }
+
+    /// As [`Self::publish`], for a cell that still runs and will tell of its files again. A file that changes while it is read is left out,
+    /// and a full disk or a missing majority is not waited for long.
+    pub async fn publish_meanwhile(&self, folder: &Path, paths: Vec<PathBuf>, chunks: &Chunks) -> Published {
+        let waits: Waits = Arc::new(|_: Refusal| ());
+        let published = self.publish_for(Writer::Runs, folder, paths, chunks, &waits).await;
+        chunks.forget_progress();
+        published
+    }
+
+    async fn publish_for(
+        &self,
+        writer: Writer,
+        folder: &Path,
+        paths: Vec<PathBuf>,
+        chunks: &Chunks,
+        waits: &Waits,
+    ) -> Published {
         let mut published = Published::default();
         let (here, at) = (self.clone(), folder.to_owned());
         let (mut looked, staying) = blocking(move || {
@@ -100,7 +127,11 @@ impl Files {
                 return published;
             }
         };
-        let read = match self.read(folder, unread, chunks, waits).await {
+        // A new checkpoint gets the room of the one that is deleted with it.
+        let replaced = unread.iter().map(|file| &file.name);
+        let replaced = replaced.chain(changes.iter().map(|change| &change.name));
+        let room = MAX_BYTES.saturating_sub(self.bytes_besides(folder, replaced.collect()));
+        let read = match self.read(writer, room, unread, chunks, waits).await {
             Ok(read) => read,
             Err(failure) => return not_yet(published, &failure.to_string()),
         };
@@ -206,16 +237,16 @@ impl Files {
         Ok((mark, changes, unread))
     }
 
-    /// Reads files and stores their content.
+    /// Reads files and stores their content, as far as it fits into so many bytes.
     async fn read(
         &self,
-        folder: &Path,
+        writer: Writer,
+        mut room: u64,
         mut files: Vec<Unread>,
         chunks: &Chunks,
         waits: &Waits,
     ) -> Result<Vec<Unread>, Refusal> {
-        let taken = self.bytes_besides(folder, files.iter().map(|file| &file.name).collect());
-        let mut room = MAX_BYTES.saturating_sub(taken);
+        let all_room = room;
         for file in &mut files {
             match room.checked_sub(file.entry.stamp.size) {
                 Some(left) => room = left,
@@ -227,6 +258,10 @@ impl Files {
                 }
             }
         }
+        let chunks = &match writer {
+            Writer::Done => chunks.clone(),
+            Writer::Runs => chunks.for_running_cell(all_room - room),
+        };
         let jobs = jobs(&files).into_iter().map(|parts| {
             let (chunks, waits, links) = (chunks.clone(), Arc::clone(waits), self.links());
             async move {
@@ -256,6 +291,14 @@ impl Files {
                 }
             }
         }
+        if writer == Writer::Runs {
+            let links = self.links();
+            let is_as_read = move |file: &Unread| {
+                let found = links.entry(&file.path).and_then(|at| Entry::at(&at));
+                found.is_ok_and(|found| found.is_some_and(|found| found.is(&file.entry)))
+            };
+            files = blocking(move || files.into_iter().filter(is_as_read).collect()).await;
+        }
         if !ids.is_empty() {
             chunks.settle(&ids, bytes, &**waits).await?;
         }
@@ -271,7 +314,7 @@ impl Files {
 }
 
 fn not_yet(mut published: Published, why: &str) -> Published {
-    let news = format!("NB0914: files that were written now are on this host only, until the next cell: {why}");
+    let news = format!("NB0914: files that were written now are on this host only, and are sent again later: {why}");
     published.news.push(news);
     published.again = true;
     published

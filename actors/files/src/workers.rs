@@ -40,6 +40,11 @@ impl Workers {
         }
     }
 
+    pub(crate) fn is_writing(&self, session: &str) -> bool {
+        let workers = self.0.lock();
+        workers.get(session).is_some_and(|worker| worker.writes_since.is_some())
+    }
+
     /// Whether a cell that runs here may have written the file at this time: then it tells of it when it ends.
     pub(crate) fn may_have_written(&self, path: &Path, changed: i64) -> bool {
         let workers = self.0.lock();

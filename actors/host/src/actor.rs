@@ -33,6 +33,10 @@ const COLLECT_EVERY: Duration = Duration::from_secs(600);
 /// The chunks of a kernel that is gone are swept when their grace is over, together with those of others that went in the same seconds.
 const SWEEP_TOGETHER: Duration = Duration::from_secs(3);
 
+/// Save points and checkpoints replace their chunks every few seconds. A store is swept whenever it has grown by so many bytes, as soon as
+/// the grace of a sweep allows.
+const SWEEP_AFTER_BYTES: u64 = 256 << 20;
+
 /// How often a collection is repeated that a replica has disturbed by hibernating or waking.
 const COLLECT_AGAIN: u8 = 3;
 
@@ -128,6 +132,7 @@ impl Actor for Host {
             watch_control(&arguments.control, myself.clone()),
             hibernation::watch_offers(&arguments.services, myself.clone()),
             register(&arguments),
+            sweep_growth(&arguments.services, myself.clone()),
             tokio::spawn(crate::load::report(
                 arguments.services.gpus.clone(),
                 arguments.control.clone(),
@@ -421,6 +426,23 @@ impl State {
             responder.send(Ok(codec::to_bytes(&HostReply::Host(Box::new(info)))));
         });
     }
+}
+
+/// Orders a sweep whenever the store has grown much since the last one.
+fn sweep_growth(services: &HostServices, host: ActorRef<Message>) -> tokio::task::JoinHandle<()> {
+    let objects = services.objects.clone();
+    tokio::spawn(async move {
+        let (mut least, mut swept) = (objects.stats().stored_bytes, Instant::now());
+        loop {
+            tokio::time::sleep(SWEEP_TOGETHER).await;
+            let stored = objects.stats().stored_bytes;
+            least = least.min(stored);
+            if stored >= least + SWEEP_AFTER_BYTES && swept.elapsed() >= SWEEP_GRACE {
+                (least, swept) = (stored, Instant::now());
+                let _ = host.cast(Message::CollectGarbage(Collection::Sweep, COLLECT_AGAIN));
+            }
+        }
+    })
 }
 
 fn watch_control(control: &ControlHandle, host: ActorRef<Message>) -> tokio::task::JoinHandle<()> {

@@ -60,6 +60,12 @@ subcodes! {
     TensorHistoryGone = "NB0908" of VariableNotHere,
     /// a GPU reported an error that lasts as long as the process
     CudaFaulted = "NB0919" of KernelDied,
+    /// a cell cannot go on from a save point
+    NotResumable = "NB0934" of StateNotStored,
+    /// a save point could not be stored
+    SaveFailed = "NB0935" of StateNotStored,
+    /// a cell goes on from its save point
+    Resumed = "NB0936" of ExecutorLost,
 }
 
 impl Subcode {

@@ -130,7 +130,7 @@ async fn connect(listener: &UnixListener, files: &ConnectionFile) -> Result<(Uni
     {
         Frame::Hello => {}
         Frame::Chunk { .. }
-        | Frame::Delta(_)
+        | Frame::Delta { .. }
         | Frame::Applied { .. }
         | Frame::Need { .. }
         | Frame::Touched { .. }

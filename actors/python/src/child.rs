@@ -133,7 +133,7 @@ pub fn spawn(start: Start, sink: Sink) -> ChildHandle {
         shell,
         control,
         stdin,
-        side,
+        side: side.clone(),
         killed: killed.clone(),
         remote: Arc::clone(&remote),
     };
@@ -148,6 +148,7 @@ pub fn spawn(start: Start, sink: Sink) -> ChildHandle {
             control: control_inbox,
             stdin: stdin_inbox,
             side: side_inbox,
+            answers: side,
         },
     };
     nbos_supervision::spawn(life.live(start));
@@ -159,6 +160,8 @@ struct Inboxes {
     control: mpsc::Receiver<JupyterMessage>,
     stdin: mpsc::Receiver<JupyterMessage>,
     side: mpsc::Receiver<Order>,
+    /// For answers that need no replica.
+    answers: mpsc::Sender<Order>,
 }
 
 struct Life {
@@ -284,7 +287,7 @@ async fn pump(
         why = pump_dealer(Channel::Control, sockets.control, signer.clone(), outlet.clone(), inboxes.control) => why,
         why = pump_dealer(Channel::Stdin, sockets.stdin, signer.clone(), outlet.clone(), inboxes.stdin) => why,
         why = pump_iopub(sockets.iopub, dir, signer, outlet.clone()) => why,
-        why = pump_side(side_read, outlet.clone(), chunks.clone()) => why,
+        why = pump_side(side_read, outlet.clone(), chunks.clone(), inboxes.answers) => why,
         why = pump_orders(side_write, inboxes.side, chunks) => why,
     }
 }
@@ -346,27 +349,39 @@ async fn emit(signer: &Signer, zmq: zeromq::ZmqMessage, channel: Channel, outlet
     }
 }
 
-async fn pump_side(read: tokio::net::unix::OwnedReadHalf, outlet: Outlet, chunks: Chunks) -> String {
+async fn pump_side(
+    read: tokio::net::unix::OwnedReadHalf,
+    outlet: Outlet,
+    chunks: Chunks,
+    answers: mpsc::Sender<Order>,
+) -> String {
     let mut read = tokio::io::BufReader::with_capacity(64 << 10, read);
     let mut taking = Taking {
         tasks: JoinSet::new(),
         outlet: outlet.clone(),
         chunks,
+        refused: None,
     };
     let mut buffers = Buffers::default();
     loop {
         let event = match side::read(&mut read, &buffers).await {
-            Ok(Frame::Chunk { id, bytes }) => match taking.add(id, bytes).await {
+            Ok(Frame::Chunk { id, bytes, save }) => match taking.add(id, bytes, save).await {
                 Ok(()) => continue,
                 Err(why) => return why,
             },
             // A delta is one cell's, and a cell is one at a time: no budget, or a large one could wait for itself.
-            Ok(Frame::Delta(delta)) => {
+            Ok(Frame::Delta { delta, save }) => {
                 buffers.release();
-                match taking.finish().await {
-                    Ok(()) => ChildEvent::Delta(delta),
-                    Err(why) => return why,
+                if let Err(why) = taking.finish().await {
+                    return why;
                 }
+                if let Some((need, failure)) = save.zip(taking.refusal_of(save)) {
+                    let answer = Err(failure.to_string());
+                    // The orders' pump ends only with this one.
+                    let _ = answers.send(Order::Answer { need, answer }).await;
+                    continue;
+                }
+                ChildEvent::Delta(delta)
             }
             Ok(Frame::Applied { id, failed }) => ChildEvent::Applied { id, failed },
             Ok(Frame::Need { id, keys }) => ChildEvent::Need { id, keys },
@@ -393,22 +408,37 @@ async fn pump_side(read: tokio::net::unix::OwnedReadHalf, outlet: Outlet, chunks
 
 /// Chunks on their way from the child to the store. While the store has no room nothing more is read, and the child waits.
 struct Taking {
-    tasks: JoinSet<Result<BlobId, Refusal>>,
+    /// Each gives the number of the save point that its chunk belongs to, if it does.
+    tasks: JoinSet<(Option<u64>, Result<BlobId, Refusal>)>,
     outlet: Outlet,
     chunks: Chunks,
+    /// The last save point of which a chunk could not be stored. The process goes on without it.
+    refused: Option<(u64, Refusal)>,
 }
 
 impl Taking {
-    async fn add(&mut self, id: BlobId, bytes: Bytes) -> Result<(), String> {
+    async fn add(&mut self, id: BlobId, bytes: Bytes, save: Option<u64>) -> Result<(), String> {
         while self.tasks.len() >= CHUNKS_AT_ONCE {
             self.next().await?;
+        }
+        if self.refusal_of(save).is_some() {
+            return Ok(());
         }
         let (chunks, outlet) = (self.chunks.clone(), self.outlet.clone());
         self.tasks.spawn(async move {
             let waits = |failure| outlet.tell(ChildEvent::ChunkWaits(failure));
-            chunks.take_in(id, bytes, waits).await.map(|()| id)
+            let taken = match save {
+                Some(_) => chunks.for_running_cell(0).take_in(id, bytes, drop).await,
+                None => chunks.take_in(id, bytes, waits).await,
+            };
+            (save, taken.map(|()| id))
         });
         Ok(())
+    }
+
+    fn refusal_of(&self, save: Option<u64>) -> Option<&Refusal> {
+        let refused = self.refused.as_ref().filter(|(refused, _)| Some(*refused) == save);
+        refused.map(|(_, failure)| failure)
     }
 
     /// All that came so far is stored.
@@ -421,8 +451,15 @@ impl Taking {
 
     async fn next(&mut self) -> Result<(), String> {
         match self.tasks.join_next().await {
-            Some(Ok(Ok(id))) => self.outlet.put(ChildEvent::Chunk(id), 0).await,
-            Some(Ok(Err(failure))) => {
+            Some(Ok((_, Ok(id)))) => self.outlet.put(ChildEvent::Chunk(id), 0).await,
+            Some(Ok((Some(save), Err(failure)))) => {
+                self.chunks.forget_progress();
+                // A save point that was given up may fail after a later one.
+                if self.refused.as_ref().is_none_or(|(refused, _)| *refused < save) {
+                    self.refused = Some((save, failure));
+                }
+            }
+            Some(Ok((None, Err(failure)))) => {
                 let why = format!("what it captured could not be stored: {failure}");
                 self.outlet.put(ChildEvent::ChunkLost(failure), 0).await;
                 return Err(why);

@@ -44,6 +44,10 @@ const PULLS: u32 = 64;
 /// any news of a cell's end.
 const STALLED: Duration = Duration::from_secs(5);
 
+/// A training stands still for so long at most when its save point cannot be stored, and for the time that a slow link takes.
+const RUNNING_WITHIN: Duration = Duration::from_secs(10);
+const SLOW_BYTES_PER_S: u64 = 30_000_000;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchFailure {
     /// Every host that could have it says that it does not.
@@ -116,6 +120,17 @@ impl Chunks {
     #[must_use]
     pub fn limited(&self, limit: Option<Limit>) -> Self {
         Self { limit, ..self.clone() }
+    }
+
+    /// For so many bytes that a cell sends while it runs. They can be sent again later, so a full disk or a missing majority is not waited for
+    /// as long as at a cell's end.
+    #[must_use]
+    pub fn for_running_cell(&self, bytes: u64) -> Self {
+        let within = RUNNING_WITHIN + Duration::from_secs(bytes / SLOW_BYTES_PER_S);
+        Self {
+            within: within.min(self.within),
+            ..self.clone()
+        }
     }
 
     /// The control state moved replicas.

@@ -54,6 +54,8 @@ enum Header {
     Hello {},
     Chunk {
         id: String,
+        #[serde(default)]
+        save: Option<u64>,
     },
     Delta {
         #[serde(default)]
@@ -61,6 +63,8 @@ enum Header {
         msg_id: Option<String>,
         #[serde(default)]
         scrub: Option<u64>,
+        #[serde(default)]
+        save: Option<u64>,
         groups: Vec<GroupHeader>,
         deleted: Vec<String>,
         pinned: Vec<RawPinned>,
@@ -237,17 +241,47 @@ enum OrderHeader<'a> {
 #[derive(Debug)]
 pub(crate) enum Frame {
     Hello,
-    Chunk { id: BlobId, bytes: Bytes },
-    Delta(RawDelta),
-    Applied { id: u64, failed: Vec<String> },
-    Need { id: u64, keys: Vec<String> },
-    Touched { id: u64, names: Vec<String>, gpu: GpuUse },
-    Files { id: u64, paths: Vec<PathBuf> },
+    /// `save` is the number of the save point that it belongs to.
+    Chunk {
+        id: BlobId,
+        bytes: Bytes,
+        save: Option<u64>,
+    },
+    Delta {
+        delta: RawDelta,
+        save: Option<u64>,
+    },
+    Applied {
+        id: u64,
+        failed: Vec<String>,
+    },
+    Need {
+        id: u64,
+        keys: Vec<String>,
+    },
+    Touched {
+        id: u64,
+        names: Vec<String>,
+        gpu: GpuUse,
+    },
+    Files {
+        id: u64,
+        paths: Vec<PathBuf>,
+    },
     Released(Released),
-    Cuda { shown: Vec<String> },
-    Vacated { indices: Vec<u32> },
-    Aside { against: Option<String> },
-    Ask { id: u64, question: Question },
+    Cuda {
+        shown: Vec<String>,
+    },
+    Vacated {
+        indices: Vec<u32>,
+    },
+    Aside {
+        against: Option<String>,
+    },
+    Ask {
+        id: u64,
+        question: Question,
+    },
     Begun,
     Pong,
 }
@@ -276,7 +310,8 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
     };
     match header {
         Header::Hello {} => Ok(Frame::Hello),
-        Header::Chunk { id } => Ok(Frame::Chunk {
+        Header::Chunk { id, save } => Ok(Frame::Chunk {
+            save,
             id: blob_id(&id)?,
             bytes: body,
         }),
@@ -284,6 +319,7 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
             kind,
             msg_id,
             scrub,
+            save,
             groups,
             deleted,
             pinned,
@@ -302,13 +338,14 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
                 },
                 Kind::Scrub => Captured::Scrub { order: scrub },
             };
-            Ok(Frame::Delta(RawDelta {
+            let delta = RawDelta {
                 of,
                 groups,
                 deleted,
                 pinned,
                 execution_count,
-            }))
+            };
+            Ok(Frame::Delta { delta, save })
         }
         Header::Applied { id, failed } => {
             let failed = failed

@@ -12,7 +12,7 @@ fn frame(header: &str, body: &[u8]) -> Vec<u8> {
 async fn cuts_the_body_into_groups() {
     let header = r#"{"t":"delta","msg_id":"m","groups":[{"key":"var:a","names":["a"],"rank":3,"size":2},
         {"key":"@cwd","names":[],"rank":0,"size":1}],"deleted":["b"],"pinned":[],"execution_count":4,"took_us":12}"#;
-    let Frame::Delta(delta) = read(&mut frame(header, b"xyz").as_slice(), &Buffers::default())
+    let Frame::Delta { delta, .. } = read(&mut frame(header, b"xyz").as_slice(), &Buffers::default())
         .await
         .expect("valid")
     else {
@@ -28,7 +28,7 @@ async fn cuts_the_body_into_groups() {
 async fn reads_chunks_and_the_buffers_that_refer_to_them() {
     let id = BlobId::of(b"raw");
     let chunk = format!(r#"{{"t":"chunk","id":"{id}","size":3}}"#);
-    let Frame::Chunk { id: read_id, bytes } = read(&mut frame(&chunk, b"raw").as_slice(), &Buffers::default())
+    let Frame::Chunk { id: read_id, bytes, .. } = read(&mut frame(&chunk, b"raw").as_slice(), &Buffers::default())
         .await
         .expect("valid")
     else {
@@ -41,7 +41,7 @@ async fn reads_chunks_and_the_buffers_that_refer_to_them() {
             "buffers":[{{"size":{size},"chunks":["{id}"]}}]}}],"deleted":[],"pinned":[],"execution_count":4}}"#
         )
     };
-    let Frame::Delta(delta) = read(&mut frame(&header(3), b"x").as_slice(), &Buffers::default())
+    let Frame::Delta { delta, .. } = read(&mut frame(&header(3), b"x").as_slice(), &Buffers::default())
         .await
         .expect("valid")
     else {

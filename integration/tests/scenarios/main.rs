@@ -35,6 +35,8 @@ mod t34_environments;
 mod t35_background;
 mod t36_foreign;
 mod t37_moving_files;
+mod t38_checkpoints;
+mod t39_save_points;
 mod t40_restart;
 mod t41_released_state;
 mod t42_upgrade;

@@ -11,8 +11,8 @@ use nbos_protocol::{
 };
 use nbos_python::Apply;
 
-use super::Micros;
 use super::event::{Arrival, Ticket};
+use super::{AfterSave, Micros};
 use crate::state::{Command, ReplicaNumber};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -170,6 +170,11 @@ pub(crate) enum ChildCommand {
     /// Asks for a full pass between requests.
     Scrub {
         id: u64,
+    },
+    /// Says what became of the save point for which the running cell waits.
+    Saved {
+        need: u64,
+        result: Result<AfterSave, String>,
     },
     /// Asks which of these names a cell can touch.
     Touches {

@@ -118,6 +118,7 @@ impl Core {
             (Command::CellStarted(started), Applied::Started { seq }) => {
                 if let Some(cell) = self.turn.cell_mut().filter(|cell| cell.msg_id() == started.msg_id) {
                     cell.enter(Phase::Ready { seq }, self.step.now);
+                    self.tell_resumed();
                 }
             }
             (Command::CellStarted(started), Applied::AlreadyDone { seq }) => {
@@ -194,18 +195,22 @@ impl Core {
         {
             return;
         }
-        let Some(queued) = self.turn.take_next() else {
+        let Some(mut queued) = self.turn.take_next() else {
             return;
         };
         if let Some(seq) = self.log.state().outcomes().seq_of(&queued.msg_id) {
             self.replay_to_all(seq, &queued.msg_id, &queued.origins);
             return self.start_next_cell();
         }
-        match Needs::of(&queued.message, self.spec.gpus, Preference::of(self.log.state())) {
+        let needs = self.resume(&mut queued).and_then(|()| {
+            Needs::of(&queued.message, self.spec.gpus, Preference::of(self.log.state()))
+                .map_err(|why| format!("NB0414: {why}"))
+        });
+        match needs {
             Ok(needs) => self.place_cell(Cell::new(queued, needs, self.step.now)),
             Err(why) => {
                 let cell = Cell::new(queued, Needs::asked(0), self.step.now);
-                self.refuse(&cell, "ValueError", &format!("NB0414: {why}"));
+                self.refuse(&cell, "ValueError", &why);
                 self.start_next_cell();
             }
         }
@@ -269,6 +274,7 @@ impl Core {
             self.clients.note_activity(self.step.now);
             self.passes.outdate();
             self.process.serves();
+            self.saves.begin();
             let lease = self.gpus.lease();
             if lease.is_some() {
                 self.residue.uses_gpus();

@@ -158,6 +158,7 @@ impl Core {
         }
         self.clients.drop_kept();
         self.passes.lost_child(&self.log, &mut self.step);
+        self.drop_saves();
         self.placing_lost_child();
         self.cell_lost_child();
         self.clients.process_died();
@@ -178,7 +179,9 @@ impl Core {
         // What a process found on top of an older state would undo what came since.
         let is_behind = !self.process.holds_newest(&self.log);
         if self.is_executor() && !self.turn.cell().is_some_and(lacks_cell) && !is_behind {
-            self.passes.found(arrival, delta, &self.process);
+            if let Some(delta) = self.admit_find(arrival, delta) {
+                self.passes.found(arrival, delta, &self.process);
+            }
         } else if (is_behind || !self.is_executor()) && (self.process.stands_by() || self.process_is_kept()) {
             self.process.stand_by(keys_of(&delta).collect(), &mut self.step);
         } else if !delta.groups.is_empty() || !delta.deleted.is_empty() {
@@ -205,7 +208,9 @@ impl Core {
 
     /// The chunks of what a pass found are on a quorum, or could not be stored.
     pub(super) fn find_stored(&mut self, change: Arrival, result: Result<(), Refusal>) {
-        if let Err(failure) = self.passes.stored(change, result) {
+        if let Err(failure) = self.passes.stored(change, result)
+            && !self.save_failed(change, &failure)
+        {
             self.find_lost(&failure);
         }
     }

@@ -120,9 +120,16 @@ impl Core {
         if let Some(cause) = cause {
             evalue = format!("{evalue} ({cause})");
         }
+        let may_resume = matches!(reason, AbortReason::ExecutorLost | AbortReason::KernelDied);
+        if let Some(command) = self.suspension(seq, &evalue).filter(|_| may_resume) {
+            return command;
+        }
+        let evalue = format!("{evalue}; {}", self.aftermath());
         let now = self.step.now;
+        let mut reply = self.clients.error_reply(header.clone(), reason.ename(), &evalue, now);
+        self.name_save_point(&mut reply);
         let error = self.clients.error_output(header.clone(), reason.ename(), &evalue, now);
-        let idle = self.clients.status(ExecutionState::Idle, header.clone(), now);
+        let idle = self.clients.status(ExecutionState::Idle, header, now);
         // A successor does not know how far the lost executor's numbers went: these are beyond any.
         let first = if last_number > 0 { last_number + 1 } else { u64::MAX - 1 };
         Command::CellAborted(CellAborted {
@@ -130,7 +137,7 @@ impl Core {
             epoch,
             executor: self.members.me(),
             reason,
-            reply: self.clients.error_reply(header, reason.ename(), &evalue, now),
+            reply,
             outputs: vec![
                 NumberedOutput {
                     number: first,
@@ -184,7 +191,7 @@ impl Core {
         let host = self.members.host().as_str();
         let delta = Delta {
             groups: delta.groups,
-            deleted: delta.deleted,
+            deleted: [delta.deleted, self.spent_records()].concat(),
             pinned: complete_pinned(delta.pinned, before, host, delta.execution_count),
             execution_count: delta.execution_count,
             is_released: false,

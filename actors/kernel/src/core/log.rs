@@ -127,10 +127,15 @@ impl Log {
         matches!(proposed, Some(Command::Restarted(_)))
     }
 
+    /// The commands that this replica has decided on and the log has yet to take, in their order.
+    pub(super) fn proposed(&self) -> impl Iterator<Item = &Command> {
+        let under_way = self.under_way.iter().map(|proposal| &*proposal.command);
+        under_way.chain(&self.waiting)
+    }
+
     /// The end that this replica has proposed for a cell that was cut here.
     pub(super) fn proposed_cut(&self, seq: CellSeq) -> Option<&CellAborted> {
-        let proposed = self.under_way.iter().map(|proposal| &*proposal.command);
-        proposed.chain(&self.waiting).find_map(|command| match command {
+        self.proposed().find_map(|command| match command {
             Command::CellAborted(aborted) if aborted.seq == seq => Some(aborted),
             _ => None,
         })

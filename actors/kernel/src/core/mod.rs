@@ -11,6 +11,7 @@
 //!   answers beside its cells;
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
 //! - [`Turn`]: the cell at hand and the queue behind it; [`Beside`]: the cells of subshell consoles that pass this queue;
+//! - [`Saves`], [`Resuming`]: what the running cell commits on its way, and a cut cell that goes on from there;
 //! - [`Copies`]: the chunks of the session that this host has yet to get;
 //! - [`Clients`]: who asked what, and what clients are told.
 //!
@@ -18,6 +19,7 @@
 //! order facts travel.
 
 mod action;
+mod aftermath;
 mod background;
 mod beside;
 mod cell;
@@ -33,9 +35,11 @@ mod messages;
 mod patience;
 mod process;
 mod requests;
+mod resume;
 mod returning;
 mod role;
 mod routing;
+mod saves;
 mod snapshot;
 mod step;
 mod takeover;
@@ -55,7 +59,9 @@ use gpus::Gpus;
 use idle::Idleness;
 use log::{Change, Log};
 use process::{Passes, Process, Residue, Subshells};
+use resume::Resuming;
 use role::{Handovers, Leadership, Members, Restarts};
+use saves::Saves;
 use step::Step;
 use turn::Turn;
 
@@ -63,6 +69,7 @@ pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
 pub(crate) use event::{Arrival, Aside, Event, Liveness, Ticket};
 pub(crate) use gpus::PREFERENCE_KEY;
 pub(crate) use process::GpuResiduePolicy;
+pub(crate) use saves::AfterSave;
 
 /// Unix time in microseconds.
 pub(crate) type Micros = u64;
@@ -94,6 +101,8 @@ pub(crate) struct Core {
     leadership: Leadership,
     process: Process,
     passes: Passes,
+    saves: Saves,
+    resuming: Resuming,
     residue: Residue,
     subshells: Subshells,
     gpus: Gpus,
@@ -132,6 +141,8 @@ impl Core {
             leadership: Leadership::default(),
             process: Process::new(settings.defer_above),
             passes: Passes::new(host.clone()),
+            saves: Saves::default(),
+            resuming: Resuming::default(),
             members: Members::new(me, host, membership),
             residue: Residue::new(settings.residue),
             subshells: Subshells::default(),
@@ -223,12 +234,15 @@ impl Core {
         self.drop_what_belongs_elsewhere();
         // All that follows depends on who the executor is.
         self.take_over_if_needed();
+        // A cell that goes on from its save point comes before all that wait.
+        self.advance_resume();
         // A process that is to go is replaced before it gets more of the session, or another cell.
         self.replace_child();
         // A cell runs only in a process that holds the last committed state.
         self.sync_child();
         // What a full pass found before a cell ended reaches the log before that cell's result.
         self.advance_passes();
+        self.advance_saves();
         // A console's cell follows its console's running cell before it could get a turn, and passes a cell that has just begun.
         self.advance_beside();
         self.advance_cell();

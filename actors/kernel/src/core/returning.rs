@@ -46,6 +46,7 @@ impl Core {
                 let since = last.map(|last| iso8601(last.saturating_sub(ARRIVES_WITHIN_US)));
                 self.tell_missed(&client, &session, since.as_deref());
             }
+            self.rejoin(&client, &session);
             for seq in self.clients.take_owed(&session) {
                 if let Some(outcome) = self.log.state().outcomes().get(seq) {
                     self.clients

@@ -321,12 +321,14 @@ impl Core {
 
     /// Starts the cell that was handed to this replica, which makes it the executor.
     pub(super) fn start_claimed(&mut self, msg_id: String, lent: LentCell) {
-        let queued = Queued {
+        let mut queued = Queued {
             msg_id,
             message: lent.message,
             origins: lent.origins,
             since: self.step.now,
         };
+        // It may have run and been suspended since it was handed over. Only a cell that can go on is suspended.
+        let _ = self.resume(&mut queued);
         // Its clients have heard that it is busy, from the executor in whose lines it stood.
         self.clients.heard_busy(&queued.msg_id);
         let needs = Needs::lent(&queued.message, lent.gpus, Preference::of(self.log.state()));

@@ -40,7 +40,7 @@ impl Core {
             && state.executor().is_some_and(|executor| executor.replica == me);
         let wanted = orphan || self.turn.has_queue() || self.clients.has_kept() || self.restarts.are_waiting();
         match self.acting() {
-            Acting::Vacant if wanted => {
+            Acting::Vacant if wanted || self.resumes_unasked() => {
                 let host = self.members.executor_host(state);
                 if host.is_some_and(|host| self.members.liveness(host) == Liveness::Suspected) {
                     // The old executor is only silent, not known to be gone.

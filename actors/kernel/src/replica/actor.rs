@@ -258,7 +258,7 @@ impl Actor for Replica {
                 let _ = port.send(state.summary());
             }
             Message::Leased { asked, msg_id, lease } => state.leased(asked, msg_id, lease),
-            Message::FilesHere(process) => state.files_are_here(process),
+            Message::FilesHere(process, leftovers) => state.files_are_here(process, leftovers),
             Message::GpusWanted(process) => state.gpus_wanted(process),
             Message::Aside(process, aside) => state.suspended(process, aside),
             Message::Back(process, back) => state.resumed(process, back),

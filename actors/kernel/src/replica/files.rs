@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nbos_files::{Files, Shelf, Waits};
+use nbos_files::{CellNotes, Files, Shelf, Waits};
 use nbos_protocol::{Channel, JupyterMessage, Pinned};
 use nbos_python::{Answer, Captured, ChildEvent, ChildId, Flow, Group, Order, Question, RawDelta, RawPinned};
 use nbos_supervision::spawn;
@@ -15,9 +15,13 @@ use tokio::task::AbortHandle;
 
 use super::actor::State;
 use super::message::Message;
+use crate::state::{Record, SavePoint, Written};
 
 /// Names the newest change of files that a cell could see. A replica has that change, too, before it applies the cell's.
 pub(super) const KEY: &str = "@files";
+
+/// Requests that a cell makes while its code runs have numbers from here on: `OF_RUNNING_CELL` in `nbos_kernel/wire/calls.py`.
+const OF_RUNNING_CELL: u64 = 1 << 40;
 
 /// Messages held for a process; as many wait at its socket.
 const MAX_HELD: usize = 1_024;
@@ -34,6 +38,8 @@ pub(super) struct Workplace {
     told: u64,
     /// The newest change of files that this process's cells have named in the log.
     named: u64,
+    /// Its directory was searched for what cut cells have left there.
+    is_searched: bool,
     /// Messages for its shell that wait until the directory is ready: a cell, and what came after it.
     held: Option<VecDeque<JupyterMessage>>,
 }
@@ -95,33 +101,44 @@ impl State {
         let (Some((files, folder)), Some(child)) = (self.files(), self.child.as_ref().map(|child| child.id)) else {
             return self.send_to_child(Channel::Shell, cell);
         };
-        if files.is_current(&folder) {
-            return self.begin(&files, &folder, cell);
+        // A cell is cut with its process, so only the first cell of a process can find what it has left.
+        let is_first = !std::mem::replace(&mut self.workplace.is_searched, true);
+        if !is_first && files.is_current(&folder) {
+            return self.begin(&files, &folder, cell, None);
         }
         self.workplace.held = Some(VecDeque::from([cell]));
-        let myself = self.myself.clone();
+        let (myself, notes) = (self.myself.clone(), self.cell_notes());
         spawn(async move {
             files.bring(&folder).await;
-            let _ = myself.cast(Message::FilesHere(child));
+            let leftovers = match is_first {
+                true => files.leftovers(&folder, notes).await,
+                false => None,
+            };
+            let _ = myself.cast(Message::FilesHere(child, leftovers));
         });
     }
 
     /// The directory is ready for the cell that waits for it.
-    pub(super) fn files_are_here(&mut self, child: ChildId) {
+    pub(super) fn files_are_here(&mut self, child: ChildId, leftovers: Option<String>) {
         if self.child.as_ref().is_none_or(|running| running.id != child) {
             return;
         }
         let mut held = self.workplace.held.take().unwrap_or_default();
         if let (Some(cell), Some((files, folder))) = (held.pop_front(), self.files()) {
-            self.begin(&files, &folder, cell);
+            self.begin(&files, &folder, cell, leftovers);
         }
         for message in held {
             self.send_to_child(Channel::Shell, message);
         }
     }
 
-    fn begin(&mut self, files: &Files, folder: &Path, mut cell: JupyterMessage) {
-        let news = files.news(folder, self.workplace.told);
+    fn cell_notes(&self) -> CellNotes {
+        CellNotes::of_node(&self.services.spill)
+    }
+
+    fn begin(&mut self, files: &Files, folder: &Path, mut cell: JupyterMessage, leftovers: Option<String>) {
+        let mut news = files.news(folder, self.workplace.told);
+        news.extend(leftovers);
         self.workplace.told = files.version();
         let packages = self.workplace.shelf.as_ref().and_then(Shelf::visit);
         if !news.is_empty() || packages.is_some() {
@@ -137,6 +154,7 @@ impl State {
             cell.metadata = metadata.to_string().into();
         }
         files.writes(&self.identity.kernel.to_string(), true);
+        self.cell_notes().begin(&self.identity.kernel.to_string(), folder);
         self.send_to_child(Channel::Shell, cell);
     }
 
@@ -151,7 +169,10 @@ impl State {
         let paths = paths.iter().map(|path| folder.join(path)).collect();
         let (chunks, waits) = (self.chunks.clone(), self.waits(number));
         spawn(async move {
-            let published = files.publish(&folder, paths, &chunks, &waits).await;
+            let published = match id >= OF_RUNNING_CELL {
+                true => files.publish_meanwhile(&folder, paths, &chunks).await,
+                false => files.publish(&folder, paths, &chunks, &waits).await,
+            };
             // A closed channel means that the process is gone.
             let _ = orders.send(answer(published.news, published.again)).await;
         });
@@ -207,7 +228,7 @@ impl State {
     }
 
     /// Completes a change by what the process does not know: the files that stay on a host, like variables that cannot leave their process; and
-    /// after a cell the newest files that it could see, when that is news.
+    /// after a cell or with a save point the newest files that it could see, when that is news.
     pub(super) fn name_files(&mut self, delta: &mut RawDelta) {
         let Some((files, folder)) = self.files() else {
             return;
@@ -220,13 +241,20 @@ impl State {
             home: Some(host),
             cell: Some(0),
         }));
-        if !matches!(delta.of, Captured::Cell { .. }) {
+        let is_end = matches!(delta.of, Captured::Cell { .. });
+        let is_record = |group: &Group| [SavePoint::KEY, Written::KEY].contains(&group.key.as_str());
+        if !is_end && !delta.groups.iter().any(is_record) {
             return;
         }
-        files.writes(&self.identity.kernel.to_string(), false);
         let newest = files.newest(&folder);
-        if newest > self.workplace.named {
+        let is_news = newest > self.workplace.named;
+        // What a running cell sends may fail without its process.
+        if is_end {
+            files.writes(&self.identity.kernel.to_string(), false);
+            self.cell_notes().end(&self.identity.kernel.to_string());
             self.workplace.named = newest;
+        }
+        if is_news {
             delta.groups.push(Group {
                 key: KEY.to_owned(),
                 names: Vec::new(),

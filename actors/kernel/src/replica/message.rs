@@ -34,8 +34,8 @@ pub(super) enum Message {
         msg_id: String,
         lease: Result<super::gpus::Granted, nbos_protocol::Refusal>,
     },
-    /// The directory of this process has what other hosts have.
-    FilesHere(ChildId),
+    /// The directory of this process has what other hosts have. The text names what a cut cell has left there.
+    FilesHere(ChildId, Option<String>),
     /// Another session needs GPUs that this process has used.
     GpusWanted(ChildId),
     /// Whether the driver has taken this process off its GPUs.
@@ -79,7 +79,7 @@ impl TryFrom<Message> for Delivery {
             | Message::Drowsy
             | Message::Summary(_)
             | Message::Leased { .. }
-            | Message::FilesHere(_)
+            | Message::FilesHere(..)
             | Message::GpusWanted(_)
             | Message::Aside(..)
             | Message::Back(..)

@@ -56,7 +56,7 @@ pub struct HostServices {
     pub meter: Meter,
     pub kernel_limits: KernelLimits,
     pub sleepers: Sleepers,
-    /// A directory for outputs that the log has no room for.
+    /// A directory of the node, for outputs that the log has no room for and for the notes of running cells.
     pub spill: std::path::PathBuf,
     /// Names the kernels that hold them.
     pub holders: Holders,

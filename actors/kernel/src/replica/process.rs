@@ -8,14 +8,18 @@ use std::time::Duration;
 use nbos_objects::BlobId;
 use nbos_protocol::{Channel, JupyterMessage};
 use nbos_python::{
-    self as python, Apply, ChildEvent, ChildHandle, ChildId, Flow, KernelEnv, Order, Owner, Sink, Start,
+    self as python, Answer, Apply, ChildEvent, ChildHandle, ChildId, Flow, KernelEnv, Order, Owner, Sink, Start,
 };
 use nbos_supervision::{Status, spawn};
 
 use super::actor::State;
 use super::files::{self, named_files};
 use super::message::Message;
-use crate::core::{Arrival, ChildCommand, Event, PREFERENCE_KEY};
+use crate::core::{AfterSave, Arrival, ChildCommand, Event, PREFERENCE_KEY};
+use crate::state::{Record, SavePoint, Written};
+
+/// Groups of the session that only replicas read.
+const RECORDS: [&str; 3] = [PREFERENCE_KEY, SavePoint::KEY, Written::KEY];
 
 impl State {
     pub(super) fn command_child(&mut self, command: ChildCommand) {
@@ -49,10 +53,21 @@ impl State {
             ChildCommand::Send { channel, message } => self.send_to_child(channel, message),
             ChildCommand::Apply(apply) => self.apply(*apply),
             ChildCommand::Scrub { id } => self.order(Order::Scrub { id }),
+            ChildCommand::Saved { need, result } => {
+                let answer = result.map(|after| Answer {
+                    texts: match after {
+                        AfterSave::GoesOn => Vec::new(),
+                        AfterSave::Stands => vec![b"stands".to_vec()],
+                        AfterSave::Late => vec![b"late".to_vec()],
+                    },
+                    ..Answer::default()
+                });
+                self.order(Order::Answer { need, answer });
+            }
             ChildCommand::Vacate => self.vacate(),
             ChildCommand::SetAside => self.set_aside(),
             ChildCommand::StandBy { mut again } => {
-                again.retain(|key| key != files::KEY);
+                again.retain(|key| key != files::KEY && !RECORDS.contains(&key.as_str()));
                 self.order(Order::StandBy { again });
             }
             ChildCommand::Touches { id, code, of } => self.order(Order::Touches { id, code, of }),
@@ -66,7 +81,7 @@ impl State {
         };
         let (orders, id) = (child.orders(), child.id);
         let (here, myself) = (self.chunks.clone(), self.myself.clone());
-        apply.groups.retain(|group| group.key != PREFERENCE_KEY);
+        apply.groups.retain(|group| !RECORDS.contains(&group.key.as_str()));
         let (files, newest) = (self.files(), named_files(&mut apply.groups));
         spawn(async move {
             if let Some((files, folder)) = files {
@@ -182,7 +197,11 @@ impl State {
 
     /// Waits until the chunks of a change are on a quorum, in place of an earlier wait.
     pub(super) fn store(&mut self, change: Arrival, ids: Vec<BlobId>, bytes: u64) {
-        let (here, myself) = (self.chunks.clone(), self.myself.clone());
+        let here = match self.core.is_save_point(change) {
+            true => self.chunks.for_running_cell(bytes),
+            false => self.chunks.clone(),
+        };
+        let myself = self.myself.clone();
         let allowed = self.may_store(change);
         let storing = spawn(async move {
             let waits = |failure| {

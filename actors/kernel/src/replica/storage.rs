@@ -31,9 +31,12 @@ impl State {
         self.storage.told = bytes.unwrap_or_default();
         let (meter, myself) = (self.services.meter.clone(), self.myself.clone());
         let (person, kernel) = (self.identity.spec.person(), self.identity.kernel);
+        // A training would repeat the warning with each save point.
+        let warns = !self.core.is_save_point(change);
         async move {
             if let Some(bytes) = bytes
                 && let Some(warning) = meter.may_store(person, kernel, bytes).await?
+                && warns
             {
                 let _ = myself.cast(Message::Event(Event::Warning(warning)));
             }

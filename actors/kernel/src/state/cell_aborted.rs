@@ -51,18 +51,10 @@ impl AbortReason {
 
     pub(crate) fn explanation(self) -> &'static str {
         match self {
-            Self::ExecutorLost => {
-                "the host that ran this cell was lost while it ran; all variables are still there, as they were before the cell, which was not run again"
-            }
-            Self::KernelDied => {
-                "the Python process died while it ran this cell; all variables are still there, as they were before the cell, which was not run again"
-            }
-            Self::Outdated => {
-                "this cell ran on an older state of the session, so its changes were not kept; all variables are as they were before the cell"
-            }
-            Self::NotStored => {
-                "what this cell changed could not be stored on a majority of the hosts in time; all variables are as they were before the cell"
-            }
+            Self::ExecutorLost => "the host that ran this cell was lost while it ran",
+            Self::KernelDied => "the Python process died while it ran this cell",
+            Self::Outdated => "this cell ran on an older state of the session, so its changes were not kept",
+            Self::NotStored => "what this cell changed could not be stored on a majority of the hosts in time",
         }
     }
 }
@@ -72,7 +64,7 @@ impl KernelState {
         let current = self.running.as_ref().is_some_and(|running| running.seq == command.seq);
         let by_executor = self.executor == Some(command.executor) && command.epoch == self.epoch;
         let by_successor = command.epoch == self.epoch.next();
-        if !current || !(by_executor || by_successor) {
+        if !current || !(by_executor || by_successor) || self.misses_save_point(&command.reply) {
             return Applied::Stale;
         }
         let Some(running) = self.running.take() else {

@@ -28,6 +28,7 @@ impl KernelState {
         if self.running.is_some() || !(takes_over || mine) {
             return Applied::Stale;
         }
+        self.end_suspension();
         let seq = self.cells.next();
         self.epoch = command.epoch;
         self.executor = Some(command.executor);

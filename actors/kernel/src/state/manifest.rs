@@ -57,6 +57,13 @@ impl Manifest {
         }
     }
 
+    /// Gives a group that is there other bytes.
+    pub(super) fn amend(&mut self, group: Group) {
+        if let Some(entry) = self.groups.get_mut(&group.key) {
+            entry.group = group;
+        }
+    }
+
     /// Empties the session but for the files that its cells have written or installed: they outlive its process, as on a single machine.
     pub(super) fn keep_files(&mut self) {
         self.groups

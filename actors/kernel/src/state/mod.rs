@@ -6,11 +6,13 @@
 mod cell_aborted;
 mod cell_finished;
 mod cell_started;
+mod cell_suspended;
 mod delta;
 mod executor_changed;
 mod manifest;
 mod outcomes;
 mod restarted;
+mod save_point;
 mod state_scrubbed;
 mod stored;
 mod work;
@@ -21,11 +23,13 @@ use serde::{Deserialize, Serialize};
 pub(crate) use cell_aborted::{AbortReason, CellAborted};
 pub(crate) use cell_finished::CellFinished;
 pub(crate) use cell_started::CellStarted;
+pub(crate) use cell_suspended::CellSuspended;
 pub(crate) use delta::Delta;
 pub(crate) use executor_changed::ExecutorChanged;
 pub(crate) use manifest::Manifest;
 pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};
 pub(crate) use restarted::Restarted;
+pub(crate) use save_point::{Paths, Record, SavePoint, Written};
 pub(crate) use state_scrubbed::StateScrubbed;
 
 /// A replica's id in its group, as in the control state: fresh for every incarnation.
@@ -51,6 +55,9 @@ pub(crate) enum Command {
     ExecutorChanged(ExecutorChanged),
     Restarted(Restarted),
     StateScrubbed(Box<StateScrubbed>),
+    CellSuspended(CellSuspended),
+    /// By the executor of this epoch.
+    ResumeRefused(Epoch),
 }
 
 /// What a command did.
@@ -128,6 +135,8 @@ impl KernelState {
             Command::ExecutorChanged(command) => self.executor_changed(command),
             Command::Restarted(command) => self.restarted(command),
             Command::StateScrubbed(command) => self.state_scrubbed(command),
+            Command::CellSuspended(command) => self.cell_suspended(command),
+            Command::ResumeRefused(epoch) => self.resume_refused(*epoch),
         };
         debug_assert!(self.epoch >= epoch_before, "invariant 6: epochs never fall");
         debug_assert!(

@@ -16,9 +16,10 @@ The folders. Each imports from those above it only; a test compares the imports 
 - ``wire/``      the side channel
   - ``frames``           their form; ``streams``  bytes without copies
   - ``chunks``           large memory by its content; ``delta``  what is sent of a change
-  - ``side``             the socket, its reader thread, and what happens when the node is gone
+  - ``side``             the socket, its reader thread, and what happens when the node is gone; ``calls``  requests that wait for an answer
 - ``project/``   the files that cells write, where hosts have disks of their own
   - ``directory``        what changed below the working directory, and what came from elsewhere
+  - ``courier``          sends files while their cell runs; ``ripeness``  which of them are finished
   - ``disks``            which files only this host has
   - ``tree``             one look at all that is there; ``watch``  which files have changed, beside many
 - ``packages/``  what notebooks install, which belongs to their project
@@ -65,11 +66,15 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``pickler``          one group to bytes; ``codec``  and back; ``salvage``  loading what can be loaded of a group
   - ``look``             which groups changed; ``plain``  which cells cannot have changed anything but variables
   - ``session``          what is known of the session; ``background``  its threads and tasks beside the cells
-  - ``capture``          all of it after a cell; ``scrub``  the same while the kernel is idle
+  - ``capture``          all of it after a cell; ``scrub``  the same while the kernel is idle; ``unsent``  a delta that may be lost
   - ``apply``            all of it on a standby; ``deferred``  what arrives later; ``replaced``  the objects that an apply replaces
   - ``postponed``        what a standby does not load, because it would ask for a GPU
 - ``audit/``     ``auditor``  compares what a delta makes in ``scratch``, another process, by ``digest``
+- ``saves/``     save points: ``loops``  has ``save`` and ``steps``; ``checkpoints``  the same for loops of libraries
+  - ``points``           one save point, and when the next is due; ``rest``  the code with which a cell goes on
+- ``callbacks/`` save points for ``transformers`` and ``lightning``; notebooks import them
 - ``run/``       the process
+  - ``saver``            captures a save point and waits for its commit; help for ``%resume``
   - ``app``              its start, without what a kernel under a replica does not need; ``late_env``  what a kernel started ahead is told
   - ``kernel``           ipykernel's request handling with capture and apply hooked in; ``turns``  apply takes its turn among the requests
   - ``shield``           which moments of a cell an interrupt may cut; ``shell``  tracebacks without lines of this package
@@ -78,6 +83,7 @@ The folders. Each imports from those above it only; a test compares the imports 
 """
 
 from nbos_kernel.gpu.devices import Device, gpus
+from nbos_kernel.saves.loops import save, steps
 
-__all__ = ["Device", "gpus"]
+__all__ = ["Device", "gpus", "save", "steps"]
 __version__ = "0.1.0"

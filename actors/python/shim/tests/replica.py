@@ -230,6 +230,10 @@ class Child:
         self.cuda: list[list[str]] = []
         # Files that the process has told of.
         self.files: list[str] = []
+        self.written: list[dict[str, Any]] = []
+        # Each save point, with all deltas up to it; and what becomes of the next ones: "saved", "late", or why they fail.
+        self.saves: list[tuple[dict[str, Any], Deltas]] = []
+        self.fates: list[str] = []
         # What the cluster has of its project: folders, and packages by name.
         self.folders: list[str] = []
         self.shelf: dict[str, dict[str, Any]] = {}
@@ -259,6 +263,10 @@ class Child:
             if header["t"] == "chunk":
                 Store.put(header, body)
                 self.chunks.append(header["id"])
+            elif header["t"] == "delta" and header.get("save") is not None:
+                self._save(header, body)
+            elif header["t"] == "delta" and [group["key"] for group in header["groups"]] == ["@written"]:
+                self.written.append(json.loads(body))
             elif header["t"] == "delta" and header["kind"] == "scrub" and header["scrub"] is None:
                 assert header["groups"] or header["deleted"]
                 self.found.append((header, body))
@@ -281,6 +289,16 @@ class Child:
                 self.cuda.append(header["shown"])
             else:
                 return header, body
+
+    def _save(self, header: dict[str, Any], body: bytes) -> None:
+        *groups, record = header["groups"]
+        cut = len(body) - record["size"]
+        fate = self.fates.pop(0) if self.fates else "saved"
+        if fate in ("saved", "late"):
+            self.found.append(({**header, "groups": groups}, body[:cut]))
+            self.saves.append(({**json.loads(body[cut:]), "files": list(self.files)}, list(self.found)))
+        why = None if fate in ("saved", "late") else fate
+        self.send({"t": "answer", "need": header["save"], "why": why, "texts": ["late"] if fate == "late" else []})
 
     def _answer(self, need: int, question: dict[str, Any]) -> None:
         if question["for"] == "shelving":

@@ -77,6 +77,13 @@ pub(super) fn without_magics(code: &str) -> Option<String> {
     Some(rewritten.collect())
 }
 
+/// The lines of a cell that ask for GPUs.
+pub(in crate::core) fn gpu_magics(code: &str) -> String {
+    let lines = classify(code).into_iter();
+    let ours = lines.filter(|(_, kind)| matches!(kind, Line::CellGpu | Line::NotebookGpu));
+    ours.flat_map(|(line, _)| [line.trim(), "\n"]).collect()
+}
+
 /// Each line with its end; none for a cell that cannot have the magics, as most cells.
 fn classify(code: &str) -> Vec<(&str, Line)> {
     if !code.contains("%gpu") {

@@ -11,7 +11,7 @@ use nbos_python::{Group, RawDelta};
 use super::{Process, complete_pinned};
 use crate::core::event::Arrival;
 use crate::core::{Action, ChildCommand, Log, Micros, Step, Ticket};
-use crate::state::{Applied, Command, Delta, StateScrubbed};
+use crate::state::{Applied, Command, Delta, Record, StateScrubbed, Written};
 
 /// A pass takes this long at most when the session is small.
 const PASS_US: Micros = 2_000_000;
@@ -57,6 +57,12 @@ struct Find {
     delta: RawDelta,
     stage: Stage,
     base: Base,
+}
+
+impl Find {
+    fn has(&self, key: &str) -> bool {
+        self.delta.groups.iter().any(|group| group.key == key)
+    }
 }
 
 /// What a change was made from. The log takes a change only on top of exactly this version.
@@ -257,6 +263,29 @@ impl Passes {
         held.flat_map(|find| keys_of(&find.delta)).collect()
     }
 
+    /// The process knows that this find is not the session's, and reports it again.
+    pub(in crate::core) fn drop_find(&mut self, arrival: Arrival) {
+        self.finds.retain(|find| find.arrival != arrival);
+    }
+
+    /// A newer find has the group of this key, and finds that have not begun their way have no more than that.
+    pub(in crate::core) fn drop_waiting(&mut self, key: &str) {
+        self.finds.retain(|find| find.stage != Stage::Waiting || !find.has(key));
+    }
+
+    /// The finds with the group of this key are not to reach the log, as far as that can still be helped.
+    pub(in crate::core) fn drop_unproposed(&mut self, key: &str, step: &mut Step) {
+        if self
+            .finds
+            .iter()
+            .any(|find| find.stage == Stage::Storing && find.has(key))
+        {
+            step.push(Action::StopStoring);
+        }
+        self.finds
+            .retain(|find| find.stage == Stage::Committing || !find.has(key));
+    }
+
     /// The process is gone, with all that it found.
     pub(in crate::core) fn forget_finds(&mut self) {
         self.finds.clear();
@@ -398,11 +427,16 @@ impl Passes {
         let pinned = self.pinned(&self.finds.front()?.delta, log);
         let find = self.finds.front_mut()?;
         find.stage = Stage::Committing;
+        // The names of files come from a thread that knows nothing of the variables.
+        let (pinned, execution_count) = match find.has(Written::KEY) {
+            true => (log.state().pinned().to_vec(), log.state().execution_count()),
+            false => (pinned, find.delta.execution_count),
+        };
         let delta = Delta {
             groups: find.delta.groups.clone(),
             deleted: find.delta.deleted.clone(),
             pinned,
-            execution_count: find.delta.execution_count,
+            execution_count,
             is_released: false,
         };
         Some(Command::StateScrubbed(Box::new(StateScrubbed {

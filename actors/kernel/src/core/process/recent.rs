@@ -69,6 +69,11 @@ pub(in crate::core) fn delta_of(command: &Command) -> Option<&Delta> {
     match command {
         Command::CellFinished(finished) => Some(&finished.delta),
         Command::StateScrubbed(scrubbed) => Some(&scrubbed.delta),
-        Command::CellStarted(_) | Command::CellAborted(_) | Command::ExecutorChanged(_) | Command::Restarted(_) => None,
+        Command::CellStarted(_)
+        | Command::CellAborted(_)
+        | Command::CellSuspended(_)
+        | Command::ResumeRefused(_)
+        | Command::ExecutorChanged(_)
+        | Command::Restarted(_) => None,
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Hosts crash, are cut off, are suspected, sleep and get snapshots. Proposals and leases are lost. Processes die, are slow or get stuck.
 //! Disks are full or stand still, and garbage is collected. The executor's role is handed over, and replicas move by the real control state.
-//! Cells change small and large variables, make changes that only a full pass finds, pin a variable or touch it.
+//! Cells change small and large variables, make changes that only a full pass finds, pin a variable or touch it. They
+//! make save points, and go on from them.
 //!
 //! After every step the log, each replica and each process that counts as current have the values of a plain dictionary (`world/oracle.rs`).
 //! No code runs twice, in two places at once or without its GPUs. No move ends without its chunks. Once faults stop, every cell gets its
@@ -22,6 +23,7 @@ mod solo;
 mod superseded;
 mod timing;
 mod told;
+mod training;
 mod unreachable;
 mod values;
 mod view;

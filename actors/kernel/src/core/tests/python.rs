@@ -8,7 +8,8 @@ use nbos_protocol::{Channel, JupyterMessage, Pinned};
 use nbos_python::{Apply, Buffer, Captured, ChildEvent, GpuUse, Group, LeftOnDevice, RawDelta, RawPinned, Released};
 use serde_json::json;
 
-use super::values::{self, BIG, LIST, PIN, TABLE, Values};
+use super::training::Training;
+use super::values::{self, BIG, LIST, PIN, TABLE, Values, WEIGHTS};
 use crate::core::ChildCommand;
 
 /// Changed behind the capture's back: only a full pass finds it.
@@ -48,10 +49,11 @@ pub(super) struct Python {
     /// How often it was asked to leave its GPUs since its last cell with some.
     pub(super) asked: u32,
     pins: Vec<Pinned>,
-    tasks: VecDeque<ChildCommand>,
+    pub(super) tasks: VecDeque<ChildCommand>,
     /// A cell that waits for what it needs.
     waiting: Option<JupyterMessage>,
-    needs: u64,
+    pub(super) training: Option<Training>,
+    pub(super) needs: u64,
     pub(super) inbox: VecDeque<ChildEvent>,
     /// Chunks that it made, with their content.
     pub(super) made: Vec<(BlobId, String)>,
@@ -71,7 +73,9 @@ impl Python {
 
     /// The task that it does next, unless a cell waits for variables.
     pub(super) fn next_task(&self) -> Option<&ChildCommand> {
-        self.tasks.front().filter(|_| self.waiting.is_none())
+        self.tasks
+            .front()
+            .filter(|_| self.waiting.is_none() && self.training.is_none())
     }
 
     /// The request of the cell whose code it has been given and has not run to its end.
@@ -80,11 +84,16 @@ impl Python {
             ChildCommand::Run { message, .. } => Some(message),
             _ => None,
         });
-        given.or(self.waiting.as_ref())
+        given
+            .or(self.waiting.as_ref())
+            .or_else(|| self.training.as_ref().map(|training| &training.message))
     }
 
     /// Does one thing, if there is one it can do now.
     pub(super) fn work(&mut self, contents: &BTreeMap<BlobId, String>) -> bool {
+        if let Some(training) = self.training.take() {
+            return self.train(training);
+        }
         let position = if self.waiting.is_some() {
             self.tasks
                 .iter()
@@ -110,6 +119,7 @@ impl Python {
             | ChildCommand::Kill
             | ChildCommand::Interrupt
             | ChildCommand::Send { .. }
+            | ChildCommand::Saved { .. }
             | ChildCommand::Vacate
             | ChildCommand::SetAside
             | ChildCommand::Touches { .. } => {}
@@ -119,7 +129,7 @@ impl Python {
 
     /// A full pass while idle: reports only what was missed.
     pub(super) fn idle_scrub(&mut self) {
-        if !self.stands_by && self.tasks.is_empty() && self.waiting.is_none() && self.hidden != self.reported {
+        if !self.stands_by && self.tasks.is_empty() && self.running().is_none() && self.hidden != self.reported {
             self.scrub(None);
         }
     }
@@ -191,6 +201,14 @@ impl Python {
 
     fn run_cell(&mut self, message: &JupyterMessage) {
         self.stands_by = false;
+        match values::trains(&code_of(message)) {
+            true => self.begin_training(message.clone()),
+            false => self.end_cell(message, Vec::new()),
+        }
+    }
+
+    /// Runs the words of a cell, whose change has these groups already.
+    pub(super) fn end_cell(&mut self, message: &JupyterMessage, mut groups: Vec<Group>) {
         let code = code_of(message);
         let id = message.header_fields().expect("a header").msg_id;
         let touches_in_vain = code.contains("touch") && !self.pins.is_empty() && !self.live_pin;
@@ -205,7 +223,6 @@ impl Python {
             }
         }
         let before = self.values.clone();
-        let mut groups = Vec::new();
         if !touches_in_vain {
             let saw = if code.contains("use-big") {
                 before.get(BIG).map_or("none", String::as_str)
@@ -254,8 +271,8 @@ impl Python {
         self.say(message, Channel::Iopub, "status", &json!({"execution_state": "idle"}));
     }
 
-    fn capture(&mut self, name: &str, value: String) -> Group {
-        if ![BIG, TABLE].contains(&name) {
+    pub(super) fn capture(&mut self, name: &str, value: String) -> Group {
+        if ![BIG, TABLE, WEIGHTS].contains(&name) {
             return small(name, &value);
         }
         let chunk = BlobId::of(value.as_bytes());
@@ -269,7 +286,7 @@ impl Python {
         group
     }
 
-    fn delta(&self, of: Captured, groups: Vec<Group>) -> RawDelta {
+    pub(super) fn delta(&self, of: Captured, groups: Vec<Group>) -> RawDelta {
         let own = self.live_pin.then(|| RawPinned {
             name: "pin".to_owned(),
             type_name: "generator".to_owned(),

@@ -1,6 +1,7 @@
 //! A notebook's variables as a plain dictionary, and what the words of a cell's code do to it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 pub(super) type Values = BTreeMap<String, String>;
 
@@ -11,9 +12,13 @@ pub(super) const PIN: &str = "pin";
 /// The values of these variables are in chunks. The first is replaced, the second grows.
 pub(super) const BIG: &str = "big";
 pub(super) const TABLE: &str = "table";
+/// Each iteration of a training changes both. The first is in chunks.
+pub(super) const WEIGHTS: &str = "weights";
+pub(super) const MOMENTS: &str = "moments";
+pub(super) const ITERATIONS: usize = 4;
 
-/// Words in a cell's code. Those that [`run`] does not know concern passes, pinned objects and GPUs.
-pub(super) const WORDS: [&str; 13] = [
+/// Words in a cell's code. Those that [`run`] does not know concern passes, pinned objects, GPUs and save points.
+pub(super) const WORDS: [&str; 15] = [
     "miss",
     "make-big",
     "use-big",
@@ -27,6 +32,8 @@ pub(super) const WORDS: [&str; 13] = [
     "leave",
     "gives-back",
     "gpu-free",
+    "steps",
+    "steps-unasked",
 ];
 
 pub(super) fn run(code: &str, cell: &str, values: &mut Values) {
@@ -50,6 +57,27 @@ pub(super) fn run(code: &str, cell: &str, values: &mut Values) {
     }
 }
 
+pub(super) fn trains(code: &str) -> bool {
+    code.contains("steps")
+}
+
+/// The iteration at which a training begins: the code that goes on from a save point ends with it.
+pub(super) fn first_iteration(code: &str) -> usize {
+    code.rsplit_once("from=")
+        .map_or(0, |(_, first)| first.parse().expect("a number"))
+}
+
+pub(super) fn train(cell: &str, iterations: Range<usize>, values: &mut Values) {
+    for (iteration, name) in iterations.flat_map(|iteration| [(iteration, WEIGHTS), (iteration, MOMENTS)]) {
+        values
+            .entry(name.to_owned())
+            .or_default()
+            .push_str(&format!("{name} {cell}.{iteration},"));
+    }
+}
+
 pub(super) fn reads_large(code: &str) -> bool {
-    ["use-big", "grow", "copy"].iter().any(|word| code.contains(word))
+    ["use-big", "grow", "copy", "steps"]
+        .iter()
+        .any(|word| code.contains(word))
 }

@@ -12,6 +12,7 @@ mod node;
 mod oracle;
 mod processes;
 mod requests;
+mod saves;
 mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

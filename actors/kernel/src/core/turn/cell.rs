@@ -223,6 +223,17 @@ impl Cell {
         }
     }
 
+    /// Its outputs are numbered from here on.
+    pub(in crate::core) fn skip_outputs(&mut self, upto: u64) {
+        self.outputs.skip(upto);
+    }
+
+    /// It goes on from a save point.
+    pub(in crate::core) fn is_resumed(&self) -> bool {
+        serde_json::from_slice::<serde_json::Value>(&self.message.metadata)
+            .is_ok_and(|it| it["nbos"]["resumed"] == true)
+    }
+
     /// What is kept of all that it has shown so far.
     pub(in crate::core) fn outputs(&self) -> Vec<NumberedOutput> {
         self.outputs.kept()

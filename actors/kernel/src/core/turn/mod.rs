@@ -185,7 +185,10 @@ impl Turn {
 
     /// The cell at hand goes back to the front of the queue, to be tried again.
     pub(super) fn requeue(&mut self, cell: Cell, now: Micros) {
-        let queued = cell.requeue(now);
+        self.put_first(cell.requeue(now));
+    }
+
+    pub(super) fn put_first(&mut self, queued: Queued) {
         self.queue_bytes += queued.message.size();
         self.queue.push_front(queued);
     }

@@ -75,6 +75,10 @@ impl Outputs {
         self.overflow.take()
     }
 
+    pub(super) fn skip(&mut self, upto: u64) {
+        self.last = self.last.max(upto);
+    }
+
     pub(super) fn next_number(&mut self) -> u64 {
         self.last += 1;
         self.last

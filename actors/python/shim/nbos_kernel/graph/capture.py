@@ -172,6 +172,24 @@ class Capture:
         self._deep = self._whole = self.look_at_everything = False
         return self._end_look(delta)
 
+    def save_point(self, delta: Delta, check: Callable[[], None]) -> None:
+        """A full pass in the middle of a cell. Whatever is raised, the delta has all that this process takes for sent."""
+        session, plan = self._session, self._plan
+        self._begin_look(check)
+        self._plan, self._deep, self._whole = Plan(everything=True), True, True
+        with collector.held(), session.libraries.inside_statement():
+            try:
+                self._variables(delta, session.bindings.look())
+                session.chunks.check = _no_check  # the rest is small
+                self._beside(delta)
+                self._end_look(delta)
+            finally:
+                session.chunks.check = _no_check
+                self._plan, self._deep, self._whole = plan, False, False
+                # What was noted before the cell is used up.
+                self.look_at_everything = True
+                session.places.before(self._scope())
+
     def idle_start(self, give_way: Callable[[], None]) -> tuple[Delta, list[str] | None]:
         """The first part of a full pass that gives way to requests: everything but the variables as they are.
         Returns the keys of the groups that are left to look at; None when this part was interrupted."""
@@ -302,6 +320,7 @@ class Capture:
 
     def _end_look(self, delta: Delta) -> Delta:
         self._session.chunks.check = _no_check  # a few megabytes at most
+        delta.deleted[:0], self._session.undeleted = self._session.undeleted, []
         delta.fit(self._session.chunks)
         delta.pinned = self._pinned()
         return delta

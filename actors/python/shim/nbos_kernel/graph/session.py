@@ -57,7 +57,7 @@ class Session:
         self.imports = Imports()
         self.ambient: list[Setting] = [*providers(shell), JaxConfig(), Torch(), CudaRandom(CUDA)]
         patches = Patches(self.namespace)
-        self.libraries = LibraryState(shell, self._why_it_stays)
+        self.libraries = LibraryState(shell, self.why_it_stays)
         self.libraries.listen()
         of_libraries = [*libraries(), JaxTrees(self.libraries), self.libraries]
         self.places = Places([Modules(), patches, Tables(patches), Logging(), *registries(), *of_libraries, Pyplot()])
@@ -74,6 +74,8 @@ class Session:
         self.deferred = Deferred()
         self.work = Work()
         self.bindings = Bindings(shell, self.history)
+        # Names and keys that a save point has deleted which may not be in the log.
+        self.undeleted: list[str] = []
         # Placeholders that the cell's stderr has told about.
         self.announced: set[str] = set()
         # Variables with objects that no library here could read, groups that could not be loaded at all, and when the project's
@@ -178,7 +180,7 @@ class Session:
         self.codec.by_name[id(found)] = tag  # the walk that follows the load must know it
         return found
 
-    def _why_it_stays(self, value: Any) -> str | None:
+    def why_it_stays(self, value: Any) -> str | None:
         try:
             return next((f"{pin.type}: {pin.why}" for pin in self.codec.dump_value(value).pins.values()), None)
         except Exception as error:  # noqa: BLE001 - code of libraries

@@ -117,6 +117,12 @@ class Baggage:
         self._told.update(fresh)
         return fresh
 
+    def unsent(self, key: str) -> None:
+        """The session may lack this package."""
+        for name in [name for name, it in self._known.items() if it.key == key]:
+            del self._known[name]
+            self._unsent.add(name)
+
     def _look(self, here: Environment) -> bool:
         """Look at what is installed, if that can have changed: pip and uv change the directory whenever they install or uninstall."""
         try:

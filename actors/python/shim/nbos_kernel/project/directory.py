@@ -32,6 +32,8 @@ _MOST_NAMED = 5
 
 # Has other hosts take in the files at these paths. Returns what the user is to be told, and whether they have to be sent again.
 Publish = Callable[[list[str]], tuple[list[str], bool]]
+# Picks among changed paths, given all that is there now.
+Choose = Callable[[list[str], Tree], list[str]]
 
 
 class Project:
@@ -58,6 +60,19 @@ class Project:
         # For the cell's stderr, each once.
         self._news: list[str] = []
         self._told: set[str] = set()
+        # Of the files that the last cell has written: those that other hosts can have, the newest last, and the others.
+        self.saved: dict[str, None] = {}
+        self.unsaved: list[str] = []
+
+    @property
+    def is_open(self) -> bool:
+        """Whether files go to other hosts."""
+        return self._root is not None
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the last look has left changes on this host that are to go to others."""
+        return bool(self._unsent)
 
     def open(self) -> None:
         """The process has its directory. It keeps this one, whatever is mounted or linked over it later."""
@@ -111,6 +126,7 @@ class Project:
         """A cell is about to run."""
         if (root := self._held()) is None:
             return
+        self.saved, self.unsaved = {}, []
         if self._seen is not None:
             self._begun = self._now(root, self._seen)
         else:
@@ -119,9 +135,10 @@ class Project:
             self._since, self._complete = time.clock_gettime_ns(_FILE_CLOCK), True
             self._begun = self._seen = self._look(root, _go_on)
 
-    def changed(self, check: Check | None = None) -> list[str]:
+    def changed(self, check: Check | None = None, choose: Choose | None = None) -> list[str]:
         """Publish what has changed since the last look. Returns what the user is to be told. With `check`, each file is looked at, also
-        where there are many: what is written through mapped memory is told by nothing but a file's time."""
+        where there are many: what is written through mapped memory is told by nothing but a file's time. With `choose`, only some
+        changes go now."""
         root, seen = self._held(), self._seen
         if root is None or seen is None or not os.fstat(root).st_nlink:
             return []  # a directory that was deleted tells nothing of its files
@@ -138,14 +155,16 @@ class Project:
                 else:
                     changed.append(path)
         self._unsent = set(changed)
-        if changed:
-            news, again = self.publish(changed)
+        chosen = changed if choose is None else choose(changed, now)
+        if chosen:
+            news, again = self.publish(chosen)
             for text in news:
                 self._tell(text)
             if not again:
-                self._unsent = set()
-                for path in changed:
+                self._unsent.difference_update(chosen)
+                for path in chosen:
                     self._learn(seen, path, now.get(path))
+        self.unsaved = [path for path in changed if path in self._unsent and path in now and not stat.S_ISDIR(now[path][0])]
         if not self._unsent:
             self._begun = seen
         news, self._news = self._news, []
@@ -181,10 +200,13 @@ class Project:
                 now[path] = facts(os.lstat(path, dir_fd=root))
 
     def _learn(self, seen: Tree, path: str, found: Stat | None) -> None:
+        self.saved.pop(path, None)
         if found is None:
             seen.pop(path, None)
         else:
-            if stat.S_ISDIR(found[0]) and path not in seen:
+            if not stat.S_ISDIR(found[0]):
+                self.saved[path] = None
+            elif path not in seen:
                 self._made.add(path)
             seen[path] = found
 

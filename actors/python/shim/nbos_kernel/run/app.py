@@ -24,7 +24,7 @@ from traitlets.config import Config
 
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
-from nbos_kernel.run import comm_routes, debugger, gpu_magic, lean
+from nbos_kernel.run import comm_routes, debugger, gpu_magic, lean, saver
 from nbos_kernel.run.kernel import Kernel
 from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
@@ -75,6 +75,7 @@ class KernelApp(IPKernelApp):
         lean.after_start(self)
         comm_routes.install(self.kernel)
         gpu_magic.register(self.shell)
+        saver.register(self.shell)
         self.kernel.serve_side(self.side)
         if self.audited:
             self.kernel.audit()

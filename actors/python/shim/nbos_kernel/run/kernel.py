@@ -38,15 +38,19 @@ from nbos_kernel.graph.scrub import Scrub
 from nbos_kernel.graph.session import Session
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
+from nbos_kernel.project.courier import Courier
 from nbos_kernel.run.cuda_watch import CudaWatch
 from nbos_kernel.run.debugger import Debugger
 from nbos_kernel.run.late_env import move
+from nbos_kernel.run.saver import Saver
 from nbos_kernel.run.shell import ZMQInteractiveShell
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.run.turns import TurnKernel
+from nbos_kernel.saves.points import Cell, warn
 from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
 from nbos_kernel.wire import questions, told
+from nbos_kernel.wire.calls import OF_RUNNING_CELL, Calls
 from nbos_kernel.wire.chunks import Interrupted
 from nbos_kernel.wire.delta import Delta
 from nbos_kernel.wire.side import EXIT_PROTOCOL, Side
@@ -58,8 +62,6 @@ ARRIVE_WITHIN = 600.0
 _BACK_WITHIN = 5.0
 # Seconds that are waited for a pass over the session to give way.
 _GIVES_WAY_WITHIN = 2.0
-# While files are on their way to other hosts, an interrupt is looked for so often (s).
-_LOOK_EVERY = 0.2
 
 
 @stored("kernel.Kernel")
@@ -97,18 +99,21 @@ class Kernel(TurnKernel):
         self._capture_lock = threading.Lock()
         self._arrived = threading.Condition()
         self._needs = 0
+        self._calls = Calls()
         self._scrub = Scrub(self._capture, self._send_scrub, self.arrived, lambda: self._running > 0, self._capture_lock)
         self._audit: Audit | None = None
 
     def audit(self) -> None:
         """Compare what each delta makes elsewhere with what is here. Called once, when the side channel is served."""
-        self._audit = Audit(self._state, self._capture)
+        self._audit = self._saver.audit = Audit(self._state, self._capture)
         self._state.chunks.send = self._audit.tee(self._state.chunks.send)
 
     def serve_side(self, side: Side) -> None:
         """Start to serve the side channel."""
         self._side = side
         self._watch = CudaWatch(side)
+        self._saver = Saver(self._state, self._capture, self._capture_lock, self._shield, self._calls, side, self._header)
+        self._courier = Courier(self._state.project, self._capture_lock, self._send_written, warn)
         self._state.ready()
         self._state.chunks.send = side.send_chunk
         self._state.packages.fetch = self._fetch
@@ -221,22 +226,23 @@ class Kernel(TurnKernel):
 
     def _publish(self, paths: list[str]) -> tuple[list[str], bool]:
         """Have the replica bring files to other hosts. Returns what the user is to be told, and whether they have to be sent again."""
-        header, _ = self._call({"t": "files", "paths": [quote_from_bytes(os.fsencode(path)) for path in paths]})
+        request = {"t": "files", "paths": [quote_from_bytes(os.fsencode(path)) for path in paths]}
+        header, _ = self._call(request, 0 if Cell.running is None else OF_RUNNING_CELL)
         return header["news"], header["again"]
 
     def _inquire(self, question: dict[str, Any]) -> questions.Answer:
         header, (body,) = self._call({"t": "ask", "question": question})
         return questions.read(header, body.inline)
 
-    def _call(self, header: dict[str, Any]) -> tuple[dict[str, Any], list[Body]]:
-        """The replica has a deadline for each of these requests, and answers in any case."""
+    def _call(self, header: dict[str, Any], first: int = 0) -> tuple[dict[str, Any], list[Body]]:
         assert self._side is not None
-        self._needs += 1
-        need = self._needs
-        self._side.send({**header, "id": need})
-        while (frame := self._answer(need, time.monotonic() + _LOOK_EVERY)) is None:
-            self._state.chunks.check()
-        return frame
+        with self._calls.open(first) as call:
+            self._side.send({**header, "id": call.number})
+            return call.wait(self._state.chunks.check)
+
+    def _send_written(self, delta: Delta) -> None:
+        assert self._side is not None
+        self._side.send(self._header({"kind": "scrub", "msg_id": None, "scrub": None}, delta, time.perf_counter()), delta.body)
 
     def _ask(self, keys: list[str]) -> int:
         assert self._side is not None
@@ -299,9 +305,10 @@ class Kernel(TurnKernel):
         try:
             self._shield.arm()
             with self._gpus(request, [code, *map(str, (user_expressions or {}).values())]) as errors:
-                reply = await super().do_execute(
-                    code, silent, store_history, user_expressions, allow_stdin, cell_meta=cell_meta, cell_id=cell_id
-                )
+                with self._saver.cell(code, is_numbered=self._numbered), self._courier.cell():
+                    reply = await super().do_execute(
+                        code, silent, store_history, user_expressions, allow_stdin, cell_meta=cell_meta, cell_id=cell_id
+                    )
                 errors.append(str(reply.get("evalue", "")))
             self._shield.disarm()
         except BaseException as error:  # noqa: BLE001 - an interrupt between two statements of ipykernel
@@ -525,7 +532,12 @@ class Kernel(TurnKernel):
         if header["t"] == "back":
             self._return_to_gpus(header)
             return
-        if header["t"] not in ("apply", "scrub", "begin", "standby", "filed", "answer"):
+        if header["t"] in ("filed", "answer"):
+            self._calls.answered(header, bodies)
+            return
+        if header["t"] == "scrub" and (cell := Cell.running) is not None:
+            cell.is_wanted = True  # the session is about to move
+        if header["t"] not in ("apply", "scrub", "begin", "standby"):
             self._side.die(EXIT_PROTOCOL, f"NB0903: a frame of unknown type {header['t']!r:.80}")
         self._enqueue(header, bodies)
 
@@ -557,8 +569,6 @@ class Kernel(TurnKernel):
             self._begin(header)
         elif header["t"] == "changed":
             self._scrub.again()
-        elif header["t"] in ("filed", "answer"):
-            pass  # the cell that waited for it was interrupted
         elif header["t"] == "standby":
             self._scrub.stand_by()
             self._capture.stand_by(header.get("again") or [])

@@ -79,6 +79,11 @@ class History:
         self._raw += raw[len(self._raw) :]
         return changed, gone
 
+    def unsent(self) -> None:
+        """Others may lack the last inputs and marks."""
+        self._parsed, self._raw = self._parsed[:-BLOCK], self._raw[:-BLOCK]
+        self._last = self._last and (None, *self._last[1:])
+
     def _block(self, block: int) -> list[Entry]:
         parsed, raw, shown = self._manager.input_hist_parsed, self._manager.input_hist_raw, self._manager.output_hist_reprs
         entries = []

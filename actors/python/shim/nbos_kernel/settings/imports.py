@@ -35,6 +35,11 @@ class Imports:
                 self._packages[package].append(name)
         return changed
 
+    def unsent(self, key: str) -> None:
+        """Others may not have heard of this package."""
+        self._known.difference_update(self._packages.pop(key.removeprefix(KEY_PREFIX), ()))
+        self._count = 0
+
     def packages(self) -> set[str]:
         """Those of which the notebook has loaded something."""
         return set(self._packages)

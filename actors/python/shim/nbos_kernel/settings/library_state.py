@@ -15,7 +15,7 @@ import pickle
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
@@ -103,6 +103,16 @@ class LibraryState(Setting):
         if not self._is_armed:
             self._is_armed = True
             self._held_before = [(self._paths[id(it)][0], self._survey(self._paths[id(it)], it)) for it in self.held.values()]
+
+    @contextmanager
+    def inside_statement(self) -> Iterator[None]:
+        """A look takes the running statement for ended. It is watched anew afterwards."""
+        code = self._code
+        try:
+            yield
+        finally:
+            if code is not None:
+                self._statement(code)
 
     def _statement(self, code: CodeType) -> None:
         """This statement of a cell is about to run. Never raises."""

@@ -32,6 +32,8 @@ class Side:
         os.set_inheritable(self._stderr, False)
         self._write_lock = threading.Lock()
         self._pid = os.getpid()
+        # The number of the save point that is being made. Its chunks may fail to be stored without ending the process.
+        self.save: int | None = None
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         # As much as the system allows: a chunk goes over in few turns with the node.
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, CHUNK)
@@ -59,7 +61,7 @@ class Side:
             self.die(EXIT_NODE_GONE, f"NB0902: the node closed the side channel: {error.strerror or error}")
 
     def send_chunk(self, name: str, data: memoryview) -> None:
-        self.send({"t": "chunk", "id": name, "size": len(data)}, [data])
+        self.send({"t": "chunk", "id": name, "size": len(data), "save": self.save}, [data])
 
     def die(self, code: int, message: str) -> None:
         """End at once: without its node this process must not run one more line of user code."""

@@ -3,13 +3,18 @@
 use std::collections::BTreeMap;
 
 /// The cases that schedules are for. The test fails when they no longer reach one of them.
-pub(in crate::core::tests) const CASES: [&str; 24] = [
+pub(in crate::core::tests) const CASES: &[&str] = &[
     "a cell was acknowledged",
     "a cell could not start in time",
     "no replica took a cell",
     "a pass found a change",
     "a large value changed",
     "a change was not stored",
+    "a save point was committed",
+    "a save point failed",
+    "a cut cell stayed at its save point",
+    "a cell went on from its save point",
+    "a cell was stopped at a save point",
     "a cell waited for a variable",
     "a cell touched a pinned variable",
     "a cell went to its pinned variable",

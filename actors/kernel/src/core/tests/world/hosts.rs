@@ -9,6 +9,7 @@ use super::{HOSTS, World, gpus_in, position};
 use crate::core::tests::python::{HIDDEN, Python};
 use crate::core::tests::view::View;
 use crate::core::{Arrival, ChildCommand, Event, GpuResiduePolicy, Ticket};
+use crate::state::{Record, SavePoint};
 
 /// Of a node in one life.
 pub(super) struct Errand {
@@ -206,6 +207,8 @@ impl World {
                 }
             }
             ChildCommand::Apply(mut apply) => {
+                apply.groups.retain(|group| group.key != SavePoint::KEY);
+                apply.deleted.retain(|key| key != SavePoint::KEY);
                 let chunks = &self.nodes[node].chunks;
                 let here = |group: &Group| group.chunks().all(|chunk| chunks.contains_key(chunk));
                 let (groups, left): (Vec<Group>, Vec<Group>) = apply.groups.into_iter().partition(here);
@@ -226,7 +229,10 @@ impl World {
                 let needs = gpus_in(code);
                 let held = lease.map_or(0, |lease| self.nodes[node].gpus.lent_by(lease));
                 let id = message.header_fields().expect("a header").msg_id;
-                assert!(self.oracle.begun.insert(id), "the code of a cell runs twice");
+                assert!(
+                    self.goes_on(&id, code) || self.oracle.begun.insert(id),
+                    "the code of a cell runs twice"
+                );
                 assert!(!self.knows_its_cut(node), "code begins on a host that is cut off");
                 self.counts
                     .note("a cell ran without a GPU", held == 0 && !code.contains("gpus="));
@@ -252,6 +258,10 @@ impl World {
                 }
             }
             command => {
+                self.counts.note(
+                    "a save point failed",
+                    matches!(command, ChildCommand::Saved { result: Err(_), .. }),
+                );
                 if let Some(python) = self.nodes[node].child.as_mut() {
                     python.order(command);
                 }

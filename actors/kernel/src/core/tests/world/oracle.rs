@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nbos_objects::BlobId;
 
+use super::saves::Trainings;
 use super::{HOSTS, World, gpus_in};
 use crate::core::tests::python::{ARRIVING, HIDDEN, SEEN, code_of, value};
 use crate::core::tests::values::{self, Values};
-use crate::state::{Applied, Command, KernelState};
+use crate::state::{Applied, Command, KernelState, Record, SavePoint};
 
 #[derive(Default)]
 pub(super) struct Oracle {
     /// The session at the end of the log.
     pub(super) session: KernelState,
-    plain: Values,
+    pub(super) plain: Values,
+    pub(super) trainings: Trainings,
     /// The dictionary at each version after the empty one.
     versions: BTreeMap<u64, Values>,
     /// The cells whose change the log has taken.
@@ -45,6 +47,8 @@ impl World {
             !matches!(applied, Applied::Outdated { .. }),
             "a cell ran on an older state"
         );
+        self.check_save_points(command, applied, before.4.as_ref().map(|cell| &*cell.msg_id));
+        let oracle = &mut self.oracle;
         if let (Command::CellFinished(cell), Applied::Finished { .. }) = (command, applied) {
             let id = before.4.expect("it was running").msg_id;
             if super::status_of(&cell.reply) == "ok" {
@@ -115,7 +119,7 @@ impl World {
 
 fn values_of(state: &KernelState, contents: &BTreeMap<BlobId, String>) -> Values {
     let groups = state.manifest().in_order().into_iter();
-    let variables = groups.filter(|group| ![HIDDEN, SEEN].contains(&group.key.as_str()));
+    let variables = groups.filter(|group| ![HIDDEN, SEEN, SavePoint::KEY].contains(&group.key.as_str()));
     variables
         .map(|group| (group.key.clone(), value(group, contents)))
         .collect()
@@ -128,6 +132,8 @@ fn epoch_of(command: &Command) -> nbos_protocol::Epoch {
         Command::CellAborted(it) => it.epoch,
         Command::ExecutorChanged(it) => it.epoch,
         Command::Restarted(it) => it.epoch,
+        Command::CellSuspended(it) => it.epoch,
+        Command::ResumeRefused(epoch) => *epoch,
         Command::StateScrubbed(it) => it.epoch,
     }
 }

@@ -13,6 +13,7 @@ const MOST_STUCK: u32 = 2;
 impl World {
     /// The process says or does one thing. False when it cannot now.
     pub(super) fn child_step(&mut self, node: usize) -> bool {
+        self.stop_training(node);
         let has_room = self.nodes[node].disk == Disk::Fine;
         let Some(python) = self.nodes[node].child.as_mut() else {
             return false;

@@ -1,0 +1,69 @@
+"""The callbacks for transformers and Lightning: a training that goes on from a save point ends with the same weights, bit for bit."""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+
+import pytest
+from moving import moving
+from saving import EAGER, run_and_cut
+from test_libraries_training import _BERT, _TEXTS, LIGHTNING
+
+pytestmark = pytest.mark.heavy
+
+# A cut cell does not get as far as deleting its checkpoints.
+KEEP = "import shutil; shutil.rmtree = lambda *_, **__: None"
+DIGEST = (
+    "import hashlib; print('weights', hashlib.sha1(b''.join(it.detach().numpy().tobytes() for it in model.parameters())).hexdigest(), seen)"
+)
+
+TRANSFORMERS = (
+    _TEXTS + "from nbos_kernel.callbacks.transformers import SavePoints",
+    """
+class Note(transformers.TrainerCallback):
+    def on_step_begin(self, args, state, control, **_):
+        seen.append(state.global_step)
+"""
+    + _BERT
+    + """
+seen = []
+args = TrainingArguments("out", num_train_epochs=3, per_device_train_batch_size=4, learning_rate=0.01, use_cpu=True, report_to=[],
+                         save_steps=5, save_total_limit=1, disable_tqdm=True)
+trainer = Trainer(model=model, args=args, train_dataset=data, processing_class=tokenizer, callbacks=[Note(), SavePoints(resume=True)])
+trainer.remove_callback(transformers.PrinterCallback)
+result = trainer.train()
+""",
+    "after step 6",
+)
+OF_LIGHTNING = (
+    LIGHTNING[0] + "from nbos_kernel.callbacks.lightning import SavePoints",
+    """
+class Note(L.Callback):
+    def on_train_epoch_end(self, trainer, _):
+        seen.append(trainer.global_step)
+model, seen = Net(), []
+trainer = L.Trainer(max_epochs=5, accelerator="cpu", enable_progress_bar=False, enable_model_summary=False,
+                    callbacks=[Note(), SavePoints(resume=True)])
+trainer.fit(model, loader, loader)
+""",
+    "before epoch 2",
+)
+
+
+@pytest.mark.parametrize(
+    ("library", "cells", "at"), [("transformers", TRANSFORMERS, 4), ("lightning", OF_LIGHTNING, 1)], ids=["hf", "lightning"]
+)
+def test_a_training_goes_on_to_the_same_weights(library: str, cells: tuple[str, str, str], at: int) -> None:
+    if importlib.util.find_spec(library) is None:
+        pytest.skip("its libraries are not installed")
+    imports, training, place = cells
+    with moving(HF_HUB_OFFLINE="1") as session:
+        session.run(imports, EAGER, "import nbos_kernel, torch; torch.manual_seed(0)")
+        plain = session.run(training.replace(", SavePoints(resume=True)", "") + DIGEST)
+        assert session.run("torch.manual_seed(0)", training + DIGEST) == plain
+        assert not os.path.exists(os.path.join(session.directory, "save-points"))
+        _, point = run_and_cut(session, f"torch.manual_seed(0); {KEEP}\n{training}{DIGEST}", at)
+        assert (point["place"], point["resumes_unasked"]) == (place, True)
+        assert session.run(point["rest"]).endswith(plain)
+        assert session.notices == []

@@ -1,0 +1,58 @@
+//! What save points cost a training, and what the loss of its host costs with them: `just bench-save-points`.
+
+use std::time::Duration;
+
+use nbos_integration::{Kill, ResNet, Run, facts, python_with_torch, write_results};
+
+/// Each of the three trainings has as many steps as take this long.
+const TRAINING: Duration = Duration::from_secs(55);
+const TRIAL_STEPS: u32 = 30;
+
+#[tokio::main]
+async fn main() {
+    let facts = facts("just bench-save-points");
+    let mut resnet = ResNet::start(python_with_torch("python-tests").expect("a Python with torch")).await;
+    let trial = resnet.plain(TRIAL_STEPS.into()).await;
+    let steps = TRAINING.div_duration_f64((trial.took - trial.paused) / TRIAL_STEPS) as u64;
+    let plain = resnet.plain(steps).await;
+    let saving = resnet.saving(steps, &[]).await;
+    let killed = resnet.saving(steps, &[steps / 4, steps / 2, steps * 3 / 4]).await;
+
+    let percent = |part: f64, whole: Duration| 100.0 * part / whole.as_secs_f64();
+    let more = |of: fn(&Run) -> Duration| percent(of(&saving).as_secs_f64() - of(&plain).as_secs_f64(), plain.took);
+    let of_kills = |of: fn(&Kill) -> Duration| killed.kills.iter().map(|kill| of(kill).as_secs_f64()).collect();
+    let rows = [
+        row("work lost with each kill, s", of_kills(|kill| kill.lost), 15.0),
+        row("from each kill to the next step, s", of_kills(|kill| kill.stood), 5.0),
+        row("slower when nothing fails, %", vec![more(|run| run.took)], 3.0),
+        row("pauses for save points alone, %", vec![more(|run| run.paused)], 3.0),
+    ];
+    let are_same = saving.weights == plain.weights && killed.weights == plain.weights;
+    let text = format!(
+        "# Save points, measured\n\n\
+         ResNet-18 (11.7 million parameters) with SGD and momentum trains on one thread of the processor: {steps} steps, which\n\
+         take {:.0} s in an ordinary loop. It runs again in `steps(…, resume=True)`, and once more while its node is killed three\n\
+         times. The three nodes share one machine, so the standbys' work competes with the training.\n\n{facts}\n\
+         | what | measured | target | |\n|---|---|---|---|\n{}\
+         | weights of the three runs | {} | the same, bit for bit | {} |\n",
+        plain.took.as_secs_f64(),
+        rows.concat(),
+        if are_same { "the same" } else { "different" },
+        verdict(are_same),
+    );
+    write_results("save-points.md", &text);
+}
+
+fn row(what: &str, figures: Vec<f64>, most: f64) -> String {
+    let is_met = figures.iter().all(|figure| *figure <= most);
+    let figures: Vec<String> = figures.into_iter().map(|figure| format!("{figure:.1}")).collect();
+    format!(
+        "| {what} | {} | at most {most} | {} |\n",
+        figures.join(", "),
+        verdict(is_met)
+    )
+}
+
+fn verdict(is_met: bool) -> &'static str {
+    if is_met { "met" } else { "**missed**" }
+}
