@@ -57,7 +57,6 @@ pub struct Run {
     /// The time in which no step ran.
     pub paused: Duration,
     pub kills: Vec<Kill>,
-    pub stderr: String,
 }
 
 /// What the loss of a host has cost.
@@ -131,7 +130,7 @@ impl ResNet {
             times
         };
         let asked = now();
-        let ((weights, stderr), kills) = tokio::join!(run(session, &code), killing);
+        let (weights, kills) = tokio::join!(run(session, &code), killing);
         let steps = read(&trace);
         let took = steps.last().expect("a step").ended - asked;
         let worked: f64 = steps.iter().map(|step| step.ended - step.began).sum();
@@ -140,17 +139,16 @@ impl ResNet {
             took: Duration::from_secs_f64(took),
             paused: Duration::from_secs_f64(took - worked),
             kills: kills.into_iter().map(|at| cost(&steps, at)).collect(),
-            stderr,
         }
     }
 }
 
-/// Gives what the cell has printed, and its stderr.
-async fn run(session: &mut KernelSession, code: &str) -> (String, String) {
+/// Gives what the cell has printed.
+async fn run(session: &mut KernelSession, code: &str) -> String {
     let outcome = within(code, 8 * LONG, session.execute(&Execute::new(code))).await;
     let outcome = outcome.expect("the cell is answered");
     assert!(outcome.is_ok(), "{:?}\n{}", outcome.error(), outcome.stderr());
-    (outcome.stdout(), outcome.stderr())
+    outcome.stdout()
 }
 
 fn cost(steps: &[Step], killed: f64) -> Kill {

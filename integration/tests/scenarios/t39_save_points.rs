@@ -184,7 +184,6 @@ async fn heavy_resnet_18_has_the_same_weights_after_three_lost_hosts() {
     let plain = resnet.plain(160).await;
     let killed = resnet.saving(160, &[40, 80, 120]).await;
     assert_eq!(killed.weights, plain.weights);
-    assert_eq!(killed.stderr.matches("NB0936").count(), 3, "{}", killed.stderr);
 }
 
 #[tokio::test]

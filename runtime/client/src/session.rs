@@ -13,6 +13,8 @@ use super::message::fresh_id;
 /// A fail-over takes about two seconds, a restart of the whole cluster a few more.
 const RECONNECT_WITHIN: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// A connection that has lasted this long was served.
+const SERVED: Duration = Duration::from_secs(2);
 
 /// Runs cells one after the other; a lost connection is made again through the next gateway and the cell asked for again under
 /// its old message id, so that it runs once.
@@ -40,12 +42,16 @@ impl KernelSession {
     pub async fn execute(&mut self, execute: &Execute) -> Result<ExecuteOutcome, Error> {
         let mut lost_at = None;
         loop {
+            let began = Instant::now();
             let failure = match self.attempt(execute).await {
                 Ok(outcome) => return Ok(outcome),
                 Err(error) if is_passing(&error) => error,
                 Err(error) => return Err(error),
             };
-            self.connection = None;
+            // A cell of hours may lose its gateway many times.
+            if self.connection.take().is_some() && began.elapsed() >= SERVED {
+                lost_at = None;
+            }
             let lost_at = *lost_at.get_or_insert_with(Instant::now);
             if lost_at.elapsed() >= RECONNECT_WITHIN {
                 return Err(failure);
