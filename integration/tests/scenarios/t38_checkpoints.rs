@@ -46,7 +46,7 @@ async fn finished_files_outlive_the_host_and_half_a_checkpoint_does_not() {
         hosts.kill_9("h1");
     });
     let error = cut.error().expect("the cell is cut").evalue;
-    let (saved, unsaved) = error.split_once("were not saved").expect(&error);
+    let (saved, unsaved) = error.split_once("on h1 that were not saved").expect(&error);
     assert!(
         ["'results.txt'", "'1/model'", "'1/optimizer'"]
             .iter()
@@ -54,7 +54,7 @@ async fn finished_files_outlive_the_host_and_half_a_checkpoint_does_not() {
         "{error}"
     );
     assert!(
-        ["h1", "'log.txt'", "'2/model'", "'2/optimizer'"]
+        ["'log.txt'", "'2/model'", "'2/optimizer'"]
             .iter()
             .all(|it| unsaved.contains(it)),
         "{error}"

@@ -45,7 +45,7 @@ fn variables(point: Option<&SavePoint>) -> String {
 fn files(written: &Written) -> String {
     let (saved, unsaved) = (list(&written.saved), list(&written.unsaved));
     format!(
-        ". Files that were saved: {saved}. Files that were not saved, and are on {} alone: {unsaved}, and any of the last seconds",
+        ". Files that were saved: {saved}. Files on {} that were not saved: {unsaved}; those of the last seconds are in neither list",
         written.host
     )
 }

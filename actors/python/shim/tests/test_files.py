@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -36,6 +38,17 @@ def host(tmp_path: Path) -> Iterator[Host]:
     made = Host(tmp_path)
     yield made
     made.child.end()
+
+
+def test_a_running_cell_sends_what_is_closed_and_names_what_a_child_process_still_writes(host: Host) -> None:
+    host.child.client.execute("open('done', 'w').close()\n!sleep 600 > log")
+    host.child.side.settimeout(0.5)
+    end = time.monotonic() + host.child.deadline
+    while not (host.child.written and host.child.written[-1]["saved"]["count"]) and time.monotonic() < end:
+        with suppress(TimeoutError):
+            host.child.frame()
+    assert host.told() == {"done"}
+    assert host.child.written[-1] == {"saved": {"named": ["done"], "count": 1}, "unsaved": {"named": ["log"], "count": 1}}
 
 
 STEPS = {

@@ -29,26 +29,30 @@ class Note(transformers.TrainerCallback):
     + """
 seen = []
 args = TrainingArguments("out", num_train_epochs=3, per_device_train_batch_size=4, learning_rate=0.01, use_cpu=True, report_to=[],
-                         save_steps=5, save_total_limit=1, disable_tqdm=True)
+                         save_steps=5, save_total_limit=1, disable_tqdm=False)
 trainer = Trainer(model=model, args=args, train_dataset=data, processing_class=tokenizer, callbacks=[Note(), SavePoints(resume=True)])
-trainer.remove_callback(transformers.PrinterCallback)
 result = trainer.train()
 """,
     "after step 6",
 )
 OF_LIGHTNING = (
-    LIGHTNING[0] + "from nbos_kernel.callbacks.lightning import SavePoints",
+    LIGHTNING[0].replace("shuffle=True", "shuffle=True, num_workers=1") + "from nbos_kernel.callbacks.lightning import SavePoints",
     """
 class Note(L.Callback):
     def on_train_epoch_end(self, trainer, _):
         seen.append(trainer.global_step)
 model, seen = Net(), []
-trainer = L.Trainer(max_epochs=5, accelerator="cpu", enable_progress_bar=False, enable_model_summary=False,
+trainer = L.Trainer(max_epochs=5, accelerator="cpu", enable_model_summary=False,
                     callbacks=[Note(), SavePoints(resume=True)])
 trainer.fit(model, loader, loader)
 """,
     "before epoch 2",
 )
+
+
+def weights(shown: str) -> str:
+    """Without the progress bars before it."""
+    return shown[shown.rindex("weights ") :]
 
 
 @pytest.mark.parametrize(
@@ -60,10 +64,10 @@ def test_a_training_goes_on_to_the_same_weights(library: str, cells: tuple[str, 
     imports, training, place = cells
     with moving(HF_HUB_OFFLINE="1") as session:
         session.run(imports, EAGER, "import nbos_kernel, torch; torch.manual_seed(0)")
-        plain = session.run(training.replace(", SavePoints(resume=True)", "") + DIGEST)
-        assert session.run("torch.manual_seed(0)", training + DIGEST) == plain
+        plain = weights(session.run(training.replace(", SavePoints(resume=True)", "") + DIGEST))
+        assert weights(session.run("torch.manual_seed(0)", training + DIGEST)) == plain
         assert not os.path.exists(os.path.join(session.directory, "save-points"))
         _, point = run_and_cut(session, f"torch.manual_seed(0); {KEEP}\n{training}{DIGEST}", at)
         assert (point["place"], point["resumes_unasked"]) == (place, True)
-        assert session.run(point["rest"]).endswith(plain)
+        assert weights(session.run(point["rest"])) == plain
         assert session.notices == []

@@ -51,6 +51,11 @@ def test_save_goes_on_with_the_next_statement(session: Moving) -> None:
     assert (point["place"], point["rest"], session.run("a")) == ("in f()", None, "7")
 
 
+def test_a_cut_cell_leaves_no_output_redirected(session: Moving) -> None:
+    run_and_cut(session, "import contextlib, io\nwith contextlib.redirect_stdout(io.StringIO()):\n    nbos_kernel.save()", 0)
+    assert session.run("print('heard')") == "heard"
+
+
 def test_no_save_point_lies_inside_an_iteration(session: Moving) -> None:
     code = "n = 0\nfor i in steps(range(2)):\n    for j in steps(range(3)):\n        n += 1\n        nbos_kernel.save()"
     session.run(code)

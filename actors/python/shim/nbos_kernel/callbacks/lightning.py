@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from lightning.pytorch import Callback
@@ -25,6 +27,12 @@ class SavePoints(Callback):
     def __init__(self, resume: bool = False, folder: str = "save-points") -> None:
         self._checkpoints = Checkpoints("fit", "ckpt_path", folder, resume=resume)
         self._first_epoch = 0
+        # The attributes of the progress bar before it has started.
+        self._unstarted: dict[str, Any] = {}
+
+    def on_fit_start(self, trainer: Any, pl_module: Any) -> None:
+        bar = trainer.progress_bar_callback
+        self._unstarted = {} if bar is None else dict(vars(bar))
 
     def on_train_start(self, trainer: Any, pl_module: Any) -> None:
         self._checkpoints.begin(trainer)
@@ -46,4 +54,17 @@ class SavePoints(Callback):
 
         # The data loader of the first epoch has drawn its seed already, and would draw another when the training goes on.
         if trainer.current_epoch > self._first_epoch and self._checkpoints.is_due():
-            self._checkpoints.save(trainer, f"before epoch {trainer.current_epoch}", write)
+            with self._without_bar(trainer.progress_bar_callback):
+                self._checkpoints.save(trainer, f"before epoch {trainer.current_epoch}", write)
+
+    @contextmanager
+    def _without_bar(self, bar: Any) -> Iterator[None]:
+        """A bar that runs has a thread, and could not start again in another process."""
+        attributes = {} if bar is None else vars(bar)
+        running = dict(attributes)
+        attributes.clear()
+        attributes.update(self._unstarted)
+        try:
+            yield
+        finally:
+            attributes.update(running)

@@ -55,6 +55,7 @@ class Cell:
         self._commit = commit
         self._due = 0.0
         self._pid = os.getpid()
+        self._streams = sys.stdout, sys.stderr
 
     @classmethod
     def current(cls) -> Cell | None:
@@ -65,12 +66,19 @@ class Cell:
     def is_due(self) -> bool:
         return self.is_wanted or time.monotonic() >= self._due
 
-    def save(self, point: Point, since: float | None = None) -> Outcome:
-        """`since`: the pause has begun then, with the writing of a checkpoint."""
-        since, self.is_wanted = since or time.monotonic(), False
+    def save(self, point: Point, *, since: float | None = None, is_inside: bool = False) -> Outcome:
+        """`since`: the pause has begun then, with the writing of a checkpoint.
+
+        `is_inside`: calls or blocks are under way that never end if the cell is cut. They may have redirected the output, as progress bars
+        do, so the save point gets the streams with which the cell began.
+        """
+        since, self.is_wanted, streams = since or time.monotonic(), False, (sys.stdout, sys.stderr)
         try:
+            if is_inside or point.rest is None:
+                sys.stdout, sys.stderr = self._streams
             return self._commit(point)
         finally:
+            sys.stdout, sys.stderr = streams
             self.paused(since)
 
     def paused(self, since: float) -> None:
