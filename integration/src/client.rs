@@ -164,7 +164,12 @@ impl Cells {
 impl Notebook {
     /// Runs a cell; its outcome may be an error.
     pub async fn run(&mut self, execute: &Execute) -> ExecuteOutcome {
-        let ended = within(&execute.code, LONG, async {
+        self.run_within(execute, LONG).await
+    }
+
+    /// As [`Notebook::run`], for a cell that takes longer.
+    pub async fn run_within(&mut self, execute: &Execute, time: std::time::Duration) -> ExecuteOutcome {
+        let ended = within(&execute.code, time, async {
             match &mut self.user {
                 User::FrontEnd(page) => page.execute(execute).await,
                 User::Program(session) => session.execute(execute).await,

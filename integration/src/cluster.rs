@@ -177,13 +177,21 @@ impl Cluster {
 
     /// SIGTERM to `nbos up`; gives its exit code.
     pub async fn stop(&mut self) -> Option<i32> {
+        signal(self.up.as_ref().expect("it runs").id(), Signal::SIGTERM);
+        self.ended().await
+    }
+
+    /// SIGINT to `nbos up`; returns at once.
+    pub fn ctrl_c(&self) {
+        signal(self.up.as_ref().expect("it runs").id(), Signal::SIGINT);
+    }
+
+    /// Returns when `nbos up` has ended; gives its exit code.
+    pub async fn ended(&mut self) -> Option<i32> {
         let mut child = self.up.take().expect("it runs");
-        signal(child.id(), Signal::SIGTERM);
-        eventually("`nbos up` ends after SIGTERM", ENDS_WITHIN, async || {
-            child.try_wait().ok().flatten()
-        })
-        .await
-        .code()
+        eventually("`nbos up` ends", ENDS_WITHIN, async || child.try_wait().ok().flatten())
+            .await
+            .code()
     }
 
     /// `kill -9` of every node and of `nbos up` itself, at once.

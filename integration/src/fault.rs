@@ -68,6 +68,13 @@ impl<'a> Node<'a> {
         pid
     }
 
+    /// SIGTERM; gives the process that got it. `nbos up` starts another one when that has ended.
+    pub fn terminate(&self) -> u32 {
+        let pid = self.pid();
+        signal(pid, Signal::SIGTERM);
+        pid
+    }
+
     /// `kill -9`, and `nbos up` cannot start it again.
     pub async fn kill_for_good(&self) -> Gone<'a> {
         let address = self.mesh_address();

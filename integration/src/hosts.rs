@@ -19,6 +19,8 @@ use crate::process::{MARK, is_alive_inside, kill_9, marked, signal};
 use crate::wait::{LONG, SHORT, eventually, holds, within};
 
 const NAMES: [&str; 3] = ["h1", "h2", "h3"];
+/// With this table a silent host loses its cell within seconds, however long that has run.
+pub const IMPATIENT: &str = "[cells]\npatience = 0\n";
 const TOKEN: &str = "a token of three hosts";
 
 /// Three machines. No service manager: a node that ends stays down until [`Hosts::boot`].
@@ -42,9 +44,10 @@ impl Hosts {
     }
 
     /// As [`Hosts::start`]; [`Hosts::project`] is another directory on each machine, on a disk of so many MiB that is new whenever its node starts.
-    /// Each machine has its own process ids, and all its processes end with its node.
+    /// Each machine has its own process ids, and all its processes end with its node. Such a machine ends without a word, and no
+    /// cell on it is waited for.
     pub async fn with_disks(mib: u64) -> Self {
-        Self::with("", Some(mib)).await
+        Self::with(IMPATIENT, Some(mib)).await
     }
 
     /// As [`Hosts::with_disks`], with this Python for the kernels.
@@ -61,7 +64,7 @@ impl Hosts {
 
     /// As [`Hosts::with_disks`]; the project is the home directory, and nodes and kernels cannot read what the mode of a file forbids.
     pub async fn with_home_directories(mib: u64) -> Self {
-        let mut hosts = Self::prepared("", Some(mib));
+        let mut hosts = Self::prepared(IMPATIENT, Some(mib));
         hosts.is_ordinary = true;
         hosts.boot_all().await;
         hosts

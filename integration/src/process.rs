@@ -105,3 +105,11 @@ fn command(pid: u32) -> String {
     let words: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
     words.join(" ").chars().take(120).collect()
 }
+
+/// Every process with this mark stands still for a time, as in a paused container.
+pub async fn pause_all(mark: &str, time: std::time::Duration) {
+    let all = marked(mark);
+    all.iter().for_each(|process| signal(process.pid, Signal::SIGSTOP));
+    tokio::time::sleep(time).await;
+    all.iter().for_each(|process| signal(process.pid, Signal::SIGCONT));
+}

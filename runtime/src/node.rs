@@ -11,7 +11,7 @@ use nbos_consensus::{GroupId, GroupOptions, Groups, Health};
 use nbos_files::{Files, Lookout, Machine, Register, Registrar};
 use nbos_gateway::{Gateway, GatewayOptions};
 use nbos_gpu::{GpuOptions, Gpus};
-use nbos_host::{Host, Lender, NodeActor};
+use nbos_host::{Host, Lender, NodeActor, PlannedStops};
 use nbos_kernel::{HostServices, Sleepers};
 use nbos_mesh::{Mesh, MeshOptions, NodeName};
 use nbos_objects::Objects;
@@ -72,7 +72,6 @@ pub async fn run_with(
     let sockets = socket_dir::make(&paths.dir).context("no directory for sockets can be made")?;
     let guard =
         Guard::start(&crate::program::program()?, sockets.path()).context("the guard process cannot be started")?;
-    guard.set_timing(nbos_mesh::Timing::of(&config.mesh)).await;
     let boot = Boot {
         config: &config,
         settings,
@@ -86,7 +85,7 @@ pub async fn run_with(
     let mut rooms = boot.start(guard.clone()).await?;
     tracing::info!(node = name, "node started");
     let outcome = tokio::select! {
-        () = paths.stop.wait() => Ok(()),
+        () = wind_down(&paths.stop, rooms.stops.as_ref(), settings) => Ok(()),
         () = root.ended() => Err(anyhow::anyhow!("a part of the node failed too often")),
         Some(refusal) = async { rooms.lender.as_ref()?.find_rival().await } => Err(refusal.into()),
         () = guard.lost() => Err(anyhow::anyhow!("the guard process ended")),
@@ -98,6 +97,19 @@ pub async fn run_with(
     }
     root.stop().await?;
     outcome
+}
+
+/// Returns when the node is asked to end and its cells allow that.
+async fn wind_down(stop: &Stop, stops: Option<&PlannedStops>, settings: &Settings) {
+    stop.wait().await;
+    tracing::info!("node stops");
+    if let Some(stops) = stops {
+        tokio::select! {
+            biased;
+            () = stop.hurried() => {}
+            () = stops.wind_down(settings.cells.stop_grace()) => {}
+        }
+    }
 }
 
 struct Boot<'a> {
@@ -114,6 +126,7 @@ struct Boot<'a> {
 struct Rooms {
     consensus: ControlGroups,
     lender: Option<Lender>,
+    stops: Option<PlannedStops>,
     gateway: Option<nbos_gateway::GatewayHandle>,
     health: tokio::sync::watch::Receiver<Health>,
 }
@@ -121,6 +134,8 @@ struct Rooms {
 impl Boot<'_> {
     async fn start(&self, guard: Guard) -> anyhow::Result<Rooms> {
         let mesh = self.mesh().await?;
+        mesh.set_patience(self.settings.cells.patience());
+        self.beside_root(crate::peers::keep_farewell(mesh.clone(), guard.clone()));
         self.root.add(NodeActor::child(mesh.clone(), self.tree.clone())).await?;
         let mut consensus = self.consensus(&mesh).await?;
         let groups = consensus.groups.clone();
@@ -128,11 +143,11 @@ impl Boot<'_> {
         self.accountant(&mesh, &mut consensus, &control).await?;
         let register = self.register(&mesh, &mut consensus).await?;
         tokio::spawn(crate::peers::follow(mesh.clone(), control.clone(), self.peers()));
-        let mut lender = None;
+        let (mut lender, mut stops) = (None, None);
         let files = match (self.table.has(Role::Host), register) {
             (true, register) => {
-                let (files, of_host) = self.host(&mesh, &groups, &control, guard, register).await?;
-                lender = Some(of_host);
+                let (files, of_host, planned) = self.host(&mesh, &groups, &control, guard, register).await?;
+                (lender, stops) = (Some(of_host), Some(planned));
                 files
             }
             // A gateway alone has no kernels, but what people upload there.
@@ -154,6 +169,7 @@ impl Boot<'_> {
         Ok(Rooms {
             consensus,
             lender,
+            stops,
             gateway,
             health: groups.health(),
         })
@@ -288,7 +304,7 @@ impl Boot<'_> {
         control: &ControlHandle,
         guard: Guard,
         register: Option<Register>,
-    ) -> anyhow::Result<(Option<Files>, Lender)> {
+    ) -> anyhow::Result<(Option<Files>, Lender, PlannedStops)> {
         let host = self.supervisor("host", Options::one_for_one()).await?;
         let gpu_supervisor = self.below(&host, "gpus", Options::one_for_one()).await?;
         let object_supervisor = self.below(&host, "objects", Options::one_for_one()).await?;
@@ -304,13 +320,9 @@ impl Boot<'_> {
         let objects = self.objects(mesh, &object_supervisor).await?;
         let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
         let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
-        let (reporting, root) = (meter.clone().keep_reporting(), self.root.clone());
-        tokio::spawn(async move {
-            tokio::select! {
-                () = reporting => {}
-                () = root.ended() => {}
-            }
-        });
+        self.beside_root(meter.clone().keep_reporting());
+        let stops = PlannedStops::new(mesh.local().clone(), control.clone(), replicas.clone());
+        self.beside_root(stops.clone().follow_drains(self.settings.cells.drain_grace()));
         let services = HostServices {
             meter,
             kernel_limits: nbos_host::kernel_limits(control.clone(), self.config.users.clone()),
@@ -355,7 +367,7 @@ impl Boot<'_> {
             replication: u32::try_from(self.config.cluster.replicas)?,
         };
         host.add(Host::child(arguments)).await?;
-        Ok((files, lender))
+        Ok((files, lender, stops))
     }
 
     async fn objects(&self, mesh: &Mesh, supervisor: &SupervisorHandle) -> anyhow::Result<Objects> {
@@ -497,6 +509,17 @@ impl Boot<'_> {
         };
         let defaults = self.settings.kernel_defaults(self.config);
         Ok(Gateway::start_with(options, defaults, mesh.clone(), control.clone(), self.tree, self.root).await?)
+    }
+
+    /// Runs a loop for as long as the node's actors do.
+    fn beside_root(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let root = self.root.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = work => {}
+                () = root.ended() => {}
+            }
+        });
     }
 
     async fn supervisor(&self, path: &str, options: Options) -> anyhow::Result<SupervisorHandle> {

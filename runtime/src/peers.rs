@@ -23,6 +23,22 @@ pub(crate) async fn follow(mesh: Mesh, control: ControlHandle, configured: BTree
     }
 }
 
+/// Keeps the guard able to tell every peer that this node has ended.
+pub(crate) async fn keep_farewell(mesh: Mesh, guard: nbos_python::Guard) {
+    let mut peers = mesh.subscribe();
+    let mut given = None;
+    loop {
+        let farewell = mesh.farewell();
+        if given.as_ref() != Some(&farewell) {
+            guard.set_farewell(&farewell).await;
+            given = Some(farewell);
+        }
+        if peers.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
 fn peers(configured: &BTreeMap<NodeName, SocketAddr>, state: &ControlState) -> BTreeMap<NodeName, SocketAddr> {
     let scaled = state
         .scaled

@@ -5,26 +5,33 @@ use std::io::Read;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// Fires once, for every clone: SIGTERM, SIGINT, or the end of the parent.
+/// Fires once, for every clone: SIGTERM, SIGINT, or the end of the parent. A stop that has fired gently can still be hurried.
 #[derive(Clone, Debug)]
 pub struct Stop {
-    fired: watch::Receiver<bool>,
+    fired: watch::Receiver<Option<Haste>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Haste {
+    /// Running cells get their grace time.
+    Gentle,
+    AtOnce,
 }
 
 /// Fires a [`Stop`] from inside the program; dropping it fires nothing.
 #[derive(Clone, Debug)]
 pub struct StopHandle {
-    fired: watch::Sender<bool>,
+    fired: watch::Sender<Option<Haste>>,
 }
 
 impl Stop {
     /// One that only its handle fires.
     pub fn manual() -> (StopHandle, Self) {
-        let (sender, receiver) = watch::channel(false);
+        let (sender, receiver) = watch::channel(None);
         (StopHandle { fired: sender }, Self { fired: receiver })
     }
 
-    /// Fires at SIGTERM and SIGINT. Must be called inside a tokio runtime.
+    /// Fires gently at the first SIGTERM or SIGINT, and is hurried by the second. Must be called inside a tokio runtime.
     pub fn on_signals() -> std::io::Result<(StopHandle, Self)> {
         let (handle, stop) = Self::manual();
         for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
@@ -32,7 +39,11 @@ impl Stop {
             let handle = handle.clone();
             tokio::spawn(async move {
                 while signals.recv().await.is_some() {
-                    handle.fire();
+                    if handle.fired.borrow().is_some() {
+                        handle.fire();
+                    } else {
+                        handle.fire_gently();
+                    }
                 }
             });
         }
@@ -40,21 +51,37 @@ impl Stop {
     }
 
     pub fn has_fired(&self) -> bool {
-        *self.fired.borrow()
+        self.fired.borrow().is_some()
     }
 
     /// Returns when it has fired; never, when its handles are gone without firing.
     pub async fn wait(&self) {
+        self.wait_for(Haste::Gentle).await;
+    }
+
+    /// Returns when running cells are not to be waited for any more.
+    pub async fn hurried(&self) {
+        self.wait_for(Haste::AtOnce).await;
+    }
+
+    async fn wait_for(&self, haste: Haste) {
         let mut fired = self.fired.clone();
-        if fired.wait_for(|fired| *fired).await.is_err() {
+        if fired.wait_for(|fired| *fired >= Some(haste)).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 }
 
 impl StopHandle {
+    /// Stops at once, and cuts the cells that run.
     pub fn fire(&self) {
-        self.fired.send_replace(true);
+        self.fired.send_replace(Some(Haste::AtOnce));
+    }
+
+    /// Stops when running cells have ended or have had their grace time.
+    pub fn fire_gently(&self) {
+        self.fired
+            .send_modify(|fired| *fired = (*fired).max(Some(Haste::Gentle)));
     }
 
     /// Fires at the end of standard input. The parent holds the other end of the pipe, so this is the one sign of its death that

@@ -29,6 +29,9 @@ pub(crate) struct Arguments {
     pub(crate) wanted: Arc<watch::Sender<Wanted>>,
 }
 
+/// While devices are lent, the ledger looks at the clock this often. A look that is late by as much shows that the node stood still.
+const LOOK_EVERY: std::time::Duration = std::time::Duration::from_secs(1);
+
 pub(crate) struct State {
     ledger: GpuLedger,
     supervisor: SupervisorHandle,
@@ -93,6 +96,7 @@ impl Actor for LedgerActor {
         message: message::Ledger,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
+        state.notice_standstill();
         state.withdraw_gone(&myself);
         match message {
             message::Ledger::Lease { request, among, reply } => {
@@ -133,6 +137,14 @@ impl Actor for LedgerActor {
 }
 
 impl State {
+    fn notice_standstill(&mut self) {
+        let now = now();
+        if let Some(timer) = self.timer.take_if(|timer| now > timer.due + LOOK_EVERY) {
+            timer.task.abort();
+            self.ledger.stood_still(now - timer.due);
+        }
+    }
+
     /// Takes callers who stopped waiting out of the line, so that nothing is lent to them.
     fn withdraw_gone(&mut self, myself: &ActorRef<message::Ledger>) {
         let gone = self
@@ -265,8 +277,13 @@ impl State {
 
     /// One timer, for the nearest deadline; an idle ledger has none.
     fn arm(&mut self, myself: &ActorRef<message::Ledger>) {
-        let due = self.ledger.next_tick();
-        if self.timer.as_ref().map(|it| it.due) == due {
+        let (next, armed) = (self.ledger.next_tick(), self.timer.as_ref().map(|it| it.due));
+        let look = self.ledger.has_leases().then(|| {
+            let look = now() + LOOK_EVERY;
+            armed.map_or(look, |armed| armed.min(look))
+        });
+        let due = next.into_iter().chain(look).min();
+        if armed == due {
             return;
         }
         if let Some(timer) = self.timer.take() {

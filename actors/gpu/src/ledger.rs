@@ -158,6 +158,15 @@ impl GpuLedger {
         actions
     }
 
+    /// The node has stood still for this time. The holders of leases are in the same process and could not renew, so it does not count.
+    pub(crate) fn stood_still(&mut self, time: Duration) {
+        self.leases.values_mut().for_each(|held| held.deadline += time);
+    }
+
+    pub(crate) fn has_leases(&self) -> bool {
+        !self.leases.is_empty()
+    }
+
     /// When the next `Tick` is due.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
         let leases = self.leases.values().map(|it| it.deadline);

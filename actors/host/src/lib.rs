@@ -14,6 +14,7 @@ mod memory;
 mod node;
 mod plan;
 mod stand_in;
+mod stopping;
 mod trespass;
 
 pub use actor::{Arguments, Host};
@@ -21,3 +22,4 @@ pub use holders::holders;
 pub use lender::Lender;
 pub use limits::kernel_limits;
 pub use node::NodeActor;
+pub use stopping::PlannedStops;

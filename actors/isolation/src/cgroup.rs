@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Signal, pidfd_send_signal};
 
-use crate::lineage::hold;
+use crate::lineage::{ROUNDS, hold};
 
 /// Begins the name of the cgroup below which a helper keeps all users.
 pub(crate) const USERS: &str = "nbos-users-";
@@ -212,15 +212,31 @@ impl Cgroup {
     }
 
     pub(crate) fn kill(&self) {
-        if self.pids.set("cgroup.kill", 1).is_ok() {
-            return;
+        if self.pids.set("cgroup.kill", 1).is_err() {
+            self.signal_each(&self.members(), Signal::KILL);
         }
+    }
+
+    /// Signals all its processes, and those that they fork meanwhile.
+    pub(crate) fn signal(&self, signal: Signal) {
+        let mut reached = BTreeSet::new();
+        for _ in 0..ROUNDS {
+            let new = &self.members() - &reached;
+            if new.is_empty() {
+                return;
+            }
+            self.signal_each(&new, signal);
+            reached.extend(new);
+        }
+    }
+
+    fn signal_each(&self, pids: &BTreeSet<u32>, signal: Signal) {
         // A number that is still listed after its process was held cannot have gone to a stranger in between.
-        for some in Vec::from_iter(self.members()).chunks(256) {
+        for some in Vec::from_iter(pids.iter().copied()).chunks(256) {
             let held: Vec<_> = some.iter().filter_map(|pid| Some((pid, hold(*pid).ok()?))).collect();
             let members = self.members();
             for (_, process) in held.iter().filter(|(pid, _)| members.contains(pid)) {
-                let _ = pidfd_send_signal(process, Signal::KILL);
+                let _ = pidfd_send_signal(process, signal);
             }
         }
     }

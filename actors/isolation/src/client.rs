@@ -16,6 +16,8 @@ use crate::protocol::{Answer, Ended, FLOOD, INTERRUPT, MAX_LINE, Request, Start,
 
 /// Longer than the helper itself waits for a start.
 const ANSWER_WITHIN: Duration = Duration::from_secs(40);
+/// The guard has other processes to look after.
+const SIGNAL_WITHIN: Duration = Duration::from_millis(500);
 
 /// The helper of this machine. Errors are sentences for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,9 +61,27 @@ impl Helper {
         self.ask(&Request::Evict { pid, gpu }).await.map(drop)
     }
 
-    /// Orders the end of a job and does not wait for it. The guard calls this, which has no runtime.
+    /// Orders the end of a job and does not wait for it. It needs no runtime.
     pub fn kill(&self, pid: u32) -> std::io::Result<()> {
         std::os::unix::net::UnixStream::connect(&self.socket)?.write_all(&line(&Request::Kill { pid })?)
+    }
+
+    /// Stops the processes of a job. The guard calls this, which has no runtime.
+    pub fn pause(&self, pid: u32) -> std::io::Result<()> {
+        self.order(&Request::Pause { pid })
+    }
+
+    /// Lets them go on.
+    pub fn resume(&self, pid: u32) -> std::io::Result<()> {
+        self.order(&Request::Resume { pid })
+    }
+
+    /// Waits for the answer, because the helper serves connections in any order.
+    fn order(&self, request: &Request) -> std::io::Result<()> {
+        let mut stream = std::os::unix::net::UnixStream::connect(&self.socket)?;
+        stream.set_read_timeout(Some(SIGNAL_WITHIN))?;
+        stream.write_all(&line(request)?)?;
+        std::io::Read::read(&mut stream, &mut [0]).map(drop)
     }
 
     async fn job(&self, request: &Request) -> Result<Job, String> {

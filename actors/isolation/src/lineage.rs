@@ -19,7 +19,7 @@ use crate::sys;
 const OOM_SCORE: &str = "500";
 
 /// Searches for descendants that were forked during the search before.
-const ROUNDS: usize = 32;
+pub(crate) const ROUNDS: usize = 32;
 
 /// Marks a new process of this account, and so all that it starts from now on.
 pub fn mark(pid: u32) {
@@ -37,25 +37,39 @@ pub fn mark(pid: u32) {
 
 /// Kills every process that has the mark of one of these, which may have ended. Costs a system call for each process of the machine.
 pub fn kill(ancestors: &[u32]) {
+    signal(ancestors, Signal::KILL);
+}
+
+/// Stops every process that has the mark of this one.
+pub fn pause(ancestor: u32) {
+    signal(&[ancestor], Signal::STOP);
+}
+
+/// Lets them go on.
+pub fn resume(ancestor: u32) {
+    signal(&[ancestor], Signal::CONT);
+}
+
+fn signal(ancestors: &[u32], signal: Signal) {
     let marks: BTreeSet<u64> = ancestors.iter().copied().map(mark_of).collect();
     let is_marked = |pid: &u32| sys::limit_of_locks(*pid).is_some_and(|mark| marks.contains(&mark));
-    let mut killed = BTreeSet::new();
+    let mut reached = BTreeSet::new();
     for _ in 0..ROUNDS {
-        let before = killed.len();
+        let before = reached.len();
         let all = fs::read_dir("/proc").into_iter().flatten().flatten();
         for pid in all
             .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
             .filter(is_marked)
         {
             // The second look proves that the held process is still the marked one.
-            if killed.insert(pid)
+            if reached.insert(pid)
                 && let Ok(process) = hold(pid)
                 && is_marked(&pid)
             {
-                let _ = pidfd_send_signal(process, Signal::KILL);
+                let _ = pidfd_send_signal(process, signal);
             }
         }
-        if killed.len() == before {
+        if reached.len() == before {
             return;
         }
     }

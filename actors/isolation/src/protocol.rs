@@ -102,6 +102,14 @@ pub(crate) enum Request {
     Kill {
         pid: u32,
     },
+    /// Stops the processes of a job whose permit to run a cell is over.
+    Pause {
+        pid: u32,
+    },
+    /// Lets them go on.
+    Resume {
+        pid: u32,
+    },
     /// Ends the job of a process that uses this GPU without a lease.
     Evict {
         pid: u32,

@@ -10,5 +10,6 @@ mod outbox;
 mod replica;
 mod state;
 
+pub use self::core::PlannedStop;
 pub use outbox::Outbox;
 pub use replica::{Holder, Holders, HostServices, Identity, KernelLimits, ReplicaHandle, Sleepers, Summary, spawn};

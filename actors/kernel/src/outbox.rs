@@ -1,6 +1,7 @@
 //! Events on their way to the subscribed gateways: numbered per gateway, kept for replay, bounded.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use nbos_mesh::NodeName;
 use nbos_protocol::{Cursor, Epoch, EventBody, SUBSCRIPTION_LEASE};
@@ -18,6 +19,10 @@ const UNSENT_BYTES: usize = 64 << 20;
 pub struct Outbox {
     epoch: Epoch,
     subscribers: BTreeMap<NodeName, Subscriber>,
+    /// When a cell was last at hand.
+    busy_at: Micros,
+    is_busy: bool,
+    patience: Micros,
 }
 
 struct Subscriber {
@@ -87,11 +92,31 @@ impl Outbox {
         self.subscribers.remove(gateway);
     }
 
+    /// While a cell is at hand, a silent gateway's events are kept for this time, so that its clients miss no line of a cell that outlives
+    /// the silence.
+    pub(crate) fn with_patience(patience: Duration) -> Self {
+        let patience = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
+        Self {
+            patience,
+            ..Self::default()
+        }
+    }
+
+    /// Comes after each step of the replica.
+    pub(crate) fn note_cell(&mut self, now: Micros, is_at_hand: bool) {
+        if std::mem::replace(&mut self.is_busy, is_at_hand) || is_at_hand {
+            self.busy_at = now;
+        }
+    }
+
     /// Forgets gateways that have not renewed.
     pub fn expire(&mut self, now: Micros) {
         let lease = u64::try_from(SUBSCRIPTION_LEASE.as_micros()).unwrap_or(u64::MAX);
-        self.subscribers
-            .retain(|_, subscriber| now.saturating_sub(subscriber.renewed) <= lease);
+        let busy_at = if self.is_busy { now } else { self.busy_at };
+        self.subscribers.retain(|_, subscriber| {
+            let excused = busy_at.clamp(subscriber.renewed, subscriber.renewed.saturating_add(self.patience));
+            now.saturating_sub(excused) <= lease
+        });
     }
 
     pub fn publish(&mut self, body: &EventBody) {

@@ -9,9 +9,9 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::handshake;
 use crate::manager::Message;
 use crate::shared::Shared;
+use crate::{farewell, handshake};
 
 /// Pause after a failed accept, which most likely means that no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -40,13 +40,37 @@ pub(crate) async fn run(shared: Arc<Shared>, manager: ActorRef<Message>) {
         };
         let (shared, manager, log) = (shared.clone(), manager.clone(), log.clone());
         tasks.spawn(async move {
-            let result = handshake::accept(&shared, stream, handshake::LINK).await;
+            let result = hear(&shared, stream).await;
             drop(permit);
             match result {
-                Ok(proved) => drop(manager.send_message(Message::Authenticated(Box::new(proved)))),
+                Ok(message) => drop(manager.send_message(message)),
                 Err(error) => report(&shared, &log, address, &error),
             }
         });
+    }
+}
+
+/// A connection is a peer's link, or brings the farewell of a peer that has ended.
+async fn hear(shared: &Shared, mut stream: TcpStream) -> Result<Message, handshake::Error> {
+    let farewell = async {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        match first {
+            [farewell::MARK] => farewell::receive(&shared.secret, &mut stream).await.map(Some),
+            _ => Ok(None),
+        }
+    };
+    let heard = tokio::time::timeout(shared.options.handshake(), farewell).await;
+    match heard.unwrap_or(Err(handshake::Error::TooLate)) {
+        Ok(Some(incarnation)) => Ok(Message::Ended(incarnation)),
+        Ok(None) => {
+            let proved = handshake::accept(shared, stream, handshake::LINK).await?;
+            Ok(Message::Authenticated(Box::new(proved)))
+        }
+        Err(error) => {
+            handshake::refuse(&mut stream, &error).await;
+            Err(error)
+        }
     }
 }
 

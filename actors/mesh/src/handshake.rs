@@ -24,7 +24,7 @@ use crate::{NodeName, Peer, Timing, codec, socket};
 
 const MAGIC: &[u8; 4] = b"NBOS";
 /// Raised when nodes of different versions no longer understand each other.
-const VERSION: u16 = 3;
+const VERSION: u16 = 4;
 /// A hello with two names of the largest size is under 250 bytes.
 const MAX_FRAME: usize = 512;
 /// Longest refusal line. After a refusal, so much of a stranger's input is read before the connection is closed, so that the stranger can

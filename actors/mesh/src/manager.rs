@@ -41,6 +41,8 @@ pub(crate) enum Message {
         node: NodeName,
         failure: Failure,
     },
+    /// The guard of a peer says that this process has ended.
+    Ended(Incarnation),
     SessionReady(LinkId),
     SessionGone(LinkId),
 }
@@ -120,6 +122,15 @@ impl Actor for LinkManager {
                 state.step(&myself, &node, event);
             }
             Message::Probed { node, failure } => state.step(&myself, &node, Event::Probed { failure }),
+            Message::Ended(incarnation) => {
+                let peer = state
+                    .peers
+                    .iter()
+                    .find(|(_, it)| it.machine.incarnation() == Some(incarnation));
+                if let Some(node) = peer.map(|(node, _)| node.clone()) {
+                    state.step(&myself, &node, Event::Ended);
+                }
+            }
             Message::SessionReady(link) => state.ready(&myself, link),
             Message::SessionGone(link) => state.gone(&myself, link),
         }

@@ -121,9 +121,20 @@ impl Mesh {
         &self.0.me.node
     }
 
-    /// The times by which this node ends its cells and takes those of others over.
+    /// The times by which this node pauses its cells and takes those of others over.
     pub fn timing(&self) -> Timing {
-        Timing::of(&self.0.options)
+        Timing::of(&self.0.options).with_patience(*self.0.patience.lock())
+    }
+
+    /// Sets [`Timing::patience`] for the replicas that start from now on.
+    pub fn set_patience(&self, patience: Duration) {
+        *self.0.patience.lock() = patience;
+    }
+
+    /// The message that tells the present peers that this process has ended.
+    pub fn farewell(&self) -> crate::Farewell {
+        let peers = self.0.peers.lock().values().copied().collect();
+        crate::Farewell::new(&self.0.secret, self.incarnation(), peers)
     }
 
     /// This start of this node.

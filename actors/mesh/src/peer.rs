@@ -58,6 +58,8 @@ pub(crate) enum Event {
     DialFailed { failure: Failure, jitter: u32 },
     /// The probe that was ordered has ended.
     Probed { failure: Failure },
+    /// The process of the last incarnation is said to have ended, by one who knows.
+    Ended,
     /// A connection to or from the peer has passed the handshake.
     Authenticated { link: LinkId, incarnation: Incarnation },
     /// The session on the connection can carry messages.
@@ -198,6 +200,11 @@ impl Machine {
             Event::Probed { failure } => {
                 self.learn(failure);
                 Vec::new()
+            }
+            Event::Ended => {
+                (self.state, self.ended) = (PeerState::Down, true);
+                let open = self.current.as_mut().filter(|current| current.stage != Stage::Closing);
+                open.map(|current| close(current, now)).into_iter().collect()
             }
             Event::Authenticated { link, incarnation } => self.authenticated(now, link, incarnation),
             Event::Ready { link } => self.ready(now, link),

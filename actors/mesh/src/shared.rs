@@ -17,12 +17,14 @@ use crate::hold::Holds;
 use crate::link::Link;
 use crate::mesh::PeerStatus;
 use crate::presence::Presence;
-use crate::{Delivery, NodeName, Options, Peer, Secret, tls};
+use crate::{Delivery, NodeName, Options, Peer, Secret, Timing, tls};
 
 /// The state of one node's mesh that outlives restarts of its actors.
 pub(crate) struct Shared {
     pub me: Peer,
     pub options: Options,
+    /// The longest wait for the silent host of a running cell.
+    pub patience: Mutex<Duration>,
     pub secret: Secret,
     pub tls: Option<tls::Context>,
     /// The port is bound before anything starts and kept over restarts of the actors, so a node never loses it.
@@ -62,6 +64,7 @@ impl Shared {
         Self {
             me,
             options,
+            patience: Mutex::new(Timing::default().patience()),
             secret,
             tls,
             listener,

@@ -48,6 +48,10 @@ subcodes! {
     DeltaOutdated = "NB0416" of StateNotStored,
     /// a Python process is still loading the session
     SessionLoading = "NB0417" of HandoverLate,
+    /// a running cell waits for hosts that do not answer
+    HostSilent = "NB0418" of NoExecutorYet,
+    /// the host of a running cell is stopped on purpose
+    PlannedStop = "NB0419" of ExecutorLost,
     /// a cell held GPUs without using them
     GpusUnused = "NB0423" of GpuMemoryLeft,
     /// the gateway cannot check named tokens

@@ -1,19 +1,21 @@
-//! The guard: one small process a node that ends the node's Python processes when the node cannot.
+//! The guard: one small process a node that stops or ends the node's Python processes when the node cannot.
 //!
-//! A node that is killed or stopped leaves its Python processes running user code while another replica takes over. The
-//! guard prevents that (invariant 3): it reads a pipe from the node. End of file means that the node is gone: every
-//! process is killed, and the directory of their sockets removed. Silence for longer than [`Timing::silence`] means that the node is stopped: every process that runs a
-//! cell is killed.
+//! A node that is killed or stands still leaves its Python processes running user code while another replica takes over. The guard prevents
+//! that (invariant 3). It reads orders from a pipe. A process that runs a cell has a time until which it may run: then the guard stops it,
+//! with all that it has started, and a later time lets it go on. End of file means that the node is gone: every process is killed, the
+//! node's peers are told, and the directory of the sockets is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use nbos_isolation::{Helper, lineage};
-use nbos_mesh::Timing;
+use nbos_mesh::{Farewell, Timing};
+use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -23,8 +25,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::process::Process;
 use crate::secrets::withhold;
+use crate::sys::boot_time;
 
-/// The node says that it is alive this often: at least five may be lost.
+/// The time of a process that is armed without one is renewed this often: at least five renewals may be late.
 const BEAT: Duration = Duration::from_millis(200);
 
 /// Attempts to remove the sockets, half a second in all: a killed process is gone long before.
@@ -37,8 +40,18 @@ const MAX_ORDERS: usize = 1_024;
 /// Tells the guard about a node's Python processes. Cheap to clone.
 #[derive(Clone)]
 pub struct Guard {
-    orders: mpsc::Sender<String>,
+    /// Orders that may wait their turn.
+    orders: mpsc::Sender<Order>,
+    /// The same pipe, for short orders that must have left this process when their call returns. It does not block.
+    pipe: Arc<OwnedFd>,
     lost: CancellationToken,
+}
+
+enum Order {
+    Line(String),
+    Silence(Duration),
+    /// The process may run for as long as this node does, or is not limited any more.
+    Armed(u32, bool),
 }
 
 impl Guard {
@@ -56,79 +69,98 @@ impl Guard {
             // A guard must outlive a signal to the node's group.
             .process_group(0)
             .spawn()?;
-        let mut pipe = child
+        let mut input = child
             .stdin
             .take()
             .ok_or_else(|| std::io::Error::other("the guard has no input"))?;
-        let (orders, mut inbox) = mpsc::channel::<String>(MAX_ORDERS);
+        let pipe = Arc::new(input.as_fd().try_clone_to_owned()?);
+        let (orders, mut inbox) = mpsc::channel(MAX_ORDERS);
         let lost = CancellationToken::new();
         let told = lost.clone();
         tokio::spawn(async move {
             let mut beat = tokio::time::interval(BEAT);
             beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-            // What the guard knows: it listens for beats only while a cell runs.
-            let mut watched = Watched::default();
+            let (mut armed, mut silence) = (BTreeSet::new(), Timing::default().silence());
             loop {
-                let line = tokio::select! {
+                let lines = tokio::select! {
                     order = inbox.recv() => match order {
-                        Some(order) => order,
+                        Some(Order::Line(line)) => line,
+                        Some(Order::Silence(time)) => {
+                            silence = time;
+                            continue;
+                        }
+                        Some(Order::Armed(pid, is_armed)) => {
+                            armed.retain(|other| *other != pid);
+                            armed.extend(is_armed.then_some(pid));
+                            limit(pid, is_armed.then_some(silence))
+                        }
                         None => break,
                     },
-                    _ = beat.tick(), if !watched.armed.is_empty() => "beat\n".to_owned(),
+                    _ = beat.tick(), if !armed.is_empty() => armed.iter().map(|pid| limit(*pid, Some(silence))).collect(),
                     _ = child.wait() => break,
                 };
-                watched.obey(line.trim());
-                if pipe.write_all(line.as_bytes()).await.is_err() {
+                if input.write_all(lines.as_bytes()).await.is_err() {
                     break;
                 }
             }
             told.cancel();
         });
-        Ok(Self { orders, lost })
+        Ok(Self { orders, pipe, lost })
     }
 
-    /// The guard waits as long for a silent node as a replica waits for a quorum, for the same reason.
+    /// Sets how long the node may be silent before a process of [`Guard::arm`] is stopped.
     pub async fn set_timing(&self, timing: Timing) {
-        self.order(format!("silence {}\n", timing.silence().as_millis())).await;
+        self.order(Order::Silence(timing.silence())).await;
     }
 
     /// Kill this process group when the node is gone.
     pub async fn watch(&self, pid: u32) {
-        self.order(format!("watch {pid}\n")).await;
+        self.order(Order::Line(format!("watch {pid}\n"))).await;
     }
 
-    /// As [`Guard::watch`]; the guard has the helper kill an isolated process.
+    /// As [`Guard::watch`]; the guard asks the helper to stop an isolated process.
     pub async fn watch_process(&self, process: &Process) {
         match process.helper() {
             Some(helper) => {
-                self.order(format!("watch {} {}\n", process.id(), helper.display()))
-                    .await
+                let line = format!("watch {} {}\n", process.id(), helper.display());
+                self.order(Order::Line(line)).await;
             }
             None => self.watch(process.id()).await,
         }
     }
 
-    /// It ended.
+    /// The process has ended.
     pub async fn forget(&self, pid: u32) {
-        self.order(format!("forget {pid}\n")).await;
+        self.order(Order::Line(format!("forget {pid}\n"))).await;
+        self.disarm(pid).await;
     }
 
-    /// It runs a cell: kill it when the node falls silent.
+    /// The guard sends this when the node is gone.
+    pub async fn set_farewell(&self, farewell: &Farewell) {
+        self.order(Order::Line(format!("farewell {farewell}\n"))).await;
+    }
+
+    /// Lets a watched process run for this time from now, or without a limit. The order holds even if the node stands still right after it.
+    pub fn let_run(&self, pid: u32, time: Option<Duration>) {
+        let line = limit(pid, time);
+        // A pipe takes a short line whole or not at all.
+        if nix::unistd::write(&*self.pipe, line.as_bytes()).is_err() {
+            self.order_later(Order::Line(line));
+        }
+    }
+
+    /// Stops the process while the node is silent.
     pub async fn arm(&self, pid: u32) {
-        self.order(format!("arm {pid}\n")).await;
+        self.order(Order::Armed(pid, true)).await;
     }
 
     pub async fn disarm(&self, pid: u32) {
-        self.order(format!("disarm {pid}\n")).await;
+        self.order(Order::Armed(pid, false)).await;
     }
 
     /// As [`Guard::arm`] or [`Guard::disarm`], for a caller that cannot wait.
     pub fn set_armed(&self, pid: u32, armed: bool) {
-        let order = format!("{} {pid}\n", if armed { "arm" } else { "disarm" });
-        if let Err(mpsc::error::TrySendError::Full(order)) = self.orders.try_send(order) {
-            let guard = self.clone();
-            tokio::spawn(async move { guard.order(order).await });
-        }
+        self.order_later(Order::Armed(pid, armed));
     }
 
     /// Resolves when the guard process ended: without it the node must not run cells.
@@ -136,9 +168,24 @@ impl Guard {
         self.lost.cancelled().await;
     }
 
-    async fn order(&self, order: String) {
+    fn order_later(&self, order: Order) {
+        if let Err(mpsc::error::TrySendError::Full(order)) = self.orders.try_send(order) {
+            let guard = self.clone();
+            tokio::spawn(async move { guard.order(order).await });
+        }
+    }
+
+    async fn order(&self, order: Order) {
         // A closed channel means that the guard is gone, which `lost` tells.
         let _ = self.orders.send(order).await;
+    }
+}
+
+/// The order names a moment and not a span, so that it cannot grow while it waits in the pipe.
+fn limit(pid: u32, time: Option<Duration>) -> String {
+    match time {
+        Some(time) => format!("until {pid} {}\n", (boot_time() + time).as_millis()),
+        None => format!("free {pid}\n"),
     }
 }
 
@@ -147,28 +194,22 @@ pub fn run_guard<R: Read + AsFd>(mut input: R, sockets: &Path) -> std::io::Resul
     let mut watched = Watched::default();
     let mut buffer = [0_u8; 4_096];
     let mut text = String::new();
-    let mut last_word = Instant::now();
     loop {
-        let silence = watched.silence.unwrap_or_else(|| Timing::default().silence());
-        let wait = PollTimeout::try_from(silence.saturating_sub(last_word.elapsed())).unwrap_or(PollTimeout::ZERO);
-        let wait = if watched.armed.is_empty() {
-            PollTimeout::NONE
-        } else {
-            wait
+        let wait = watched.enforce().map_or(PollTimeout::NONE, |wait| {
+            // The wait is rounded down to milliseconds.
+            PollTimeout::try_from(wait + Duration::from_millis(1)).unwrap_or(PollTimeout::MAX)
+        });
+        match poll(&mut [PollFd::new(input.as_fd(), PollFlags::POLLIN)], wait) {
+            Ok(0) | Err(Errno::EINTR) => continue,
+            ready => ready?,
         };
-        let ready = poll(&mut [PollFd::new(input.as_fd(), PollFlags::POLLIN)], wait)?;
-        if ready == 0 {
-            watched.kill_armed();
-            last_word = Instant::now();
-            continue;
-        }
         let read = input.read(&mut buffer)?;
         if read == 0 {
             watched.kill_all();
+            watched.farewell.inspect(Farewell::send);
             remove(sockets);
             return Ok(());
         }
-        last_word = Instant::now();
         text.push_str(&String::from_utf8_lossy(&buffer[..read]));
         while let Some(end) = text.find('\n') {
             let line: String = text.drain(..=end).collect();
@@ -179,66 +220,83 @@ pub fn run_guard<R: Read + AsFd>(mut input: R, sockets: &Path) -> std::io::Resul
 
 #[derive(Default)]
 struct Watched {
-    all: BTreeMap<i32, Option<Helper>>,
-    armed: BTreeSet<i32>,
-    silence: Option<Duration>,
+    all: BTreeMap<u32, Charge>,
+    farewell: Option<Farewell>,
+}
+
+/// A process that the guard watches.
+#[derive(Default)]
+struct Charge {
+    /// Only the helper may signal an isolated process.
+    helper: Option<Helper>,
+    until: Option<Duration>,
+    is_stopped: bool,
 }
 
 impl Watched {
     fn obey(&mut self, line: &str) {
-        let mut words = line.splitn(3, ' ');
-        let order = words.next().unwrap_or_default();
-        if order == "silence" {
-            self.silence = words.next().and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
+        let (order, rest) = line.split_once(' ').unwrap_or((line, ""));
+        if order == "farewell" {
+            self.farewell = rest.parse().ok();
             return;
         }
-        let Some(pid) = words
-            .next()
-            .and_then(|word| word.parse::<i32>().ok())
-            .filter(|pid| *pid > 1)
-        else {
+        let (pid, rest) = rest.split_once(' ').unwrap_or((rest, ""));
+        let Some(pid) = pid.parse::<i32>().ok().filter(|pid| *pid > 1).map(i32::cast_unsigned) else {
             return;
         };
         match order {
             "watch" => {
-                self.all
-                    .insert(pid, words.next().map(|socket| Helper { socket: socket.into() }));
+                self.all.entry(pid).or_default().helper = (!rest.is_empty()).then(|| Helper { socket: rest.into() })
             }
-            "forget" => {
-                self.all.remove(&pid);
-                self.armed.remove(&pid);
-            }
-            "arm" if self.all.contains_key(&pid) => {
-                self.armed.insert(pid);
-            }
-            "disarm" => {
-                self.armed.remove(&pid);
+            "forget" => drop(self.all.remove(&pid)),
+            "until" | "free" => {
+                if let Some(charge) = self.all.get_mut(&pid) {
+                    charge.until = rest.parse().ok().map(Duration::from_millis);
+                }
             }
             _ => {}
         }
     }
 
-    fn kill_armed(&mut self) {
-        let armed = std::mem::take(&mut self.armed);
-        for pid in &armed {
-            if let Some(Some(helper)) = self.all.get(pid) {
-                // A helper that cannot be reached has ended, and its service manager ends its jobs.
-                let _ = helper.kill(pid.cast_unsigned());
+    /// Stops the processes whose time is over, and lets those go on that have time again. Returns how long it is until the next one is over.
+    fn enforce(&mut self) -> Option<Duration> {
+        let now = boot_time();
+        for (pid, charge) in &mut self.all {
+            let is_over = charge.until.is_some_and(|until| until <= now);
+            if std::mem::replace(&mut charge.is_stopped, is_over) != is_over {
+                charge.signal(*pid);
             }
         }
-        self.kill_own(armed.iter());
+        let running = self.all.values().filter(|charge| !charge.is_stopped);
+        let next = running.filter_map(|charge| charge.until).min()?;
+        Some(next.saturating_sub(boot_time()))
     }
 
     /// The helper sees the node's connections close, and ends the isolated processes by itself.
     fn kill_all(&self) {
-        self.kill_own(self.all.keys());
-    }
-
-    fn kill_own<'a>(&self, pids: impl Iterator<Item = &'a i32>) {
-        let own = pids.filter(|pid| self.all.get(pid) == Some(&None));
-        let own: Vec<u32> = own.map(|pid| pid.cast_unsigned()).collect();
+        let own = self.all.iter().filter(|(_, charge)| charge.helper.is_none());
+        let own: Vec<u32> = own.map(|(pid, _)| *pid).collect();
         own.iter().for_each(|pid| kill_group(pid.cast_signed()));
         lineage::kill(&own);
+    }
+}
+
+impl Charge {
+    /// Errors mean that the process has ended, or its helper has, whose service manager ends its jobs.
+    fn signal(&self, pid: u32) {
+        let group = Pid::from_raw(pid.cast_signed());
+        match (&self.helper, self.is_stopped) {
+            (Some(helper), true) => drop(helper.pause(pid)),
+            (Some(helper), false) => drop(helper.resume(pid)),
+            (None, true) => {
+                let _ = killpg(group, Signal::SIGSTOP);
+                lineage::pause(pid);
+            }
+            (None, false) => {
+                lineage::resume(pid);
+                let _ = killpg(group, Signal::SIGCONT);
+            }
+        }
     }
 }
 

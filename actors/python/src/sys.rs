@@ -35,3 +35,11 @@ pub(crate) fn peak_of_ended(child: u32) -> Option<u64> {
         .filter(|kib| *kib > 0)
         .map(|kib| kib << 10)
 }
+
+/// The time since the machine started, with the time for which it was suspended. All its processes read the same.
+pub(crate) fn boot_time() -> std::time::Duration {
+    let mut time = nix::sys::time::TimeSpec::new(0, 0);
+    // SAFETY: the pointer is to a `timespec` that lives for the call. Linux has had this clock since 2.6.39, so the call cannot fail.
+    unsafe { nix::libc::clock_gettime(nix::libc::CLOCK_BOOTTIME, time.as_mut()) };
+    time.into()
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_mesh::{NodeName, PeerState};
-use nbos_protocol::{KernelId, Known, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, replica_path};
+use nbos_protocol::{ExecutionState, KernelId, Known, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, replica_path};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -215,6 +215,8 @@ impl Mover {
                 }
                 Some(_) | None => return None,
             }
+        } else if self.awaits_executor(record, moving).await {
+            return None;
         }
         // Changes since the new replica joined may be on the old one's host and not on its own.
         if let Err(undo) = self.catch_up(record, moving, Move::has_copy).await? {
@@ -222,6 +224,14 @@ impl Mover {
         }
         self.reshape(&staying, &staying, None, Known::Nothing).await?;
         Some(Step::Finish)
+    }
+
+    /// The others wait for a cell on the old replica's host, which may only be silent. They cut the cell when their patience is over.
+    async fn awaits_executor(&self, record: &KernelRecord, moving: &Move) -> bool {
+        let runs_there = |info: &ReplicaInfo| {
+            info.state == ExecutionState::Busy && info.executor.as_ref() == Some(&moving.from.host)
+        };
+        self.infos(&record.replicas).await.iter().any(runs_there)
     }
 
     /// The new replica gives up what it has got.

@@ -129,6 +129,7 @@ impl Actor for Bridge {
             max_pending_bytes: options.max_pending_bytes,
             patience: millis(options.execute_patience()),
             kept: millis(options.kept_for()),
+            silence: millis(context.mesh.timing().patience()),
         };
         let (seed, _) = uuid::Uuid::new_v4().as_u64_pair();
         let watcher = spawn(watch_world(
@@ -290,7 +291,7 @@ impl State {
                 message,
             } => self.deliver(client, channel, message),
             Action::Notice { client, parent, notice } => {
-                self.tell(client, own::notice(&self.session, &parent, notice));
+                self.tell(client, own::notice(&self.session, &parent, &notice));
             }
             Action::Fail {
                 client,

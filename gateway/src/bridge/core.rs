@@ -6,6 +6,7 @@
 
 mod calls;
 mod foreign;
+mod silence;
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use nbos_mesh::NodeName;
 use nbos_protocol::{Channel, Epoch, EventBody, ExecutionState, KernelEvent, ReplicaReply, SUBSCRIPTION_RENEWAL};
 
+use self::silence::Silence;
 use super::clients::Clients;
 use super::event::{Action, Answer, ClientId, Event, Failure, Millis, Notice, SocketId, Ticket};
 use super::pending::{Kind, Pending, Phase, Request};
@@ -38,6 +40,8 @@ pub(crate) struct Limits {
     pub(crate) max_pending_bytes: usize,
     pub(crate) patience: Millis,
     pub(crate) kept: Millis,
+    /// The longest wait for hosts while a cell runs.
+    pub(crate) silence: Millis,
 }
 
 #[derive(Debug)]
@@ -58,6 +62,7 @@ pub(crate) struct Core {
     /// Counts changes after which replicas have reason to answer differently: of hosts, and of the executor's epoch.
     cluster_state: u64,
     repeats: Repeats,
+    silence: Silence,
     /// Parent header of the newest output: where a notice is shown.
     last_parent: Bytes,
     tickets: u64,
@@ -106,6 +111,7 @@ impl Core {
             active_at: 0,
             cluster_state: 0,
             repeats: Repeats::new(seed),
+            silence: Silence::default(),
             last_parent: Bytes::from_static(b"{}"),
             tickets: 0,
             phase: Life::New,
@@ -165,7 +171,7 @@ impl Core {
                 }
             }
             Event::Submitted { ticket, answer } => self.submitted(now, ticket, answer, &mut actions),
-            Event::Subscribed { ticket, answer } => self.subscribed(now, ticket, answer),
+            Event::Subscribed { ticket, answer } => self.subscribed(now, ticket, answer, &mut actions),
             Event::FromKernel(event) => self.kernel_sent(now, event, &mut actions),
             Event::Wake => {}
         }
@@ -239,7 +245,7 @@ impl Core {
         }
     }
 
-    fn subscribed(&mut self, now: Millis, ticket: Ticket, answer: Answer) {
+    fn subscribed(&mut self, now: Millis, ticket: Ticket, answer: Answer, actions: &mut Vec<Action>) {
         let in_flight = self.subscription.in_flight.take_if(|(current, _)| *current == ticket);
         let Some((_, host)) = in_flight else { return };
         match answer {
@@ -254,6 +260,7 @@ impl Core {
                     (false, false) => SUBSCRIPTION_RENEWAL.as_millis() as u64,
                 };
                 self.subscription.next = now + renewal;
+                self.silence_ends(&host, epoch, actions);
                 self.executor_says(now, host, status);
             }
             Answer::Reply(ReplicaReply::Redirect { executor }) if self.route.is_up(&executor) => {
@@ -266,7 +273,8 @@ impl Core {
                 self.taken_in_vain(&host);
                 self.refused_by(now, host);
             }
-            Answer::Reply(ReplicaReply::Refused(_)) => {
+            Answer::Reply(ReplicaReply::Refused(refusal)) => {
+                self.standby_says(now, &refusal, actions);
                 // It takes over for what it has taken. Only what it took a while ago may have been dropped meanwhile.
                 self.pending.requeue(|by, at| *by == host && now >= at + LOST_AFTER);
                 self.refused_by(now, host);
@@ -472,15 +480,6 @@ impl Core {
     fn cluster_changed(&mut self) {
         self.cluster_state += 1;
         self.repeats.changed();
-    }
-
-    /// The executor is at work on what it took, so its clients wait with reason; but not while most hosts of the kernel are away and
-    /// nothing can be committed. What another node's replica has begun may run on: that node may reach hosts that this one does not.
-    fn excuse_executor(&mut self, now: Millis) {
-        let Some(executor) = &self.at_work else { return };
-        let (quorum, elsewhere) = (self.route.may_have_quorum(), *executor != self.gateway);
-        self.pending
-            .at_work(now, executor, |request| quorum || elsewhere && request.begun);
     }
 
     fn fail(&mut self, request: Request, failure: Failure, actions: &mut Vec<Action>) {

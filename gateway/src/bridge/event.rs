@@ -135,10 +135,12 @@ pub(crate) enum Action {
     Stop,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     /// The executor no longer held output that had not reached this gateway.
     OutputLost,
+    /// The host of the running cell is silent, or answers again: the line to show.
+    Silence(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

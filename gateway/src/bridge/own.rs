@@ -45,9 +45,10 @@ pub(crate) fn refused_execute(
 }
 
 /// A line on stderr, shown with the output of `parent`.
-pub(crate) fn notice(session: &str, parent: &Bytes, notice: Notice) -> JupyterMessage {
+pub(crate) fn notice(session: &str, parent: &Bytes, notice: &Notice) -> JupyterMessage {
     let text = match notice {
         Notice::OutputLost => "[NB0515] output lost: it is no longer held by the kernel's host\n",
+        Notice::Silence(line) => line,
     };
     stderr(session, parent, text)
 }

@@ -244,6 +244,23 @@ impl Pending {
         }
     }
 
+    /// The patience of all clients begins anew.
+    pub(crate) fn excuse_all(&mut self, now: Millis) {
+        let open = self.list.iter_mut().filter(|request| request.phase != Phase::Abandoned);
+        open.for_each(|request| request.patient_since = now);
+    }
+
+    /// An executor has sent output of a cell that has no reply yet.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.list.iter().any(|request| request.begun)
+    }
+
+    /// The header of the oldest cell without a reply.
+    pub(crate) fn first_cell(&self) -> Option<&bytes::Bytes> {
+        let cell = self.list.iter().find(|request| request.kind == Kind::Execute)?;
+        Some(&cell.message.header)
+    }
+
     /// A reply came: the request is settled.
     pub(crate) fn answered(&mut self, client: ClientId, msg_id: &str) -> Option<Request> {
         let index = self.position(client, msg_id)?;

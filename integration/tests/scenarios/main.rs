@@ -44,6 +44,8 @@ mod t43_damage;
 mod t44_control_nodes;
 mod t45_sigstop;
 mod t46_slow;
+mod t47_patience;
+mod t48_planned_stop;
 mod t49_campaign;
 mod t50_gpus;
 mod t51_faults;

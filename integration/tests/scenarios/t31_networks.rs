@@ -5,9 +5,11 @@
 use std::time::{Duration, Instant};
 
 use nbos::client::{Execute, ExecuteOutcome, Framing};
-use nbos_integration::{Barrier, Hosts, Isolation, Kernel, LONG, Ledger, Notebook, Seed, Trace, holds, within};
+use nbos_integration::{
+    Barrier, Hosts, IMPATIENT, Isolation, Kernel, LONG, Ledger, Notebook, Seed, Trace, holds, within,
+};
 
-/// Silence is suspected after 1.2 s; the successor then waits for 0.8 s.
+/// Without patience a cell's permit lasts for 2.4 s; the successor then waits for a second more.
 const MOVES_ON_WITHIN: Duration = Duration::from_secs(8);
 
 /// How long a host stays behind its barrier: long enough to count as down.
@@ -36,7 +38,7 @@ async fn two_executors_never_run_at_once_whatever_separates_a_host() {
         return;
     }
     let mut seed = Seed::announced();
-    let hosts = Hosts::start("").await;
+    let hosts = Hosts::start(IMPATIENT).await;
     let kernel = hosts.kernel().await;
     kernel.open(Framing::V1).await.ok("log = []").await;
     let (mut ledger, mut number) = (Ledger::default(), 0);

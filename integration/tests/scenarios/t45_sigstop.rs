@@ -13,7 +13,7 @@ const FROZEN_FOR: Duration = Duration::from_secs(6);
 const MOVES_ON_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test]
-async fn a_node_that_hangs_during_a_cell_loses_it_and_rejoins() {
+async fn a_node_that_hangs_during_a_young_cell_loses_it_and_rejoins() {
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     kernel.open(Framing::V1).await.ok("log = ['before']").await;
@@ -21,7 +21,12 @@ async fn a_node_that_hangs_during_a_cell_loses_it_and_rejoins() {
     let trace = Trace::new(cluster.path("trace"));
     let mut notebook = kernel.notebook(cluster.client_of(cluster.other_than(&[&executor]).name()));
 
-    let cell = Execute::new(format!("log.append('cut')\n{}", trace.cell(3_000)));
+    // The cell stops its node itself, so that it is young however busy the machine is.
+    let hang = format!(
+        "import os, signal; os.kill({}, signal.SIGSTOP)",
+        cluster.node(&executor).pid()
+    );
+    let cell = Execute::new(format!("log.append('cut')\n{hang}\n{}", trace.cell(3_000)));
     let running = tokio::spawn(async move { (notebook.run(&cell).await, notebook) });
     holds("the cell runs", LONG, async || trace.steps() > 10).await;
     let (frozen, since) = (cluster.node(&executor).freeze().await, Instant::now());

@@ -21,7 +21,7 @@ use crate::stop::Stop;
 const NODE_LOG: &str = "info,openraft=error,ractor=warn,ractor_cluster=warn,actix_server=warn,fjall=warn,lsm_tree=warn";
 /// A process that was killed lets go of its lock at once; one that is ending may need some seconds.
 const LOCK_WITHIN: Duration = Duration::from_secs(10);
-/// A node that is asked to end gets this long; `nbos up` kills it after 10 s.
+/// A node gets this long to end when its cells are over; `nbos up` kills it after 10 s.
 const ENDS_WITHIN: Duration = Duration::from_secs(9);
 
 /// Run one node of cluster.toml, for a cluster of several machines
@@ -111,7 +111,9 @@ impl Node {
 
         let running = node::run_with(Arc::new(config), &settings, &self.name, paths, secrets);
         let overdue = async {
+            let grace = nbos_kernel::PlannedStop::of_node(settings.cells.stop_grace()).within();
             stop.wait().await;
+            let _ = tokio::time::timeout(grace, stop.hurried()).await;
             tokio::time::sleep(ENDS_WITHIN).await;
         };
         tokio::select! {

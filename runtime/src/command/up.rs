@@ -3,19 +3,24 @@
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::start::{Wanted, fetch_pages, log_to_stderr, token};
 use crate::config::{Ports, Source};
+use crate::show::{NamedKernel, still_running};
 use crate::state_dir::StateDir;
 use crate::stop::Stop;
 use crate::up::Cluster;
 
+/// A gateway that is well lists its kernels at once.
+const LIST_WITHIN: Duration = Duration::from_secs(1);
+
 /// Start every node of cluster.toml on this machine and keep them running
 ///
-/// Prints `ready URL` when a kernel can start. Ctrl-C or SIGTERM stops everything. The same state directory again continues
-/// where the last run ended.
+/// Prints `ready URL` when a kernel can start. Ctrl-C or SIGTERM stops everything: running cells get a grace time, and a second
+/// Ctrl-C ends them at once. The same state directory again continues where the last run ended.
 #[derive(Debug, clap::Args)]
 pub(super) struct Up {
     /// Configuration; ./cluster.toml if it exists, else one node with this machine's NVIDIA GPUs, else three nodes with simulated ones
@@ -61,7 +66,8 @@ impl Up {
         if has_pages {
             fetch_pages(&state, &plan.python);
         }
-        let cluster = Cluster::start(plan)?;
+        let grace = plan.loaded.settings().cells.stop_grace();
+        let mut cluster = Cluster::start(plan)?;
         let ready = tokio::select! {
             ready = cluster.ready() => ready,
             () = stop.wait() => {
@@ -76,9 +82,24 @@ impl Up {
         }
         announce(&cluster, &state, has_pages)?;
         stop.wait().await;
+        tokio::select! {
+            () = wind_down(&mut cluster, grace) => {}
+            () = stop.hurried() => {}
+        }
         cluster.stop().await;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Names the cells that still run, and waits for them.
+async fn wind_down(cluster: &mut Cluster, grace: Duration) {
+    let answer = tokio::time::timeout(LIST_WITHIN, cluster.client().admin("kernels")).await;
+    let kernels = answer
+        .ok()
+        .and_then(|it| serde_json::from_value::<Vec<NamedKernel>>(it.ok()?).ok());
+    // A terminal that was closed takes no text.
+    let _ = std::io::stderr().write_all(still_running(&kernels.unwrap_or_default(), grace).as_bytes());
+    cluster.wind_down(grace).await;
 }
 
 /// Standard output carries the one line that scripts wait for; people read the rest. The address with the token is for a terminal alone: what is

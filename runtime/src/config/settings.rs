@@ -2,6 +2,7 @@
 //! cannot grow; these can.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use nbos_gateway::KernelDefaults;
 use nbos_gpu::GpuOptions;
@@ -21,6 +22,46 @@ pub struct Settings {
     pub kernel: KernelSettings,
     /// Of `[environments.NAME]`, by name.
     pub environments: BTreeMap<String, KernelSettings>,
+    /// The table `[cells]`.
+    pub cells: CellSettings,
+}
+
+/// How long running cells are waited for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CellSettings {
+    /// The longest wait for the silent host of a running cell, in seconds. More than a day counts as a day.
+    pub patience: u32,
+    /// The seconds that a running cell has to end when its node gets SIGTERM or Ctrl-C.
+    pub stop_grace: u32,
+    /// The seconds that a running cell has to end when its host is drained.
+    pub drain_grace: u32,
+}
+
+impl Default for CellSettings {
+    fn default() -> Self {
+        Self {
+            patience: 600,
+            // Kubernetes and Slurm kill after 30 s.
+            stop_grace: 20,
+            drain_grace: 300,
+        }
+    }
+}
+
+impl CellSettings {
+    pub(crate) fn patience(self) -> Duration {
+        Duration::from_secs(self.patience.into())
+    }
+
+    pub(crate) fn stop_grace(self) -> Duration {
+        Duration::from_secs(self.stop_grace.into())
+    }
+
+    pub(crate) fn drain_grace(self) -> Duration {
+        Duration::from_secs(self.drain_grace.into())
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -59,6 +100,7 @@ pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::E
             table.remove("gpus");
         }
     };
+    document.get_mut().remove("cells");
     document.get_mut().get_mut("kernel").into_iter().for_each(forget);
     if let Some(DeValue::Table(environments)) = document.get_mut().get_mut("environments").map(Spanned::get_mut) {
         environments.iter_mut().for_each(|(_, table)| forget(table));

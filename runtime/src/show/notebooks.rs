@@ -30,6 +30,29 @@ impl NamedKernel {
     }
 }
 
+/// The cells for which a stop of the cluster waits. Empty when there is none.
+pub(crate) fn still_running(kernels: &[NamedKernel], grace: std::time::Duration) -> String {
+    let line = |it: &NamedKernel| {
+        let notebook = it
+            .notebook()
+            .map_or_else(|| "a kernel without a notebook".to_owned(), Notebook::path);
+        format!("  {notebook} (kernel {})\n", it.kernel.id)
+    };
+    let lines: String = kernels
+        .iter()
+        .filter(|it| it.kernel.state == "busy")
+        .map(line)
+        .collect();
+    if lines.is_empty() {
+        return lines;
+    }
+    let seconds = grace.as_secs();
+    format!(
+        "Cells still run in:\n{lines}They have {seconds} s to end. Then they are interrupted, and their changes are kept.\n\
+         A second Ctrl-C ends them at once, and their changes are lost.\n"
+    )
+}
+
 impl Notebook {
     pub(super) fn path(&self) -> String {
         printable(&self.path)

@@ -111,13 +111,19 @@ fn spawn(node: &NodeProcess, log: &Arc<Mutex<LogFile>>) -> io::Result<(Child, Pi
 /// How it died; `None` when it was asked to.
 async fn until_death(mut child: Child, pid: Pid, stop: &Stop) -> Option<ExitStatus> {
     // `wait` would close it, and with it tell the node that we are gone.
-    let _stdin = child.stdin.take();
+    let stdin = child.stdin.take();
     let died = tokio::select! {
         status = child.wait() => Some(status.unwrap_or_default()),
         () = stop.wait() => None,
     };
     if died.is_none() {
         let _ = kill(pid, Signal::SIGTERM);
+        tokio::select! {
+            _ = child.wait() => {}
+            () = stop.hurried() => {}
+        }
+        // The end of its input tells a node not to wait for its cells.
+        drop(stdin);
         if timeout(GRACE, child.wait()).await.is_err() {
             warn!(pid = pid.as_raw(), "node ignored SIGTERM, killing it");
             let _ = child.kill().await;

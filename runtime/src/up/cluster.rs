@@ -139,6 +139,14 @@ impl Cluster {
         ready::wait(&self.client(), self.replicas, &logs).await
     }
 
+    /// Returns when every node has ended after giving its running cells their grace time. A node that hangs is left to [`Cluster::stop`].
+    pub async fn wind_down(&mut self, grace: Duration) {
+        self.stop.fire_gently();
+        let within = nbos_kernel::PlannedStop::of_node(grace).within();
+        let ended = async { while self.tasks.join_next().await.is_some() {} };
+        let _ = tokio::time::timeout(within, ended).await;
+    }
+
     /// SIGTERM to every node, SIGKILL to those that need more than 10 s, and no `connection.json` any more.
     pub async fn stop(mut self) {
         self.stop.fire();

@@ -128,6 +128,10 @@ impl Jobs {
         self.find(pid).map(|entry| entry.cgroup.kill())
     }
 
+    pub(super) fn signal(&self, pid: u32, signal: rustix::process::Signal) -> io::Result<()> {
+        self.find(pid).map(|entry| entry.cgroup.signal(signal))
+    }
+
     /// Ends the job that a process belongs to.
     pub(super) fn evict(&self, pid: u32, gpu: u32) -> io::Result<()> {
         let found = self

@@ -235,6 +235,8 @@ impl Server {
         match serde_json::from_slice(&request).map_err(unknown)? {
             Request::Hello => Ok(None),
             Request::Kill { pid } => self.jobs.kill(pid).map(|()| None),
+            Request::Pause { pid } => self.jobs.signal(pid, rustix::process::Signal::STOP).map(|()| None),
+            Request::Resume { pid } => self.jobs.signal(pid, rustix::process::Signal::CONT).map(|()| None),
             Request::Evict { pid, gpu } => self.jobs.evict(pid, gpu).map(|()| None),
             Request::Adopt { parent, pid } => self.jobs.adopt(parent, pid).map(Some),
             Request::Start(start) => {

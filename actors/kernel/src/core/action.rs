@@ -93,6 +93,10 @@ pub(crate) enum Action {
         /// The cell itself, if its GPUs wait there.
         lent: Option<Box<LentCell>>,
     },
+    /// Asks a host's replica to become the executor; answered with `HandoverFailed` if it does not.
+    AskHandover {
+        host: NodeName,
+    },
     /// Sends a client's request on to the new executor.
     Forward {
         host: NodeName,

@@ -8,7 +8,7 @@ use super::gpus::{Needs, Preference, for_python, with_lost_homes};
 use super::process::Subshells;
 use super::turn::{Cell, Missing, Phase};
 use super::{Action, ChildCommand, Clients, Core, Micros};
-use crate::state::{Applied, CellStarted, Command};
+use crate::state::{AbortReason, Applied, CellStarted, Command};
 
 /// A session with something at work beside its cells waits this long for GPUs of its host, before another host may run the cell.
 const STAYS_US: Micros = 5_000_000;
@@ -25,7 +25,7 @@ impl Core {
         match *cell.phase() {
             Phase::Ready { .. } if self.gpus.lost().is_some() => self.cell_lost_child(),
             Phase::Ready { .. } if self.child_is_to_go() => {}
-            Phase::Ready { seq } if self.child_is_current_before(seq) && self.turn.may_run(self.step.now) => {
+            Phase::Ready { seq } if self.child_is_current_before(seq) && self.has_permit() => {
                 self.run(seq);
             }
             Phase::Running { seq } if cell.complete().is_some_and(|arrival| !self.passes.come_before(arrival)) => {
@@ -128,7 +128,9 @@ impl Core {
                     self.replay_to_all(seq, cell.msg_id(), cell.origins());
                 }
             }
-            (Command::CellStarted(_), Applied::Stale) => self.requeue_cell(),
+            (Command::CellStarted(_), Applied::Stale) if self.turn.phase() == Some(&Phase::Starting) => {
+                self.requeue_cell()
+            }
             (Command::CellFinished(finished), Applied::Finished { seq }) => self.cell_finished(finished, seq),
             (Command::CellAborted(aborted), Applied::Aborted { seq }) => self.cell_aborted(aborted, seq),
             _ => {}
@@ -155,10 +157,15 @@ impl Core {
         self.turn.take_queue();
     }
 
-    /// The right to run is gone (no quorum heard from for too long, or the lease of its GPUs over): end what runs.
+    /// The running cell will get no permit any more, or has lost its GPUs.
     pub(super) fn fence(&mut self) {
-        if self.turn.cell_mut().is_some_and(Cell::fence) {
-            self.end_child("the replica lost its right to run");
+        self.end_cell(AbortReason::CutOff, "the replica lost its right to run");
+    }
+
+    /// Cuts the running cell by ending its process.
+    pub(super) fn end_cell(&mut self, reason: AbortReason, why: &str) {
+        if self.turn.cell_mut().is_some_and(|cell| cell.end_for(reason)) {
+            self.end_child(why);
         }
     }
 
@@ -188,6 +195,7 @@ impl Core {
         if !self.turn.has_queue()
             || self.log.is_proposing()
             || self.turn.yields(self.step.now)
+            || self.holds_cells_back()
             || self.child_is_to_go()
             || self.residue.is_leaving(&self.process)
             || !self.acting_here()
@@ -258,6 +266,7 @@ impl Core {
             return;
         };
         cell.enter(Phase::Starting, self.step.now);
+        self.permit.begin(cell.msg_id(), self.step.now);
         let command = CellStarted {
             msg_id: cell.msg_id().to_owned(),
             header: cell.header().clone(),
@@ -295,9 +304,9 @@ impl Core {
         }
     }
 
-    /// The start was not accepted: another epoch, or a cell in the way. Try again when the way is clear.
-    fn requeue_cell(&mut self) {
-        if let Some(cell) = self.turn.take_if(|cell| *cell.phase() == Phase::Starting) {
+    /// The cell at hand has not started, and is tried again when the way is clear: here or at another executor.
+    pub(super) fn requeue_cell(&mut self) {
+        if let Some(cell) = self.turn.take() {
             self.gpus.give_back(&mut self.step);
             self.turn.requeue(cell, self.step.now);
         }

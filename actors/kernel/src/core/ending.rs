@@ -19,10 +19,10 @@ pub(super) struct Cut {
 }
 
 impl Cut {
-    /// By another replica, or another life of this one.
-    pub(super) fn lost() -> Self {
+    /// The cell is not the one at hand.
+    pub(super) fn from_outside(reason: AbortReason) -> Self {
         Self {
-            reason: AbortReason::ExecutorLost,
+            reason,
             cause: None,
             last_number: 0,
         }
@@ -55,8 +55,10 @@ impl Core {
             | Phase::Ready { .. }
             | Phase::Committing { .. } => return,
         };
-        let reason = if cell.is_fenced() || self.gpus.lost().is_some() {
-            AbortReason::ExecutorLost
+        let reason = if self.gpus.lost().is_some() {
+            AbortReason::GpusLost
+        } else if let Some(reason) = cell.ended_for() {
+            reason
         } else if cell.not_stored().is_some() {
             AbortReason::NotStored
         } else {
@@ -81,7 +83,7 @@ impl Core {
     }
 
     /// Ends the cell at hand with an error, and leaves the session as it was before the cell.
-    fn cut_cell(&mut self, seq: CellSeq, reason: AbortReason, cause: Option<String>) {
+    pub(super) fn cut_cell(&mut self, seq: CellSeq, reason: AbortReason, cause: Option<String>) {
         let Some(cell) = self.turn.cell() else {
             return;
         };
@@ -120,7 +122,7 @@ impl Core {
         if let Some(cause) = cause {
             evalue = format!("{evalue} ({cause})");
         }
-        let may_resume = matches!(reason, AbortReason::ExecutorLost | AbortReason::KernelDied);
+        let may_resume = !matches!(reason, AbortReason::NotStored | AbortReason::Outdated) && !self.vigil_was_ended();
         if let Some(command) = self.suspension(seq, &evalue).filter(|_| may_resume) {
             return command;
         }

@@ -9,7 +9,7 @@ use nbos_objects::BlobId;
 use nbos_protocol::{ElectionId, Membership, Place, Refusal, ReplicaRequest, Version};
 use nbos_python::{ChildEvent, FetchFailure};
 
-use super::{Micros, ProposalId};
+use super::{PlannedStop, ProposalId};
 use crate::state::{Command, KernelState};
 
 /// Stands for a caller that waits for an answer.
@@ -23,8 +23,10 @@ pub(crate) enum Liveness {
     Up { incarnation: u64 },
     /// Silent: its process may still run.
     Suspected,
-    /// Its process is gone.
+    /// It was never seen, or has been silent for long.
     Down,
+    /// This start of its process is known to have ended.
+    Ended { incarnation: u64 },
 }
 
 #[derive(Clone, Debug)]
@@ -112,10 +114,11 @@ pub(crate) enum Event {
         lease: LeaseId,
         why: String,
     },
-    Tick {
-        /// Time since a majority of the replicas' hosts, this one included, was last heard from.
-        quorum_silent_us: Micros,
-    },
+    /// The host is drained or about to stop; or it no longer is.
+    Stop(Option<PlannedStop>),
+    /// This host was asked to take the session over, and has not.
+    HandoverFailed(NodeName),
+    Tick,
 }
 
 /// A process that NVIDIA's driver takes off its GPUs with all that it has there.

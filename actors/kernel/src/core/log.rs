@@ -148,6 +148,12 @@ impl Log {
         self.waiting.retain(|command| !starts(command));
     }
 
+    /// The executor answers again: the revocation of its permit is not proposed again. What was proposed may still reach the log.
+    pub(super) fn withdraw_revocation(&mut self) {
+        self.under_way
+            .take_if(|proposal| matches!(*proposal.command, Command::PermitRevoked(_)));
+    }
+
     /// What waits to be proposed is void: it was decided in a role that this replica no longer has.
     pub(super) fn drop_waiting(&mut self) {
         self.waiting.clear();

@@ -17,10 +17,13 @@ impl Core {
     }
 
     /// An iopub message of the child. What the running cell says is numbered and kept, and its final `idle` is held until the commit.
-    fn iopub_from_child(&mut self, message: JupyterMessage) {
+    fn iopub_from_child(&mut self, mut message: JupyterMessage) {
         let parent = message.parent_fields();
         let msg_type = message.header_fields().unwrap_or_default().msg_type;
         let status = (msg_type == "status").then(|| nbos_protocol::execution_state(&message).unwrap_or_default());
+        if msg_type == "error" && self.cell() == Some(&parent.msg_id) {
+            self.explain_interrupt(&mut message);
+        }
         let is_its = |cell: &&mut Cell| cell.is_running() && cell.msg_id() == parent.msg_id;
         let Some(cell) = self.turn.cell_mut().filter(is_its) else {
             let made_already = status.as_deref() == Some("idle") && self.clients.have_idle(&parent.msg_id);
@@ -53,6 +56,9 @@ impl Core {
     fn reply_from_child(&mut self, channel: Channel, mut message: JupyterMessage) {
         self.subshells.hear(self.process.number(), channel, &message);
         let parent = message.parent_fields();
+        if channel == Channel::Shell && self.cell() == Some(&parent.msg_id) {
+            self.explain_interrupt(&mut message);
+        }
         let is_its = |cell: &&mut Cell| channel == Channel::Shell && cell.msg_id() == parent.msg_id;
         let Some(cell) = self.turn.cell_mut().filter(is_its) else {
             if channel == Channel::Shell {

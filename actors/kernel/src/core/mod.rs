@@ -12,6 +12,7 @@
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
 //! - [`Turn`]: the cell at hand and the queue behind it; [`Beside`]: the cells of subshell consoles that pass this queue;
 //! - [`Saves`], [`Resuming`]: what the running cell commits on its way, and a cut cell that goes on from there;
+//! - [`OwnPermit`], [`Vigil`], [`Stopping`]: how long a cell may run here, how long its executor is waited for, and a planned stop;
 //! - [`Copies`]: the chunks of the session that this host has yet to get;
 //! - [`Clients`]: who asked what, and what clients are told.
 //!
@@ -33,6 +34,7 @@ mod idle;
 mod log;
 mod messages;
 mod patience;
+mod permit;
 mod process;
 mod requests;
 mod resume;
@@ -42,8 +44,10 @@ mod routing;
 mod saves;
 mod snapshot;
 mod step;
+mod stopping;
 mod takeover;
 mod turn;
+mod vigil;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,21 +62,31 @@ use copies::Copies;
 use gpus::Gpus;
 use idle::Idleness;
 use log::{Change, Log};
+use permit::OwnPermit;
 use process::{Passes, Process, Residue, Subshells};
 use resume::Resuming;
 use role::{Handovers, Leadership, Members, Restarts};
 use saves::Saves;
 use step::Step;
+use stopping::Stopping;
 use turn::Turn;
+use vigil::Vigil;
 
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
 pub(crate) use event::{Arrival, Aside, Event, Liveness, Ticket};
 pub(crate) use gpus::PREFERENCE_KEY;
 pub(crate) use process::GpuResiduePolicy;
 pub(crate) use saves::AfterSave;
+pub use stopping::PlannedStop;
 
 /// Unix time in microseconds.
 pub(crate) type Micros = u64;
+
+fn micros(time: Duration) -> Micros {
+    // A year is longer than any wait, and keeps sums of times far from overflowing.
+    const LONGEST: Duration = Duration::from_secs(365 * 86_400);
+    Micros::try_from(time.min(LONGEST).as_micros()).unwrap_or(Micros::MAX)
+}
 
 /// A busy replica ticks some twenty times a second: after a longer pause this host itself stood still.
 const STANDSTILL_US: Micros = 1_000_000;
@@ -85,7 +99,7 @@ pub(crate) struct Settings {
     /// A cell waits this long for GPUs.
     pub gpu_wait: Micros,
     pub residue: GpuResiduePolicy,
-    /// When an executor without a quorum ends its cell, and when its successor may begin.
+    /// The permits of cells, and when a successor may begin.
     pub timing: Timing,
 }
 
@@ -107,6 +121,9 @@ pub(crate) struct Core {
     subshells: Subshells,
     gpus: Gpus,
     turn: Turn,
+    permit: OwnPermit,
+    vigil: Vigil,
+    stopping: Option<Stopping>,
     beside: Beside,
     clients: Clients,
     idleness: Idleness,
@@ -147,6 +164,9 @@ impl Core {
             residue: Residue::new(settings.residue),
             subshells: Subshells::default(),
             turn: Turn::default(),
+            permit: OwnPermit::default(),
+            vigil: Vigil::default(),
+            stopping: None,
             beside: Beside::default(),
             clients: Clients::new(kernel, me.replica),
             idleness: Idleness::default(),
@@ -190,7 +210,9 @@ impl Core {
             Event::LeaseLost { lease, why } => self.lease_lost(lease, why),
             Event::Reserved { election, host, result } => self.reservation_answered(election, host, result),
             Event::Place { election, host, place } => self.gpus.placed(election, host, place),
-            Event::Tick { quorum_silent_us } => self.tick(quorum_silent_us),
+            Event::Stop(plan) => self.plan_stop(plan),
+            Event::HandoverFailed(host) => self.successor_refused(host),
+            Event::Tick => self.tick(),
         }
         self.advance();
         self.step.end()
@@ -215,6 +237,7 @@ impl Core {
     pub(crate) fn is_busy(&self) -> bool {
         !self.turn.is_idle()
             || self.log.is_proposing()
+            || self.awaits_executor()
             || self.handovers.are_waiting()
             || self.passes.have_finds()
             || self.passes.are_awaited()
@@ -233,6 +256,7 @@ impl Core {
         // Requests that belong to another replica are dropped before they could make this one take over.
         self.drop_what_belongs_elsewhere();
         // All that follows depends on who the executor is.
+        self.keep_vigil();
         self.take_over_if_needed();
         // A cell that goes on from its save point comes before all that wait.
         self.advance_resume();
@@ -247,6 +271,9 @@ impl Core {
         self.advance_beside();
         self.advance_cell();
         self.advance_beside();
+        // A cell that has ended by now needs neither a permit nor an interrupt.
+        self.advance_permit();
+        self.advance_stop();
         // The process gets what was left for later only when no cell needs it.
         self.advance_deferred();
         self.copies.advance(&self.log, &mut self.step);
@@ -289,20 +316,21 @@ impl Core {
         if let (true, Applied::Outdated { seq }) = (is_ours, applied) {
             self.cell_outdated(seq);
         }
+        if let (true, Command::PermitRenewed(renewal)) = (is_ours, &**command) {
+            self.renewal_applied(renewal, applied);
+        }
         if is_ours && matches!(**command, Command::StateScrubbed(_)) {
             self.find_committed(applied);
         }
         if self.log.state().executor() != executor {
             self.note_predecessor(executor, applied);
             self.tell_superseded(executor);
-            if let (Applied::Aborted { .. }, Some(old)) = (applied, executor) {
-                self.cell_was_taken_from(old);
-            }
             if !self.is_executor() {
                 self.lost_executor_role();
             }
         }
-        if self.process.is_off() && !self.still_sleeps() && !matches!(**command, Command::Restarted(_)) {
+        let is_news = !matches!(**command, Command::Restarted(_) | Command::PermitRenewed(_));
+        if self.process.is_off() && !self.still_sleeps() && is_news {
             // Something happens in this session: be ready to take it over.
             self.start_child();
         }
@@ -331,19 +359,19 @@ impl Core {
         self.log.propose(command, &mut self.step);
     }
 
-    fn tick(&mut self, quorum_silent_us: Micros) {
-        if self.step.now > self.ticked + STANDSTILL_US
+    /// This host has just woken from a standstill.
+    fn stood_still(&self) -> bool {
+        self.step.now > self.ticked + STANDSTILL_US
+    }
+
+    fn tick(&mut self) {
+        if self.stood_still()
             && let Some(cell) = self.turn.cell_mut()
         {
             // What its process has said meanwhile is still to be read.
             cell.hear(self.step.now);
         }
         self.ticked = self.step.now;
-        if Duration::from_micros(quorum_silent_us) > self.timing.silence() {
-            self.fence();
-            // A cell that waits for its process must not begin either: another replica may have ended it.
-            self.pause();
-        }
         self.gpus.expire_reservation(&mut self.step);
         self.check_deadlines();
         self.check_patience();

@@ -10,7 +10,7 @@ use nbos_protocol::{CellSeq, Code, Refusal, ReplicaReply};
 use super::gpus::Needs;
 use super::role::Acting;
 use super::turn::{Cell, Phase};
-use super::{Clients, Core, Micros};
+use super::{Clients, Core, Micros, micros};
 
 /// Shorter than the minute for which gateways wait, so that a cell is given up here before its gateway says so.
 pub(super) const PATIENCE_US: Micros = 55_000_000;
@@ -41,7 +41,9 @@ impl Core {
             }
             _ => {}
         }
-        if self.acting_here() {
+        // The cells behind one that has begun are the rest of its user's work, and wait as long as a successor would.
+        let is_patient = self.turn.has_begun() && self.log.silent_us(self.step.now) < micros(self.timing.patience());
+        if self.acting_here() && !is_patient {
             self.give_up_queue();
         }
     }
@@ -68,7 +70,7 @@ impl Core {
 
     /// The running cell has ended, and the log has yet to take its end. A cell that was cut has no other end than that, so its client is told
     /// now. Of any other cell it is open whether its change will be kept.
-    fn tell_end_ahead(&mut self, seq: CellSeq) {
+    pub(super) fn tell_end_ahead(&mut self, seq: CellSeq) {
         let Some(mut cell) = self.turn.take() else {
             return;
         };

@@ -79,13 +79,13 @@ impl Core {
                     self.hear_listeners(&gateway, listeners);
                 }
                 // Its events will carry the epoch of its take-over; a subscription to the old one would be void.
-                Acting::Vacant => self.answer(
-                    ticket,
-                    ReplicaReply::Refused(Refusal::new(
-                        Code::NoExecutorYet,
-                        "the executor is lost; a request makes this replica take over",
-                    )),
-                ),
+                Acting::Vacant => {
+                    let why = "the executor is lost; a request makes this replica take over";
+                    let refusal = self
+                        .tell_vigil()
+                        .unwrap_or_else(|| Refusal::new(Code::NoExecutorYet, why));
+                    self.answer(ticket, ReplicaReply::Refused(refusal));
+                }
             },
             ReplicaRequest::Cells { since } => match self.acting() {
                 Acting::There(executor) => self.answer(ticket, ReplicaReply::Redirect { executor }),
@@ -150,6 +150,9 @@ impl Core {
             self.follow_cell(&origin, &fields.msg_id);
             return ReplicaReply::Accepted;
         }
+        if fields.msg_type == "interrupt_request" && (self.ends_vigil() || self.gives_up_pause()) {
+            return ReplicaReply::Accepted;
+        }
         let is_cell = channel == Channel::Shell && fields.msg_type == "execute_request";
         let is_taken = if is_cell {
             !self.admit_cell(&fields.msg_id, &message)
@@ -173,6 +176,9 @@ impl Core {
     /// Stops what runs or waits. Without a cell that may be a widget's callback or a completion; a process that does nothing, or applies
     /// a change of state, ignores the signal.
     fn interrupt(&mut self) {
+        if self.ends_vigil() || self.gives_up_pause() {
+            return;
+        }
         let Some(cell) = self.turn.cell_mut() else {
             return self.step.push(Action::Child(ChildCommand::Interrupt));
         };

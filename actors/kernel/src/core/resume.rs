@@ -30,9 +30,7 @@ pub(super) enum Resuming {
 impl Core {
     /// A cell is to go on although no client may be there to ask for the kernel.
     pub(super) fn resumes_unasked(&self) -> bool {
-        let state = self.log.state();
-        let point = state.running_save_point();
-        point.is_some_and(|point| point.resumes_unasked) || state.suspended().is_some()
+        self.log.state().suspended().is_some()
     }
 
     /// The command that cuts the running cell so that it goes on, if it is to.

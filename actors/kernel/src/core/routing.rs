@@ -127,7 +127,8 @@ impl Core {
         let is_lost = |home: &&str| {
             let host = NodeName::from(*home);
             let is_member = host == *self.members.host() || self.members.others().any(|other| *other == host);
-            !is_member || self.members.liveness(&host) == Liveness::Down || lost.as_ref() == Some(&host)
+            let is_down = matches!(self.members.liveness(&host), Liveness::Down | Liveness::Ended { .. });
+            !is_member || is_down || lost.as_ref() == Some(&host)
         };
         let named = homes.into_iter().filter(|home| !home.is_empty());
         named.filter(is_lost).map(str::to_owned).collect()
@@ -282,7 +283,7 @@ impl Core {
             Some("this replica is the executor, or about to be".to_owned())
         } else if self.gpus.is_cancelled(room.election) || room.election.epoch < self.log.state().epoch() {
             Some("that is over".to_owned())
-        } else if self.members.is_leaving() || self.members.is_joining() {
+        } else if self.members.is_leaving() || self.members.is_joining() || self.stopping.is_some() {
             Some("this replica is on its way to or from its host".to_owned())
         } else {
             self.process

@@ -60,14 +60,12 @@ impl Saves {
 
 impl Core {
     /// The running cell is in `steps` or has a callback, and can go on from the save point that it makes on request.
-    #[cfg_attr(not(test), expect(dead_code, reason = "the planned stop will call it"))]
     pub(crate) fn can_save_on_request(&self) -> bool {
         let point = self.log.state().running_save_point();
         self.turn.is_running() && point.is_some_and(|point| point.is_in_loop && point.rest.is_some())
     }
 
     /// The running cell is to make a save point at its next iteration, and to stand still there.
-    #[cfg_attr(not(test), expect(dead_code, reason = "the planned stop will call it"))]
     pub(crate) fn ask_for_save_point(&mut self) {
         if self.turn.is_running() && self.saves.stop.is_none() {
             self.saves.stop = Some(Stop::Asked);

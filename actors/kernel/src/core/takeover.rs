@@ -6,8 +6,8 @@ use super::ending::Cut;
 use super::process::pass_takes_us;
 use super::role::{Acting, Obstacle, Predecessor, Take, Wanted};
 use super::turn::Cell;
-use super::{Action, Core, Liveness, Micros, Ticket};
-use crate::state::{Command, Executor, ExecutorChanged, Restarted};
+use super::{Action, Core, Ticket};
+use crate::state::{AbortReason, Command, Executor, ExecutorChanged, Restarted};
 
 impl Core {
     pub(super) fn acting(&self) -> Acting {
@@ -27,51 +27,18 @@ impl Core {
         }
     }
 
-    /// Steps in for a lost executor when a client waits for the kernel, or ends a cell of an earlier life of this replica.
+    /// Steps in for a lost executor when a client waits for the kernel, or when it has left a cell behind.
     pub(super) fn take_over_if_needed(&mut self) {
         if self.log.is_proposing() {
             return;
         }
-        let state = self.log.state();
-        // An earlier life of this replica left a cell: it must end even if no client asks.
-        let me = self.members.me().replica;
-        let orphan = !self.still_sleeps()
-            && state.running().is_some()
-            && state.executor().is_some_and(|executor| executor.replica == me);
-        let wanted = orphan || self.turn.has_queue() || self.clients.has_kept() || self.restarts.are_waiting();
+        let wanted = self.turn.has_queue() || self.clients.has_kept() || self.restarts.are_waiting();
         match self.acting() {
-            Acting::Vacant if wanted || self.resumes_unasked() => {
-                let host = self.members.executor_host(state);
-                if host.is_some_and(|host| self.members.liveness(host) == Liveness::Suspected) {
-                    // The old executor is only silent, not known to be gone.
-                    self.pause();
-                }
-                self.propose_succession();
-            }
+            Acting::Vacant if wanted || self.awaits_executor() || self.resumes_unasked() => self.propose_succession(),
             // The log says that this replica runs a cell, and it does not: a process that is gone started it, or its client was told
             // that it would not run.
             Acting::Here if self.is_executor() && !self.has_running_cell() => self.end_orphan(),
             Acting::Vacant | Acting::Here | Acting::There(_) => {}
-        }
-    }
-
-    /// No code runs here until another executor has had the time to end its own, or this one to learn that it has been replaced.
-    pub(super) fn pause(&mut self) {
-        let pause = Micros::try_from(self.timing.pause().as_micros()).unwrap_or(Micros::MAX);
-        self.turn.run_after(self.step.now.saturating_add(pause));
-    }
-
-    /// The log has ended a cell of this executor without it. The code may run on until the executor hears of that, however long the take-over
-    /// was on its way, and whichever replica runs the next cell.
-    pub(super) fn cell_was_taken_from(&mut self, old: Executor) {
-        let may_run = |host| match self.members.liveness(host) {
-            Liveness::Up { incarnation } => incarnation == old.incarnation,
-            Liveness::Suspected => true,
-            Liveness::Down => false,
-        };
-        // This replica may not have heard yet that the executor is a member.
-        if old.replica != self.members.me().replica && self.members.host_of(old.replica).is_none_or(may_run) {
-            self.pause();
         }
     }
 
@@ -81,8 +48,8 @@ impl Core {
         running.is_some() && running == self.turn.cell().map(Cell::msg_id)
     }
 
-    /// Where a single link is cut, an executor can hear a majority and not the leader whose log gave its role away. One host at least of that
-    /// majority has the new epoch in its log, so every replica tells the old executor of it.
+    /// An old executor that cannot reach the log's leader would keep its stopped cell and the cell's GPUs, so every replica tells it of the
+    /// new epoch.
     pub(super) fn tell_superseded(&mut self, before: Option<Executor>) {
         let now = self.log.state().executor().map(|executor| executor.replica);
         let old = before
@@ -97,7 +64,7 @@ impl Core {
 
     /// This replica is asked to become the executor.
     pub(super) fn hand_over(&mut self, ticket: Ticket, wanted: Wanted) {
-        if let Some(reply) = self.members.refuse_leaving() {
+        if let Some(reply) = self.members.refuse_leaving().or_else(|| self.refuse_stopping()) {
             self.gpus.release_claimed(&mut self.step);
             return self.step.push(Action::Answer { ticket, reply });
         }
@@ -210,7 +177,9 @@ impl Core {
         }
         if self.restarts.are_due() {
             // Without a majority it might reach the log long after its user was told that it has failed.
-            if !self.log.is_proposing() && self.members.quorum_is_up() {
+            // A standby takes over first, so that the restart cannot pass a cell that runs elsewhere.
+            let may_restart = self.is_executor() || self.log.state().executor().is_none();
+            if may_restart && !self.log.is_proposing() && self.members.quorum_is_up() {
                 self.propose(Command::Restarted(Restarted {
                     epoch: self.log.state().epoch().next(),
                     executor: self.members.me(),
@@ -234,7 +203,10 @@ impl Core {
     fn propose_succession(&mut self) {
         let epoch = self.log.state().epoch().next();
         let command = match self.log.state().running().cloned() {
-            Some(running) => self.abort_command(running.seq, epoch, running.header, &Cut::lost()),
+            Some(running) => match self.reason_to_cut() {
+                Some(reason) => self.abort_command(running.seq, epoch, running.header, &Cut::from_outside(reason)),
+                None => return,
+            },
             None => Command::ExecutorChanged(ExecutorChanged {
                 epoch,
                 executor: self.members.me(),
@@ -247,7 +219,12 @@ impl Core {
     fn end_orphan(&mut self) {
         if let Some(running) = self.log.state().running().cloned() {
             let epoch = self.log.state().epoch();
-            let command = self.abort_command(running.seq, epoch, running.header, &Cut::lost());
+            let command = self.abort_command(
+                running.seq,
+                epoch,
+                running.header,
+                &Cut::from_outside(AbortReason::CutOff),
+            );
             self.propose(command);
         }
     }

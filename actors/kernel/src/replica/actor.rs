@@ -58,8 +58,8 @@ pub(super) struct State {
     pub(super) storing: Option<tokio::task::JoinHandle<()>>,
     pub(super) child: Option<ChildHandle>,
     pub(super) next_child: u64,
-    /// The guard knows that user code runs here.
-    pub(super) guarded: bool,
+    /// The process that the guard was last told to stop, and the time for that.
+    pub(super) guarded: Option<(u32, Micros)>,
     pub(super) outbox: Outbox,
     pub(super) spill: Spill,
     pub(super) tickets: BTreeMap<u64, Responder>,
@@ -184,6 +184,7 @@ impl Actor for Replica {
         }
         let mut state = State {
             storage: Storage::new(services.meter.storage_limit(&identity.spec.person())),
+            outbox: Outbox::with_patience(services.mesh.timing().patience()),
             bedtime: Bedtime::default(),
             drowsiness: Drowsiness::default(),
             progress: Progress::default(),
@@ -196,9 +197,8 @@ impl Actor for Replica {
             storing: None,
             child: None,
             next_child: 0,
-            guarded: false,
+            guarded: None,
             is_short_of_memory: false,
-            outbox: Outbox::default(),
             spill: Spill::default(),
             tickets: BTreeMap::new(),
             next_ticket: 0,
@@ -263,6 +263,10 @@ impl Actor for Replica {
             Message::Aside(process, aside) => state.suspended(process, aside),
             Message::Back(process, back) => state.resumed(process, back),
             Message::LeaseLost(lease, error) => state.lease_lost(lease, &error),
+            Message::MayStop(plan, port) => {
+                state.step(Event::Stop(Some(plan)));
+                let _ = port.send(state.core.may_stop());
+            }
             Message::Info(port) => {
                 let _ = port.send(state.info());
             }
@@ -294,10 +298,12 @@ impl State {
     /// Lets the core decide and performs what it decided.
     pub(super) fn step(&mut self, event: Event) {
         let actions = self.core.step(now(), event);
+        // The guard knows of a cell before its process does.
+        self.update_guard(&actions);
         for action in actions {
             self.perform(action);
         }
-        self.update_guard();
+        self.outbox.note_cell(now(), self.core.cell().is_some());
         self.flush_outbox();
         self.schedule_tick();
         self.watch_idleness();
@@ -424,19 +430,15 @@ impl State {
     }
 
     fn tick(&mut self) {
-        let wall = Instant::now();
-        let Some(due) = self.next_tick.take_if(|due| *due <= wall) else {
+        if self.next_tick.take_if(|due| *due <= Instant::now()).is_none() {
             // An earlier one was scheduled since.
             return;
-        };
+        }
         self.outbox.expire(now());
         self.outbox_retry();
         self.renew_leases();
         self.watch_progress();
-        // While this process stood still it read nothing from its peers; it reads what came meanwhile before the next tick.
-        let silence = self.quorum_silence().saturating_sub(wall - due);
-        let quorum_silent_us = Micros::try_from(silence.as_micros()).unwrap_or(Micros::MAX);
-        self.step(Event::Tick { quorum_silent_us });
+        self.step(Event::Tick);
     }
 
     /// A replica that waits for nothing and serves no gateway does not tick at all.
@@ -455,34 +457,23 @@ impl State {
         }
     }
 
-    /// How long ago a majority of the replicas' hosts, this one included, last showed that it hears this one.
-    fn quorum_silence(&self) -> Duration {
-        let silence = |members: Vec<&Member>| {
-            let mut silences: Vec<_> = members
-                .iter()
-                .map(|member| self.services.mesh.silence(&member.host))
-                .collect();
-            silences.sort_unstable();
-            silences.get(silences.len() / 2).copied()
-        };
-        let quorums = self.identity.membership.quorums();
-        quorums.into_iter().filter_map(silence).max().unwrap_or_default()
-    }
-
     fn liveness(&self) -> BTreeMap<NodeName, Liveness> {
         let mesh = &self.services.mesh;
+        let peers = mesh.subscribe().borrow().clone();
         self.identity
             .membership
             .members
             .iter()
             .filter(|member| member.host != *mesh.local())
             .map(|member| {
-                let liveness = match mesh.peer_state(&member.host) {
+                let status = peers.get(&member.host);
+                let ended = status.and_then(|status| status.incarnation.filter(|_| status.ended));
+                let liveness = match status.map_or(PeerState::Down, |status| status.state) {
                     PeerState::Up { incarnation } => Liveness::Up {
                         incarnation: incarnation.0,
                     },
                     PeerState::Suspected => Liveness::Suspected,
-                    PeerState::Down => Liveness::Down,
+                    PeerState::Down => ended.map_or(Liveness::Down, |it| Liveness::Ended { incarnation: it.0 }),
                 };
                 (member.host.clone(), liveness)
             })

@@ -9,7 +9,7 @@ use ractor::rpc::CallResult;
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 
 use super::message::Message;
-use crate::core::Event;
+use crate::core::{Event, PlannedStop};
 
 /// A running replica. Cheap to clone.
 #[derive(Clone)]
@@ -41,7 +41,22 @@ impl ReplicaHandle {
         let _ = self.0.cast(Message::Event(Event::Unload));
     }
 
-    async fn ask<T: Send + 'static>(&self, question: fn(RpcReplyPort<T>) -> Message, within: Duration) -> Option<T> {
+    /// The host is drained, or no longer is.
+    pub fn plan_stop(&self, plan: Option<PlannedStop>) {
+        let _ = self.0.cast(Message::Event(Event::Stop(plan)));
+    }
+
+    /// The node is about to end. False while the replica needs more time, or does not answer in time.
+    pub async fn may_stop(&self, plan: PlannedStop, within: Duration) -> bool {
+        let asked = self.ask(|port| Message::MayStop(plan, port), within).await;
+        asked.unwrap_or(false)
+    }
+
+    async fn ask<T: Send + 'static>(
+        &self,
+        question: impl FnOnce(RpcReplyPort<T>) -> Message,
+        within: Duration,
+    ) -> Option<T> {
         match self.0.call(question, Some(within)).await {
             Ok(CallResult::Success(answer)) => Some(answer),
             Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => None,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nbos_consensus::{Group, ReplicaId, stored};
+use nbos_consensus::{Group, ReplicaId};
 use nbos_mesh::codec::to_bytes;
 use nbos_supervision::{Tree, spawn};
 use ractor::ActorRef;
@@ -13,9 +13,6 @@ use super::actor::State;
 use super::message::Message;
 use crate::core::{Event, ProposalId};
 use crate::state::{Command, KernelState, ReplicaNumber};
-
-/// The format of the log's snapshots. A change of their structure needs a new number, and code that reads the old one.
-const FORMAT: u8 = 1;
 
 /// After this a proposal's fate counts as unknown and it is made again.
 const PROPOSE_WITHIN: Duration = Duration::from_secs(2);
@@ -59,11 +56,11 @@ impl nbos_consensus::StateMachine for LogMachine {
     }
 
     fn snapshot(&self) -> Bytes {
-        stored::encode(FORMAT, &self.state)
+        self.state.encode()
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
-        self.state = stored::decode(FORMAT, snapshot).map_err(|error| error.to_string())?;
+        self.state = KernelState::decode(snapshot).map_err(|error| error.to_string())?;
         self.tell(Event::Restored(Box::new(self.state.clone())));
         Ok(())
     }

@@ -8,7 +8,7 @@ use nbos_protocol::{Cursor, Membership, ReplicaInfo};
 use nbos_python::{ChildId, Flow};
 use ractor::RpcReplyPort;
 
-use crate::core::{Aside, Event};
+use crate::core::{Aside, Event, PlannedStop};
 
 pub(super) enum Message {
     /// A request that came over the mesh.
@@ -50,6 +50,8 @@ pub(super) enum Message {
         cursor: Cursor,
         sent: Result<(), nbos_mesh::Error>,
     },
+    /// The node is about to end, and asks whether it may.
+    MayStop(PlannedStop, RpcReplyPort<bool>),
     /// What this replica knows, for the host's list.
     Info(RpcReplyPort<ReplicaInfo>),
     /// Objects that the session's state refers to.
@@ -85,6 +87,7 @@ impl TryFrom<Message> for Delivery {
             | Message::Back(..)
             | Message::LeaseLost(..)
             | Message::LargeSent { .. }
+            | Message::MayStop(..)
             | Message::Info(_)
             | Message::Blobs(_) => Err(()),
         }

@@ -58,6 +58,19 @@ impl State {
         });
     }
 
+    /// Asks a host's replica to become the executor. If it does, the log tells this one.
+    pub(super) fn ask_handover(&self, host: NodeName) {
+        self.ask(
+            host.clone(),
+            &ReplicaRequest::Handover,
+            MOVE_WITHIN,
+            move |reply| match reply {
+                Ok(ReplicaReply::Done) => Event::Tick,
+                _ => Event::HandoverFailed(host),
+            },
+        );
+    }
+
     /// Asks a host's replica to keep GPUs there for a cell.
     pub(super) fn ask_gpus(&self, host: NodeName, room: GpuReservation) {
         let (election, within) = (room.election, Duration::from_micros(room.within_us) + ANSWER_WITHIN);

@@ -75,6 +75,7 @@ impl State {
 
             Action::AskScrub { asked, host, within } => self.ask_scrub(asked, host, within),
             Action::AskMove { host, msg_id, lent } => self.ask_move(host, msg_id, lent),
+            Action::AskHandover { host } => self.ask_handover(host),
             Action::Forward {
                 host,
                 origin,

@@ -12,10 +12,10 @@ use nbos_python::{
 };
 use nbos_supervision::{Status, spawn};
 
-use super::actor::State;
+use super::actor::{State, now};
 use super::files::{self, named_files};
 use super::message::Message;
-use crate::core::{AfterSave, Arrival, ChildCommand, Event, PREFERENCE_KEY};
+use crate::core::{Action, AfterSave, Arrival, ChildCommand, Event, PREFERENCE_KEY};
 use crate::state::{Record, SavePoint, Written};
 
 /// Groups of the session that only replicas read.
@@ -236,15 +236,15 @@ impl State {
         });
     }
 
-    /// While user code runs, the guard ends it when this node falls silent.
-    pub(super) fn update_guard(&mut self) {
-        let runs = self.core.runs_cell();
-        if runs == self.guarded {
-            return;
-        }
-        self.guarded = runs;
-        if let Some(pid) = self.child.as_ref().and_then(ChildHandle::pid) {
-            self.services.guard.set_armed(pid, runs);
+    /// The guard stops the process of a running cell when its permit is over. A process that is about to be killed stays stopped.
+    pub(super) fn update_guard(&mut self, actions: &[Action]) {
+        let is_killed = |action: &Action| matches!(action, Action::Child(ChildCommand::Kill));
+        let pid = self.child.as_ref().and_then(ChildHandle::pid);
+        let pid = pid.filter(|_| !actions.iter().any(is_killed));
+        let limit = pid.zip(self.core.runs_until());
+        if let (true, Some(pid)) = (std::mem::replace(&mut self.guarded, limit) != limit, pid) {
+            let time = limit.map(|(_, until)| Duration::from_micros(until.saturating_sub(now())));
+            self.services.guard.let_run(pid, time);
         }
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct CellAborted {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AbortReason {
-    /// The executor's host or process was lost, or could not renew its right to run.
+    /// The executor's node is known to have ended.
     ExecutorLost,
     /// The cell killed its own Python process.
     KernelDied,
@@ -28,13 +28,28 @@ pub(crate) enum AbortReason {
     NotStored,
     /// Its process did not hold the session's newest version.
     Outdated,
+    /// Its successor has waited for the executor in vain.
+    Silent,
+    /// The executor could not reach the log in time.
+    CutOff,
+    /// Its host was stopped or drained on purpose.
+    Stopped,
+    /// The lease of its GPUs has ended.
+    GpusLost,
+    /// The executor's actor has failed and was started again.
+    ReplicaRestarted,
 }
 
 impl AbortReason {
     /// `ename` of the error the client sees.
     pub(crate) fn ename(self) -> &'static str {
         match self {
-            Self::ExecutorLost => "ExecutorLost",
+            Self::ExecutorLost
+            | Self::Silent
+            | Self::CutOff
+            | Self::Stopped
+            | Self::GpusLost
+            | Self::ReplicaRestarted => "ExecutorLost",
             Self::KernelDied => "KernelDied",
             Self::NotStored | Self::Outdated => "StateNotStored",
         }
@@ -42,16 +57,29 @@ impl AbortReason {
 
     pub(crate) fn code(self) -> &'static str {
         match self {
-            Self::ExecutorLost => Code::ExecutorLost.as_str(),
+            Self::ExecutorLost | Self::Silent | Self::CutOff | Self::GpusLost | Self::ReplicaRestarted => {
+                Code::ExecutorLost.as_str()
+            }
+            Self::Stopped => Subcode::PlannedStop.as_str(),
             Self::KernelDied => Code::KernelDied.as_str(),
             Self::NotStored => Code::StateNotStored.as_str(),
             Self::Outdated => Subcode::DeltaOutdated.as_str(),
         }
     }
 
+    /// The cause, for people.
     pub(crate) fn explanation(self) -> &'static str {
         match self {
-            Self::ExecutorLost => "the host that ran this cell was lost while it ran",
+            Self::ExecutorLost => "the host that ran this cell was lost: its node has ended",
+            Self::Silent => {
+                "the host that ran this cell did not answer in time: it hangs, is off, or has lost its network"
+            }
+            Self::CutOff => {
+                "the host that ran this cell lost its network: it could not reach most of the kernel's hosts"
+            }
+            Self::Stopped => "the host that ran this cell was stopped or drained on purpose",
+            Self::GpusLost => "the cell lost its GPUs while it ran",
+            Self::ReplicaRestarted => "the part of nbos that ran this cell failed or was restarted",
             Self::KernelDied => "the Python process died while it ran this cell",
             Self::Outdated => "this cell ran on an older state of the session, so its changes were not kept",
             Self::NotStored => "what this cell changed could not be stored on a majority of the hosts in time",

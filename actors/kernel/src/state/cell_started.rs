@@ -4,7 +4,7 @@ use bytes::Bytes;
 use nbos_protocol::Epoch;
 use serde::{Deserialize, Serialize};
 
-use super::{Applied, Executor, KernelState, RunningCell};
+use super::{Applied, Executor, Granted, KernelState, RunningCell};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CellStarted {
@@ -32,6 +32,7 @@ impl KernelState {
         let seq = self.cells.next();
         self.epoch = command.epoch;
         self.executor = Some(command.executor);
+        self.granted = Granted::default();
         self.running = Some(RunningCell {
             seq,
             msg_id: command.msg_id.clone(),

@@ -11,6 +11,7 @@ mod delta;
 mod executor_changed;
 mod manifest;
 mod outcomes;
+mod permit;
 mod restarted;
 mod save_point;
 mod state_scrubbed;
@@ -28,6 +29,7 @@ pub(crate) use delta::Delta;
 pub(crate) use executor_changed::ExecutorChanged;
 pub(crate) use manifest::Manifest;
 pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};
+pub(crate) use permit::{Granted, PermitId, PermitRenewed};
 pub(crate) use restarted::Restarted;
 pub(crate) use save_point::{Paths, Record, SavePoint, Written};
 pub(crate) use state_scrubbed::StateScrubbed;
@@ -58,6 +60,8 @@ pub(crate) enum Command {
     CellSuspended(CellSuspended),
     /// By the executor of this epoch.
     ResumeRefused(Epoch),
+    PermitRenewed(PermitRenewed),
+    PermitRevoked(PermitId),
 }
 
 /// What a command did.
@@ -91,6 +95,9 @@ pub(crate) enum Applied {
     Outdated {
         seq: CellSeq,
     },
+    /// The running cell has a new permit, or will get none.
+    Renewed,
+    Revoked,
 }
 
 /// The cell that runs now.
@@ -121,6 +128,9 @@ pub(crate) struct KernelState {
     manifest: Manifest,
     pinned: Vec<Pinned>,
     outcomes: Outcomes,
+    /// The permit of the running cell. Snapshots of released versions do not have it, so it is stored beside the rest.
+    #[serde(skip)]
+    granted: Granted,
 }
 
 impl KernelState {
@@ -137,6 +147,8 @@ impl KernelState {
             Command::StateScrubbed(command) => self.state_scrubbed(command),
             Command::CellSuspended(command) => self.cell_suspended(command),
             Command::ResumeRefused(epoch) => self.resume_refused(*epoch),
+            Command::PermitRenewed(command) => self.permit_renewed(command),
+            Command::PermitRevoked(id) => self.permit_revoked(*id),
         };
         debug_assert!(self.epoch >= epoch_before, "invariant 6: epochs never fall");
         debug_assert!(

@@ -1,4 +1,4 @@
-//! Commands as the log stores them, in this version's format and in that of the released versions.
+//! Commands and snapshots as the log stores them, in this version's format and in that of the released versions.
 
 use bytes::Bytes;
 use nbos_consensus::stored::{self, Unreadable};
@@ -6,13 +6,18 @@ use nbos_protocol::{CellSeq, Epoch, JupyterMessage};
 use serde::Deserialize;
 
 use super::{
-    CellAborted, CellFinished, CellStarted, Command, Delta, ExecutorChanged, NumberedOutput, Restarted, StateScrubbed,
+    CellAborted, CellFinished, CellStarted, Command, Delta, ExecutorChanged, KernelState, NumberedOutput, Restarted,
+    StateScrubbed,
 };
 
 /// A change of a command's structure needs a new number, and code that reads the old one.
 const FORMAT: u8 = 2;
 /// In this format a cell's change does not name the version that it was made from.
 const WITHOUT_BASE: u8 = 1;
+
+/// The format of snapshots, and that of released versions, which has no permit.
+const SNAPSHOT: u8 = 2;
+const WITHOUT_PERMIT: u8 = 1;
 
 #[derive(Deserialize)]
 enum CommandWithoutBase {
@@ -31,6 +36,20 @@ struct FinishedWithoutBase {
     reply: JupyterMessage,
     outputs: Vec<NumberedOutput>,
     delta: Delta,
+}
+
+impl KernelState {
+    pub(crate) fn encode(&self) -> Bytes {
+        stored::encode(SNAPSHOT, &(self, self.granted))
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Unreadable> {
+        if stored::split(bytes).0 == WITHOUT_PERMIT {
+            return stored::decode(WITHOUT_PERMIT, bytes);
+        }
+        let (state, granted) = stored::decode(SNAPSHOT, bytes)?;
+        Ok(Self { granted, ..state })
+    }
 }
 
 impl Command {

@@ -26,6 +26,7 @@ fn limits() -> Limits {
         max_pending_bytes: 1 << 20,
         patience: 60_000,
         kept: 120_000,
+        silence: 600_000,
     }
 }
 

@@ -73,6 +73,8 @@ pub(in crate::core) fn delta_of(command: &Command) -> Option<&Delta> {
         | Command::CellAborted(_)
         | Command::CellSuspended(_)
         | Command::ResumeRefused(_)
+        | Command::PermitRenewed(_)
+        | Command::PermitRevoked(_)
         | Command::ExecutorChanged(_)
         | Command::Restarted(_) => None,
     }

@@ -94,6 +94,11 @@ impl Members {
         }
     }
 
+    /// The kernel has no other replica.
+    pub(in crate::core) fn is_alone(&self) -> bool {
+        self.membership.members.len() == 1 && !self.is_joining()
+    }
+
     /// Not a member yet.
     pub(in crate::core) fn is_joining(&self) -> bool {
         !self.membership.has(self.me.replica)

@@ -55,7 +55,7 @@ fn promises(kernel: &mut Solo) -> LeaseId {
 
 /// The executor's host is lost, and this replica runs a cell with GPUs of its own.
 fn runs_its_own(kernel: &mut Solo, id: &str) -> LeaseId {
-    kernel.peers(Liveness::Down);
+    kernel.executor_is(Liveness::Ended { incarnation: 1 });
     kernel.submit(id, 1);
     kernel.commit();
     kernel.leased(id, Ok(()));

@@ -104,14 +104,6 @@ impl Solo {
             .map(|asked| self.step(Event::Scrubbed { asked, version }))
             .is_some()
     }
-
-    fn said(&self, code: impl ToString) -> usize {
-        let texts = self
-            .messages
-            .iter()
-            .map(|message| String::from_utf8_lossy(&message.content));
-        texts.filter(|text| text.contains(&code.to_string())).count()
-    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The simulator: the real cores of one kernel share a log under seeded schedules of faults.
 //!
-//! Hosts crash, are cut off, are suspected, sleep and get snapshots. Proposals and leases are lost. Processes die, are slow or get stuck.
+//! Hosts crash, are cut off, are suspected, sleep and get snapshots. Proposals and leases are lost. Cells are paused,
+//! waited for and interrupted, and hosts are drained and stopped. Processes die, are slow or get stuck.
 //! Disks are full or stand still, and garbage is collected. The executor's role is handed over, and replicas move by the real control state.
 //! Cells change small and large variables, make changes that only a full pass finds, pin a variable or touch it. They
 //! make save points, and go on from them.
@@ -20,6 +21,7 @@ mod loading;
 mod passes;
 mod python;
 mod solo;
+mod stopping;
 mod superseded;
 mod timing;
 mod told;
@@ -58,7 +60,7 @@ fn schedules() {
     if seeds(SEEDS).count() as u64 >= SEEDS {
         // A schedule without progress proves nothing, nor do schedules that never meet what they are for.
         assert!(met.of("a cell was acknowledged") > SEEDS * 3, "too few cells");
-        for case in CASES {
+        for &case in CASES {
             assert!(met.of(case) > SEEDS / 100, "too seldom: {case}");
         }
     }

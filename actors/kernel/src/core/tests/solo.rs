@@ -54,11 +54,16 @@ pub(super) struct Solo {
 impl Solo {
     /// The replica on the first of three hosts, all of which are up. It answers for a kernel that has run nothing.
     pub(super) fn new() -> Self {
-        Self::with(Timing::default())
+        Self::among(&HOSTS)
     }
 
-    pub(super) fn with(timing: Timing) -> Self {
-        let members = HOSTS.iter().zip(1..).map(|(host, replica)| Member {
+    /// The only replica of its kernel.
+    pub(super) fn alone() -> Self {
+        Self::among(&HOSTS[..1])
+    }
+
+    fn among(hosts: &[&str]) -> Self {
+        let members = hosts.iter().zip(1..).map(|(host, replica)| Member {
             replica,
             host: NodeName::from(*host),
         });
@@ -71,7 +76,7 @@ impl Solo {
             defer_above: 1_000,
             gpu_wait: 600_000_000,
             residue: GpuResiduePolicy::OnDemand,
-            timing,
+            timing: Timing::default(),
         };
         let membership = Membership {
             members: members.collect(),
@@ -132,7 +137,22 @@ impl Solo {
                 other => self.others.push(other),
             }
         }
+        // Permits are routine: the log takes them by itself while it has a majority.
+        let is_renewal = |command: &Arc<Command>| matches!(**command, Command::PermitRenewed(_));
+        if self.core.members.quorum_is_up() && self.proposed.first().is_some_and(is_renewal) {
+            let renewal = self.proposed.remove(0);
+            self.step(Event::Applied(renewal));
+        }
         answer
+    }
+
+    /// So many messages to clients had this text.
+    pub(super) fn said(&self, text: impl ToString) -> usize {
+        let contents = self
+            .messages
+            .iter()
+            .map(|message| String::from_utf8_lossy(&message.content));
+        contents.filter(|content| content.contains(&text.to_string())).count()
     }
 
     /// Replies that went to the client at this gateway.
@@ -215,7 +235,7 @@ impl Solo {
     pub(super) fn wait(&mut self, seconds: u64) {
         for _ in 0..seconds * 1_000_000 / TICK_US {
             self.now += TICK_US;
-            self.step(Event::Tick { quorum_silent_us: 0 });
+            self.step(Event::Tick);
         }
     }
 

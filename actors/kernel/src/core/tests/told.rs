@@ -27,7 +27,7 @@ fn a_cell_whose_process_died_says_why_before_the_kernel_is_busy_with_the_next_on
     let error: Value = serde_json::from_slice(&kernel.messages[1].content).expect("JSON");
     let text = error["evalue"].as_str().expect("a text");
     assert!(text.contains("all variables are still there"), "{text}");
-    assert!(text.ends_with("(signal: 9 (SIGKILL))"), "{text}");
+    assert!(text.contains("while it ran this cell (signal: 9 (SIGKILL));"), "{text}");
     kernel.wait(1);
     kernel.python_starts();
     assert_eq!(kernel.heard(), ["idle"]);

@@ -14,9 +14,11 @@ mod processes;
 mod requests;
 mod saves;
 mod schedule;
+mod stops;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use nbos_mesh::{NodeName, Timing};
 use nbos_objects::BlobId;
@@ -107,7 +109,7 @@ impl World {
                 0 | 1 => GpuResiduePolicy::OnDemand,
                 _ => GpuResiduePolicy::Ends,
             },
-            timing: Timing::default(),
+            timing: Timing::default().with_patience(Duration::from_secs([0, 8, 600, 600][(seed / 6 % 4) as usize])),
         };
         let (control, mut chance) = (Control::new(), Chance::new(seed));
         let (membership, faults) = (control.record().membership(), Faults::new(&mut chance));
@@ -272,6 +274,7 @@ impl World {
         if let Some(heard) = heard {
             println!("{} {}: {heard}\n    {actions:?}", self.now, HOSTS[node]);
         }
+        self.nodes[node].runs_until = self.nodes[node].core.runs_until();
         let mut answers = Vec::new();
         for action in actions {
             match action {
@@ -291,6 +294,7 @@ impl World {
                 Action::TellSuperseded { host, epoch } => {
                     self.ask_other(node, &host, ReplicaRequest::Superseded { epoch }, 0)
                 }
+                Action::AskHandover { host } => self.ask_other(node, &host, ReplicaRequest::Handover, 0),
                 Action::AskScrub { asked, host, .. } => self.ask_other(node, &host, ReplicaRequest::Scrub, asked),
                 Action::AskMove { host, msg_id, lent } => {
                     self.ask_other(node, &host, ReplicaRequest::BecomeExecutorFor { msg_id, lent }, 0);
@@ -353,8 +357,6 @@ impl World {
             self.counts.note("a hand-over timed out", is_late);
             self.answered(*ticket, Some(reply.clone()));
         }
-        let has_cell = self.nodes[node].core.cell().is_some();
-        self.nodes[node].was_suspected &= has_cell;
         self.check_node(node);
         answers
     }

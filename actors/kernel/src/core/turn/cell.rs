@@ -10,7 +10,7 @@ use super::outputs::Outputs;
 use crate::core::event::Arrival;
 use crate::core::gpus::Needs;
 use crate::core::{Action, Micros, Step};
-use crate::state::NumberedOutput;
+use crate::state::{AbortReason, NumberedOutput};
 
 /// The shim reports the change of state before it replies; a reply without it for this long, and no chunk of it either, means
 /// that the shim is broken.
@@ -84,8 +84,10 @@ pub(in crate::core) struct Cell {
     not_stored: Option<Refusal>,
     /// An interrupt arrived before the code ran.
     interrupt_at_start: bool,
-    /// The right to run was lost.
-    fenced: bool,
+    /// Why this replica has ended its process.
+    ended_for: Option<AbortReason>,
+    /// Its user has ended it while it was paused.
+    is_abandoned: bool,
     /// Which process ran it: a later one does not hold its effect.
     ran_in: u64,
 }
@@ -139,7 +141,8 @@ impl Cell {
             told_end: false,
             not_stored: None,
             interrupt_at_start: false,
-            fenced: false,
+            ended_for: None,
+            is_abandoned: false,
             ran_in: 0,
         }
     }
@@ -344,13 +347,26 @@ impl Cell {
         self.not_stored.as_ref()
     }
 
-    /// The right to run is lost. False when the cell does not run, or was fenced before.
-    pub(in crate::core) fn fence(&mut self) -> bool {
-        self.is_running() && !std::mem::replace(&mut self.fenced, true)
+    /// Its process is to be ended. False when the cell does not run, or was ended before.
+    pub(in crate::core) fn end_for(&mut self, reason: AbortReason) -> bool {
+        let ends = self.is_running() && self.ended_for.is_none();
+        if ends {
+            self.ended_for = Some(reason);
+        }
+        ends
     }
 
-    pub(in crate::core) fn is_fenced(&self) -> bool {
-        self.fenced
+    pub(in crate::core) fn ended_for(&self) -> Option<AbortReason> {
+        self.ended_for
+    }
+
+    pub(in crate::core) fn is_abandoned(&self) -> bool {
+        self.is_abandoned
+    }
+
+    /// Its user does not want it to go on.
+    pub(in crate::core) fn abandon(&mut self) {
+        self.is_abandoned = true;
     }
 
     /// An interrupt arrived before the code ran.

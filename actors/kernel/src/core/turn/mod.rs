@@ -26,8 +26,6 @@ pub(super) struct Turn {
     queue_bytes: usize,
     /// No cell starts before: another replica is to become the executor.
     yield_until: Micros,
-    /// No cell runs here before: an executor that is only silent may still run its own.
-    run_after: Micros,
 }
 
 /// A request that waits for its turn.
@@ -217,15 +215,5 @@ impl Turn {
     /// Whether no cell may start now.
     pub(super) fn yields(&self, now: Micros) -> bool {
         now < self.yield_until
-    }
-
-    /// The old executor is only silent: it has this long to end its own cell.
-    pub(super) fn run_after(&mut self, time: Micros) {
-        self.run_after = time;
-    }
-
-    /// Whether a cell may run now.
-    pub(super) fn may_run(&self, now: Micros) -> bool {
-        self.run_after <= now
     }
 }

@@ -159,6 +159,9 @@ impl World {
                     }),
                 },
             },
+            ReplicaRequest::Handover if !matches!(reply, Some(ReplicaReply::Done)) => {
+                Event::HandoverFailed(NodeName::from(HOSTS[call.to]))
+            }
             _ => return,
         };
         self.errands.push_back(Errand {
@@ -233,7 +236,7 @@ impl World {
                     self.goes_on(&id, code) || self.oracle.begun.insert(id),
                     "the code of a cell runs twice"
                 );
-                assert!(!self.knows_its_cut(node), "code begins on a host that is cut off");
+                assert!(!self.nodes[node].is_paused(self.now), "code begins without a permit");
                 self.counts
                     .note("a cell ran without a GPU", held == 0 && !code.contains("gpus="));
                 let child = self.nodes[node].child.as_ref();

@@ -86,6 +86,7 @@ impl World {
     }
 
     fn append(&mut self, command: Arc<Command>) {
+        self.check_permit(&command);
         self.check_commit(&command);
         self.log.push((self.now, command));
     }

@@ -11,10 +11,6 @@ use crate::core::{Event, Liveness, Ticket};
 /// The mesh's default times.
 const SUSPECTED_US: u64 = 1_200_000;
 const DOWN_US: u64 = 5_000_000;
-/// A host that is cut off may have heard the others a heartbeat later than they heard it.
-const HEARTBEAT_US: u64 = 300_000;
-/// The product takes it as given that an executor which can be reached learns of a take-over within its successor's pause.
-const READ_WITHIN_US: u64 = 400_000;
 
 /// A host that hears no other.
 #[derive(Clone, Copy)]
@@ -44,15 +40,6 @@ impl World {
                 self.tell_liveness();
             }
         }
-        for node in 0..HOSTS.len() {
-            let is_late = |world: &Self| {
-                world
-                    .log
-                    .get(world.nodes[node].applied)
-                    .is_some_and(|(at, _)| at + READ_WITHIN_US < world.now)
-            };
-            while self.nodes[node].core.cell().is_some() && is_late(self) && self.apply_one(node) {}
-        }
     }
 
     /// Much time passes for processes and disks, while the log works.
@@ -68,18 +55,7 @@ impl World {
     }
 
     pub(super) fn tick(&mut self, node: usize) {
-        let quorum_silent_us = match self.cut {
-            Some(cut) if cut.node == node => (self.now - cut.since).saturating_sub(HEARTBEAT_US),
-            _ if self.has_quorum() => 0,
-            _ => 2_000_000,
-        };
-        self.step(node, Event::Tick { quorum_silent_us });
-    }
-
-    /// The host has been cut off for so long that it must know it.
-    pub(super) fn knows_its_cut(&self, node: usize) -> bool {
-        self.cut
-            .is_some_and(|cut| cut.node == node && self.now > cut.since + SUSPECTED_US + HEARTBEAT_US)
+        self.step(node, Event::Tick);
     }
 
     pub(super) fn is_reachable(&self, node: usize) -> bool {
@@ -122,6 +98,7 @@ impl World {
         let since = node.core.idle_since().filter(|_| node.core.is_asleep());
         node.slept = since.map(|since| (since, node.core.state().cells()));
         node.up = false;
+        node.has_said_farewell = self.cut.is_none() && self.chance.one_in(2);
         self.end_replica(index);
         self.tell_liveness();
     }
@@ -162,7 +139,6 @@ impl World {
 
     /// Everyone else takes a living node for silent for a while: two executors may believe in themselves.
     pub(super) fn suspect(&mut self, suspected: usize) {
-        self.nodes[suspected].was_suspected = true;
         for node in (0..HOSTS.len()).filter(|node| *node != suspected) {
             let mut liveness = self.liveness(node);
             liveness.insert(NodeName::from(HOSTS[suspected]), Liveness::Suspected);
@@ -192,6 +168,7 @@ impl World {
             let cut = self.cut.filter(|cut| cut.node == viewer || cut.node == other);
             let incarnation = self.nodes[other].incarnation;
             match cut.and_then(|cut| cut.seen_as) {
+                _ if !self.nodes[other].up && self.nodes[other].has_said_farewell => Liveness::Ended { incarnation },
                 _ if !self.nodes[other].up => Liveness::Down,
                 Some(seen_as) => seen_as,
                 None => Liveness::Up { incarnation },

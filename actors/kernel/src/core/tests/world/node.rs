@@ -23,8 +23,12 @@ pub(super) struct Node {
     pub(super) life: u64,
     pub(super) applied: usize,
     pub(super) up: bool,
-    /// Others have taken it for silent while it still heard a majority, as over a single broken link, since its cell came to hand.
-    pub(super) was_suspected: bool,
+    /// Its peers know that its process has ended. Else its whole machine is gone, and they hear nothing.
+    pub(super) has_said_farewell: bool,
+    /// The guard stops its process at this time.
+    pub(super) runs_until: Option<u64>,
+    /// Its node was asked to stop, and ends as soon as the replica allows it.
+    pub(super) is_stopping: bool,
     pub(super) child: Option<Python>,
     /// The members and their hosts' states, as the core was told.
     pub(super) membership: Membership,
@@ -81,7 +85,9 @@ impl Node {
             life,
             applied: 0,
             up: true,
-            was_suspected: false,
+            has_said_farewell: false,
+            runs_until: None,
+            is_stopping: false,
             child: None,
             membership,
             peers: BTreeMap::new(),
@@ -98,7 +104,12 @@ impl Node {
         self.up && self.replica.is_some()
     }
 
-    /// Its process runs a cell's code.
+    /// The guard has stopped its process.
+    pub(super) fn is_paused(&self, now: u64) -> bool {
+        self.runs_until.is_some_and(|until| until <= now)
+    }
+
+    /// Its process is in the middle of a cell's code.
     pub(super) fn runs_code(&self) -> bool {
         self.child.as_ref().is_some_and(|python| python.running().is_some())
     }

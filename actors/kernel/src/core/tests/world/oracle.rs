@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nbos_objects::BlobId;
 
+use super::node::Node;
 use super::saves::Trainings;
 use super::{HOSTS, World, gpus_in};
 use crate::core::tests::python::{ARRIVING, HIDDEN, SEEN, code_of, value};
 use crate::core::tests::values::{self, Values};
 use crate::state::{Applied, Command, KernelState, Record, SavePoint};
+
+const GUARD_IS_LATE_US: u64 = 500_000;
 
 #[derive(Default)]
 pub(super) struct Oracle {
@@ -22,6 +25,10 @@ pub(super) struct Oracle {
     pub(super) finished: BTreeSet<String>,
     /// The cells whose code has begun.
     pub(super) begun: BTreeSet<String>,
+    /// When the log last granted a permit.
+    pub(super) permitted_at: u64,
+    /// The cells that their user has interrupted while a standby waited for them.
+    pub(super) interrupted: BTreeSet<String>,
 }
 
 impl World {
@@ -84,11 +91,9 @@ impl World {
                 node.gpus.held() >= needs,
                 "code runs on {host} without its {needs} GPUs"
             );
-            // The failure model allows one overlap: an executor loses its last link just when it was replaced over another broken one.
-            let is_excused = |other: usize| {
-                self.nodes[other].was_suspected && !self.is_reachable(other) && !self.knows_its_cut(other)
-            };
-            let runners = (0..HOSTS.len()).filter(|other| self.nodes[*other].runs_code() && !is_excused(*other));
+            // A guard may stop a process a little late.
+            let works = |other: &&Node| other.runs_code() && !other.is_paused(self.now - GUARD_IS_LATE_US);
+            let runners = self.nodes.iter().filter(works);
             assert!(runners.count() <= 1, "two executors run code");
         }
     }
@@ -135,5 +140,7 @@ fn epoch_of(command: &Command) -> nbos_protocol::Epoch {
         Command::CellSuspended(it) => it.epoch,
         Command::ResumeRefused(epoch) => *epoch,
         Command::StateScrubbed(it) => it.epoch,
+        Command::PermitRenewed(it) => it.after.epoch,
+        Command::PermitRevoked(it) => it.epoch,
     }
 }

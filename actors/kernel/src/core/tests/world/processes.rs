@@ -47,6 +47,9 @@ impl World {
     }
 
     fn work(&mut self, node: usize) -> bool {
+        if self.nodes[node].is_paused(self.now) {
+            return false;
+        }
         let Some(mut python) = self.nodes[node].child.take() else {
             return false;
         };

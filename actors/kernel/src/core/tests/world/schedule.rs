@@ -20,6 +20,8 @@ pub(super) struct Faults {
     losses: bool,
     pub(super) disks: bool,
     moves: bool,
+    /// Hosts are drained, and nodes are asked to stop.
+    stops: bool,
     pub(super) deaths: bool,
     pub(super) slowness: bool,
     /// Processes are replaced because of their GPUs.
@@ -39,6 +41,7 @@ impl Faults {
             deaths: chance.one_in(2),
             slowness: chance.one_in(2),
             pressure: chance.one_in(2),
+            stops: chance.one_in(2),
             pace: [2, 6, 12][chance.below(3)],
         }
     }
@@ -89,6 +92,9 @@ impl World {
             steps += 1;
             if steps % 100 == 0 && self.next_done().is_some() {
                 self.settle_round();
+            }
+            if steps % 100 == 0 && self.nodes.iter().any(|node| node.runs() && node.core.awaits_executor()) {
+                self.wait(20);
             }
             assert!(
                 steps < CALM_STEPS,
@@ -147,6 +153,9 @@ impl World {
         }
         match self.chance.below(200) {
             139..141 => self.hurry(),
+            141..147 if faults.cuts => self.interrupt_wait(),
+            147..150 if faults.stops => self.plan_stop(node),
+            150..180 => self.follow_stop(node),
             0..5 if faults.crashes && self.nodes[node].up => self.crash(node),
             5..30 => self.restart(node),
             30..40 => self.majority_stays_away(),
@@ -178,6 +187,7 @@ impl World {
     fn calm_down(&mut self) {
         self.heal();
         for node in 0..HOSTS.len() {
+            self.end_stop(node);
             self.restart(node);
             self.nodes[node].disk = Disk::Fine;
         }

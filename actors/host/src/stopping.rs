@@ -1,0 +1,104 @@
+//! Tells the replicas of a host that it is drained, or that its node is about to end. They decide what follows from that.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nbos_kernel::{PlannedStop, ReplicaHandle};
+use nbos_mesh::NodeName;
+use nbos_protocol::KernelId;
+use nbos_scheduler::{ControlHandle, ControlState, Duty, KernelRecord};
+use nbos_supervision::SupervisorHandle;
+
+/// Replicas are told again and again, because one may start or start again meanwhile.
+const DRAIN_EVERY: Duration = Duration::from_secs(1);
+const STOP_EVERY: Duration = Duration::from_millis(20);
+
+/// A replica answers at once or is hung.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+/// The last replies need a moment to reach their gateways and clients.
+const LAST_REPLIES: Duration = Duration::from_millis(300);
+
+/// The planned stops of one host. Cheap to clone.
+#[derive(Clone)]
+pub struct PlannedStops {
+    host: NodeName,
+    control: ControlHandle,
+    replicas: SupervisorHandle,
+}
+
+impl PlannedStops {
+    /// `replicas` supervises the host's replicas.
+    pub fn new(host: NodeName, control: ControlHandle, replicas: SupervisorHandle) -> Self {
+        Self {
+            host,
+            control,
+            replicas,
+        }
+    }
+
+    /// Returns when the node can end without cutting a cell, or when the grace time and what follows it are over.
+    pub async fn wind_down(&self, grace: Duration) {
+        let plan = PlannedStop::of_node(grace);
+        let ask = async |replica: ReplicaHandle| replica.may_stop(plan.clone(), ANSWER_WITHIN).await;
+        let all_may = async || {
+            let state = self.control.view();
+            let replicas = self.placed(&state).filter_map(|record| self.replica(record.id));
+            join_all(replicas.map(&ask)).await.into_iter().all(|may| may)
+        };
+        let waiting = async {
+            let mut has_waited = false;
+            while !all_may().await {
+                has_waited = true;
+                tokio::time::sleep(STOP_EVERY).await;
+            }
+            if has_waited {
+                tokio::time::sleep(LAST_REPLIES).await;
+            }
+        };
+        if tokio::time::timeout(plan.within(), waiting).await.is_err() {
+            tracing::warn!("cells have not ended in time, the node stops all the same");
+        }
+    }
+
+    /// Follows `nbos drain` for as long as the node runs. A host that scaling has added is emptied without cutting a cell, because scaling
+    /// drains it whenever it is not needed.
+    pub async fn follow_drains(self, grace: Duration) {
+        let mut states = self.control.watch();
+        let mut told = BTreeSet::new();
+        loop {
+            let state = states.borrow_and_update().clone();
+            let is_drained = |host: &NodeName| state.hosts.get(host).is_some_and(|it| it.duty == Duty::Draining);
+            let before = std::mem::take(&mut told);
+            if is_drained(&self.host) && !state.scaled.hosts.contains_key(&self.host) {
+                for record in self.placed(&state) {
+                    let hosts = record.placements().map(|placement| placement.host.clone());
+                    let successors = hosts.filter(|host| !is_drained(host)).collect();
+                    self.tell(record.id, Some(PlannedStop::drain(grace, successors)));
+                    told.insert(record.id);
+                }
+            }
+            before.difference(&told).for_each(|kernel| self.tell(*kernel, None));
+            if !told.is_empty() {
+                tokio::time::sleep(DRAIN_EVERY).await;
+            } else if states.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn tell(&self, kernel: KernelId, plan: Option<PlannedStop>) {
+        self.replica(kernel).inspect(|replica| replica.plan_stop(plan));
+    }
+
+    fn placed<'a>(&self, state: &'a ControlState) -> impl Iterator<Item = &'a KernelRecord> {
+        let is_here = |record: &&KernelRecord| record.placements().any(|placement| placement.host == self.host);
+        state.kernels.values().filter(is_here)
+    }
+
+    /// None for a replica that hibernates: it has nothing to stop.
+    fn replica(&self, kernel: KernelId) -> Option<ReplicaHandle> {
+        self.replicas.child(&kernel.to_string()).map(ReplicaHandle::from)
+    }
+}

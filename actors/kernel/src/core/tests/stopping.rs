@@ -1,0 +1,112 @@
+//! A planned stop, at the executor and at a standby.
+
+use std::time::Duration;
+
+use nbos_protocol::{Channel, ReplicaReply, ReplicaRequest, Subcode};
+use serde_json::json;
+
+use super::solo::Solo;
+use crate::core::{Action, ChildCommand, Event, PlannedStop};
+
+const GRACE: Duration = Duration::from_secs(20);
+
+impl Solo {
+    fn node_stops(&mut self) {
+        self.step(Event::Stop(Some(PlannedStop::of_node(GRACE))));
+    }
+
+    fn is_drained(&mut self, successors: &[&str]) {
+        let successors = successors.iter().map(|host| (*host).into()).collect();
+        self.step(Event::Stop(Some(PlannedStop::drain(GRACE, successors))));
+    }
+
+    /// The hosts that were asked to take over since this was last called.
+    fn asked_to_take_over(&mut self) -> Vec<String> {
+        let asked = self.others.drain(..).filter_map(|action| match action {
+            Action::AskHandover { host } => Some(host.to_string()),
+            _ => None,
+        });
+        asked.collect()
+    }
+
+    fn was_interrupted(&self) -> bool {
+        self.orders.iter().any(|order| matches!(order, ChildCommand::Interrupt))
+    }
+}
+
+#[test]
+fn a_cell_ends_within_its_grace_and_the_next_one_waits_for_the_successor() {
+    let mut kernel = Solo::new();
+    kernel.runs("a");
+    kernel.submit("b", 0);
+    kernel.node_stops();
+    kernel.runs_on(19);
+    assert!(!kernel.was_interrupted() && !kernel.core.may_stop());
+    assert_eq!(kernel.said(Subcode::PlannedStop), 1);
+    kernel.ends("a");
+    kernel.says_state("a", "idle");
+    kernel.commit();
+    assert!(kernel.ran().is_empty() && !kernel.core.may_stop());
+    assert_eq!(kernel.asked_to_take_over(), ["h2"]);
+    kernel.step(Event::HandoverFailed("h2".into()));
+    assert_eq!(kernel.asked_to_take_over(), ["h3"]);
+    kernel.role_goes_to(3);
+    assert!(kernel.core.may_stop());
+    assert!(matches!(
+        kernel.ask(ReplicaRequest::Handover),
+        Some(ReplicaReply::Refused(_))
+    ));
+}
+
+#[test]
+fn a_longer_cell_is_interrupted_and_its_error_says_why() {
+    let mut kernel = Solo::new();
+    kernel.runs("a");
+    kernel.node_stops();
+    kernel.runs_on(21);
+    assert!(kernel.was_interrupted());
+    let error = json!({"ename": "KeyboardInterrupt", "evalue": "", "traceback": []});
+    kernel.says("python", "a", Channel::Iopub, "error", &error);
+    assert_eq!(
+        kernel.said("h1 is being stopped on purpose; its changes up to here are kept"),
+        1
+    );
+    kernel.runs_on(60);
+    assert!(!kernel.was_killed(), "its changes may take long to capture");
+}
+
+#[test]
+fn a_cell_that_ignores_the_interrupt_is_cut() {
+    let mut kernel = Solo::new();
+    kernel.runs("a");
+    kernel.node_stops();
+    kernel.runs_on(52);
+    assert!(kernel.was_killed() && kernel.said("stopped or drained on purpose") > 0);
+}
+
+#[test]
+fn a_drain_disturbs_no_session_that_has_nowhere_to_go() {
+    let mut kernel = Solo::new();
+    kernel.runs("a");
+    kernel.is_drained(&[]);
+    kernel.runs_on(100);
+    assert!(!kernel.was_interrupted());
+    kernel.is_drained(&["h3"]);
+    kernel.step(Event::Stop(None));
+    kernel.runs_on(100);
+    assert!(!kernel.was_interrupted(), "the drain was undone");
+}
+
+#[test]
+fn a_drained_host_serves_cells_while_no_other_takes_them() {
+    let mut kernel = Solo::new();
+    kernel.has_run("a");
+    kernel.is_drained(&["h3"]);
+    assert_eq!(kernel.asked_to_take_over(), ["h3"]);
+    kernel.submit("b", 0);
+    kernel.commit();
+    assert!(kernel.ran().is_empty());
+    kernel.step(Event::HandoverFailed("h3".into()));
+    kernel.commit();
+    assert_eq!(kernel.ran(), ["b"]);
+}
