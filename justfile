@@ -18,6 +18,10 @@ lint:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets -- -D warnings
 
+# writes docs/reference from the code: commands, configuration, HTTP API, metrics, the index of errors
+reference:
+    NBOS_WRITE_REFERENCE=1 cargo test --workspace --test scenarios t04_reference::
+
 # unit tests of every crate, seconds
 unit:
     cargo nextest run --workspace --exclude nbos-integration

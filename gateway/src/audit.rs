@@ -24,7 +24,7 @@ const MAX_PATH: usize = 1024;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AuditOptions {
-    /// Whether the code of cells is written too.
+    /// Whether the audit log has the code of cells. People sometimes type secrets into cells.
     pub code: bool,
 }
 

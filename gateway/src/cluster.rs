@@ -32,7 +32,7 @@ const CURRENT_WITHIN: Duration = Duration::from_secs(8);
 /// Longest wait for one write to the control group; it hides an election.
 const CONTROL_WITHIN: Duration = Duration::from_secs(8);
 
-const ANSWER_DOES_NOT_FIT: &str = "the answer does not fit the question";
+const ANSWER_DOES_NOT_FIT: &str = "the node's answer does not match the request";
 
 pub(crate) struct Cluster {
     mesh: Mesh,

@@ -21,10 +21,10 @@ pub enum Error {
     Unauthorized,
     #[error("{0}")]
     Forbidden(String),
-    #[error("JupyterHub does not say whose this token is; try again")]
+    #[error("JupyterHub did not answer the question whose token this is; try again")]
     HubSilent,
     #[error(
-        "{0} is open to other machines without TLS: set [gateway] tls, or plain_http = true where the way there is protected"
+        "{0} is open to other machines without TLS: set [gateway] tls, or plain_http = true if a proxy or a private network protects the connections"
     )]
     PlainHttp(SocketAddr),
     #[error("{path} cannot be used for TLS: {why}")]
@@ -61,13 +61,13 @@ pub enum Error {
     TooManyKernels { limit: usize },
     #[error("no such host: {0}")]
     NoSuchHost(String),
-    #[error("the client reads too slowly to be told of its replies")]
+    #[error("the client reads so slowly that even its replies cannot be queued")]
     SlowClient,
     #[error("this address takes WebSocket connections only: {0}")]
     NotWebSocket(String),
     #[error("the session's kernel is gone: {0}")]
     KernelGone(String),
-    #[error("the control leader keeps no journal of its scheduling that goes on after step {after}")]
+    #[error("the scheduling journal is not available from step {after} on")]
     NoJournal { after: u64 },
     #[error("file or directory does not exist: {0}")]
     NoSuchFile(String),
@@ -85,7 +85,7 @@ pub enum Error {
     NoNotebooks(String),
     #[error("{path} cannot be moved to the trash: {source}")]
     NotDiscarded { path: String, source: io::Error },
-    #[error("the disk has not answered within {} s; what was asked may still happen", .0.as_secs())]
+    #[error("the disk has not answered within {} s; the operation may still happen", .0.as_secs())]
     DiskSilent(Duration),
     #[error("too many large files are opened and saved at this moment; try again")]
     NoRoom,

@@ -120,6 +120,7 @@ async fn serve(
         actix_web::App::new()
             .app_data(data.clone())
             .app_data(web::QueryConfig::default().error_handler(|error, _| rest::unreadable(error)))
+            .app_data(web::FormConfig::default().error_handler(|error, _| rest::unreadable(error)))
             .app_data(web::PathConfig::default().error_handler(|error, _| rest::unreadable(error)))
             .configure(rest::configure)
             .wrap(from_fn(rest::guard))

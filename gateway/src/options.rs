@@ -12,46 +12,50 @@ use crate::tls::Tls;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Threads that serve HTTP and WebSockets.
+    /// The number of threads that serve HTTP and WebSockets.
     pub workers: usize,
-    /// Value of `Access-Control-Allow-Origin`. Pages of other origins must show the token: the login cookie is good
-    /// for the gateway's own pages alone.
+    /// The value of `Access-Control-Allow-Origin`. Pages of other origins must still send the token, because the login
+    /// cookie counts only for the gateway's own pages.
     pub allow_origin: String,
-    /// Serve HTTPS instead of HTTP.
+    /// With this table, the gateway serves HTTPS instead of HTTP.
     pub tls: Option<Tls>,
-    /// People's tokens may come from other machines without TLS, because a proxy or a private network protects them.
+    /// Whether users' tokens are accepted from other machines without TLS. Set it only if a proxy or a private network
+    /// protects the connections.
     pub plain_http: bool,
-    /// Serve JupyterLab's pages to browsers.
+    /// Whether the gateway serves JupyterLab, which it downloads at its first start. With `false` it serves only the
+    /// API.
     pub lab: bool,
-    /// The holder of the cluster's token may open shells on the gateway's machine.
+    /// Whether the holder of the cluster's own token may open terminals on the gateway's machine.
     pub terminals: bool,
-    /// Command line shown in the kernelspec; the replicas start their own.
+    /// The command line that the kernelspec shows. It does not change how kernels start.
     pub kernel_argv: Vec<String>,
-    /// Refuse new kernels above this number; 0 means no limit.
+    /// The most kernels that the cluster may have. 0 means no limit.
     pub max_kernels: usize,
-    /// Largest WebSocket message taken from a client. jupyter_server was seen to take a 5 MB cell; widgets send more.
+    /// The largest WebSocket message that a client may send, in bytes.
     pub max_message_bytes: usize,
-    /// Largest body of a REST request. They are small JSON objects.
+    /// The largest body of a REST request, in bytes, except for saved files.
     pub max_body_bytes: usize,
-    /// Directory whose files are served; the one in which the node was started otherwise.
+    /// The directory whose notebooks and files clients see. Default: the directory in which the node was started.
     pub notebooks: Option<PathBuf>,
-    /// Largest notebook or other file that is shown or saved in one piece (jupyter_server's default). Downloads have no limit.
+    /// The largest notebook or file that is opened or saved in one piece, in bytes. Downloads have no limit.
     pub max_contents_bytes: usize,
-    /// Whether deleted files go to the account's trash, as in jupyter_server.
+    /// Whether deleted files go to the trash of the gateway's account. With `false` they are gone at once, and only
+    /// empty directories can be deleted.
     pub trash: bool,
-    /// Output waiting for one client before stream output is dropped with a notice; twice this closes the connection.
+    /// The bytes of output that may wait for one slow client. Above this, stream output is dropped with a notice. At
+    /// twice this size, the connection is closed.
     pub client_queue_bytes: usize,
-    /// Output kept for a client whose connection is gone and may come back with the same session id.
+    /// The bytes of output that are kept for a disconnected client, in case it returns with the same session id.
     pub kept_bytes: usize,
-    /// How long that is kept.
+    /// For how many seconds output is kept for a disconnected client.
     pub kept_seconds: u64,
-    /// Requests of one kernel that wait for the executor or its reply.
+    /// The most unanswered requests of one kernel.
     pub max_pending: usize,
-    /// Bytes of those requests.
+    /// The most bytes that the unanswered requests of one kernel may have together.
     pub max_pending_bytes: usize,
-    /// How long a cell waits for a replica that takes it before the client is told `KernelUnreachable`.
+    /// How many seconds a cell waits for a replica to take it. After that it fails with NB0511.
     pub execute_patience_seconds: u64,
-    /// Interval of WebSocket pings (jupyter_server's default).
+    /// The seconds between WebSocket pings.
     pub ping_seconds: u64,
     /// Kernelspecs beside the cluster's own Python, by name, with what front ends show. The node takes them from `[environments]`.
     #[serde(skip)]
@@ -59,7 +63,7 @@ pub struct Options {
     /// Where the Python of kernels keeps the pictures of its kernelspec, as ipykernel installs them.
     #[serde(skip)]
     pub logos: Option<PathBuf>,
-    /// A connection without a pong for this long is closed (three pings).
+    /// After this many seconds without an answer to a ping, the connection is closed.
     pub pong_timeout_seconds: u64,
 }
 

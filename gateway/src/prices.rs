@@ -7,11 +7,11 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Prices {
-    /// Of one GPU for an hour.
+    /// The price of one GPU for one hour.
     pub gpu_hour: f64,
-    /// The same for hosts whose GPUs have another price.
+    /// The price of a GPU-hour on hosts where it differs, by the host's name.
     pub hosts: BTreeMap<String, f64>,
-    /// Shown beside costs.
+    /// The currency that is shown beside costs.
     pub currency: String,
 }
 

@@ -21,6 +21,7 @@ mod usage;
 
 pub(crate) use body::text;
 pub(crate) use guard::{guard, unreadable};
+pub use routes::Endpoint;
 pub(crate) use routes::configure;
 #[cfg(test)]
 pub(crate) use routes::routes;

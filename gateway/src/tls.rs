@@ -14,8 +14,9 @@ use crate::error::Error;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tls {
-    /// The chain, the gateway's own certificate first.
+    /// A PEM file with the certificate chain, the gateway's own certificate first.
     pub cert: PathBuf,
+    /// A PEM file with the private key, without a passphrase.
     pub key: PathBuf,
 }
 

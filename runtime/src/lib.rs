@@ -7,6 +7,7 @@ pub mod config;
 pub mod connection;
 mod control_groups;
 mod environments;
+mod explain;
 pub mod load;
 pub mod node;
 pub mod notebook;

@@ -15,6 +15,7 @@ use nbos_host::{Host, Lender, NodeActor, PlannedStops};
 use nbos_kernel::{HostServices, Sleepers};
 use nbos_mesh::{Mesh, MeshOptions, NodeName};
 use nbos_objects::Objects;
+use nbos_protocol::{Code, Refusal, Subcode};
 use nbos_python::{Environments, Guard, PoolKeeper, PythonOptions, Pythons, WarmPool};
 use nbos_scheduler::{ControlHandle, ControlMachine, Extent, Planner, Scheduler};
 use nbos_supervision::{Intensity, Options, Supervisor, SupervisorHandle, Tree};
@@ -66,12 +67,18 @@ pub async fn run_with(
     paths: NodePaths,
     secrets: Secrets,
 ) -> anyhow::Result<()> {
-    let table = config.node(name).with_context(|| format!("no node is called {name}"))?;
+    let table = config.node(name).ok_or_else(|| {
+        Refusal::new(
+            Code::UnknownNode,
+            format!("the configuration has no [[node]] called `{name}`"),
+        )
+    })?;
     let tree = Tree::new(name);
     let root = Supervisor::start(&tree, None, "", Options::one_for_one()).await?;
-    let sockets = socket_dir::make(&paths.dir).context("no directory for sockets can be made")?;
-    let guard =
-        Guard::start(&crate::program::program()?, sockets.path()).context("the guard process cannot be started")?;
+    let sockets = socket_dir::make(&paths.dir).context("cannot make a temporary directory for sockets")?;
+    let guard = crate::program::program()
+        .and_then(|program| Guard::start(&program, sockets.path()))
+        .map_err(|error| Subcode::GuardMissing.refusal(format!("the guard process cannot be started: {error}")))?;
     let boot = Boot {
         config: &config,
         settings,
@@ -86,11 +93,11 @@ pub async fn run_with(
     tracing::info!(node = name, "node started");
     let outcome = tokio::select! {
         () = wind_down(&paths.stop, rooms.stops.as_ref(), settings) => Ok(()),
-        () = root.ended() => Err(anyhow::anyhow!("a part of the node failed too often")),
+        () = root.ended() => Err(gave_up(&tree).into()),
         Some(refusal) = async { rooms.lender.as_ref()?.find_rival().await } => Err(refusal.into()),
-        () = guard.lost() => Err(anyhow::anyhow!("the guard process ended")),
+        () = guard.lost() => Err(Subcode::GuardMissing.refusal("the guard process ended, and a node runs no cells without it").into()),
         error = rooms.consensus.failed() => Err(error.into()),
-        why = log_failed(rooms.health) => Err(anyhow::anyhow!("the log cannot be trusted any more: {why}")),
+        why = log_failed(rooms.health) => Err(Refusal::new(Code::LogFailed, format!("a write to the log failed: {why}")).into()),
     };
     if let Some(gateway) = rooms.gateway {
         gateway.stop().await?;
@@ -110,6 +117,15 @@ async fn wind_down(stop: &Stop, stops: Option<&PlannedStops>, settings: &Setting
             () = stops.wind_down(settings.cells.stop_grace()) => {}
         }
     }
+}
+
+/// The reason for which the node's top supervisor has ended.
+fn gave_up(tree: &Tree) -> Refusal {
+    let why = tree.snapshot().last_error;
+    Refusal::new(
+        Code::SupervisorGaveUp,
+        why.unwrap_or_else(|| "the node's supervisor has ended".into()),
+    )
 }
 
 struct Boot<'a> {

@@ -51,7 +51,7 @@ pub enum Error {
         "{path} is missing or empty; copy `secrets` from the state directory of another node: with a secret of its own this one would be refused"
     )]
     NoSecret { path: String },
-    #[error("{what} protects nothing: {why}")]
+    #[error("{what} is too weak: {why}")]
     WeakSecret { what: String, why: String },
 }
 

@@ -29,11 +29,11 @@ pub enum Error {
     #[error("no answer from group {group} in time, the outcome is unknown")]
     Timeout { group: GroupId },
 
-    #[error("replica {replica} of group {group} is not a member that could do this")]
+    #[error("replica {replica} of group {group} is not a member, or does not run on this node")]
     NotMember { group: GroupId, replica: ReplicaId },
 
     /// The replica has lost its log, or may have lost it, and does not vote yet.
-    #[error("replica {replica} of group {group} has yet to learn again what it lost")]
+    #[error("replica {replica} of group {group} has lost its log and is getting it from the others")]
     Recovering { group: GroupId, replica: ReplicaId },
 
     #[error("replica {replica} of group {group} is stopped")]

@@ -52,7 +52,7 @@ impl Register {
         loop {
             let why = match self.ask(&request).await {
                 Ok(FilesReply::Taken(taken)) => return Ok(taken),
-                Ok(_) => "the answer does not fit the question".to_owned(),
+                Ok(_) => "the node's answer does not match the request".to_owned(),
                 Err(why) => why,
             };
             if Instant::now() + PAUSE >= deadline {

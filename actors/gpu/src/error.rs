@@ -10,7 +10,7 @@ use crate::{LeaseId, checkpoint};
 #[derive(Debug, Clone, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Refusal {
     /// No wait can help: this host does not have that many.
-    #[error("{asked} GPUs{} asked of a host that has {installed}: ask for 1 to {installed}", of_memory(*memory))]
+    #[error("the cell asks for {asked} GPUs{}, but this host has {installed}", of_memory(*memory))]
     Impossible {
         /// What the request said.
         asked: u32,
@@ -42,7 +42,7 @@ pub enum Refusal {
         waiting: usize,
     },
     /// The holder is known under a newer epoch.
-    #[error("epoch {epoch} of `{holder}` is over, it is at {newest}")]
+    #[error("`{holder}` asked for GPUs in epoch {epoch}, which epoch {newest} has replaced")]
     StaleEpoch {
         /// Who asked.
         holder: String,
@@ -73,7 +73,7 @@ pub enum Error {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The ledger actor is restarting or overloaded; the caller may ask again.
-    #[error("the gpu ledger of this host does not answer")]
+    #[error("the actor that lends this host's GPUs does not answer")]
     Silent,
     /// `nvml = true` on a host whose NVIDIA driver library is absent or refuses to start.
     #[error("the nvidia driver cannot be used: {0}")]

@@ -11,16 +11,16 @@ const MAX_DEVICES: u32 = 256;
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Options {
-    /// Requests that wait for a host's GPUs; more are refused.
+    /// The most requests that may wait for one host's GPUs. More are refused.
     pub max_waiting: usize,
-    /// Of these, requests of one user.
+    /// The most waiting requests of one user on a host.
     pub max_waiting_per_user: usize,
-    /// How a session gives its GPU memory back between cells.
+    /// How a session frees a GPU between cells.
     pub release: ReleaseOption,
-    /// Bytes that a session's process may keep on a real device that is lent to others: its CUDA context, which lasts as
-    /// long as the process.
+    /// The bytes that a session's process may keep on a real GPU that is lent to others. This leaves space for its CUDA
+    /// context, which lasts as long as the process.
     pub context: u64,
-    /// The CUDA driver's library, for tests and unusual installations. None: the system's `libcuda.so.1`.
+    /// The path of the CUDA driver's library, for unusual installations. Default: the system's `libcuda.so.1`.
     pub driver: Option<PathBuf>,
 }
 
@@ -43,12 +43,14 @@ impl Default for Options {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReleaseOption {
-    /// `Offload`, which works with every driver.
+    /// The same as `"offload"`, which works with every driver.
     #[default]
     Auto,
-    /// As `Offload`, and the driver suspends processes that keep other memory there. The node refuses to start with a driver that cannot.
+    /// As `"offload"`, and the driver suspends a process that has other memory on the GPU. This needs driver 570 or
+    /// later.
     Checkpoint,
-    /// The process moves its tensors to host memory.
+    /// The process moves its tensors to host memory. If other memory stays on a GPU that is needed, the process is
+    /// replaced.
     Offload,
     /// The process ends after every cell with GPUs, and another one loads the session.
     Respawn,
@@ -68,8 +70,11 @@ pub enum GpuOptions {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Table {
+    /// The number of simulated GPUs, at most 256, for trying nbos on a machine without GPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     simulated: Option<u32>,
+    /// `true` lends the machine's NVIDIA GPUs, or those that `CUDA_VISIBLE_DEVICES` names. Only one node may lend a
+    /// GPU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nvml: Option<bool>,
 }

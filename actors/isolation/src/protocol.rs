@@ -29,7 +29,7 @@ pub enum Level {
     None,
     /// Each user has an account, a home, temporary directories and a cgroup.
     User,
-    /// In addition bubblewrap leaves out all but the system's programs, and gives the process namespaces of its own.
+    /// As `"user"`, and bubblewrap also hides the rest of the machine from kernels.
     Sandbox,
 }
 

@@ -26,7 +26,7 @@ pub enum Error {
         within: Duration,
     },
     /// Too many bytes are under way to the node. Nothing was sent; try later.
-    #[error("too much is under way to node `{0}`, try again later")]
+    #[error("too much data is on its way to node `{0}`, try again later")]
     Busy(NodeName),
     /// No actor is registered under the path on that node, or the registered one has ended.
     #[error("nothing is registered at `{path}` on node `{node}`")]

@@ -75,9 +75,9 @@ pub(crate) enum Error {
     WrongSecret,
     #[error("this node speaks mesh protocol version {VERSION}, not {0}")]
     Version(u16),
-    #[error("too many connections are waiting to prove themselves")]
+    #[error("too many connections are in their handshake")]
     TooMany,
-    #[error("the handshake was not over in time")]
+    #[error("the handshake took too long")]
     TooLate,
     #[error("{0}")]
     Stranger(String),

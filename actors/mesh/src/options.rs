@@ -9,25 +9,25 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Milliseconds between heartbeats on a link. Default 300: four are missed before a peer is suspected. At most a quarter of
-    /// `suspect_after_ms` is used.
+    /// The milliseconds between heartbeats on a link. At most a quarter of `suspect_after_ms` is used.
     pub heartbeat_ms: u64,
-    /// Milliseconds of silence after which a peer is suspected, and an executor ends its own cell. Default 1200, which is also the least
-    /// that is used: see [`Timing`](crate::Timing).
+    /// The milliseconds of silence after which a peer is suspected to have failed. Values below 1200 count as 1200.
+    ///
+    /// [`Timing`](crate::Timing) derives the other times of a failover from it.
     pub suspect_after_ms: u64,
-    /// Milliseconds of silence after which a peer counts as down and its link is closed. Default 5000.
+    /// The milliseconds of silence after which a peer counts as down and its link is closed.
     pub down_after_ms: u64,
-    /// Milliseconds a new connection has to prove that it knows the secret. Default 5000.
+    /// The milliseconds that a new connection has to prove that it knows the secret.
     pub handshake_ms: u64,
-    /// Milliseconds before the first redial; doubled and jittered after each failure. Default 50.
+    /// The milliseconds before the first attempt to reconnect. The pause doubles after each failure.
     pub redial_first_ms: u64,
-    /// Longest pause between redials in milliseconds. Default 1000.
+    /// The longest pause between attempts to reconnect, in milliseconds.
     pub redial_max_ms: u64,
-    /// Bytes that may be under way to one peer, unacknowledged, before callers get `Busy`. Default 8 MiB.
+    /// The most unacknowledged bytes on their way to one peer. Above this, requests are refused as busy.
     pub budget_bytes: usize,
-    /// Connections that may be in their handshake at once; more are refused. Default 64.
+    /// The most connections that may be in their handshake at once. More are refused.
     pub max_unauthenticated: usize,
-    /// Mutual TLS on every link. Default none: links are authenticated but not encrypted.
+    /// With this table, all links use mutual TLS. Without it, they are authenticated but not encrypted.
     pub tls: Option<Tls>,
 }
 
@@ -35,13 +35,14 @@ pub struct Options {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tls {
-    /// Certificate chain, leaf first, valid for `server_name`, for server and client use.
+    /// A PEM file with the node's certificate chain, its own certificate first. It must be valid for `server_name`, for
+    /// both server and client use.
     pub cert: PathBuf,
-    /// Its private key.
+    /// A PEM file with the private key.
     pub key: PathBuf,
-    /// Certificate authorities that sign every node's certificate.
+    /// A PEM file with the authorities that sign the nodes' certificates.
     pub ca: PathBuf,
-    /// The DNS name all node certificates carry. Default `nbos`.
+    /// The DNS name in every node's certificate. Default: `"nbos"`.
     #[serde(default = "default_server_name")]
     pub server_name: String,
 }

@@ -27,7 +27,7 @@ pub enum Error {
     #[error("a copy of chunk {0} is damaged")]
     Corrupt(BlobId),
     /// Too few peers acknowledged a copy in time.
-    #[error("chunk {id} is safe on {acknowledged} of {need} peers: {reasons}")]
+    #[error("chunk {id} is stored on {acknowledged} of the {need} peers that need it: {reasons}")]
     NotEnough {
         /// The chunk.
         id: BlobId,
@@ -63,7 +63,7 @@ pub enum Error {
         reasons: String,
     },
     /// The store of cold copies cannot be used.
-    #[error("the store of cold copies cannot be used: {0}")]
+    #[error("the S3 store cannot be used: {0}")]
     Cold(String),
     /// The actor of this crate could not be started.
     #[error("the objects actor could not be started: {0}")]

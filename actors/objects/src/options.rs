@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// TCP port for bulk bytes, on the address of the mesh. Default 0: the system chooses a port, and peers ask for it over the mesh. Set
-    /// it where a firewall stands between the nodes.
+    /// The TCP port for large data, at the IP address of the mesh. With 0, the system chooses a port. Set one if there
+    /// is a firewall between the nodes.
     pub port: u16,
-    /// When chunks have to be on the disk before a cell's reply. Default `background`.
+    /// When a cell's changes must be on disk.
     pub sync: Durability,
-    /// An S3-compatible store for cold copies. Chunks that every host has lost are fetched from there. Default none.
+    /// An S3-compatible store for extra copies of session data, which are read if every host has lost its own. It needs
+    /// a program built with `--features s3`. Credentials come from `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
     pub s3: Option<S3>,
 }
 
@@ -24,13 +25,13 @@ pub struct Options {
 pub struct S3 {
     /// The bucket, which must exist.
     pub bucket: String,
-    /// The names of all copies begin with this. Default `nbos`.
+    /// The beginning of the names of all copies. Default: `"nbos"`.
     #[serde(default = "default_prefix")]
     pub prefix: String,
-    /// Default `us-east-1`; most stores other than Amazon's ignore it.
+    /// The bucket's region. Most stores other than Amazon's ignore it. Default: `"us-east-1"`.
     #[serde(default = "default_region")]
     pub region: String,
-    /// `http://` or `https://` URL of the store. Default: Amazon's of the region.
+    /// The `http://` or `https://` address of the store. Default: Amazon's for the region.
     #[serde(default)]
     pub endpoint: Option<String>,
 }
@@ -47,11 +48,12 @@ fn default_region() -> String {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// A cell's change of more than 1 MiB is acknowledged when it is in files on a quorum of hosts, and flushed to their disks at once in
-    /// the background. The change survives every end of processes, and the loss of any one host. Smaller changes are on the disks before
-    /// they are acknowledged.
+    /// A change of more than 1 MiB is acknowledged once a majority of hosts has written it to files, and is flushed to
+    /// disk in the background. It survives any crash of processes and the loss of any one host. Smaller changes are
+    /// flushed first.
     #[default]
     Background,
-    /// Every change is on the disks of a quorum before it is acknowledged. For a gigabyte an ordinary disk takes seconds.
+    /// Every change is flushed to the disks of a majority before it is acknowledged. For a gigabyte, an ordinary disk
+    /// takes seconds.
     Always,
 }

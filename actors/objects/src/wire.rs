@@ -119,13 +119,13 @@ pub(crate) enum Broken {
     Closed,
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    #[error("what it says makes no sense: {0}")]
+    #[error("the peer sent an invalid chunk message: {0}")]
     Nonsense(String),
-    #[error("it stopped in the middle")]
+    #[error("the peer stopped in the middle of a message")]
     Stalled,
-    #[error("it did not answer in time")]
+    #[error("the peer did not answer in time")]
     Silent,
-    #[error("it was not used for a while")]
+    #[error("the connection was idle and was closed")]
     Idle,
 }
 

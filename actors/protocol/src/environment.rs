@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct EnvironmentSpec {
-    /// What front ends show; by default it is made from the name.
+    /// The name that front ends show.
     pub display_name: Option<String>,
     /// An interpreter that every host has, or the directory of a virtual or conda environment.
     pub interpreter: Option<String>,
-    /// Requirements in pip's notation, one each.
+    /// The packages to install, in pip's notation.
     pub packages: Vec<String>,
-    /// Version that the private environment is made with, such as `3.12`; by default that of the cluster's own Python.
+    /// The version of Python, such as `3.12`. By default it is that of the cluster's own environment.
     pub python: Option<String>,
 }
 

@@ -40,6 +40,18 @@ macro_rules! subcodes {
 subcodes! {
     /// the stored control group has other members than `cluster.toml`
     ControlGroupDiffers = "NB0127" of MembersNotChanged,
+    /// the command line is not valid
+    BadCommandLine = "NB0170" of BadRequest,
+    /// no such error code
+    CodeUnknown = "NB0171" of BadRequest,
+    /// a local file cannot be read or written
+    LocalFileFailed = "NB0172" of FileFailed,
+    /// the command failed for an unexpected reason
+    CommandFailed = "NB0173" of UnknownReason,
+    /// a cell of `nbos run` took too long
+    CellTooLong = "NB0174" of KernelNotInTime,
+    /// a node has no guard process
+    GuardMissing = "NB0286" of ActorNotStarted,
     /// an entry of a replica's log cannot be read
     EntryUnreadable = "NB0317" of GroupFailed,
     /// a replica's stored state is older than what it had confirmed

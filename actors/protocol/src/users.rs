@@ -61,16 +61,18 @@ pub enum Access {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Users {
-    /// Users of the Hub or a proxy who have the role `admin`.
+    /// The users of JupyterHub or of a proxy who have the role `admin`.
     pub admins: Vec<String>,
-    /// JupyterHub's API, which is asked about tokens that this cluster has not given out.
+    /// The address of JupyterHub's API, ending in `/hub/api`. The gateway asks it about tokens that nbos did not issue.
     pub hub: Option<String>,
-    /// Addresses besides loopback from which a token of the role `proxy` counts.
+    /// The addresses, besides loopback, from which a token with the role `proxy` is accepted.
     pub proxies: Vec<IpAddr>,
-    /// The directory that has one for each user; `users` among the gateway's notebooks otherwise.
+    /// The directory that holds the users' home directories. Default: `users` below `[gateway] notebooks`.
     pub homes: Option<PathBuf>,
-    /// Members by group. The Hub's groups count besides.
+    /// The members of each group. JupyterHub's groups count too.
     pub groups: BTreeMap<String, Vec<String>>,
+    /// Limits for one `user`, or for one `group` together. A table with neither key applies to each user who has no
+    /// limit of their own, except `admin`. A resource that no table names is unlimited.
     pub limits: Vec<LimitTable>,
 }
 
@@ -78,12 +80,19 @@ pub struct Users {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LimitTable {
+    /// The user to whom this table applies.
     pub user: Option<String>,
+    /// The group whose members share these limits.
     pub group: Option<String>,
+    /// The most kernels at once.
     pub kernels: Option<u64>,
+    /// The most bytes of memory that a user's processes may take on one host.
     pub memory: Option<u64>,
+    /// The most bytes of stored session data. Replicas of the same data count once.
     pub stored_bytes: Option<u64>,
+    /// The most GPUs at once.
     pub gpus: Option<u64>,
+    /// The most GPU-hours within seven days.
     pub gpu_hours: Option<f64>,
 }
 

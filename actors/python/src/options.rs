@@ -27,41 +27,47 @@ pub struct PythonOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Options {
-    /// Environment variables of every kernel; a kernel's own come on top.
+    /// Environment variables for every kernel. Variables that a client gives to a kernel override them.
     pub env: BTreeMap<String, String>,
-    /// Directory in which kernels start that name none; without it, the node's own.
+    /// The working directory of kernels whose client names none. Default: the directory in which the node was started.
     pub working_dir: Option<PathBuf>,
-    /// Python processes that import their libraries at once on a host; more would only slow each other down.
+    /// The number of Python processes that may start at once on a host. More would only slow each other down.
     pub starts_at_once: usize,
-    /// Fork kernels off a process that has imported what they need; else each imports it itself.
+    /// Whether kernels are forked from a process that has already imported ipykernel. They then start faster and share
+    /// memory.
     pub zygote: bool,
-    /// Kernels started ahead.
+    /// How many Python processes each host starts ahead, so that a new kernel is ready at once.
     pub pool: PoolPolicy,
-    /// Every cell's change is applied in a scratch process and compared with what the executor has; what differs is reported on
-    /// the cell's stderr (NB0905) and pinned. Slow: for tests and for the doubtful.
+    /// Whether a second process checks that each cell's changes can be copied correctly. A variable that differs is
+    /// reported (NB0905) and pinned. This makes cells slower.
     pub audit: bool,
-    /// Co-variables with more bytes of raw memory than this go to a standby's Python process when a cell needs them, not as they
-    /// change. 64 MiB apply in a tenth of a second.
+    /// The size in bytes above which a standby replica loads a group of variables only when a cell needs it. Smaller
+    /// ones are loaded whenever they change.
+    ///
+    /// 64 MiB apply in a tenth of a second.
     pub defer_above: u64,
-    /// Whether sessions take along the files that their cells write. Not needed, and off, when all hosts mount the same directories; without
-    /// it, hosts on separate machines do.
+    /// Whether nbos copies the files that cells write to the other hosts. Set it to `false` if all hosts mount the same
+    /// directories. Default: `true` unless the node's `mesh` address is on loopback.
     pub take_files: Option<bool>,
-    /// Seconds that a cell's end waits for a majority of hosts to store what it changed, full disks included. Ten minutes carry
-    /// 60 GB over 1 Gbit/s; garbage is kept as long.
+    /// How many seconds a finished cell waits for a majority of hosts to store its changes. After that it fails with
+    /// NB0409.
+    ///
+    /// Ten minutes carry 60 GB over 1 Gbit/s; garbage is kept as long.
     pub store_within: u64,
-    /// Seconds that a cell waits for GPUs that others use, at all hosts of its kernel at once.
+    /// How many seconds a cell waits for GPUs that others are using. After that it fails with NB0412.
     pub gpu_wait: u64,
-    /// How far the kernels of different users are kept apart. The next five keys count only where they are.
+    /// How the kernels of different users are kept apart. Isolation needs `nbos helper`.
     pub isolation: Level,
-    /// The socket of `nbos helper`.
+    /// With isolation: the socket of `nbos helper`.
     pub helper: PathBuf,
-    /// Processes and threads of one user on a host.
+    /// With isolation: the most processes and threads that one user may have on a host.
     pub max_processes: u32,
-    /// The share of busy processors that all users have together, where other cgroups beside theirs have 100.
+    /// With isolation: the CPU weight of all users together, from 1 to 10000. Other services usually have 100.
     pub cpu_weight: u32,
-    /// The last bytes on the disk of the homes: a user who has taken more of them than is left loses the processes that go on writing.
+    /// With isolation: the bytes at the end of the home directories' disk that no single user may fill (NB0443). At
+    /// most a quarter of the disk is reserved, and 0 turns the reserve off.
     pub disk_reserve: u64,
-    /// Directories that kernels can read although a sandbox leaves them out, or a directory above them is closed.
+    /// With isolation: more directories that kernels may read, such as data sets.
     pub visible: Vec<PathBuf>,
     /// The node says its name.
     #[serde(skip)]
@@ -177,10 +183,10 @@ impl Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "policy", rename_all = "lowercase", deny_unknown_fields)]
 pub enum PoolPolicy {
-    /// So many when the node starts; those that are taken are not replaced.
+    /// Start N processes with the node, and do not replace them.
     Fixed { size: usize },
-    /// So many always: one that is taken is replaced.
+    /// Always keep N processes ready. 0 turns the pool off.
     Minimum { size: usize },
-    /// As many as are wanted in the time that one takes to start (Little's law), `max` at most.
+    /// Keep as many ready as are requested during the start of one (Little's law), but at most N.
     Little { max: usize },
 }

@@ -33,7 +33,7 @@ const READ_AHEAD: usize = 4;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("the side channel broke")]
+    #[error("the connection to the Python process broke")]
     Io(#[from] std::io::Error),
     #[error("a side-channel frame of {header} + {body} bytes is too large")]
     TooLarge { header: u32, body: u64 },
@@ -41,9 +41,9 @@ pub(crate) enum Error {
     Header(#[from] serde_json::Error),
     #[error("a side-channel frame's groups do not add up to its body")]
     Sizes,
-    #[error("the side channel names a chunk {0:?}")]
+    #[error("the Python process sent an invalid chunk id {0:?}")]
     Chunk(String),
-    #[error("a chunk for the child cannot be read")]
+    #[error("a chunk for the Python process cannot be read")]
     Object(#[from] nbos_objects::Error),
 }
 

@@ -150,7 +150,7 @@ impl State {
                 Request::Load(_) => Reply::Same,
                 Request::Scaling => Reply::Scaling(around.planner.info(around.loads.newest())),
                 Request::Journal(_) if !around.leads() => Reply::TryAgain {
-                    why: "only the leader's policy is followed".to_owned(),
+                    why: "only the leading control node keeps a journal of its policy".to_owned(),
                 },
                 Request::Journal(request) => Reply::Journal(around.planner.journal(&request)),
                 Request::Watch { version, extent } => around.watch(version, extent).await,

@@ -115,7 +115,10 @@ fn replica(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<
     match chosen {
         Some(placement) if wish.is_optional && wish.pinned.contains(&placement.host) => Err(Refusal::new(
             Code::WorkLeftBehind,
-            format!("the session has something on {} that cannot move", placement.host),
+            format!(
+                "the session has pinned variables or background work on {}",
+                placement.host
+            ),
         )),
         Some(placement) => Ok(placement.replica),
         None => Err(Refusal {
@@ -177,19 +180,21 @@ fn objection(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish, host: &N
     if wish.when == When::Now {
         let (free, available) = load.map_or((0, 0), |load| (load.free, load.memory_available));
         if free < gpus {
-            return Some(format!("has {free} free GPUs of {gpus}"));
+            return Some(format!("has {free} free GPUs and needs {gpus}"));
         }
         let large = load.map_or(0, |load| load.free_vrams.of(vram));
         if vram > 0 && large < gpus {
-            return Some(format!("has {large} free GPUs of {gpus} with {vram} bytes of memory"));
+            return Some(format!(
+                "has {large} free GPUs with {vram} bytes of memory and needs {gpus}"
+            ));
         }
         if available < memory {
-            return Some(format!("has {available} free bytes of memory of {memory}"));
+            return Some(format!("has {available} bytes of free memory and needs {memory}"));
         }
     }
     lacks_gpus(cluster, wish.need, host).or_else(|| {
         let total = load?.memory;
-        (total < memory).then(|| format!("has {total} bytes of memory of {memory}"))
+        (total < memory).then(|| format!("has {total} bytes of memory and needs {memory}"))
     })
 }
 
@@ -197,10 +202,10 @@ fn objection(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish, host: &N
 fn lacks_gpus(cluster: &Cluster<'_>, Need { gpus, vram, .. }: Need, host: &NodeName) -> Option<String> {
     let installed = cluster.state.hosts.get(host).map_or(0, |record| record.gpus);
     if installed < gpus {
-        return Some(format!("has {installed} GPUs of {gpus}"));
+        return Some(format!("has {installed} GPUs and needs {gpus}"));
     }
     let large = cluster.loads.get(host)?.vrams.of(vram);
-    (vram > 0 && large < gpus).then(|| format!("has {large} GPUs of {gpus} with {vram} bytes of memory"))
+    (vram > 0 && large < gpus).then(|| format!("has {large} GPUs with {vram} bytes of memory and needs {gpus}"))
 }
 
 #[cfg(test)]

@@ -148,7 +148,7 @@ fn what_is_not_free_now_does_for_a_move_that_can_wait() {
     let refusal = scene.choose(now.clone()).expect_err("nothing is free");
     assert_eq!(refusal.code, Code::NoHostForReplica);
     assert!(
-        refusal.message.contains("h4 has 0 free GPUs of 1"),
+        refusal.message.contains("h4 has 0 free GPUs and needs 1"),
         "{}",
         refusal.message
     );
@@ -176,7 +176,7 @@ fn a_host_without_what_is_needed_is_never_chosen() {
     assert!(
         refusal
             .message
-            .contains("h4 is being drained, h5 has 0 GPUs of 1 with 8 bytes of memory"),
+            .contains("h4 is being drained, h5 has 0 GPUs with 8 bytes of memory and needs 1"),
         "{}",
         refusal.message
     );
@@ -190,7 +190,9 @@ fn a_host_without_what_is_needed_is_never_chosen() {
     };
     let refusal = scene.choose(now).expect_err("the large one is lent");
     assert!(
-        refusal.message.contains("h5 has 0 free GPUs of 1 with 8 bytes"),
+        refusal
+            .message
+            .contains("h5 has 0 free GPUs with 8 bytes of memory and needs 1"),
         "{}",
         refusal.message
     );

@@ -326,5 +326,5 @@ fn unexpected(outcome: Outcome) -> Error {
 }
 
 fn nonsense() -> Error {
-    Error::Unreachable("the answer does not fit the question".to_owned())
+    Error::Unreachable("the node's answer does not match the request".to_owned())
 }

@@ -24,9 +24,10 @@ const FRESH_US: u64 = 3_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Idle {
-    /// The session gives up its Python processes. The default outlasts a lunch or a meeting.
+    /// After this many seconds without a cell or background work, a session's Python processes are stopped. Its
+    /// variables are kept, and the next cell wakes it. 0 means never.
     pub sleep_after: u64,
-    /// The kernel is deleted with its variables.
+    /// After this many seconds without use, a kernel is deleted with its variables. 0 means never.
     pub delete_after: u64,
 }
 

@@ -102,7 +102,7 @@ impl ControlHandle {
         });
         let state = match tokio::time::timeout_at(deadline, over).await {
             Ok(Ok(state)) => Arc::clone(&state),
-            Ok(Err(_)) | Err(_) => return Err(Error::NotMoved("it has not come to an end yet".to_owned())),
+            Ok(Err(_)) | Err(_) => return Err(Error::NotMoved("the move has not finished yet".to_owned())),
         };
         let record = state.kernels.get(&kernel);
         let record = record.ok_or_else(|| Error::NotMoved("the kernel was deleted".to_owned()))?;

@@ -208,7 +208,7 @@ impl Mover {
                 Some(info) if info.retired => {}
                 Some(info) if info.role == Role::Executor => {
                     if !self.hand_over(&moving.to).await && self.another_is_lost(record, moving) {
-                        let why = "another replica was lost while a cell kept this one from moving".to_owned();
+                        let why = "another replica was lost while the move waited for a running cell".to_owned();
                         return Some(Step::Undo { why });
                     }
                     return None;

@@ -263,7 +263,7 @@ impl ControlState {
             | (Phase::Undoing, Step::Undo { .. }) => {
                 return refused(
                     Code::MoveNotAtStep,
-                    format!("replica {replica} of kernel {kernel} is not at that step"),
+                    format!("replica {replica} of kernel {kernel} is at another step of its move"),
                 );
             }
         }

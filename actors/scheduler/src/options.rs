@@ -9,23 +9,25 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Options {
-    /// Highest subscription of a host: the GPUs that the cells of its replicas want, over those that it has, over the replicas of a
-    /// kernel.
+    /// The limit on how far a host's GPUs are oversubscribed. A host's subscription is the number of GPUs that its
+    /// replicas want, divided by the host's GPUs and by `[cluster] replicas`.
     pub max_subscription: Ratio,
-    /// What decides where replicas live, which of them move, and how many hosts there are.
+    /// The policy that places and moves replicas, and decides the number of hosts.
     pub policy: Policy,
-    /// Seconds for which no kernel must have needed a host before the host is drained. Policy `own` alone.
+    /// For how many seconds a host must be unneeded before the policy `"own"` drains it.
     pub cool_down: u64,
-    /// Where more hosts come from.
+    /// Hosts that the scheduler adds when they are needed. They are called `auto-1`, `auto-2` and so on, and have only
+    /// the role `host`.
     pub hosts: Hosts,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Policy {
-    /// Room where the next cells will want it, and no host longer than it is needed.
+    /// Keeps replicas where their next cells are likely to find free GPUs, and removes hosts that are unlikely to be
+    /// needed.
     Own,
-    /// The original system's formulas.
+    /// Uses the formulas of the original NotebookOS.
     Documented,
 }
 
@@ -43,27 +45,33 @@ impl Policy {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Hosts {
+    /// What starts and stops added hosts.
     pub provider: Provider,
-    /// Fewest and most hosts, those of the configuration included.
+    /// The fewest hosts, including those of `[[node]]`. Default: `0`.
     pub min: u32,
+    /// The most hosts, including those of `[[node]]`. Default: `48`.
     pub max: u32,
-    /// Address of the first one on the mesh; the next ones get the ports that follow.
+    /// The mesh address of the first added host. The next ones get the following ports. Default: `"127.0.0.1:7700"`.
     pub mesh: SocketAddr,
+    /// The GPUs of each added host. Give one of the two keys. Without this table they have none.
     pub gpus: GpuOptions,
-    /// Seconds that a host may take to come up before it is given up, and a command to end.
+    /// How many seconds a new host may take to come up, and a command to end. Default: `360`.
     pub within: u64,
-    /// Commands of the provider `command`; `{name}` and `{mesh}` stand for the host's.
+    /// The command that starts a host, with `{name}` and `{mesh}` replaced. It may be repeated, and must not start a
+    /// second host with the same name. If its last line of output is `IP:PORT`, that is the host's address.
     pub start: Option<String>,
+    /// The command that stops a host, with `{name}` and `{mesh}` replaced.
     pub stop: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Provider {
+    /// No hosts are added.
     None,
     /// `nbos up` starts nodes on its machine.
     Process,
-    /// The control nodes' leader runs a command.
+    /// The leading control node runs the commands `start` and `stop`.
     Command,
 }
 

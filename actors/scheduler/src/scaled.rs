@@ -73,7 +73,7 @@ impl ControlState {
                 if count.min(room) == 0 {
                     return refused(
                         Code::TooManyHosts,
-                        format!("{max} hosts were added, the most that may be"),
+                        format!("{max} hosts were added, which is the maximum"),
                     );
                 }
                 for _ in 0..count.min(room) {

@@ -27,7 +27,7 @@ pub enum Error {
     #[error("the supervisor of `{0}` does not answer")]
     Gone(String),
     /// Too many restarts in the window: the supervisor stopped itself and told its parent.
-    #[error("`{path}` gave up: more than {max_restarts} restarts in {window:?}, last error: {last_error}")]
+    #[error("the supervisor of {} gave up after more than {max_restarts} restarts in {window:?}; last error: {last_error}", if path.is_empty() { "the node".to_owned() } else { format!("`{path}`") })]
     TooManyRestarts {
         /// Path of the supervisor.
         path: String,

@@ -93,6 +93,8 @@ pub struct Running {
     names: HashMap<ActorId, String>,
     epoch: Instant,
     last_error: String,
+    /// The path of the child that had `last_error`.
+    last_failed: String,
 }
 
 impl Actor for Supervisor {
@@ -116,6 +118,7 @@ impl Actor for Supervisor {
             names: HashMap::new(),
             epoch: Instant::now(),
             last_error: String::new(),
+            last_failed: String::new(),
         })
     }
 
@@ -249,6 +252,7 @@ impl Running {
             (Exit::Failed, None) | (Exit::Normal, _) => tracing::debug!(path, "child ended"),
         }
         self.last_error = error.clone().unwrap_or_else(|| "ended".to_owned());
+        self.last_failed.clone_from(&path);
         self.tree.down(&path, Status::Restarting, error);
         self.perform(myself, Event::Exited { name, exit }).await
     }
@@ -308,6 +312,7 @@ impl Running {
         };
         tracing::warn!(path, kind, error, "child did not start");
         self.last_error.clone_from(&error);
+        self.last_failed.clone_from(&path);
         self.tree.down(&path, Status::Restarting, Some(error));
         Event::StartFailed { name }
     }
@@ -333,7 +338,7 @@ impl Running {
             path: self.path.clone(),
             max_restarts: self.options.intensity.max_restarts,
             window: self.options.intensity.window,
-            last_error: self.last_error.clone(),
+            last_error: format!("`{}`: {}", self.last_failed, self.last_error),
         };
         tracing::error!(path = self.path, code = %error.code(), %error, "supervisor gives up");
         self.tree.down(&self.path, Status::Failed, Some(error.to_string()));

@@ -140,7 +140,7 @@ impl Door {
         }
         if name == KernelSpec::ADMIN && !is_admin {
             return Err(Error::Forbidden(
-                "a user called admin has to be among [users] admins".to_owned(),
+                "a user called admin must be listed in [users] admins".to_owned(),
             ));
         }
         Ok(Caller { is_admin, ..caller })

@@ -132,7 +132,7 @@ impl Contents {
     fn refuse_state(&self, path: &ApiPath, place: &Path) -> Result<(), Error> {
         match self.closes_parts_of(place) {
             true => Err(Error::BadRequest(format!(
-                "{path} has the cluster's state in it and stays as it is"
+                "{path} contains the cluster's state, so it cannot be changed"
             ))),
             false => Ok(()),
         }

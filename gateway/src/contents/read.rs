@@ -177,7 +177,7 @@ pub(crate) fn media_type(path: &ApiPath) -> Option<&'static str> {
 fn link_to_nothing(path: &ApiPath, place: &Path, asked: Asked) -> Result<Model, Error> {
     let known = fs::symlink_metadata(place).map_err(failed(path))?;
     match asked.content {
-        true => Err(wrong(format!("{path} is a link to what is not there"))),
+        true => Err(wrong(format!("{path} is a broken symbolic link"))),
         false => Ok(Model::new(path, place, &known, Kind::File)),
     }
 }

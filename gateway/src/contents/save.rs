@@ -120,7 +120,7 @@ impl Contents {
     pub(crate) fn new_untitled(&self, directory: &ApiPath, kind: Kind, ending: &str) -> Result<Model, Error> {
         refuse_hidden("create", directory)?;
         if ending.contains(['/', '\0']) {
-            return Err(Error::BadRequest(format!("not the ending of a file's name: {ending}")));
+            return Err(Error::BadRequest(format!("not a valid file extension: {ending}")));
         }
         let kind = if ending == ".ipynb" { Kind::Notebook } else { kind };
         self.existing_directory(directory)?;

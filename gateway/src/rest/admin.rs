@@ -17,7 +17,7 @@ use crate::app::App;
 use crate::auth::Caller;
 use crate::error::Error;
 use crate::events::ClusterEvent;
-use crate::metrics::Exposition;
+use crate::metrics::{self, Exposition};
 
 /// A standby that is behind applies what it lacks first.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(60);
@@ -31,6 +31,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Handover {
+    /// The host of the replica. By default the cluster chooses.
     to: Option<String>,
 }
 
@@ -40,30 +41,35 @@ const MIGRATE_WITHIN: Duration = Duration::from_secs(660);
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Migrate {
+    /// The host to leave. By default the cluster chooses.
     from: Option<String>,
+    /// The host to move to. By default the cluster chooses.
     to: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Drain {
+    /// `true` lets the host take replicas again.
     undo: bool,
 }
 
 #[derive(Debug, Deserialize)]
 struct Restart {
+    /// The actor's path, as `nbos tree` shows it.
     path: String,
 }
 
 #[derive(Debug, Deserialize)]
 pub(super) struct After {
-    /// Steps that were read already.
+    /// The number of steps that were already read.
     #[serde(default)]
     after: u64,
 }
 
 #[derive(Debug, Deserialize)]
 struct Fault {
+    /// The fault to inject. `repair` ends all faults.
     fault: GpuFault,
 }
 
@@ -209,23 +215,15 @@ pub(super) async fn events(app: web::Data<App>) -> HttpResponse {
 pub(super) async fn metrics(app: web::Data<App>) -> HttpResponse {
     let view = app.cluster.view();
     let mut text = Exposition::of(&app.metrics);
-    let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-    text.gauge("nbos_kernels", "Kernels of the cluster.", count(view.kernels.len()));
-    text.gauge("nbos_hosts", "Registered hosts.", count(view.hosts.len()));
-    text.gauge(
-        "nbos_gateway_bridges",
-        "Kernels with clients on this gateway.",
-        count(app.bridges.registry().all().len()),
-    );
-    text.head("nbos_replicas", "Replicas placed on a host.", "gauge");
-    for (host, replicas) in view.replicas_by_host() {
-        text.sample("nbos_replicas", &[("host", host.as_str())], count(replicas));
-    }
-    text.head("nbos_node_up", "Whether this node can count on another.", "gauge");
-    for node in app.cluster.nodes() {
-        let up = u64::from(matches!(app.cluster.state_of(&node), PeerState::Up { .. }));
-        text.sample("nbos_node_up", &[("node", node.as_str())], up);
-    }
+    text.single(metrics::KERNELS, view.kernels.len());
+    text.single(metrics::HOSTS, view.hosts.len());
+    text.single(metrics::BRIDGES, app.bridges.registry().all().len());
+    text.series(metrics::REPLICAS, view.replicas_by_host());
+    let nodes = app.cluster.nodes().into_iter().map(|node| {
+        let up = matches!(app.cluster.state_of(&node), PeerState::Up { .. });
+        (node, u8::from(up))
+    });
+    text.series(metrics::NODE_UP, nodes);
     usage::expose(&app, &mut text).await;
     HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")

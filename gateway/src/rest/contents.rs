@@ -23,30 +23,39 @@ const CONFINED: &str = "frame-ancestors 'self'; sandbox allow-scripts";
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Shown {
+    /// The expected type: `file`, `notebook` or `directory`.
     #[serde(rename = "type")]
     kind: Option<String>,
+    /// The format of a file's content: `text` or `base64`.
     format: Option<String>,
+    /// `0` leaves the content out.
     content: Option<String>,
+    /// `1` adds a hash of the content.
     hash: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Wanted {
+    /// The path of a file or directory to copy.
     copy_from: Option<String>,
+    /// The type to create: `file`, `notebook` or `directory`.
     #[serde(rename = "type")]
     kind: Option<String>,
+    /// The extension of the new file's name.
     ext: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Renamed {
+    /// The new path.
     path: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Download {
+    /// Any value makes browsers save the file instead of showing it.
     download: Option<String>,
 }
 

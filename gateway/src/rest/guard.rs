@@ -104,7 +104,7 @@ fn cors(headers: &mut HeaderMap, allow_origin: &str) {
     headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
 }
 
-/// A query or path that does not parse gets the same shape of answer as everything else.
+/// A query, path or form that does not parse gets the same shape of answer as everything else.
 pub(crate) fn unreadable(error: impl std::fmt::Display) -> actix_web::Error {
     Error::BadRequest(format!("the request cannot be read: {error}")).into()
 }

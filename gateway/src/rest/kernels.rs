@@ -33,20 +33,26 @@ const MAX_VARIABLES: usize = 128;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Create {
+    /// The kernelspec; `python3` by default.
     name: Option<String>,
+    /// The UUID of the new kernel. Repeating a request with the same id starts only one kernel.
     kernel_id: Option<String>,
+    /// The working directory, absolute or relative to the served directory.
     path: Option<String>,
+    /// Environment variables. Only `KERNEL_*` and `JPY_SESSION_NAME` are passed on.
     env: BTreeMap<String, Value>,
+    /// The resources that the kernel needs.
     resources: Resources,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Resources {
+    /// The number of GPUs for each cell that may use one. It overrides `KERNEL_GPUS` of `env`.
     gpus: Option<u32>,
-    /// Bytes that each of them must have.
+    /// The bytes of memory that each GPU must have.
     vram: Option<u64>,
-    /// Bytes of main memory.
+    /// The bytes of main memory that a host must have free.
     memory: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! The list of routes, each with what it asks of its caller.
+//! The list of routes, each with what it asks of its caller. `routes.toml` describes them for the reference.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +20,39 @@ pub(crate) struct Route {
     pub(crate) method: Method,
     pub(crate) path: &'static str,
     handler: actix_web::Route,
+}
+
+/// A route as the reference shows it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Endpoint {
+    pub method: String,
+    /// The path in actix's notation, where a parameter may have a regular expression.
+    pub pattern: &'static str,
+    /// The users who may call it, in words.
+    pub callers: &'static str,
+    pub needs_token: bool,
+}
+
+impl Endpoint {
+    /// Every route that a gateway serves.
+    pub fn all() -> Vec<Self> {
+        let describe = |route: Route| Self {
+            method: route.method.to_string(),
+            pattern: route.path,
+            callers: match route.need {
+                Nothing => "anyone",
+                User => "any user",
+                Admin => "admins",
+                Kernel(Read) => "users who may read the kernel",
+                Kernel(Run) => "users who may run cells in the kernel",
+                Kernel(Own) => "the kernel's owner and admins",
+                Session => "the session's owner and admins",
+            },
+            needs_token: route.need != Nothing,
+        };
+        routes().into_iter().map(describe).collect()
+    }
 }
 
 #[rustfmt::skip]

@@ -25,26 +25,34 @@ const MAX_TEXT: usize = 4_096;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Wanted {
+    /// The notebook's path.
     path: Option<String>,
+    /// The name that front ends show.
     name: Option<String>,
+    /// The kind of session, such as `notebook` or `console`.
     #[serde(rename = "type")]
     kind: Option<String>,
+    /// The session's kernel.
     kernel: WantedKernel,
-    /// How clients before sessions had types say `path`.
+    /// The form in which old clients give `path` and `name`.
     notebook: WantedNotebook,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct WantedKernel {
+    /// An existing kernel to use.
     id: Option<String>,
+    /// The kernelspec of a new kernel.
     name: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct WantedNotebook {
+    /// The old form of `path`.
     path: Option<String>,
+    /// The old form of `name`.
     name: Option<String>,
 }
 

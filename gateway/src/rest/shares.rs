@@ -13,6 +13,7 @@ use crate::error::Error;
 
 #[derive(Deserialize)]
 struct Share {
+    /// `read` shows the kernel's outputs, and `run` also allows running cells. `own` is refused.
     access: Access,
 }
 
@@ -37,7 +38,7 @@ pub(super) async fn put(
 ) -> Result<HttpResponse, Error> {
     let Share { access } = body::json(payload, &app).await?;
     if access == Access::Own {
-        return Err(Error::BadRequest("a kernel is shared to `read` or to `run`".to_owned()));
+        return Err(Error::BadRequest("`access` must be `read` or `run`".to_owned()));
     }
     audit::detail(&request, json!({"access": access}));
     set(path.into_inner(), Some(access), &app).await

@@ -42,7 +42,7 @@ pub(super) async fn status(app: web::Data<App>, caller: Caller) -> HttpResponse 
 
 #[derive(Deserialize)]
 pub(super) struct MeQuery {
-    /// A JSON object: resource → actions asked about.
+    /// A JSON object that maps resources to the actions to check.
     permissions: Option<String>,
 }
 

@@ -20,7 +20,9 @@ const MOST_BYTES: usize = 1 << 20;
 
 #[derive(Deserialize)]
 struct Wanted {
+    /// The terminal's name: up to 64 letters and digits.
     name: Option<String>,
+    /// The directory in which the shell starts.
     cwd: Option<String>,
 }
 

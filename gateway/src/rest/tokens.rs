@@ -20,7 +20,9 @@ use crate::error::Error;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Wanted {
+    /// The user's name.
     user: String,
+    /// The token's role; `user` by default.
     #[serde(default)]
     role: UserRole,
 }

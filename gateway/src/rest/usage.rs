@@ -14,7 +14,7 @@ use crate::app::App;
 use crate::auth::Caller;
 use crate::clock::unix_micros;
 use crate::error::Error;
-use crate::metrics::Exposition;
+use crate::metrics::{self, Exposition};
 
 /// The other series matter most when the control nodes are away.
 const EXPOSE_WITHIN: Duration = Duration::from_secs(1);
@@ -36,10 +36,15 @@ enum By {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Asked {
+    /// What each row of the sums stands for; `user` by default.
     by: By,
+    /// The start: a time ago (`7d`), or a day or time in UTC (`2026-12-01`).
     since: Option<String>,
+    /// The end, in the same form; now by default.
     until: Option<String>,
+    /// The only user to count. Admins may name any user.
     user: Option<String>,
+    /// For records: the `number` of the last record that was read. An empty page is the last.
     after: u64,
 }
 
@@ -47,9 +52,9 @@ impl Asked {
     fn user(&self, caller: &Caller) -> Result<Option<String>, Error> {
         match &self.user {
             user if caller.is_admin => Ok(user.clone()),
-            Some(user) if user != caller.name() => {
-                Err(Error::Forbidden("others' figures need the role admin".to_owned()))
-            }
+            Some(user) if user != caller.name() => Err(Error::Forbidden(
+                "only admins may see the figures of other users".to_owned(),
+            )),
             _ => Ok(Some(caller.name().to_owned())),
         }
     }
@@ -125,28 +130,14 @@ pub(super) async fn expose(app: &App, text: &mut Exposition) {
     let Ok(Ok(rows)) = tokio::time::timeout(EXPOSE_WITHIN, rows(app, all, By::User)).await else {
         return;
     };
-    let mut counter = |name, help, value: fn(&MeasuredRow) -> f64| {
-        text.head(name, help, "counter");
-        rows.iter()
-            .for_each(|row| text.sample(name, &[("user", &row.held.name)], value(row)));
+    let mut counter = |metric, value: fn(&MeasuredRow) -> f64| {
+        text.series(metric, rows.iter().map(|row| (&row.held.name, value(row))));
     };
-    counter("nbos_gpu_leases_total", "Leases of GPUs.", |row| row.held.leases as f64);
-    counter("nbos_gpu_seconds_total", "Seconds of leases times their GPUs.", |row| {
-        row.held.gpu_seconds
-    });
-    counter(
-        "nbos_gpu_in_use_seconds_total",
-        "The part of those seconds in which the GPUs worked.",
-        |row| row.in_use_seconds,
-    );
-    counter(
-        "nbos_gpu_wait_seconds_total",
-        "Seconds that cells waited for their leases.",
-        |row| row.held.waited_seconds,
-    );
-    counter("nbos_gpu_cost_total", "What the leases cost by [prices].", |row| {
-        row.held.cost
-    });
+    counter(metrics::LEASES, |row| row.held.leases as f64);
+    counter(metrics::GPU_SECONDS, |row| row.held.gpu_seconds);
+    counter(metrics::IN_USE, |row| row.in_use_seconds);
+    counter(metrics::WAITED, |row| row.held.waited_seconds);
+    counter(metrics::COST, |row| row.held.cost);
 }
 
 /// The largest first.
@@ -196,7 +187,7 @@ fn moment(text: &str, now_us: u64) -> Result<u64, Error> {
     let time = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     time.map(micros).ok_or_else(|| {
         Error::BadRequest(format!(
-            "`{text}` is no time: write 7d, 12h, 2026-12-01 or 2026-12-01T08:00:00Z"
+            "`{text}` is not a valid time: write 7d, 12h, 2026-12-01 or 2026-12-01T08:00:00Z"
         ))
     })
 }

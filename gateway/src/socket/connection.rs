@@ -33,6 +33,7 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Deserialize)]
 pub(crate) struct ChannelsQuery {
+    /// The client's id. A client that reconnects with the same id gets the output that it missed.
     #[serde(default)]
     session_id: String,
 }

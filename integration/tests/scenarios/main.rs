@@ -3,10 +3,15 @@
 //! One program for all of them: linked once, not twenty times. Each file is about one noun; numbers give the order, the quick ones first.
 
 mod lone_node;
+mod reference;
 mod t00_tidy;
 mod t01_released;
 mod t02_protocol_page;
 mod t03_released_types;
+mod t04_reference;
+mod t05_pages;
+mod t06_error_codes;
+mod t09_guide;
 mod t10_execute;
 mod t11_interrupts;
 mod t12_front_ends;

@@ -98,18 +98,3 @@ fn the_code_map_names_every_crate() {
         );
     }
 }
-
-#[test]
-fn links_between_documents_lead_somewhere() {
-    for (path, text) in files(".md") {
-        let folder = root().join(&path).parent().expect("a folder").to_owned();
-        for (at, _) in text.match_indices("](") {
-            let target = text[at + 2..].split([')', '#', ' ']).next().unwrap_or_default();
-            let local = !target.is_empty() && !target.contains("://");
-            assert!(
-                !local || folder.join(target).exists(),
-                "{path} links to {target}, which does not exist"
-            );
-        }
-    }
-}

@@ -221,12 +221,16 @@ impl Answer {
     }
 }
 
-/// Jupyter's errors are `{"message": …, "reason": …}`; anything else is shown as it is, shortened.
+/// Jupyter's errors are `{"message": …, "reason": …}`, and ours have a `code` too; anything else is shown as it is, shortened.
 pub(super) fn message_of(body: &[u8]) -> String {
     let parsed: Option<Value> = serde_json::from_slice(body).ok();
     let message = parsed.as_ref().and_then(|value| value.get("message")?.as_str());
+    let code = parsed.as_ref().and_then(|value| value.get("code")?.as_str());
     match message {
-        Some(message) if !message.is_empty() => message.to_owned(),
+        Some(message) if !message.is_empty() => match code.filter(|code| !message.contains(code)) {
+            Some(code) => format!("{message} [{code}]"),
+            None => message.to_owned(),
+        },
         _ => String::from_utf8_lossy(body).chars().take(200).collect(),
     }
 }

@@ -3,12 +3,11 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Context;
 use serde_json::Value;
 
 use super::target::Target;
 use crate::client::{Client, Drained, Error, Left};
-use crate::show::{MoveProgress, Output};
+use crate::show::{MoveProgress, Output, understood};
 
 /// Between two looks at what is left.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
@@ -21,12 +20,13 @@ const FAILURES: u32 = 20;
 
 /// Move all replicas away from a host
 ///
-/// The host takes no new ones until `--undo`. Returns when it is empty, or when what is left cannot go anywhere.
+/// The host takes no new replicas until you run the command with --undo. The command returns when the host is empty, or
+/// when the remaining replicas cannot move.
 #[derive(Debug, clap::Args)]
 pub(super) struct Drain {
-    /// The host
+    /// Name of the host
     host: String,
-    /// Let it take replicas again
+    /// Let the host take replicas again
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
@@ -62,7 +62,7 @@ async fn emptied(client: &Client, host: &str) -> anyhow::Result<(Value, Drained)
         match client.drain(host).await {
             Ok(answer) => {
                 failures = 0;
-                let drained: Drained = serde_json::from_value(answer.clone()).context("the answer cannot be read")?;
+                let drained: Drained = understood(answer.clone())?;
                 stuck = if drained.left.iter().all(Left::stays) {
                     stuck + 1
                 } else {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use nbos_protocol::EnvironmentSpec;
+use nbos_protocol::{Code, EnvironmentSpec, Refusal, Subcode};
 
 use super::target::Target;
 use crate::client::{Client, Environment as Record};
@@ -17,7 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Looks that may fail in a row: a gateway that restarts is back in a second.
 const FAILURES: u32 = 10;
 
-/// Add, list and remove the Pythons that notebooks can choose
+/// Add, list and remove Python environments
 #[derive(Debug, clap::Args)]
 pub(super) struct Environment {
     #[command(subcommand)]
@@ -31,33 +31,33 @@ enum What {
     Remove(Remove),
 }
 
-/// Make a Python on every host and offer it to notebooks
+/// Build an environment on every host and offer it to notebooks
 ///
-/// Returns when every host that answers has it. Notebooks can choose it at once.
+/// The command returns when every reachable host has the environment.
 #[derive(Debug, clap::Args)]
 struct Add {
     /// Name of the kernelspec: letters, digits, `-` and `_`
     name: String,
-    /// What it is to have, in pip's notation
+    /// Packages to install, in pip's notation
     #[arg(long, value_name = "REQUIREMENT", num_args = 1.., required_unless_present_any = ["requirements", "path", "python"])]
     packages: Vec<String>,
-    /// A file of requirements. Files that it names must be in the same place on every host
+    /// Requirements file. Files that it refers to must have the same path on every host
     #[arg(long, value_name = "FILE")]
     requirements: Option<PathBuf>,
-    /// One that is there on every host: an interpreter, or the directory of a virtual or conda environment
+    /// Use an existing interpreter, virtual environment or conda environment, which every host must have
     #[arg(long, value_name = "DIR", conflicts_with_all = ["packages", "requirements", "python"])]
     path: Option<PathBuf>,
-    /// Version of Python, such as 3.12; that of the cluster's own otherwise
+    /// Version of Python, such as 3.12. Default: that of the cluster's own environment
     #[arg(long, value_name = "VERSION")]
     python: Option<String>,
-    /// What front ends show
+    /// Name that front ends show
     #[arg(long, value_name = "TEXT")]
     display_name: Option<String>,
     #[command(flatten)]
     target: Target,
 }
 
-/// List the environments, and how far the hosts are with them
+/// List the environments and their state on each host
 #[derive(Debug, clap::Args)]
 struct List {
     #[command(flatten)]
@@ -66,10 +66,10 @@ struct List {
     output: Output,
 }
 
-/// Remove an environment that was added; one that kernels use stays
+/// Remove an added environment that no kernel uses
 #[derive(Debug, clap::Args)]
 struct Remove {
-    /// The environment
+    /// Name of the environment
     name: String,
     #[command(flatten)]
     target: Target,
@@ -126,7 +126,8 @@ async fn followed(client: &Client, name: &str) -> anyhow::Result<Record> {
             Ok(all) => {
                 failures = 0;
                 let Some(record) = all.into_iter().find(|record| record.name == name) else {
-                    anyhow::bail!("the environment `{name}` was removed meanwhile");
+                    let why = format!("the environment `{name}` was removed while it was being built");
+                    return Err(Refusal::new(Code::EnvironmentUnknown, why).into());
                 };
                 let is_over = |state: &str| matches!(state, "ready" | "failed");
                 if !record.hosts.is_empty() && record.hosts.iter().all(|host| is_over(&host.state)) {
@@ -146,5 +147,6 @@ async fn followed(client: &Client, name: &str) -> anyhow::Result<Record> {
 fn absolute(path: &Path) -> anyhow::Result<String> {
     let path = std::path::absolute(path)?;
     let text = path.to_str().map(str::to_owned);
-    text.ok_or_else(|| anyhow::anyhow!("{} is no text that can be sent to the hosts", path.display()))
+    let why = || format!("the path {} is not valid UTF-8", path.display());
+    Ok(text.ok_or_else(|| Subcode::BadCommandLine.refusal(why()))?)
 }

@@ -16,9 +16,9 @@ use crate::show::{self, Output};
 /// Larger files are sent in pieces of this size; every gateway takes them.
 const PIECE: usize = 8 * 1024 * 1024;
 
-/// See and change the notebooks and files that the gateway serves
+/// Manage the notebooks and files that the gateway serves
 ///
-/// Paths on the gateway count from the directory that it serves.
+/// Paths on the gateway are relative to the directory that it serves.
 #[derive(Debug, clap::Args)]
 pub(super) struct Files {
     #[command(subcommand)]
@@ -37,7 +37,7 @@ enum What {
 /// List a directory
 #[derive(Debug, clap::Args)]
 struct Ls {
-    /// The directory; the top one otherwise
+    /// Directory on the gateway. Default: the top directory
     #[arg(default_value = "")]
     path: String,
     #[command(flatten)]
@@ -51,19 +51,19 @@ struct Ls {
 struct Get {
     /// The file on the gateway
     path: String,
-    /// Where it goes here, `-` for standard output; the current directory otherwise
+    /// Local path to write, or `-` for standard output
     #[arg(default_value = ".")]
     to: PathBuf,
     #[command(flatten)]
     target: Target,
 }
 
-/// Upload a file, in place of one that is there
+/// Upload a file, replacing an existing one
 #[derive(Debug, clap::Args)]
 struct Put {
-    /// The file here
+    /// The local file
     file: PathBuf,
-    /// Where it goes on the gateway, a directory or a new path; the top directory otherwise
+    /// Directory or new path on the gateway. Default: the top directory
     #[arg(default_value = "")]
     to: String,
     #[command(flatten)]
@@ -73,9 +73,9 @@ struct Put {
 /// Rename a file or directory, or move it into another directory
 #[derive(Debug, clap::Args)]
 struct Mv {
-    /// What it is called now
+    /// The current path
     from: String,
-    /// A directory that is there, or a path that is free
+    /// An existing directory, or a new path
     to: String,
     #[command(flatten)]
     target: Target,
@@ -84,7 +84,7 @@ struct Mv {
 /// Delete files and directories; they go to the trash of the gateway's account
 #[derive(Debug, clap::Args)]
 struct Rm {
-    /// What to delete
+    /// Paths to delete
     #[arg(required = true)]
     paths: Vec<String>,
     #[command(flatten)]
@@ -154,7 +154,9 @@ impl Put {
         let cannot = || format!("cannot read {}", self.file.display());
         let file = File::open(&self.file).with_context(cannot)?;
         let name = self.file.file_name().and_then(|name| name.to_str());
-        let name = name.with_context(|| format!("{} is not a name for a file on the gateway", self.file.display()))?;
+        let name = name.ok_or_else(|| {
+            nbos_protocol::Subcode::BadCommandLine.refusal(format!("{} has no file name in UTF-8", self.file.display()))
+        })?;
         let client = self.target.client()?;
         let to = inside(&client, &self.to, name).await?;
         let next = || {

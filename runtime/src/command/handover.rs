@@ -15,14 +15,15 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A Python process that is still loading the session is waited for so long.
 const LOADS_WITHIN: Duration = Duration::from_secs(3_600);
 
-/// Make another replica of a kernel the one that runs its cells
+/// Make another replica run a kernel's cells
 ///
-/// Returns when it can run a cell. While it is loading the session, cells go on where they are.
+/// The command returns when that replica can run a cell. While it is loading the session, cells keep running on the old
+/// host.
 #[derive(Debug, clap::Args)]
 pub(super) struct Handover {
     /// The kernel's id, or the beginning of it
     id: String,
-    /// Host of the replica; the cluster chooses otherwise
+    /// Host of that replica. Default: the cluster chooses
     #[arg(long, value_name = "HOST")]
     to: Option<String>,
     #[command(flatten)]

@@ -11,22 +11,24 @@ use nix::unistd::{Group, User};
 use super::start::log_to_stderr;
 use crate::config::ClusterConfig;
 
-/// Start kernels under accounts of their users, for [kernel] isolation; runs as root
+/// Run the root helper that `[kernel] isolation` needs
+///
+/// The helper starts each user's kernels under a separate account.
 #[derive(Debug, clap::Args)]
 pub(super) struct Helper {
     /// The account that runs the nodes of this machine: its name, or UID:GID
     #[arg(long = "for", value_name = "ACCOUNT", value_parser = account, required_unless_present = "enter")]
     node: Option<Account>,
-    /// Where nodes find the helper: [kernel] helper
+    /// Socket for the nodes; it must match `[kernel] helper`
     #[arg(long, value_name = "PATH", default_value = nbos_python::Options::HELPER)]
     socket: PathBuf,
-    /// Where the helper notes which user has which uid
+    /// Directory in which the helper records each user's uid
     #[arg(long, value_name = "DIR", default_value = "/var/lib/nbos-helper")]
     state_dir: PathBuf,
-    /// Uids for users, which nothing else on this machine may use
+    /// Range of uids for users. Nothing else on this machine may use them
     #[arg(long, value_name = "FIRST-LAST", value_parser = uids, default_value = "1900000000-1999999999")]
     uids: RangeInclusive<u32>,
-    /// A group that all users are in, such as that of the GPUs' devices; may be repeated
+    /// A group for all users, such as the one that owns the GPU devices; may be repeated
     #[arg(long = "group", value_name = "GROUP", value_parser = group)]
     groups: Vec<u32>,
     /// Started by the helper: become a user's program

@@ -6,10 +6,10 @@ use super::kernel_id;
 use super::target::Target;
 use crate::show::{self, Output};
 
-/// Show one kernel: its replicas and the variables that live on one of them only
+/// Show a kernel's replicas and its pinned variables
 #[derive(Debug, clap::Args)]
 pub(super) struct Kernel {
-    /// Its id, or the beginning of it
+    /// The kernel's id, or the beginning of it
     id: String,
     #[command(flatten)]
     target: Target,

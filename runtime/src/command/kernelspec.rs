@@ -11,9 +11,10 @@ use crate::client::{Client, StartOptions};
 use crate::relay;
 use crate::relay::spec::{Cluster, Place, Spec};
 
-/// Make the cluster's kernels a choice in any Jupyter on this machine
+/// Offer the cluster's kernels to other Jupyter programs on this machine
 ///
-/// jupyter console, nbclient, papermill, VS Code and JupyterLab with a server of its own start them like local kernels.
+/// jupyter console, nbclient, papermill, VS Code and a JupyterLab with its own server can then start them like local
+/// kernels.
 #[derive(Debug, clap::Args)]
 pub(super) struct Kernelspec {
     #[command(subcommand)]
@@ -28,16 +29,16 @@ enum What {
     Serve(Serve),
 }
 
-/// Install a kernelspec whose kernels run on the cluster; in place of one with this name
+/// Install a kernelspec whose kernels run on the cluster, or replace the one with this name
 #[derive(Debug, clap::Args)]
 struct Install {
-    /// What Jupyter calls it
+    /// Name of the kernelspec
     #[arg(long, default_value = "nbos")]
     name: String,
-    /// What people read in menus; `NAME on nbos` otherwise
+    /// Name that menus show. Default: "NAME on nbos"
     #[arg(long, value_name = "TEXT")]
     display_name: Option<String>,
-    /// The cluster's kernelspec that kernels are started of
+    /// The cluster's kernelspec to use
     #[arg(long, value_name = "NAME", default_value = "python3")]
     kernel: String,
     #[command(flatten)]
@@ -49,7 +50,7 @@ struct Install {
 /// Remove a kernelspec that `install` made
 #[derive(Debug, clap::Args)]
 struct Remove {
-    /// What Jupyter calls it
+    /// Name of the kernelspec
     #[arg(default_value = "nbos")]
     name: String,
     #[command(flatten)]
@@ -58,7 +59,7 @@ struct Remove {
 
 #[derive(Debug, clap::Args)]
 struct Where {
-    /// Python environment that has the kernelspec (`"$VIRTUAL_ENV"`, say); all of this user's Jupyters otherwise
+    /// Python environment for the kernelspec, such as "$VIRTUAL_ENV". Default: this user's Jupyter directory
     #[arg(long, value_name = "DIR")]
     prefix: Option<PathBuf>,
 }

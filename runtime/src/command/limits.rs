@@ -10,7 +10,7 @@ use crate::show;
 /// Show your limits, and how much of each is in use
 #[derive(Debug, clap::Args)]
 pub(super) struct Limits {
-    /// Another user's, for admins
+    /// Show this user's limits instead; only for admins
     user: Option<String>,
     #[command(flatten)]
     target: Target,

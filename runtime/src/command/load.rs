@@ -23,45 +23,48 @@ const INTERRUPTED: u8 = 130;
 
 /// Replay a trace against a running cluster
 ///
-/// Each session of the trace is a kernel, each task a cell that holds its GPUs for its duration divided by the speed and changes a small
-/// state, which the next cell checks. Times and GPU-hours of the report are those of the run. Ctrl-C ends it early: the kernels
-/// are deleted and what was done is reported. The exit code is 0 when every cell ended well and found its state.
+/// Each session of the trace becomes a kernel, and each task a cell. A cell holds its GPUs for the task's duration
+/// divided by --speed. It also changes a variable, which the next cell checks. Reported times and GPU-hours are those
+/// of the faster run.
+///
+/// Ctrl-C ends the run early, deletes the kernels, and still prints the report. The exit code is 0 if every cell
+/// succeeded and found the right state.
 #[derive(Debug, clap::Args)]
 pub(super) struct Load {
-    /// Trace of any known form, such as a task list or what `nbos trace synth` wrote; `nbos trace show` shows it
+    /// Trace file; `nbos explain NB0137` lists the formats
     #[arg(long, value_name = "FILE")]
     trace: PathBuf,
-    /// How many times faster than the trace
+    /// Run so many times faster than the trace
     #[arg(long, value_name = "X", default_value_t = 1.0, allow_negative_numbers = true)]
     speed: f64,
     /// Minute of the trace at which to begin
     #[arg(long, value_name = "M", default_value_t = 0.0, allow_negative_numbers = true)]
     start_min: f64,
-    /// Minutes of the trace to replay; to its end otherwise
-    #[arg(long, value_name = "H", allow_negative_numbers = true)]
+    /// Minutes of the trace to replay. Default: all
+    #[arg(long, value_name = "M", allow_negative_numbers = true)]
     minutes: Option<f64>,
-    /// So many of the sessions, evenly spread over them in the order in which they open
+    /// Replay only this many sessions, chosen evenly in the order of their starts
     #[arg(long, value_name = "N")]
     sessions: Option<usize>,
-    /// Sessions that are open in the window count and have a kernel, even if they submit nothing in it
+    /// Also start kernels for sessions that are open in the chosen period but run no cell in it
     #[arg(long)]
     with_idle: bool,
-    /// GPUs of a cell that needs more; those of the largest host otherwise
+    /// Most GPUs for one cell; larger requests are reduced to it. Default: the GPUs of the largest host
     #[arg(long, value_name = "G")]
     gpus_max: Option<u32>,
-    /// GPU memory that a cell takes on each of its GPUs, where devices are simulated
+    /// Memory that a cell takes on each of its simulated GPUs
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     gpu_memory: u64,
-    /// Users that the sessions belong to, in turns
+    /// Number of users among whom the sessions are divided
     #[arg(long, value_name = "N", default_value_t = 4)]
     users: usize,
-    /// Kernels that may be there at once; sessions above it wait
+    /// Most kernels at once; further sessions wait
     #[arg(long, value_name = "N", default_value_t = 256)]
     kernels_max: usize,
     /// Directory for load.json, cells.csv and the charts
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// File for a journal of the scheduling policy, which starts anew for it; `nbos sim --replay` checks it
+    /// Restart the scheduling policy and write its journal to this file, for `nbos sim --replay`
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
     #[command(flatten)]

@@ -18,10 +18,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 pub(super) struct Migrate {
     /// The kernel's id, or the beginning of it
     id: String,
-    /// Host of the replica to move, dead or alive; the cluster chooses otherwise
+    /// Host that the replica leaves, which may be down. Default: the cluster chooses
     #[arg(long, value_name = "HOST")]
     from: Option<String>,
-    /// Host that it goes to; the cluster chooses otherwise
+    /// Host that the replica moves to. Default: the cluster chooses
     #[arg(long, value_name = "HOST")]
     to: Option<String>,
     #[command(flatten)]

@@ -2,6 +2,7 @@
 
 mod drain;
 mod environment;
+mod explain;
 mod files;
 mod guard;
 mod handover;
@@ -30,11 +31,13 @@ mod usage;
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::{Parser, Subcommand};
 use nbos_protocol::{Refusal, Subcode};
 
 use crate::{client, config, load as replay, notebook, python, relay, sim as simulation, state_dir, up as cluster};
+
+/// The exit code for a command line that is not valid, as clap has it.
+const USAGE: u8 = 2;
 
 /// Notebook kernels that survive their hosts.
 #[derive(Debug, Parser)]
@@ -68,8 +71,33 @@ enum Command {
     Load(load::Load),
     Trace(trace::Trace),
     Sim(sim::Sim),
+    Explain(explain::Explain),
     #[command(hide = true)]
     Guard(guard::Guard),
+}
+
+/// The whole program: reads the process's arguments, carries out the command, and shows an error with its code.
+pub fn main() -> ExitCode {
+    let cli = match Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(error) => match error.to_string().strip_prefix("error: ") {
+            Some(why) => {
+                eprint!("error {}: {why}", Subcode::BadCommandLine);
+                return ExitCode::from(USAGE);
+            }
+            // Help and the version come this way too.
+            None => error.exit(),
+        },
+    };
+    cli.run().unwrap_or_else(|error| {
+        let told = describe(&error);
+        eprintln!("{told}");
+        let code = crate::explain::code_in(&told).filter(|_| !told.contains(Subcode::CodeUnknown.as_str()));
+        if let Some(code) = code {
+            eprintln!("For more, run `nbos explain {code}`.");
+        }
+        ExitCode::FAILURE
+    })
 }
 
 impl Cli {
@@ -90,7 +118,7 @@ impl Cli {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()
-            .context("cannot start")?;
+            .map_err(|error| Subcode::CommandFailed.refusal(format!("cannot start threads: {error}")))?;
         let outcome = runtime.block_on(self.command.run());
         // A blocked thread (standard input, a name look-up) must not hold up the end.
         runtime.shutdown_background();
@@ -123,6 +151,7 @@ impl Command {
             Self::Load(load) => Box::pin(load.run()).await,
             Self::Trace(trace) => trace.run(),
             Self::Sim(sim) => sim.run(),
+            Self::Explain(explain) => explain.run(),
             Self::Helper(helper) => helper.run(),
             Self::Guard(guard) => guard.run(),
         }
@@ -147,7 +176,10 @@ pub fn describe(error: &anyhow::Error) -> String {
     match code(error) {
         Some(_) if Subcode::split(&told).is_some() => format!("error {told}"),
         Some(code) => format!("error {code}: {told}"),
-        None => format!("error: {told}"),
+        None if error.chain().any(|cause| cause.is::<std::io::Error>()) => {
+            format!("error {}: {told}", Subcode::LocalFileFailed)
+        }
+        None => format!("error {}: {told}", Subcode::CommandFailed),
     }
 }
 
@@ -193,6 +225,11 @@ fn code(error: &anyhow::Error) -> Option<&'static str> {
             .or_else(|| {
                 cause
                     .downcast_ref::<nbos_gpu::Error>()
+                    .map(|error| error.code().as_str())
+            })
+            .or_else(|| {
+                cause
+                    .downcast_ref::<nbos_supervision::Error>()
                     .map(|error| error.code().as_str())
             })
     })

@@ -27,18 +27,19 @@ const ENDS_WITHIN: Duration = Duration::from_secs(9);
 /// Run one node of cluster.toml, for a cluster of several machines
 #[derive(Debug, clap::Args)]
 pub(super) struct Node {
-    /// Which [[node]] this is
+    /// Name of this node in cluster.toml
     name: String,
-    /// Configuration, the same on every machine; ./cluster.toml if it exists
+    /// Configuration file, the same on every machine. Default: ./cluster.toml if it exists
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where all state is kept; its `secrets` must be those of the other nodes
+    /// Directory for the node's state. Its `secrets` must be the same as on the other nodes
     #[arg(long, value_name = "DIR", default_value = StateDir::DEFAULT)]
     state_dir: PathBuf,
-    /// Address of a host that is not in the configuration: one that scaling ordered, with the GPUs that [scheduler] hosts says
+    /// Mesh address of a host that scaling added, and that is not in the configuration. Its GPUs are those of
+    /// `[scheduler] hosts`
     #[arg(long, value_name = "IP:PORT")]
     mesh: Option<SocketAddr>,
-    /// Your own interpreter instead of a private environment
+    /// Run kernels with this interpreter instead of a private environment
     #[arg(long, value_name = "PATH")]
     python: Option<PathBuf>,
     /// Started by `nbos up`: end with standard input, and take the Python that it prepared

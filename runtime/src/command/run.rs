@@ -28,70 +28,74 @@ const INTERRUPTED: u8 = 130;
 /// The kernelspec that every cluster has.
 const COMMON: &str = "python3";
 
-/// Execute a notebook on the cluster, starting one if none is running
+/// Run a notebook, starting a cluster if none is running
 ///
 /// Runs every code cell in order, in the notebook's directory, and writes the notebook with its outputs. Cells tagged
-/// `skip-execution` are left out. Stops at the first cell that fails, with exit code 1 and its traceback on standard error, unless
-/// the cell is tagged `raises-exception`. Ctrl-C interrupts the running cell. Parameters are set in a cell after the one tagged
-/// `parameters`, as papermill does it. A notebook that names its packages in its first cell (`# /// script`, PEP 723) gets them.
+/// `skip-execution` are left out. Ctrl-C interrupts the running cell.
+///
+/// The run stops at the first cell that fails, unless that cell is tagged `raises-exception`. The exit code is then 1,
+/// and the traceback is on standard error.
+///
+/// Parameters are set in a new cell after the one tagged `parameters`, as papermill does it. Packages that the first
+/// cell names in a `# /// script` block (PEP 723) are installed.
 #[derive(Debug, clap::Args)]
 pub(super) struct Run {
-    /// The notebook; it is not changed. `-` reads it from standard input
+    /// The notebook to run, which is not changed. `-` reads it from standard input
     notebook: PathBuf,
     /// The same as --output
     #[arg(value_name = "OUT", conflicts_with_all = ["output", "inplace"])]
     second: Option<PathBuf>,
-    /// Where the executed notebook goes; NB.out.ipynb beside NB.ipynb otherwise, `-` for standard output
+    /// File for the executed notebook, or `-` for standard output. Default: NAME.out.ipynb beside NAME.ipynb
     #[arg(short, long, value_name = "OUT")]
     output: Option<PathBuf>,
-    /// Puts the executed notebook in the place of the notebook
+    /// Replace the notebook by the executed one
     #[arg(long, conflicts_with = "output")]
     inplace: bool,
     #[command(flatten)]
     given: Given,
-    /// Interrupts a cell that runs longer, and stops there with exit code 1; there is no limit otherwise
+    /// Interrupt a cell that runs for longer, and stop with exit code 1. Default: no limit
     #[arg(long, aliases = ["timeout", "execution_timeout"], value_name = "SECONDS", value_parser = seconds, allow_negative_numbers = true)]
     execution_timeout: Option<Duration>,
-    /// Ends the run with exit code 1 when the kernel has not started by then; there is no limit otherwise
+    /// Stop with exit code 1 if the kernel takes longer to start. Default: no limit
     #[arg(long, aliases = ["start_timeout", "startup-timeout", "startup_timeout"], value_name = "SECONDS", value_parser = seconds, allow_negative_numbers = true)]
     start_timeout: Option<Duration>,
-    /// Where the cells run; the notebook's directory otherwise
+    /// Working directory of the cells. Default: the notebook's directory
     #[arg(long, value_name = "DIR")]
     cwd: Option<PathBuf>,
-    /// Sets the parameters and writes the notebook without running it
+    /// Set the parameters and write the notebook without running it
     #[arg(long)]
     prepare_only: bool,
-    /// Hides the code in the executed notebook
+    /// Hide the code in the executed notebook
     #[arg(long, overrides_with = "no_report_mode")]
     report_mode: bool,
     #[arg(long, hide = true, overrides_with = "report_mode")]
     no_report_mode: bool,
-    /// Shows no progress
+    /// Do not show progress
     #[arg(long, overrides_with = "progress_bar")]
     no_progress_bar: bool,
     #[arg(long, hide = true, overrides_with = "no_progress_bar")]
     progress_bar: bool,
-    /// Shows on standard error what the cells write, while they run
+    /// Show the cells' output on standard error while they run
     #[arg(long, overrides_with = "no_log_output")]
     log_output: bool,
     #[arg(long, hide = true, overrides_with = "log_output")]
     no_log_output: bool,
-    /// Copies what the cells write to their standard output
+    /// Copy the cells' standard output to this file
     #[arg(long, value_name = "FILE")]
     stdout_file: Option<PathBuf>,
-    /// Copies what the cells write to their standard error
+    /// Copy the cells' standard error to this file
     #[arg(long, value_name = "FILE")]
     stderr_file: Option<PathBuf>,
-    /// How often the notebook is written while it runs, between cells
+    /// Seconds between saves of the notebook during the run. It is saved only between cells
     #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "10")]
     autosave_cell_every: Duration,
-    /// Goes on after cells that fail
+    /// Continue after cells that fail
     #[arg(long)]
     allow_errors: bool,
-    /// Kernelspec to run in; by default the notebook's own where the cluster has it, else python3
+    /// Kernelspec to use. Default: the notebook's own if the cluster has it, else python3
     #[arg(short, long, aliases = ["kernel-name", "kernel_name"], value_name = "NAME")]
     kernel: Option<String>,
-    /// GPUs for each cell that may use one; by default as many as the cluster gives a new kernel
+    /// Number of GPUs for each cell that may use one. Default: the cluster's default for new kernels
     #[arg(long, value_name = "N")]
     gpus: Option<u32>,
     /// Configuration of the cluster that is started if none is running
@@ -323,12 +327,15 @@ impl Run {
             Ended::TimedOut { number, source, error } => {
                 error.iter().for_each(show_traceback);
                 let limit = self.execution_timeout.unwrap_or_default().as_secs_f64();
-                eprintln!("cell {number} of {cells} ran longer than {limit} s and was interrupted: {source}");
+                let code = nbos_protocol::Subcode::CellTooLong;
+                eprintln!(
+                    "error {code}: cell {number} of {cells} ran longer than {limit} s and was interrupted: {source}"
+                );
                 eprintln!("wrote {output} up to that cell");
                 ExitCode::FAILURE
             }
             Ended::Interrupted => {
-                eprintln!("interrupted; wrote {output} as far as it came");
+                eprintln!("interrupted; wrote {output} with the results so far");
                 ExitCode::from(INTERRUPTED)
             }
         }

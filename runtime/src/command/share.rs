@@ -18,10 +18,10 @@ pub(super) struct Share {
     id: String,
     /// The other user
     user: Option<String>,
-    /// Also run cells, which can do all that your own can
+    /// Also let the user run cells. These can do everything that your own cells can
     #[arg(long, requires = "user")]
     run: bool,
-    /// Share it no longer
+    /// Stop sharing the kernel with this user
     #[arg(long, requires = "user", conflicts_with = "run")]
     undo: bool,
     #[command(flatten)]

@@ -10,26 +10,28 @@ use nbos_sim::{Preset, Times};
 use crate::show::{self, Output};
 use crate::sim::{Plan, Seeds, Wanted, replay, write};
 
-/// Run a trace through scheduling policies, without a cluster
+/// Compare scheduling policies on a trace, without a cluster
 ///
-/// Says for each policy how many GPU-hours it pays for, how much of what a reservation wastes it saves, and how long cells wait. The same
-/// seed always has the same result. Costs and prices are printed with it; names and values can be taken from there.
+/// For each policy, reports the GPU-hours that it pays for, how much it saves compared with reserved GPUs, and how long
+/// cells wait. The same seed always gives the same result. The report lists the names and values for --cost and
+/// --price.
 #[derive(Debug, clap::Args)]
 pub(super) struct Sim {
-    /// Trace of any known form, such as what `sacct --parsable2`, `nbos usage --records` or `nbos trace synth` wrote; `nbos trace show` shows it
+    /// Trace file, such as the output of `sacct --parsable2`, `nbos usage --records` or `nbos trace synth`
     #[arg(long, value_name = "FILE", required_unless_present = "replay")]
     trace: Option<PathBuf>,
-    /// Instead of a trace, a journal that `nbos load --journal` wrote: runs the live policy over what it heard, and compares what it orders.
-    /// The exit code is 0 only if all of it is the same
+    /// Replay a journal of `nbos load --journal` instead of a trace. The exit code is 0 only if the policy makes the
+    /// same decisions again
     #[arg(long, value_name = "FILE", conflicts_with = "trace")]
     replay: Option<PathBuf>,
     /// Minute of the trace at which to begin
     #[arg(long, value_name = "M", default_value_t = 0.0, allow_negative_numbers = true)]
     start_min: f64,
-    /// Hours of the trace to simulate; to its end otherwise
+    /// Hours of the trace to simulate. Default: all
     #[arg(long, value_name = "H", allow_negative_numbers = true)]
     hours: Option<f64>,
-    /// How many times faster than the trace, to compare with a load; times and GPU-hours are those of the run
+    /// Run so many times faster than the trace, to compare with `nbos load`. Reported times and GPU-hours are those of
+    /// the faster run
     #[arg(
         long,
         value_name = "X",
@@ -38,31 +40,32 @@ pub(super) struct Sim {
         conflicts_with = "jitter"
     )]
     speed: f64,
-    /// For how much of its time each job of the trace computed on its GPUs: an assumption, for accounting such as Slurm's
+    /// Assume that each job used its GPUs for this share of its time. This is for traces such as Slurm's, which do not
+    /// record it
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
     busy: Option<u8>,
-    /// Policies to try; all of them otherwise
+    /// Policies to compare. Default: all
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     policy: Vec<String>,
-    /// What chance depends on
+    /// Seed of the random numbers
     #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "seeds")]
     seed: u64,
-    /// Several seeds: from A up to B, without B; A..=B has B too
+    /// Range of seeds: A..B leaves out B, and A..=B includes it
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// The most hosts that there may be; reservations and oracles have as many as they need
+    /// Largest number of hosts. It does not limit the reservation and oracle policies
     #[arg(long, value_name = "MAX", default_value_t = 1250, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     hosts: u32,
-    /// Move submissions and ends inside their minutes, for traces that were recorded by the minute
+    /// Spread start and end times randomly within their minute, for traces that were recorded by the minute
     #[arg(long)]
     jitter: bool,
-    /// Whose costs to begin with: what this system was measured to take, or what the original documents
+    /// Costs to start from: those measured for nbos, or those that the original NotebookOS documents
     #[arg(long, value_enum, default_value_t = Costs::Measured)]
     costs: Costs,
-    /// Another cost, in seconds: migration=0.5
+    /// Override a cost, in seconds: migration=0.5
     #[arg(long, value_name = "NAME=S")]
     cost: Vec<String>,
-    /// Another price, as a multiple of what a GPU costs its provider for an hour: gpu-hour=2
+    /// Override a price, as a multiple of the provider's cost of a GPU-hour: gpu-hour=2
     #[arg(long, value_name = "NAME=X")]
     price: Vec<String>,
     /// Directory for sim.json and the charts

@@ -15,10 +15,10 @@ pub(super) struct Target {
     /// State directory of a cluster that runs on this machine
     #[arg(long, value_name = "DIR", default_value = StateDir::DEFAULT)]
     pub(super) state_dir: PathBuf,
-    /// Gateway of a cluster elsewhere; may be given several times
+    /// Address of a gateway, for a cluster on other machines; may be repeated
     #[arg(long, value_name = "URL")]
     pub(super) url: Vec<String>,
-    /// Its token. Default: NBOS_TOKEN with --url, else the admin's from the state directory
+    /// Token for the cluster. Default: NBOS_TOKEN with --url, else the admin's token from the state directory
     #[arg(long, value_name = "T")]
     pub(super) token: Option<String>,
 }

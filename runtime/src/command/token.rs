@@ -21,7 +21,7 @@ enum Action {
     Add {
         /// The user's name
         user: String,
-        /// A proxy has logged its users in and names them in X-Forwarded-User
+        /// The token's role. `proxy` is for a proxy that logs users in and names them in X-Forwarded-User
         #[arg(long, default_value = "user", value_parser = ["user", "admin", "proxy"])]
         role: String,
         #[command(flatten)]
@@ -38,7 +38,7 @@ enum Action {
     },
     /// Remove a token and close its connections; kernels and files stay
     Remove {
-        /// A token's id, or a user's name for all of theirs
+        /// A token's id, or a user's name to remove all their tokens
         name: String,
         #[command(flatten)]
         target: Target,

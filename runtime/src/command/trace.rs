@@ -10,7 +10,7 @@ use nbos_trace::{Options, Profile, Summary, check, read, synth};
 
 use crate::show::{self, Output};
 
-/// Make a trace, or look at one
+/// Generate or inspect a workload trace
 #[derive(Debug, clap::Args)]
 pub(super) struct Trace {
     #[command(subcommand)]
@@ -23,39 +23,40 @@ enum What {
     Show(Show),
 }
 
-/// Make a trace that resembles a recorded one
+/// Generate a trace that resembles a recorded one
 ///
-/// Its figures follow the percentiles of AdobeTrace of June 2021. It is written as lines of JSON, which `nbos load` reads, and is the same byte
-/// for byte whenever it is made from the same options.
+/// The trace follows the percentiles of AdobeTrace of June 2021. It is written as lines of JSON, which `nbos load` and
+/// `nbos sim` read. The same options always give the same file.
 #[derive(Debug, clap::Args)]
 struct Synth {
-    /// Whose work it resembles: half the tasks two minutes or less; the same seen once a minute; crowds that open notebooks together; whole classes
-    /// on eight GPUs a cell
+    /// Kind of workload. adobe-fine: half of the tasks take at most two minutes. adobe-coarse: the same, sampled once a
+    /// minute. bursty: crowds open notebooks together. adversarial: whole classes use eight GPUs a cell
     #[arg(long, value_name = "PROFILE", default_value = "adobe-fine", value_parser = profiles())]
     profile: Profile,
-    /// How many sessions it has
+    /// Number of sessions
     #[arg(long, value_name = "N", default_value_t = 340, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     sessions: u32,
-    /// How long it is. Sessions live up to 30 days: a shorter trace has fewer long tasks and pauses than the recorded one
+    /// Length of the trace in days. Sessions last up to 30 days, so a shorter trace has fewer long tasks and pauses
+    /// than the recorded one
     #[arg(long, value_name = "D", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=3_650))]
     days: u32,
-    /// Another seed gives another trace
+    /// Seed of the random numbers
     #[arg(long, value_name = "S", default_value_t = 0)]
     seed: u64,
-    /// Where to write it; to standard output otherwise
+    /// File to write. Default: standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Compare 100 000 tasks of this profile and seed with the tables they are made from; no trace is written without --output
+    /// Compare 100 000 generated tasks with the recorded percentiles. A trace is then written only with --output
     #[arg(long)]
     check: bool,
     #[command(flatten)]
     shown: Output,
 }
 
-/// Show what a trace asks for
+/// Summarise a trace's sessions, cells and GPUs
 #[derive(Debug, clap::Args)]
 struct Show {
-    /// Trace of any known form: a task list, a workload, a pod list, runtimes, or what `nbos trace synth` wrote
+    /// Trace file; `nbos explain NB0137` lists the formats
     file: PathBuf,
     #[command(flatten)]
     output: Output,

@@ -17,27 +17,29 @@ use crate::up::Cluster;
 /// A gateway that is well lists its kernels at once.
 const LIST_WITHIN: Duration = Duration::from_secs(1);
 
-/// Start every node of cluster.toml on this machine and keep them running
+/// Start a cluster on this machine and keep it running
 ///
-/// Prints `ready URL` when a kernel can start. Ctrl-C or SIGTERM stops everything: running cells get a grace time, and a second
-/// Ctrl-C ends them at once. The same state directory again continues where the last run ended.
+/// Starts every node of cluster.toml, and prints `ready URL` when a kernel can start. Ctrl-C or SIGTERM stops
+/// everything: running cells get a grace time, and a second Ctrl-C ends them at once. With the same state directory,
+/// the next start continues all sessions.
 #[derive(Debug, clap::Args)]
 pub(super) struct Up {
-    /// Configuration; ./cluster.toml if it exists, else one node with this machine's NVIDIA GPUs, else three nodes with simulated ones
+    /// Configuration file. Default: ./cluster.toml if it exists, else one node with this machine's NVIDIA GPUs, else
+    /// three nodes with simulated GPUs
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where all state is kept
+    /// Directory for the cluster's state
     #[arg(long, value_name = "DIR", default_value = StateDir::DEFAULT)]
     state_dir: PathBuf,
-    /// Port of the first gateway; the next ones get those that follow. Without it and a cluster.toml of your own, a taken port gives
-    /// way to the next free one
+    /// Port of the first gateway; the others get the following ports. Without this option and without your own
+    /// cluster.toml, nbos skips ports that are in use
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// What clients must present, at least 8 characters; generated and kept otherwise. NBOS_TOKEN does the same and does not show in
-    /// `ps`
+    /// Token that clients must send, at least 8 characters. Default: one is generated and kept. NBOS_TOKEN does the
+    /// same and does not show in `ps`
     #[arg(long, value_name = "T")]
     token: Option<String>,
-    /// Your own interpreter instead of a private environment
+    /// Run kernels with this interpreter instead of a private environment
     #[arg(long, value_name = "PATH")]
     python: Option<PathBuf>,
 }

@@ -8,21 +8,22 @@ use super::target::Target;
 use crate::client::UsageQuery;
 use crate::show;
 
-/// Show who has held GPUs, how long these were in use, how long cells waited, and what it cost
+/// Show GPU time, waiting time and cost
 ///
-/// Admins see all users, users themselves.
+/// Admins see all users. Other users see only themselves.
 #[derive(Debug, clap::Args)]
 pub(super) struct Usage {
-    /// What a row stands for
+    /// What each row stands for
     #[arg(long, default_value = "user", value_parser = ["user", "group", "host", "gpu", "kernel"])]
     by: String,
-    /// So long ago (7d, 12h), or a day or time in UTC (2026-12-01); from the cluster's first day otherwise
+    /// Start of the period: a time ago (7d, 12h), or a day or time in UTC (2026-12-01). Default: the cluster's first
+    /// day
     #[arg(long, value_name = "WHEN")]
     since: Option<String>,
-    /// Likewise; until now otherwise
+    /// End of the period, in the same form. Default: now
     #[arg(long, value_name = "WHEN")]
     until: Option<String>,
-    /// Only this user's
+    /// Count only this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Print each lease as a line of CSV, which `nbos sim --trace` reads

@@ -15,15 +15,15 @@ const TAKEN: &str = "python3";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct EnvironmentTable {
-    /// What front ends show; by default the table's name.
+    /// The name that front ends show. Default: "Python (NAME)".
     pub display_name: Option<String>,
-    /// An interpreter, or the directory of a virtual or conda environment.
+    /// An existing interpreter, or the directory of a virtual or conda environment. Every host must have it.
     pub interpreter: Option<PathBuf>,
-    /// Requirements in pip's notation.
+    /// The packages to install into a new environment, in pip's notation.
     pub packages: Vec<String>,
-    /// A file of such requirements.
+    /// A requirements file with more packages to install.
     pub requirements: Option<PathBuf>,
-    /// Version that the private environment is made with, such as `3.12`; by default that of the cluster's own.
+    /// The version of Python for a new environment, such as `"3.12"`. Default: that of `[python]`.
     pub python: Option<String>,
 }
 

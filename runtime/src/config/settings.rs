@@ -22,7 +22,7 @@ pub struct Settings {
     pub kernel: KernelSettings,
     /// Of `[environments.NAME]`, by name.
     pub environments: BTreeMap<String, KernelSettings>,
-    /// The table `[cells]`.
+    /// How long nbos waits for a running cell when its host is silent, stops or is drained.
     pub cells: CellSettings,
 }
 
@@ -31,11 +31,12 @@ pub struct Settings {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct CellSettings {
-    /// The longest wait for the silent host of a running cell, in seconds. More than a day counts as a day.
+    /// The longest wait for the silent host of a running cell, in seconds. More than a day counts as a day. Default:
+    /// `600`.
     pub patience: u32,
-    /// The seconds that a running cell has to end when its node gets SIGTERM or Ctrl-C.
+    /// The seconds that a running cell has to end when its node gets SIGTERM or Ctrl-C. Default: `20`.
     pub stop_grace: u32,
-    /// The seconds that a running cell has to end when its host is drained.
+    /// The seconds that a running cell has to end when its host is drained. Default: `300`.
     pub drain_grace: u32,
 }
 
@@ -68,8 +69,8 @@ impl CellSettings {
 #[serde(default)]
 #[non_exhaustive]
 pub struct KernelSettings {
-    /// GPUs of a new kernel whose client names no number. None: for an environment as `[kernel]` says, and there one where a host has real
-    /// GPUs.
+    /// The number of GPUs of a new Python kernel whose client names none. Its cells lease them unless they provably use
+    /// no GPU. An environment without this key follows `[kernel]`. Default: 1 if a host has real GPUs, else 0.
     pub gpus: Option<u32>,
 }
 

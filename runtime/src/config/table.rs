@@ -14,34 +14,47 @@ use super::environment::EnvironmentTable;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
+    /// The cluster as a whole.
     #[serde(default)]
     pub cluster: ClusterTable,
-    /// `[[node]]`, in the order of the file.
+    /// One table for each node. A node is one process of the cluster, usually one on each machine.
     #[serde(default, rename = "node")]
     pub nodes: Vec<NodeTable>,
+    /// The Python environment in which notebooks run.
     #[serde(default)]
     pub python: PythonTable,
-    /// By the names of their kernelspecs.
+    /// More Python environments. Each is a kernelspec with this name, which notebooks can choose. Give either
+    /// `interpreter`, or any of `packages`, `requirements` and `python`.
     #[serde(default)]
     pub environments: BTreeMap<String, EnvironmentTable>,
+    /// How kernels start, what they may use, and how they are isolated.
     #[serde(default)]
     pub kernel: nbos_python::Options,
+    /// How hosts lend their GPUs to cells.
     #[serde(default)]
     pub gpu: nbos_gpu::Options,
+    /// How hosts store and exchange large variables and files.
     #[serde(default)]
     pub objects: nbos_objects::Options,
+    /// Where replicas are placed, and when hosts are added and removed.
     #[serde(default)]
     pub scheduler: nbos_scheduler::Options,
+    /// The links between nodes.
     #[serde(default)]
     pub mesh: nbos_mesh::Options,
+    /// The HTTP server for Jupyter clients and admins.
     #[serde(default)]
     pub gateway: nbos_gateway::Options,
+    /// Logins, groups and limits, for a cluster with several users. `nbos token add` works without this table.
     #[serde(default)]
     pub users: nbos_protocol::users::Users,
+    /// The prices that `nbos usage` and the metrics use.
     #[serde(default)]
     pub prices: nbos_gateway::Prices,
+    /// The audit log of each gateway.
     #[serde(default)]
     pub audit: nbos_gateway::AuditOptions,
+    /// What happens to sessions that nobody uses.
     #[serde(default)]
     pub idle: nbos_scheduler::Idle,
 }
@@ -72,9 +85,11 @@ impl ClusterConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterTable {
-    /// Part of what nodes prove to each other: those of another cluster are refused even with the same secret.
+    /// The cluster's name: letters, digits, `-` and `_`. Nodes refuse a node with another cluster name, even if it has
+    /// the same secret.
     pub name: String,
-    /// Replicas of a kernel, each on another host. Three survive the loss of any one host, which is the paper's choice too.
+    /// The number of replicas of each kernel, each on a different host. With 3, a session survives the loss of any one
+    /// host. 1 suits a single machine.
     pub replicas: usize,
 }
 
@@ -91,15 +106,18 @@ impl Default for ClusterTable {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeTable {
+    /// The node's name, which is also its name as a host: at most 63 letters, digits, `-` and `_`.
     pub name: String,
+    /// The jobs of the node.
     pub roles: Vec<Role>,
-    /// Where the other nodes reach this one. In a file it may be missing where `nbos up` starts all nodes and finds a port.
+    /// The address at which other nodes reach this one. Default: a free local port with `nbos up`, required otherwise.
     #[serde(default = "no_address", deserialize_with = "address")]
     pub mesh: SocketAddr,
-    /// Where Jupyter clients reach it; needed by the role `gateway` alone.
+    /// The address at which Jupyter clients reach this node. It is required with the role `gateway`, and not allowed
+    /// without it.
     #[serde(default, deserialize_with = "optional_address")]
     pub gateway: Option<SocketAddr>,
-    /// A host without this key has no GPU.
+    /// The GPUs that this host lends. Give one of the two keys. A host without this table has no GPUs.
     #[serde(default)]
     pub gpus: Option<GpuOptions>,
 }
@@ -114,11 +132,11 @@ impl NodeTable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
 pub enum Role {
-    /// Votes in the scheduler's Raft group.
+    /// Keeps the cluster's state and votes on its changes. 1, 3 or 5 nodes must have this role.
     Control,
-    /// Has GPUs and kernel replicas.
+    /// Runs kernel replicas and lends GPUs.
     Host,
-    /// Serves Jupyter clients.
+    /// Serves Jupyter clients. Any gateway serves any kernel.
     Gateway,
 }
 
@@ -142,9 +160,11 @@ impl TryFrom<String> for Role {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PythonTable {
-    /// The user's own interpreter. Without it a private environment is made.
+    /// Your own interpreter. Without it, nbos makes a private environment at its first start. `--python` overrides this
+    /// key.
     pub interpreter: Option<PathBuf>,
-    /// Requirements, in pip's notation, that the private environment holds besides the kernel's own.
+    /// The packages of the private environment, in pip's notation, besides those that kernels need. They are not used
+    /// with `interpreter`.
     pub packages: Vec<String>,
 }
 

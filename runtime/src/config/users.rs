@@ -31,7 +31,7 @@ pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
             _ => {}
         }
         if !table.gpu_hours.iter().all(is_amount) {
-            bad(&place, "`gpu_hours` is a number from 0 on".to_owned());
+            bad(&place, "`gpu_hours` must be a number of at least 0".to_owned());
         }
     }
     if !config
@@ -41,7 +41,7 @@ pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
         .chain([&config.prices.gpu_hour])
         .all(is_amount)
     {
-        bad("[prices]", "a price is a number from 0 on".to_owned());
+        bad("[prices]", "a price must be a number of at least 0".to_owned());
     }
     let limited = users
         .limits

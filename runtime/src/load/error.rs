@@ -18,7 +18,7 @@ pub enum Error {
     NoHost,
     #[error("cannot write {}", path.display())]
     Unwritable { path: PathBuf, source: std::io::Error },
-    #[error("the journal broke off after {steps} steps")]
+    #[error("the journal ended early, after {steps} steps")]
     Journal { steps: u64, source: client::Error },
     #[error("cannot draw {}: {why}", path.display())]
     Undrawable { path: PathBuf, why: String },

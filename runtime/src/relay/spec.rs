@@ -11,7 +11,7 @@ use crate::state_dir::write_private;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("`{0}` is no name for a kernelspec: letters, digits, `-`, `_` and `.` are")]
+    #[error("`{0}` is not a valid name for a kernelspec: use letters, digits, `-`, `_` and `.`")]
     Name(String),
     #[error("there is no home directory for the kernelspec; say where with --prefix")]
     NoHome,

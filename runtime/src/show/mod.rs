@@ -23,7 +23,7 @@ pub(crate) use self::health::too_few_replicas;
 pub(crate) use self::load::{follow, load};
 pub(crate) use self::move_progress::MoveProgress;
 pub(crate) use self::notebooks::{NamedKernel, still_running};
-pub(crate) use self::output::Output;
+pub(crate) use self::output::{Output, understood};
 pub(crate) use self::people::{limits, records, shares, tokens, usage};
 pub(crate) use self::python_progress::PythonProgress;
 pub(crate) use self::sim::{replayed, runs, simulation};

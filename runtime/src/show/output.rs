@@ -4,12 +4,13 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::Context;
+use nbos_protocol::{Code, Refusal};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Output {
-    /// Print JSON, with everything that is known
+    /// Print all details as JSON
     #[arg(long)]
     json: bool,
 }
@@ -23,9 +24,7 @@ impl Output {
     ) -> anyhow::Result<ExitCode> {
         let text = match self.json {
             true => format!("{answer:#}\n"),
-            false => {
-                render(&serde_json::from_value(answer).context("the gateway's answer is not understood; try --json")?)
-            }
+            false => render(&understood(answer)?),
         };
         // A pager that was closed is no failure of ours, but the exit code must not say that everything was shown.
         std::io::stdout()
@@ -33,4 +32,12 @@ impl Output {
             .context("cannot write the answer")?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// A gateway's answer as the type that this version expects.
+pub(crate) fn understood<T: DeserializeOwned>(answer: Value) -> Result<T, Refusal> {
+    serde_json::from_value(answer).map_err(|error| {
+        let why = format!("the gateway's answer is not in the expected form: {error}");
+        Refusal::new(Code::AnswerNotUnderstood, why)
+    })
 }

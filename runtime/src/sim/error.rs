@@ -6,7 +6,7 @@ use nbos_protocol::Code;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("--{option} must be a number of {unit} from 0 on, not {value}")]
+    #[error("--{option} must be a number of {unit} of at least 0, not {value}")]
     Time {
         option: &'static str,
         unit: &'static str,

@@ -215,7 +215,7 @@ mod tests {
                 start_min: -1.0,
                 ..wanted(nowhere)
             }),
-            "--start-min must be a number of minutes from 0 on, not -1"
+            "--start-min must be a number of minutes of at least 0, not -1"
         );
         assert!(
             error(Wanted {

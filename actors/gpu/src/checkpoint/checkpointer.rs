@@ -129,8 +129,8 @@ impl Checkpointer {
         outcome.map_err(|failure| Error::Failed {
             pid,
             to: match goal {
-                Goal::Suspended => "off the gpu",
-                Goal::Running => "back on the gpu",
+                Goal::Suspended => "suspend",
+                Goal::Running => "resume",
             },
             step: failure.step,
             why: failure.why,

@@ -11,11 +11,11 @@ pub enum Error {
     #[error("the cuda driver cannot suspend processes: {0}")]
     Unavailable(String),
     /// A step failed. What could be taken back was.
-    #[error("process {pid} could not be brought {to}: {step}: {why}; {}", left_as(*.left))]
+    #[error("the driver could not {to} process {pid}: {step}: {why}; {}", left_as(*.left))]
     Failed {
         /// Which process.
         pid: u32,
-        /// "off the gpu" or "back on the gpu".
+        /// "suspend" or "resume".
         to: &'static str,
         /// The step that failed first.
         step: Step,

@@ -440,7 +440,7 @@ fn lends_only_devices_with_enough_memory_and_the_smallest_of_these() {
     };
     assert_eq!(
         impossible.to_string(),
-        "3 GPUs with 40960 MiB each asked of a host that has 2: ask for 1 to 2"
+        "the cell asks for 3 GPUs with 40960 MiB each, but this host has 2"
     );
     assert_eq!(refused(&ask(&mut ledger, 3, "c", 3, 40)), [(3, impossible)]);
     assert!(matches!(

@@ -58,7 +58,7 @@ pub enum Error {
     Uids,
     #[error("the helper cannot use its socket or its directory")]
     Files(#[source] io::Error),
-    #[error("the helper cannot make cgroups below its own")]
+    #[error("cannot create cgroups; set `Delegate=yes` in the service of `nbos helper`")]
     Cgroups(#[source] io::Error),
 }
 

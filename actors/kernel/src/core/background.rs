@@ -28,7 +28,7 @@ impl Core {
         let executor = self.members.executor_host(self.log.state())?;
         let is_there = executor.as_str() == work.host && self.members.is_up(executor);
         is_there.then(|| {
-            let message = format!("the session has something at work on {executor}: {}", names(&work));
+            let message = format!("the session has background work on {executor}: {}", names(&work));
             ReplicaReply::Refused(Refusal::new(Code::WorkLeftBehind, message))
         })
     }

@@ -6,13 +6,14 @@ use crate::notebook::{Error, Parameters};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Given {
-    /// Sets a parameter: True, False, None and numbers are what they are in Python, all else is a text; may be given several times
+    /// Set a parameter; may be repeated. True, False, None and numbers become Python values, and everything else a
+    /// string
     #[arg(short, num_args = 2, value_names = ["NAME", "VALUE"], allow_hyphen_values = true)]
     parameter: Vec<String>,
-    /// Sets a parameter to a text, whatever it looks like
+    /// Set a parameter to a string, even if it looks like a number
     #[arg(short = 'r', long = "parameters-raw", alias = "parameters_raw", num_args = 2, value_names = ["NAME", "TEXT"], allow_hyphen_values = true)]
     raw: Vec<String>,
-    /// Sets the parameters that a YAML or JSON file names; those of -y, -p and -r count more
+    /// Read parameters from a YAML or JSON file. -y, -p and -r override them
     #[arg(
         short = 'f',
         long,
@@ -21,7 +22,7 @@ pub(super) struct Given {
         value_name = "FILE"
     )]
     parameters: Vec<PathBuf>,
-    /// Sets the parameters that a YAML or JSON text names
+    /// Read parameters from a YAML or JSON string
     #[arg(
         short = 'y',
         long = "parameters-yaml",
@@ -30,7 +31,7 @@ pub(super) struct Given {
         allow_hyphen_values = true
     )]
     yaml: Vec<String>,
-    /// Sets the parameters that a YAML or JSON text names, in base64; all others count more
+    /// Read parameters from base64-encoded YAML or JSON. All other options override them
     #[arg(
         short = 'b',
         long = "parameters-base64",
@@ -38,13 +39,13 @@ pub(super) struct Given {
         value_name = "BASE64"
     )]
     base64: Vec<String>,
-    /// Sets PAPERMILL_INPUT_PATH to the notebook's path
+    /// Set PAPERMILL_INPUT_PATH to the notebook's path
     #[arg(long)]
     inject_input_path: bool,
-    /// Sets PAPERMILL_OUTPUT_PATH to the path of the executed notebook
+    /// Set PAPERMILL_OUTPUT_PATH to the path of the executed notebook
     #[arg(long)]
     inject_output_path: bool,
-    /// Sets both
+    /// Set both PAPERMILL_INPUT_PATH and PAPERMILL_OUTPUT_PATH
     #[arg(long)]
     inject_paths: bool,
 }

@@ -94,7 +94,7 @@ def enter() -> None:
         try:
             _make(environment)
         except OSError as error:
-            print(f"nbos_kernel: the project's environment {root} cannot be made: {error}", file=sys.stderr)
+            print(f"nbos: NB0926: the project's environment {root} cannot be made: {error}", file=sys.stderr)
             # What the notebook installs would change the environment of all projects: pip only says what it would do.
             os.environ["PIP_DRY_RUN"] = "1"
             return
