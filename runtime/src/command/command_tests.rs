@@ -102,7 +102,7 @@ fn a_wrapped_error_keeps_its_code() {
         describe(&error),
         "error NB0134: cannot start a kernel: malformed kernel message: x"
     );
-    assert_eq!(describe(&anyhow::anyhow!("plain")), "error: plain");
+    assert_eq!(describe(&anyhow::anyhow!("plain")), "error NB0173: plain");
 }
 
 #[test]
@@ -111,6 +111,6 @@ fn a_cause_is_told_once() {
     let repeats = anyhow::Error::new(cause).context("no driver: no such file");
     assert_eq!(
         describe(&repeats.context("no gpus")),
-        "error: no gpus: no driver: no such file"
+        "error NB0172: no gpus: no driver: no such file"
     );
 }
