@@ -245,6 +245,25 @@ async fn a_kernel_that_uses_the_gpu_of_another_user_is_ended() {
 }
 
 #[tokio::test]
+async fn heavy_the_helper_pauses_the_processes_of_a_cell_whose_node_hangs() {
+    let Some(walled) = Walled::start(3, "user", "").await else {
+        return;
+    };
+    let (kernel, mut cells) = walled.session(&walled.admin(), "python3").await;
+    let left = daemon(&mut cells).await;
+    let executor = kernel.executor().await;
+    let is_stopped = || fs::read_to_string(format!("/proc/{left}/stat")).is_ok_and(|stat| stat.contains(") T "));
+    begin_to_sleep(&mut cells).await;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    walled.signal(&executor, Signal::SIGSTOP);
+    holds("the daemon is stopped", LONG, async || is_stopped()).await;
+    walled.signal(&executor, Signal::SIGCONT);
+    holds("the daemon goes on", LONG, async || !is_stopped()).await;
+    assert!(is_alive(left));
+    assert_eq!(kernel.record().await.state, "busy");
+}
+
+#[tokio::test]
 async fn no_process_outlives_its_helper_or_its_node() {
     let Some(mut walled) = Walled::start(1, "user", "").await else {
         return;

@@ -15,6 +15,8 @@ use crate::state::AbortReason;
 
 /// A cell that ends within this time hears nothing of the stop. A standby waits as long for the news that the executor stops too.
 const NOTICE_US: Micros = 1_000_000;
+/// A majority that is away for less time may only be slow.
+const ALONE_US: Micros = 3_000_000;
 /// Each of these steps may take so long after the grace time: the save point, the interrupt, and storing the cell's changes.
 const STEP_US: Micros = 30_000_000;
 /// A hand-over holds up the end of a node for so long at least, however short the grace time is.
@@ -60,8 +62,9 @@ pub(super) struct Stopping {
     asking: Option<NodeName>,
     refused: Vec<NodeName>,
     refused_at: Micros,
-    /// When a cell was last at hand.
+    /// When a cell was last at hand, and when none was.
     busy_at: Micros,
+    idle_at: Micros,
     /// The session has been elsewhere since the drain began. It comes back only for a reason, such as a pinned variable, and then it stays.
     has_left: bool,
 }
@@ -95,6 +98,7 @@ impl Core {
                     refused: Vec::new(),
                     refused_at: 0,
                     busy_at: now,
+                    idle_at: now,
                     has_left: false,
                 });
             }
@@ -133,7 +137,8 @@ impl Core {
             return !(is_needed || may_be_needed) || !self.members.quorum_is_up();
         }
         if self.turn.cell().is_some() {
-            return self.is_paused() && !self.members.quorum_is_up();
+            // The others have gone first, so this cell cannot be committed any more.
+            return !self.members.quorum_is_up() && self.log.silent_us(now) > ALONE_US;
         }
         let has_passed = !self.child_is_current() || self.passes.have_passed_early(None);
         let is_done = self.next_successor().is_none() && has_passed && self.log.is_quiet();
@@ -167,7 +172,7 @@ impl Core {
                 self.stop_cell();
             }
             None => {
-                stopping.stage = (Stage::Untold, now);
+                (stopping.stage, stopping.idle_at) = ((Stage::Untold, now), now);
                 self.leave();
             }
         }
@@ -229,12 +234,13 @@ impl Core {
             return;
         };
         let (now, (stage, stage_since)) = (self.step.now, stopping.stage);
-        let grace_ends = stopping.since + micros(stopping.plan.grace);
+        // A drained host serves cells while no other takes over, and each of these has the whole grace time.
+        let grace_ends = stopping.idle_at + micros(stopping.plan.grace);
         let is_late = now >= stage_since + STEP_US;
         let next = match (phase, stage) {
             (Phase::Asking { .. } | Phase::AwaitingGpus, _) => return self.requeue_cell(),
             (&Phase::Ready { seq }, _) if now >= grace_ends => return self.cut_cell(seq, AbortReason::Stopped, None),
-            (Phase::Running { .. }, Stage::Untold) if now >= (stopping.since + NOTICE_US).min(grace_ends) => {
+            (Phase::Running { .. }, Stage::Untold) if now >= (stopping.idle_at + NOTICE_US).min(grace_ends) => {
                 let (code, what) = (Subcode::PlannedStop, self.what_happens());
                 let left = grace_ends.saturating_sub(now).div_ceil(1_000_000);
                 self.tell(&format!(

@@ -6,7 +6,7 @@ use nbos_protocol::{Channel, ReplicaReply, ReplicaRequest, Subcode};
 use serde_json::json;
 
 use super::solo::Solo;
-use crate::core::{Action, ChildCommand, Event, PlannedStop};
+use crate::core::{Action, ChildCommand, Event, Liveness, PlannedStop};
 
 const GRACE: Duration = Duration::from_secs(20);
 
@@ -109,4 +109,29 @@ fn a_drained_host_serves_cells_while_no_other_takes_them() {
     kernel.step(Event::HandoverFailed("h3".into()));
     kernel.commit();
     assert_eq!(kernel.ran(), ["b"]);
+}
+
+#[test]
+fn a_cell_that_begins_during_a_drain_has_the_whole_grace_time() {
+    let mut kernel = Solo::new();
+    kernel.has_run("a");
+    kernel.is_drained(&["h3"]);
+    kernel.step(Event::HandoverFailed("h3".into()));
+    kernel.runs_on(25);
+    kernel.runs("b");
+    kernel.runs_on(19);
+    assert!(!kernel.was_interrupted());
+    kernel.runs_on(2);
+    assert!(kernel.was_interrupted());
+}
+
+#[test]
+fn a_node_does_not_wait_for_a_cell_that_cannot_be_committed() {
+    let mut kernel = Solo::new();
+    kernel.has_run("a");
+    kernel.submit("b", 0);
+    kernel.node_stops();
+    kernel.peers(Liveness::Ended { incarnation: 1 });
+    kernel.wait(4);
+    assert!(kernel.core.may_stop());
 }
