@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use nbos_protocol::{CellOutput, Listener};
+use nbos_protocol::{CellOutput, JupyterMessage, Listener};
 
 use super::event::{ClientId, Millis, SocketId};
 
@@ -105,11 +105,30 @@ impl Clients {
             .collect()
     }
 
-    /// An output that may be new to the client is sent to it again.
-    pub(crate) fn shown_again(&mut self, id: ClientId, cell: Option<&CellOutput>) {
-        if let (Some(client), Some(output)) = (self.map.get_mut(&id), cell) {
-            client.seen.pass(output);
-        }
+    /// An output that the client may have missed has come again. False when the client has it.
+    pub(crate) fn has_missed(&mut self, id: ClientId, cell: Option<&CellOutput>, message: &JupyterMessage) -> bool {
+        let Some(seen) = self.map.get_mut(&id).map(|client| &mut client.seen) else {
+            return true;
+        };
+        let Some(output) = cell else {
+            // The page empties the cell, and all its outputs follow.
+            if message
+                .header_fields()
+                .is_some_and(|header| header.msg_type == "clear_output")
+                && let Some(numbers) = seen.numbers.get_mut(&message.parent_fields().msg_id)
+            {
+                numbers.from = None;
+            }
+            return true;
+        };
+        let has = |numbers: &Numbers| {
+            numbers
+                .from
+                .is_some_and(|from| (from..=numbers.highest).contains(&output.number))
+        };
+        let is_missing = !seen.numbers.get(&output.msg_id).is_some_and(has);
+        seen.pass(output);
+        is_missing
     }
 
     /// A request is answered. `false` when its client has that answer, or is gone.
@@ -179,21 +198,33 @@ impl Clients {
     }
 }
 
-/// The highest output number passed on, per cell.
+/// The output numbers passed on, per cell.
 #[derive(Debug, Default)]
 struct Seen {
-    numbers: BTreeMap<String, u64>,
+    numbers: BTreeMap<String, Numbers>,
     order: VecDeque<String>,
+}
+
+#[derive(Debug)]
+struct Numbers {
+    highest: u64,
+    /// The page shows every output from this one to the highest.
+    from: Option<u64>,
 }
 
 impl Seen {
     fn pass(&mut self, output: &CellOutput) -> bool {
-        if let Some(highest) = self.numbers.get_mut(&output.msg_id) {
-            let new = output.number > *highest;
-            *highest = output.number.max(*highest);
+        let (highest, from) = (output.number, Some(output.number));
+        if let Some(numbers) = self.numbers.get_mut(&output.msg_id) {
+            let new = highest > numbers.highest;
+            if new {
+                let follows = highest - 1 == numbers.highest;
+                let from = numbers.from.filter(|_| follows).or(from);
+                *numbers = Numbers { highest, from };
+            }
             return new;
         }
-        self.numbers.insert(output.msg_id.clone(), output.number);
+        self.numbers.insert(output.msg_id.clone(), Numbers { highest, from });
         self.order.push_back(output.msg_id.clone());
         if self.order.len() > REMEMBERED_CELLS
             && let Some(oldest) = self.order.pop_front()

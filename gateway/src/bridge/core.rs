@@ -387,12 +387,13 @@ impl Core {
             }
             EventBody::Missed { origin, cell, message } if origin.gateway == self.gateway => {
                 let (client, channel) = (ClientId(origin.connection), Channel::Iopub);
-                self.clients.shown_again(client, cell.as_ref());
-                actions.push(Action::Deliver {
-                    client,
-                    channel,
-                    message,
-                });
+                if self.clients.has_missed(client, cell.as_ref(), &message) {
+                    actions.push(Action::Deliver {
+                        client,
+                        channel,
+                        message,
+                    });
+                }
             }
             EventBody::Reply { .. } | EventBody::Missed { .. } | EventBody::Gap { .. } => {}
         }

@@ -56,7 +56,7 @@ async fn a_cell_whose_process_died_shows_why_and_the_variables_are_still_there()
     assert_eq!(error.content["ename"], "KernelDied");
     let text = error.content["evalue"].as_str().unwrap_or_default();
     assert!(text.contains("all variables are still there"), "{text}");
-    assert!(text.ends_with("(signal: 9 (SIGKILL))"), "{text}");
+    assert!(text.contains("while it ran this cell (signal: 9 (SIGKILL));"), "{text}");
     let last: Vec<&str> = died[died.len() - 3..].iter().map(Message::msg_type).collect();
     assert_eq!(last[0], "error", "{last:?}");
     assert!(

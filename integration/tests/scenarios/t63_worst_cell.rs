@@ -198,7 +198,7 @@ async fn runs_out(cells: &mut Cells) -> String {
     assert!(had.is_some_and(|mib: u32| (150..500).contains(&mib)), "{told}");
     assert_eq!(cells.value("x").await, "kept");
     let killed = cells.fails("import os; os.kill(os.getpid(), 9)").await.evalue;
-    assert!(killed.ends_with("(SIGKILL))"), "{killed}");
+    assert!(killed.contains("(signal: 9 (SIGKILL));"), "{killed}");
     told
 }
 

@@ -6,7 +6,7 @@ use super::ending::Cut;
 use super::process::pass_takes_us;
 use super::role::{Acting, Obstacle, Predecessor, Take, Wanted};
 use super::turn::Cell;
-use super::{Action, Core, Ticket};
+use super::{Action, Core, Liveness, Ticket};
 use crate::state::{AbortReason, Command, Executor, ExecutorChanged, Restarted};
 
 impl Core {
@@ -65,7 +65,7 @@ impl Core {
     /// This replica is asked to become the executor.
     pub(super) fn hand_over(&mut self, ticket: Ticket, wanted: Wanted) {
         if let Some(reply) = self.members.refuse_leaving().or_else(|| self.refuse_stopping()) {
-            self.gpus.release_claimed(&mut self.step);
+            self.return_claimed();
             return self.step.push(Action::Answer { ticket, reply });
         }
         self.process.forgive();
@@ -144,10 +144,16 @@ impl Core {
     /// The old executor has committed what a full pass found, or is lost.
     fn predecessor_has_passed(&mut self) -> bool {
         let state = self.log.state();
-        let host = match self.acting() {
-            Acting::There(host) if self.members.executor_host(state) == Some(&host) => host,
+        let Some(executor) = state.executor().filter(|it| it.replica != self.members.me().replica) else {
+            return true;
+        };
+        let incarnation = executor.incarnation;
+        let host = match self.members.host_of(executor.replica) {
+            Some(host) if self.members.liveness(host) == (Liveness::Up { incarnation }) => host.clone(),
+            // A new replica may not have heard of all members yet.
+            None if self.members.is_joining() => return false,
             // No process runs there that could hold more than the log.
-            Acting::There(_) | Acting::Here | Acting::Vacant => return true,
+            Some(_) | None => return true,
         };
         let before = Predecessor {
             host,
