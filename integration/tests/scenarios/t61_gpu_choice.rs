@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nbos::client::{Execute, Framing, UsageQuery};
-use nbos_integration::{Cells, Cluster, Drivers, Kernel, LONG, SHORT, eventually, kill_9};
+use nbos_integration::{Cells, Cluster, Drivers, Kernel, LONG, SHORT, eventually, holds, kill_9};
 use serde_json::json;
 
 /// `work` starts CUDA and computes for so many seconds. No analysis can tell what it does.
@@ -102,7 +102,9 @@ async fn a_session_that_has_started_cuda_never_reaches_a_gpu_without_a_lease() {
         [1, 0]
     );
 
-    kill_9(pid(&kernel).await);
+    let killed = pid(&kernel).await;
+    kill_9(killed);
+    holds("another process is there", LONG, async || pid(&kernel).await != killed).await;
     let with_cuda = pid(&kernel).await;
     assert_eq!(
         leases(&mut cells, "work()").await,

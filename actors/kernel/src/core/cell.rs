@@ -257,7 +257,9 @@ impl Core {
 
     /// The cell at hand has all that it needs. Its start makes this replica the executor, if it is not.
     pub(super) fn propose_start(&mut self) {
-        let epoch = if self.is_executor() {
+        // A cell that follows a pass for another replica begins a new epoch. That replica may not have read the cell yet, and the log then
+        // refuses its take-over.
+        let epoch = if self.is_executor() && self.passed_in != Some(self.log.state().epoch()) {
             self.log.state().epoch()
         } else {
             self.log.state().epoch().next()

@@ -263,6 +263,13 @@ impl Core {
 
     /// Another replica is to become the executor: a full pass first, and no new cell meanwhile.
     pub(super) fn pass_for(&mut self, ticket: Ticket) {
+        self.passed_in = Some(self.log.state().epoch());
+        if self.is_executor() && matches!(self.turn.phase(), Some(Phase::Starting | Phase::Ready { .. })) {
+            // A pass would come before this cell, and miss what it changes. The other replica asks again.
+            self.turn.yield_at_least_until(self.step.now + YIELD_US);
+            let reply = ReplicaReply::Busy;
+            return self.step.push(Action::Answer { ticket, reply });
+        }
         // A process that is still loading the session has run nothing since, so it holds nothing that the log does not have.
         let holds_more = self.is_executor() && self.process.holds_newest(&self.log);
         let passed = self.passes.have_passed_early(self.turn.arrival());

@@ -53,7 +53,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_mesh::{NodeName, Timing};
-use nbos_protocol::{KernelId, KernelSpec, Membership, Refusal};
+use nbos_protocol::{Epoch, KernelId, KernelSpec, Membership, Refusal};
 
 use crate::state::{Applied, Command, Executor, KernelState};
 use beside::Beside;
@@ -131,6 +131,8 @@ pub(crate) struct Core {
     predecessor: Option<Executor>,
     /// A host whose process has ended, with variables of the cell at hand.
     lost_home: Option<NodeName>,
+    /// The epoch in which another replica last asked for a pass, in order to take over.
+    passed_in: Option<Epoch>,
     /// When anything was last asked of this replica, or its role changed.
     asked_at: Micros,
     ticked: Micros,
@@ -172,6 +174,7 @@ impl Core {
             idleness: Idleness::default(),
             predecessor: None,
             lost_home: None,
+            passed_in: None,
             asked_at: 0,
             ticked: 0,
             step: Step::default(),

@@ -138,7 +138,8 @@ impl Core {
         }
         if self.turn.cell().is_some() {
             // The others have gone first, so this cell cannot be committed any more.
-            return !self.members.quorum_is_up() && self.log.silent_us(now) > ALONE_US;
+            let works = self.turn.is_running() && self.has_permit();
+            return !works && !self.members.quorum_is_up() && self.log.silent_us(now) > ALONE_US;
         }
         let has_passed = !self.child_is_current() || self.passes.have_passed_early(None);
         let is_done = self.next_successor().is_none() && has_passed && self.log.is_quiet();

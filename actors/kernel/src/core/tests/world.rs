@@ -23,7 +23,8 @@ use std::time::Duration;
 use nbos_mesh::{NodeName, Timing};
 use nbos_objects::BlobId;
 use nbos_protocol::{
-    Channel, EventBody, JupyterMessage, Membership, Origin, Refusal, ReplicaReply, ReplicaRequest, Subcode,
+    Channel, EventBody, HeaderFields, JupyterMessage, Membership, Origin, Refusal, ReplicaReply, ReplicaRequest,
+    Subcode,
 };
 
 use super::values::WORDS;
@@ -80,6 +81,8 @@ pub(super) struct World {
     next_ticket: u64,
     /// `msg_id` → code.
     codes: BTreeMap<String, String>,
+    /// `msg_id` → request. Making these anew at each attempt would take half of a schedule's time.
+    requests: BTreeMap<String, (HeaderFields, JupyterMessage)>,
     contents: BTreeMap<BlobId, String>,
     /// Work that hosts have begun and not ended.
     errands: VecDeque<Errand>,
@@ -145,6 +148,7 @@ impl World {
             gentle: false,
             next_ticket: 0,
             codes: BTreeMap::new(),
+            requests: BTreeMap::new(),
             contents: BTreeMap::new(),
             errands: VecDeque::new(),
             calls: BTreeMap::new(),
@@ -190,14 +194,18 @@ impl World {
     }
 
     fn submit(&mut self, node: usize, id: &str) -> Option<ReplicaReply> {
-        let message = request_message(id, &self.codes[id]);
+        let made = || {
+            let message = request_message(id, &self.codes[id]);
+            (message.header_fields().expect("a header"), message)
+        };
+        let (fields, message) = self.requests.entry(id.to_owned()).or_insert_with(made).clone();
         let request = ReplicaRequest::Submit {
             origin: Origin {
                 gateway: NodeName::from("g"),
                 connection: 1,
             },
             channel: Channel::Shell,
-            fields: message.header_fields().expect("a header"),
+            fields,
             message,
         };
         self.ask(node, request)
