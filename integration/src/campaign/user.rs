@@ -37,9 +37,11 @@ pub(super) struct User {
 impl User {
     /// Starts a session in a directory of this name.
     pub(super) async fn start(machines: &Machines, name: &str, model: Model) -> Self {
-        let client = machines.client();
+        let (client, dir) = (machines.client(), machines.project().join(name));
+        // Hosts that share a disk do not make the directory.
+        fs::create_dir_all(&dir).expect("a directory is made");
         let options = StartOptions {
-            path: Some(machines.project().join(name).display().to_string()),
+            path: Some(dir.display().to_string()),
             ..StartOptions::default()
         };
         let started = async || client.start_kernel(&options).await.ok();
