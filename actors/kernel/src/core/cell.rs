@@ -116,7 +116,9 @@ impl Core {
                 self.gpus.cancel_for(&started.msg_id, &mut self.step);
             }
             (Command::CellStarted(started), Applied::Started { seq }) => {
-                if let Some(cell) = self.turn.cell_mut().filter(|cell| cell.msg_id() == started.msg_id) {
+                // A start that was given up may reach the log when the same request is at hand again, and has no GPUs yet.
+                let is_it = |cell: &&mut Cell| cell.msg_id() == started.msg_id && *cell.phase() == Phase::Starting;
+                if let Some(cell) = self.turn.cell_mut().filter(is_it) {
                     cell.enter(Phase::Ready { seq }, self.step.now);
                     self.tell_resumed();
                 }
@@ -257,9 +259,7 @@ impl Core {
 
     /// The cell at hand has all that it needs. Its start makes this replica the executor, if it is not.
     pub(super) fn propose_start(&mut self) {
-        // A cell that follows a pass for another replica begins a new epoch. That replica may not have read the cell yet, and the log then
-        // refuses its take-over.
-        let epoch = if self.is_executor() && self.passed_in != Some(self.log.state().epoch()) {
+        let epoch = if self.is_executor() {
             self.log.state().epoch()
         } else {
             self.log.state().epoch().next()

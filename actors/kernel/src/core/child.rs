@@ -219,6 +219,7 @@ impl Core {
     pub(super) fn find_committed(&mut self, applied: Applied) {
         match self.passes.committed(applied, &self.process) {
             Found::HasNewest => self.process.has_newest(&self.log),
+            Found::IsVoid if self.turn.is_running() => self.end_child("the log has refused a change that it holds"),
             Found::IsVoid => self.kill_child(),
             Found::IsGone => {}
         }
@@ -263,7 +264,6 @@ impl Core {
 
     /// Another replica is to become the executor: a full pass first, and no new cell meanwhile.
     pub(super) fn pass_for(&mut self, ticket: Ticket) {
-        self.passed_in = Some(self.log.state().epoch());
         if self.is_executor() && matches!(self.turn.phase(), Some(Phase::Starting | Phase::Ready { .. })) {
             // A pass would come before this cell, and miss what it changes. The other replica asks again.
             self.turn.yield_at_least_until(self.step.now + YIELD_US);

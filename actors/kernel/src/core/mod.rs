@@ -53,7 +53,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_mesh::{NodeName, Timing};
-use nbos_protocol::{Epoch, KernelId, KernelSpec, Membership, Refusal};
+use nbos_protocol::{KernelId, KernelSpec, Membership, Refusal};
 
 use crate::state::{Applied, Command, Executor, KernelState};
 use beside::Beside;
@@ -131,8 +131,8 @@ pub(crate) struct Core {
     predecessor: Option<Executor>,
     /// A host whose process has ended, with variables of the cell at hand.
     lost_home: Option<NodeName>,
-    /// The epoch in which another replica last asked for a pass, in order to take over.
-    passed_in: Option<Epoch>,
+    /// When this replica last saw the executor change.
+    executor_since: Micros,
     /// When anything was last asked of this replica, or its role changed.
     asked_at: Micros,
     ticked: Micros,
@@ -174,7 +174,7 @@ impl Core {
             idleness: Idleness::default(),
             predecessor: None,
             lost_home: None,
-            passed_in: None,
+            executor_since: 0,
             asked_at: 0,
             ticked: 0,
             step: Step::default(),
@@ -241,6 +241,7 @@ impl Core {
         !self.turn.is_idle()
             || self.log.is_proposing()
             || self.awaits_executor()
+            || self.resumes_unasked() && self.acting() == role::Acting::Vacant
             || self.handovers.are_waiting()
             || self.passes.have_finds()
             || self.passes.are_awaited()
@@ -326,6 +327,7 @@ impl Core {
             self.find_committed(applied);
         }
         if self.log.state().executor() != executor {
+            self.executor_since = self.step.now;
             self.note_predecessor(executor, applied);
             self.tell_superseded(executor);
             if !self.is_executor() {

@@ -6,8 +6,12 @@ use super::ending::Cut;
 use super::process::pass_takes_us;
 use super::role::{Acting, Obstacle, Predecessor, Take, Wanted};
 use super::turn::Cell;
-use super::{Action, Core, Liveness, Ticket};
+use super::{Action, Core, Liveness, Micros, Ticket};
 use crate::state::{AbortReason, Command, Executor, ExecutorChanged, Restarted};
+
+/// A new executor has this long to start a suspended cell. Two replicas that cannot hear each other would else take the role from each other
+/// for ever.
+const RESUME_AFTER_US: Micros = 3_000_000;
 
 impl Core {
     pub(super) fn acting(&self) -> Acting {
@@ -33,8 +37,9 @@ impl Core {
             return;
         }
         let wanted = self.turn.has_queue() || self.clients.has_kept() || self.restarts.are_waiting();
+        let may_resume = || self.step.now >= self.executor_since + RESUME_AFTER_US && self.resumes_unasked();
         match self.acting() {
-            Acting::Vacant if wanted || self.awaits_executor() || self.resumes_unasked() => self.propose_succession(),
+            Acting::Vacant if wanted || self.awaits_executor() || may_resume() => self.propose_succession(),
             // The log says that this replica runs a cell, and it does not: a process that is gone started it, or its client was told
             // that it would not run.
             Acting::Here if self.is_executor() && !self.has_running_cell() => self.end_orphan(),
