@@ -504,6 +504,9 @@ impl Core {
             return;
         }
         self.excuse_executor(now);
+        if self.subscription.at.is_none() {
+            self.stream.excuse_hole(now);
+        }
         for request in self.pending.expired(now, self.limits.patience) {
             if request.phase != Phase::Abandoned {
                 // A replica that is being asked at this moment may take it.

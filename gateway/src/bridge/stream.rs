@@ -5,9 +5,9 @@ use nbos_protocol::{Cursor, Epoch};
 
 use super::event::Millis;
 
-/// How long a hole may stay open before the loss is announced and the stream goes on: one renewal and a half, so that
-/// one lost answer is survived.
-const HOLE_PATIENCE: Millis = 1_500;
+/// How long a hole may stay open before the loss is announced and the stream goes on: a link may break and be made again
+/// meanwhile. An executor that no longer has the events says so at once.
+const HOLE_PATIENCE: Millis = 5_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
@@ -48,6 +48,11 @@ impl Stream {
 
     pub(crate) fn has_hole(&self) -> bool {
         self.hole_since.is_some()
+    }
+
+    /// The missing events cannot be asked for now, so the wait for them begins anew.
+    pub(crate) fn excuse_hole(&mut self, now: Millis) {
+        self.hole_since = self.hole_since.map(|_| now);
     }
 
     /// `host` says it is the executor of `epoch`; `false` when it is not any more.
