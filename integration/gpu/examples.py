@@ -1,4 +1,4 @@
-"""examples.py [UUID]: runs the training notebooks of the tests on this GPU, or on the stand-ins, and prints a part of docs/internals/results/gpu.md.
+"""examples.py [UUID]: runs the training notebooks of the tests on this GPU, or on the stand-ins, and prints a part of the results.
 
 Each runs in a plain kernel, in one of nbos, and in two of nbos that hand the session over after every cell. A real GPU may add numbers in
 another order from run to run, so the largest difference of a loss is told, and not judged.

@@ -11,6 +11,7 @@ use super::gpus::Needs;
 use super::role::Acting;
 use super::turn::{Cell, Phase};
 use super::{Clients, Core, Micros, micros};
+use crate::state::SavePoint;
 
 /// Shorter than the minute for which gateways wait, so that a cell is given up here before its gateway says so.
 pub(super) const PATIENCE_US: Micros = 55_000_000;
@@ -71,10 +72,13 @@ impl Core {
     /// The running cell has ended, and the log has yet to take its end. A cell that was cut has no other end than that, so its client is told
     /// now. Of any other cell it is open whether its change will be kept.
     pub(super) fn tell_end_ahead(&mut self, seq: CellSeq) {
+        // A successor lets a cell with `resume=True` go on, whatever this replica has proposed.
+        let point = self.newest_record(|point: &SavePoint| &point.msg_id);
+        let may_go_on = point.is_some_and(|point| point.resumes_unasked);
         let Some(mut cell) = self.turn.take() else {
             return;
         };
-        match self.log.proposed_cut(seq).cloned() {
+        match self.log.proposed_cut(seq).filter(|_| !may_go_on).cloned() {
             Some(aborted) if cell.tell_end() => {
                 self.announce_cut(&cell, &aborted);
                 cell.forget_origins();
