@@ -31,6 +31,8 @@ impl Core {
             Phase::Running { seq } if cell.complete().is_some_and(|arrival| !self.passes.come_before(arrival)) => {
                 self.finish(seq);
             }
+            // This replica has replaced the process, because what it held was not the session's.
+            Phase::Running { .. } if !cell.ran_in(self.process.number()) => self.cell_lost_child(),
             Phase::Asking { .. }
             | Phase::Moving { .. }
             | Phase::AwaitingGpus

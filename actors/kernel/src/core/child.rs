@@ -219,7 +219,6 @@ impl Core {
     pub(super) fn find_committed(&mut self, applied: Applied) {
         match self.passes.committed(applied, &self.process) {
             Found::HasNewest => self.process.has_newest(&self.log),
-            Found::IsVoid if self.turn.is_running() => self.end_child("the log has refused a change that it holds"),
             Found::IsVoid => self.kill_child(),
             Found::IsGone => {}
         }

@@ -287,7 +287,7 @@ async fn a_peer_that_is_away_is_replaced_by_one_that_is_not() {
     let both = a.node.settle(&[id], &peers, 2, Duration::from_millis(300)).await;
     let few = both.expect_err("nobody is there");
     assert!(
-        few.code() == Code::ChunkCopiesMissing && few.to_string().contains("0 of 2"),
+        few.code() == Code::ChunkCopiesMissing && few.to_string().contains("0 of the 2"),
         "{few}"
     );
 }

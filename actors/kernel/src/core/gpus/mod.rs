@@ -233,6 +233,7 @@ impl Gpus {
         } else if self.claimed.take_if(|claimed| *claimed == lease).is_some() {
             Lost::Claimed
         } else {
+            self.reservation.take_if(|reservation| reservation.holds(lease));
             Lost::Neither
         }
     }

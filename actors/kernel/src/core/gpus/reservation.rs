@@ -22,6 +22,12 @@ enum Stage {
     Held { lease: LeaseId, until: Micros },
 }
 
+impl Reservation {
+    pub(super) fn holds(&self, lease: LeaseId) -> bool {
+        matches!(self.stage, Stage::Held { lease: held, .. } if held == lease)
+    }
+}
+
 impl Gpus {
     /// Why the executor no longer needs GPUs for this search, if it does not.
     pub(in crate::core) fn is_cancelled(&self, election: ElectionId) -> bool {

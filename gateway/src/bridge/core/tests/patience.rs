@@ -237,7 +237,7 @@ fn a_cell_that_a_replica_is_being_asked_to_take_may_still_run() {
 
 #[test]
 fn a_running_cell_ends_when_its_quorum_stays_away_and_not_when_it_comes_back() {
-    for (away, ends) in [(MINUTE / 2, false), (2 * MINUTE, true)] {
+    for (away, ends) in [(MINUTE / 2, false), (10 * MINUTE, false), (12 * MINUTE, true)] {
         let mut world = Simulation::new("h1", &[0, 1, 2]);
         world.send("cell", "execute_request");
         world.run(1_000, busy);
