@@ -1,4 +1,4 @@
-//! What save points cost a training, and what the loss of its host costs with them: `just bench-save-points`.
+//! The cost of save points to a training, and the cost of a lost host with them: `just bench-save-points`.
 
 use std::time::Duration;
 

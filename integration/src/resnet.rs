@@ -59,7 +59,7 @@ pub struct Run {
     pub kills: Vec<Kill>,
 }
 
-/// What the loss of a host has cost.
+/// The cost of one lost host.
 #[derive(Debug)]
 pub struct Kill {
     /// From the beginning of the first step that ran twice to the kill.

@@ -58,7 +58,7 @@ impl CellNotes {
 }
 
 impl Files {
-    /// What the user of a folder is to be told of cells that were cut there, once. The folder has all that other hosts have.
+    /// The notice, for the user of a folder, of cells that were cut there, once. The folder has all that other hosts have.
     pub async fn leftovers(&self, folder: &Path, notes: CellNotes) -> Option<String> {
         let (here, at) = (self.clone(), folder.to_owned());
         let (mark, paths) = blocking(move || {

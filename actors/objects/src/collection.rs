@@ -10,7 +10,7 @@ use crate::holds::SWEEP_GRACE;
 /// chunk, which ends with the deadlines of a settlement (minutes) and a proposal (seconds).
 pub(crate) const GRACE: Duration = Duration::from_secs(600);
 
-/// What all nodes held at one moment.
+/// The chunks that all nodes held at one moment.
 pub struct Sweep {
     asked: Instant,
     held: BTreeSet<BlobId>,

@@ -1,4 +1,4 @@
-//! What one peer has said about chunks, and for how long that counts. Pure: the time is a parameter.
+//! One peer's answers about chunks, and for how long they count. Pure: the time is a parameter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

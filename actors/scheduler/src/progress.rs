@@ -7,7 +7,7 @@ const STUCK_US: u64 = 600_000_000;
 /// is enough for an import of ten minutes; a process that fails again and again must not hold up other moves for ever.
 const LOADS_US: u64 = 3_600_000_000;
 
-/// What the mover has seen of one phase of a move. A new leader begins anew.
+/// The progress that the mover has seen in one phase of a move. A new leader begins anew.
 pub(crate) struct Progress {
     began_us: u64,
     last_us: u64,

@@ -1,6 +1,6 @@
 //! A campaign: random cells, file changes and faults on real processes, compared with a plain model.
 //!
-//! It goes in rounds. Two users run a few cells each while one fault strikes, and often a hand-over or a move is asked for as well. Then the
+//! A run has rounds. Two users run a few cells each while one fault strikes, and often a hand-over or a move is asked for as well. Then the
 //! cluster has to heal, and each session is compared with its model on a host that is drawn by lot. The seed fixes all choices but not
 //! the timing, so a failure may need several runs to show again.
 

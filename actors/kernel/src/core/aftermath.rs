@@ -1,4 +1,4 @@
-//! What the error of a cut cell says of the session: which variables it has now, how to go on, and which files are safe.
+//! The sentences about the session in the error of a cut cell: which variables it has now, how to go on, and which files are safe.
 
 use nbos_protocol::JupyterMessage;
 use nbos_protocol::time::iso8601;

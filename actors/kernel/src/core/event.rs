@@ -23,7 +23,7 @@ pub(crate) enum Liveness {
     Up { incarnation: u64 },
     /// Silent: its process may still run.
     Suspected,
-    /// It was never seen, or has been silent for long.
+    /// The host was never seen, or has been silent for long.
     Down,
     /// This start of its process is known to have ended.
     Ended { incarnation: u64 },

@@ -328,7 +328,7 @@ impl Core {
             origins: lent.origins,
             since: self.step.now,
         };
-        // It may have run and been suspended since it was handed over. Only a cell that can go on is suspended.
+        // The cell may have run and been suspended since it was handed over. Only a cell that can go on is suspended.
         let _ = self.resume(&mut queued);
         // Its clients have heard that it is busy, from the executor in whose lines it stood.
         self.clients.heard_busy(&queued.msg_id);

@@ -1,4 +1,4 @@
-//! What a cell commits while it runs: save points, and the names of the files that it has written.
+//! The changes that a cell commits while it runs: save points, and the names of the files that it has written.
 //!
 //! Both travel like the finds of a full pass. Unlike those, a save point that cannot be stored costs nothing: its process is told, and sends
 //! all of it again with its next change.
@@ -41,13 +41,13 @@ enum Stop {
     Stands,
 }
 
-/// What becomes of the cell that has made a save point.
+/// The next step of a cell that has made a save point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AfterSave {
     GoesOn,
-    /// It waits for its end, because its host stops.
+    /// The cell waits for its end, because its host stops.
     Stands,
-    /// It goes on without knowing: the log takes nothing now, and may take the save point later.
+    /// The cell goes on without knowing: the log takes nothing now, and may take the save point later.
     Late,
 }
 

@@ -13,7 +13,7 @@ use crate::state::{AbortReason, Command, Granted, PermitId};
 /// Clocks of two hosts differ in their rates by less than one part in so many.
 const DRIFT_PART: Micros = 16;
 
-/// What this replica knows of the running cell's executor.
+/// This replica's knowledge of the running cell's executor.
 #[derive(Default)]
 pub(super) struct Vigil {
     permit: Option<PermitId>,
@@ -104,7 +104,7 @@ impl Core {
         self.vigil.is_interrupted || self.restarts.are_waiting() || self.turn.cell().is_some_and(Cell::is_abandoned)
     }
 
-    /// What gateways tell the user while a cell that has run for a while is waited for.
+    /// The notice that gateways give the user while a cell that has run for a while is waited for.
     pub(super) fn tell_vigil(&self) -> Option<Refusal> {
         let state = self.log.state();
         let (_, granted) = state.permit().filter(|(id, _)| id.number > 0 && !self.vigil.is_gone)?;

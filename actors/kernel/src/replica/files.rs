@@ -38,7 +38,7 @@ pub(super) struct Workplace {
     told: u64,
     /// The newest change of files that this process's cells have named in the log.
     named: u64,
-    /// Its directory was searched for what cut cells have left there.
+    /// The session's directory was searched for what cut cells have left there.
     is_searched: bool,
     /// Messages for its shell that wait until the directory is ready: a cell, and what came after it.
     held: Option<VecDeque<JupyterMessage>>,
@@ -248,7 +248,7 @@ impl State {
         }
         let newest = files.newest(&folder);
         let is_news = newest > self.workplace.named;
-        // What a running cell sends may fail without its process.
+        // Files that a running cell sends may fail without its process.
         if is_end {
             files.writes(&self.identity.kernel.to_string(), false);
             self.cell_notes().end(&self.identity.kernel.to_string());

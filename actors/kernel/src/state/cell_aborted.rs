@@ -28,13 +28,13 @@ pub(crate) enum AbortReason {
     NotStored,
     /// Its process did not hold the session's newest version.
     Outdated,
-    /// Its successor has waited for the executor in vain.
+    /// A successor has waited for the executor in vain.
     Silent,
     /// The executor could not reach the log in time.
     CutOff,
-    /// Its host was stopped or drained on purpose.
+    /// The cell's host was stopped or drained on purpose.
     Stopped,
-    /// The lease of its GPUs has ended.
+    /// The lease of the cell's GPUs has ended.
     GpusLost,
     /// The executor's actor has failed and was started again.
     ReplicaRestarted,

@@ -41,7 +41,7 @@ impl Python {
             .position(is_answer)
             .and_then(|at| self.tasks.remove(at));
         match answer {
-            // It stands until its process is ended.
+            // The cell stands until its process is ended.
             None
             | Some(ChildCommand::Saved {
                 result: Ok(AfterSave::Stands),

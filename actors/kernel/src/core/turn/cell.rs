@@ -86,7 +86,7 @@ pub(in crate::core) struct Cell {
     interrupt_at_start: bool,
     /// Why this replica has ended its process.
     ended_for: Option<AbortReason>,
-    /// Its user has ended it while it was paused.
+    /// The user has ended the cell while it was paused.
     is_abandoned: bool,
     /// Which process ran it: a later one does not hold its effect.
     ran_in: u64,
@@ -226,12 +226,12 @@ impl Cell {
         }
     }
 
-    /// Its outputs are numbered from here on.
+    /// The cell's outputs are numbered from here on.
     pub(in crate::core) fn skip_outputs(&mut self, upto: u64) {
         self.outputs.skip(upto);
     }
 
-    /// It goes on from a save point.
+    /// The cell goes on from a save point.
     pub(in crate::core) fn is_resumed(&self) -> bool {
         serde_json::from_slice::<serde_json::Value>(&self.message.metadata)
             .is_ok_and(|it| it["nbos"]["resumed"] == true)
@@ -347,7 +347,7 @@ impl Cell {
         self.not_stored.as_ref()
     }
 
-    /// Its process is to be ended. False when the cell does not run, or was ended before.
+    /// The cell's process is to be ended. False when the cell does not run, or was ended before.
     pub(in crate::core) fn end_for(&mut self, reason: AbortReason) -> bool {
         let ends = self.is_running() && self.ended_for.is_none();
         if ends {
@@ -364,7 +364,7 @@ impl Cell {
         self.is_abandoned
     }
 
-    /// Its user does not want it to go on.
+    /// The user does not want the cell to go on.
     pub(in crate::core) fn abandon(&mut self) {
         self.is_abandoned = true;
     }

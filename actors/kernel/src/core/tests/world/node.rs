@@ -23,11 +23,11 @@ pub(super) struct Node {
     pub(super) life: u64,
     pub(super) applied: usize,
     pub(super) up: bool,
-    /// Its peers know that its process has ended. Else its whole machine is gone, and they hear nothing.
+    /// The peers know that the node's process has ended. Else its whole machine is gone, and they hear nothing.
     pub(super) has_said_farewell: bool,
     /// The guard stops its process at this time.
     pub(super) runs_until: Option<u64>,
-    /// Its node was asked to stop, and ends as soon as the replica allows it.
+    /// The node was asked to stop, and ends as soon as the replica allows it.
     pub(super) is_stopping: bool,
     pub(super) child: Option<Python>,
     /// The members and their hosts' states, as the core was told.
@@ -109,7 +109,7 @@ impl Node {
         self.runs_until.is_some_and(|until| until <= now)
     }
 
-    /// Its process is in the middle of a cell's code.
+    /// The process is in the middle of a cell's code.
     pub(super) fn runs_code(&self) -> bool {
         self.child.as_ref().is_some_and(|python| python.running().is_some())
     }
