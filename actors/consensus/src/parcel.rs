@@ -115,7 +115,7 @@ impl Parcels {
         bytes.slice(at.min(bytes.len())..at.saturating_add(PIECE_BYTES).min(bytes.len()))
     }
 
-    /// A parcel that nobody fetches any more is freed, because its receiver may be gone.
+    /// The sender frees a parcel that its receiver has stopped fetching, because that may be gone.
     fn expire(&self) {
         self.0.lock().retain(|_, (_, used)| used.elapsed() < PIECE_WITHIN);
     }

@@ -1,4 +1,5 @@
-//! The version of each file that this host has in its directories. It lags behind the index until somebody here needs the directory.
+//! The version of each file that this host has in its directories. The record lags behind the index until a cell or a gateway
+//! on this host needs the directory.
 
 use std::collections::BTreeMap;
 

@@ -40,7 +40,7 @@ pub struct Published {
     pub again: bool,
 }
 
-/// Whoever has written the files.
+/// The writer of the files.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Writer {
     Done,
@@ -217,7 +217,7 @@ impl Files {
             let Ok(Some(entry)) = found else {
                 continue;
             };
-            // An older version that nobody here has touched must not take the place of the newest.
+            // An older version that no writer on this host has touched must not take the place of the newest.
             let is_old = |known| entry.is(&known) || self.had().is_untouched(&name, &entry);
             if known.map_or(entry.kind == Kind::Gone, is_old) {
                 continue;

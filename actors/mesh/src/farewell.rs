@@ -1,7 +1,7 @@
 //! The news that a node's process has ended, for peers on other machines, which cannot see that.
 //!
 //! A node gives its guard the message in advance, and the guard sends it when the node and its Python processes are gone. The message is
-//! signed and names one incarnation. Nobody else can make it, and once it is sent it stays true.
+//! signed and names one incarnation. Only a holder of the mesh secret can make the message, and once sent it stays true.
 
 use std::fmt;
 use std::io::Write;

@@ -7,7 +7,7 @@
 //! a peer that has them: each is asked first, and a broken transfer goes on with the next chunk. Small settlements
 //! overtake large ones. [`Objects::retain`] deletes what nothing refers to any more.
 //!
-//! What is decided is pure: `push_queue` (what to send next), `outcomes` (which acknowledgements count), `fetch_plan` (what to fetch
+//! The deciding parts are pure: `push_queue` (what to send next), `outcomes` (which acknowledgements count), `fetch_plan` (what to fetch
 //! where), `holds` and `collection` (what is garbage).
 
 mod acceptor;

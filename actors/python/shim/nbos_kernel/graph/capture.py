@@ -186,7 +186,7 @@ class Capture:
             finally:
                 session.chunks.check = _no_check
                 self._plan, self._deep, self._whole = plan, False, False
-                # What was noted before the cell is used up.
+                # The notes from before the cell are used up.
                 self.look_at_everything = True
                 session.places.before(self._scope())
 

@@ -117,7 +117,7 @@ class Saver:
 
 
 def register(shell: Any) -> None:
-    """It is called before the state of the notebook begins, so the magic is the kernel's own."""
+    """The kernel calls this before the state of the notebook begins, so the magic is the kernel's own."""
     shell.register_magic_function(_resume, "line", "resume")
 
 
