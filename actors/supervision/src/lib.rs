@@ -7,6 +7,7 @@
 //!
 //! Supervision is local to a node. Across nodes it is desired state in the control log, not links.
 
+mod beat;
 mod child;
 mod error;
 mod handle;
@@ -16,11 +17,12 @@ mod supervisor;
 mod task;
 mod tree;
 
+pub use beat::{on_the_beat, until_next};
 pub use child::{ChildSpec, StartFn, StartFuture};
 pub use error::Error;
 pub use handle::SupervisorHandle;
 pub use nbos_protocol::{Status, TreeNode};
 pub use policy::{BackOff, Intensity, Options, Restart, Strategy};
 pub use supervisor::Supervisor;
-pub use task::{on_the_beat, spawn, until_next};
+pub use task::{ScopedTask, SpawnTask, spawn, spawn_scoped};
 pub use tree::Tree;

@@ -42,18 +42,26 @@ impl Default for Intensity {
     }
 }
 
-/// Pause before an automatic restart: `first`, then doubled at every failure in a row, never above `max`.
+/// Pause before a restart or another attempt: `first`, then doubled at every failure in a row, never above `max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackOff {
-    /// Pause before the first restart; zero restarts at once.
+    /// Pause after the first failure; zero tries again at once.
     pub first: Duration,
     /// Longest pause.
     pub max: Duration,
 }
 
 impl BackOff {
+    /// Pauses from `first_ms` to `max_ms` milliseconds.
+    pub const fn from_millis(first_ms: u64, max_ms: u64) -> Self {
+        Self {
+            first: Duration::from_millis(first_ms),
+            max: Duration::from_millis(max_ms),
+        }
+    }
+
     /// The pause after `failures` earlier failures in a row.
-    pub(crate) fn pause(self, failures: u32) -> Duration {
+    pub fn pause(self, failures: u32) -> Duration {
         let factor = 1u32.checked_shl(failures.min(31)).unwrap_or(u32::MAX);
         self.first.saturating_mul(factor).min(self.max)
     }

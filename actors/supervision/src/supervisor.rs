@@ -8,6 +8,7 @@ use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPo
 
 use crate::handle::join;
 use crate::step::{Action, Event, Exit, Phase, State as Decision};
+use crate::task::PANICKED;
 use crate::{ChildSpec, Error, Options, Status, SupervisorHandle, Tree};
 
 /// Longest start of one child. Nothing may block a supervisor for ever; no actor here needs more than a few seconds.
@@ -155,8 +156,10 @@ impl Actor for Supervisor {
         match event {
             SupervisionEvent::ActorTerminated(cell, _, reason) => {
                 // ractor reports a kill as a termination with this reason.
-                let killed = reason.as_deref() == Some("killed");
-                let (exit, error) = if killed {
+                let failed = reason
+                    .as_deref()
+                    .is_some_and(|reason| reason == "killed" || reason.starts_with(PANICKED));
+                let (exit, error) = if failed {
                     (Exit::Failed, reason)
                 } else {
                     (Exit::Normal, None)

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use nbos_protocol::time::now_ms;
 use parking_lot::Mutex;
 use ractor::{ActorCell, ActorRef};
 
@@ -42,7 +42,7 @@ impl Record {
             kind: kind.to_owned(),
             status,
             restarts: 0,
-            started_at: unix_millis(),
+            started_at: now_ms(),
             last_error: None,
             cell: None,
             supervisor: None,
@@ -51,7 +51,7 @@ impl Record {
 
     fn turn(&mut self, status: Status) {
         if status == Status::Running && self.status != Status::Running {
-            self.started_at = unix_millis();
+            self.started_at = now_ms();
             if self.status == Status::Restarting {
                 self.restarts = self.restarts.saturating_add(1);
             }
@@ -232,11 +232,6 @@ impl Tree {
             children: Vec::new(),
         }
     }
-}
-
-fn unix_millis() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

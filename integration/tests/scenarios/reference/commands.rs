@@ -11,7 +11,7 @@ const INTRODUCTION: &str = "`nbos COMMAND --help` prints the same texts. A comma
 pub(crate) fn page() -> String {
     let mut nbos = Cli::command().disable_help_subcommand(true);
     nbos.build();
-    let mut page = Page::new("Commands", "the doc comments in runtime/src/command");
+    let mut page = Page::new("Commands", "the doc comments in runtime/cli/src/command");
     page.paragraph(INTRODUCTION);
     let rows = visible(&nbos).map(|command| {
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();

@@ -15,10 +15,10 @@ const INTRODUCTION: &str =
 
 pub(crate) fn page() -> String {
     let sources = Sources::read();
-    let mut tables = sources.fields("runtime/src/config/table.rs", "ClusterConfig");
+    let mut tables = sources.fields("runtime/node/src/config/table.rs", "ClusterConfig");
     merge(
         &mut tables,
-        sources.fields("runtime/src/config/settings.rs", "Settings"),
+        sources.fields("runtime/node/src/config/settings.rs", "Settings"),
     );
     let mut page = Page::new("Configuration", "the doc comments of the configuration's structs");
     page.paragraph(INTRODUCTION);

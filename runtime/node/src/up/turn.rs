@@ -13,12 +13,12 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// While it is held no other `nbos up` looks for free ports, and so none finds those that this one is about to use.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub struct Turn {
     _socket: UnixListener,
 }
 
 impl Turn {
-    pub(crate) fn wait() -> Option<Self> {
+    pub fn wait() -> Option<Self> {
         Self::wait_for(NAME, PATIENCE)
     }
 

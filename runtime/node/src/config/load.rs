@@ -15,10 +15,10 @@ use super::settings::{Settings, parse};
 use super::table::ClusterConfig;
 
 /// The cluster that starts where no `cluster.toml` exists: the file shipped with the program.
-pub const BUILT_IN: &str = include_str!("../../../cluster.toml");
+pub const BUILT_IN: &str = include_str!("../../../../cluster.toml");
 
 /// The cluster that starts in its place on a machine with NVIDIA GPUs.
-pub(crate) const ONE_MACHINE: &str = include_str!("one-machine.toml");
+pub const ONE_MACHINE: &str = include_str!("one-machine.toml");
 
 /// Where the configuration comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 mod damage;
 mod error;
 mod interpreter;
-pub(crate) mod lab;
+pub mod lab;
 mod requirements;
 mod shim;
-pub(crate) mod unused;
+pub mod unused;
 mod uv;
 mod venv;
 
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use self::error::Error;
 use self::interpreter::Interpreter;
 use self::requirements::Requirements;
-pub(crate) use self::requirements::requirement_lines;
+pub use self::requirements::requirement_lines;
 use self::uv::Uv;
 use crate::config::EnvironmentTable;
 use crate::state_dir::{self, StateDir, write_private};
@@ -47,11 +47,7 @@ impl PythonEnv {
     }
 
     /// The Python of an `[environments.NAME]`, with the shim below `dir`. Blocks as [`PythonEnv::prepare`] does.
-    pub(crate) fn of(
-        dir: &Path,
-        table: &EnvironmentTable,
-        report: &mut dyn FnMut(Progress<'_>),
-    ) -> Result<Self, Error> {
+    pub fn of(dir: &Path, table: &EnvironmentTable, report: &mut dyn FnMut(Progress<'_>)) -> Result<Self, Error> {
         if let Some(path) = &table.interpreter {
             let inside = path.join("bin/python");
             let program = if path.is_dir() { &inside } else { path };
@@ -102,7 +98,7 @@ impl PythonEnv {
     }
 
     /// Writes damaged files of the shim again.
-    pub(crate) fn mend(&self) -> Result<(), Error> {
+    pub fn mend(&self) -> Result<(), Error> {
         shim::mend(&self.shim_path)
     }
 

@@ -160,7 +160,7 @@ impl Cluster {
 }
 
 /// Returns when the nodes of a run that was killed have ended; their ports are theirs until then.
-pub(crate) fn last_run_ended(state: &StateDir, config: &ClusterConfig) -> Result<(), state_dir::Error> {
+pub fn last_run_ended(state: &StateDir, config: &ClusterConfig) -> Result<(), state_dir::Error> {
     for node in &config.nodes {
         drop(state.lock_node(&node.name, LAST_RUN_ENDS)?);
     }

@@ -60,7 +60,7 @@ impl Requirements {
 }
 
 /// The requirements of a file, one each, for other hosts: files that it names count from where it lies.
-pub(crate) fn requirement_lines(path: &Path) -> Result<Vec<String>, Error> {
+pub fn requirement_lines(path: &Path) -> Result<Vec<String>, Error> {
     let mut found = Requirements { lines: Vec::new() };
     found.add_file(path)?;
     let is_one = |line: &String| !line.trim_start().starts_with('#');

@@ -54,7 +54,7 @@ pub struct Secrets {
 
 /// Whether a node serves clients, who present the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Clients {
+pub enum Clients {
     Served,
     None,
 }
@@ -77,7 +77,7 @@ impl Secrets {
     }
 
     /// The secrets that a node shares with others. None is generated: the others would refuse the node, or clients be refused by it.
-    pub(crate) fn shared(state: &StateDir, clients: Clients) -> Result<Self, Error> {
+    pub fn shared(state: &StateDir, clients: Clients) -> Result<Self, Error> {
         let needed = |file: Kept| {
             kept(state, file)?.ok_or_else(|| Error::NoSecret {
                 path: path(state, file),

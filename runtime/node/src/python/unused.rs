@@ -23,7 +23,7 @@ pub(super) fn take(environment: &Path) {
 }
 
 /// Deletes those that are not needed any more. `common` is the Python that this node was started with.
-pub(crate) fn remove(common: &PythonEnv) {
+pub fn remove(common: &PythonEnv) {
     let own = common.interpreter.parent().and_then(Path::parent);
     let is_used = |environment: &Path| {
         own == Some(environment) || TAKEN.lock().contains(environment) || has_processes(environment)

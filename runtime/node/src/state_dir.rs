@@ -117,7 +117,7 @@ impl StateDir {
     }
 
     /// The certificate of the running gateways, in DER.
-    pub(crate) fn certificate_file(&self) -> PathBuf {
+    pub fn certificate_file(&self) -> PathBuf {
         self.root.join("nodes/gateway.der")
     }
 
@@ -125,12 +125,12 @@ impl StateDir {
         self.root.join("running.toml")
     }
 
-    pub(crate) fn ports_file(&self) -> PathBuf {
+    pub fn ports_file(&self) -> PathBuf {
         self.root.join("ports.json")
     }
 
     /// The configuration of a cluster that found real GPUs and no `cluster.toml`.
-    pub(crate) fn layout_file(&self) -> PathBuf {
+    pub fn layout_file(&self) -> PathBuf {
         self.root.join("one-machine.toml")
     }
 
@@ -156,7 +156,7 @@ impl StateDir {
     }
 
     /// Whether a node has kept a log here.
-    pub(crate) fn has_log_of(&self, name: &str) -> bool {
+    pub fn has_log_of(&self, name: &str) -> bool {
         self.root.join("nodes").join(name).join("consensus").exists()
     }
 

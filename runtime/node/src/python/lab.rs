@@ -41,7 +41,7 @@ pub(crate) fn files(python: &PythonEnv) -> LabFiles {
 }
 
 /// Gets the pages where they are missing or damaged; `begins` is called before it takes long. Gives whether that was so.
-pub(crate) fn fetch(state: &StateDir, python: &PythonEnv, begins: &mut dyn FnMut()) -> Result<bool, Error> {
+pub fn fetch(state: &StateDir, python: &PythonEnv, begins: &mut dyn FnMut()) -> Result<bool, Error> {
     let root = venv::cache_root(&|name| std::env::var_os(name), &state.python_dir())?;
     let dir = root.join(name());
     if is_whole(&dir) {

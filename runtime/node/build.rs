@@ -1,4 +1,4 @@
-//! Lists the Python shim's files and the pages of errors so that the binary can carry them.
+//! Lists the Python shim's files so that the binary can carry them.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -7,13 +7,13 @@ use std::{env, fs, io};
 fn main() -> io::Result<()> {
     let manifest =
         PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").ok_or_else(|| io::Error::other("not run by cargo"))?);
-    let python = manifest.join("../actors/python/shim");
+    let python = manifest.join("../../actors/python/shim");
     let package = python.join("nbos_kernel");
     println!("cargo::rerun-if-changed={}", package.display());
     println!("cargo::rerun-if-changed={}", python.join("requirements.txt").display());
 
     let mut files = Vec::new();
-    collect(&package, "py", &mut files)?;
+    collect(&package, &mut files)?;
     // Directory order is the file system's; the hash of the shim must not depend on it.
     files.sort();
     let mut code = String::from("pub(super) const FILES: &[(&str, &[u8])] = &[\n");
@@ -33,32 +33,15 @@ fn main() -> io::Result<()> {
         "pub(super) const REQUIREMENTS: &str = include_str!({requirements:?});"
     );
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("not run by cargo"))?);
-    fs::write(out.join("shim_files.rs"), code)?;
-    fs::write(
-        out.join("error_pages.rs"),
-        error_pages(&manifest.join("../docs/errors"))?,
-    )
+    fs::write(out.join("shim_files.rs"), code)
 }
 
-fn error_pages(dir: &Path) -> io::Result<String> {
-    println!("cargo::rerun-if-changed={}", dir.display());
-    let mut pages = Vec::new();
-    collect(dir, "md", &mut pages)?;
-    pages.sort();
-    let mut code = String::from("const PAGES: &[(&str, &str)] = &[\n");
-    for page in &pages {
-        let name = page.file_stem().unwrap_or_default();
-        let _ = writeln!(code, "    ({name:?}, include_str!({page:?})),");
-    }
-    Ok(code + "];\n")
-}
-
-fn collect(dir: &Path, wanted: &str, files: &mut Vec<PathBuf>) -> io::Result<()> {
+fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            collect(&path, wanted, files)?;
-        } else if path.extension().is_some_and(|extension| extension == wanted) {
+            collect(&path, files)?;
+        } else if path.extension().is_some_and(|extension| extension == "py") {
             files.push(path);
         }
     }

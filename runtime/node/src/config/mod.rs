@@ -14,7 +14,7 @@ mod users;
 
 pub use self::environment::EnvironmentTable;
 pub use self::error::{Error, Problem};
-pub(crate) use self::load::ONE_MACHINE;
+pub use self::load::ONE_MACHINE;
 pub use self::load::{BUILT_IN, Loaded, Source, load, load_here};
 pub use self::ports::{FoundPorts, Ports};
 pub use self::settings::{CellSettings, KernelSettings, Settings};

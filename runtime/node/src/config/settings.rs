@@ -52,15 +52,15 @@ impl Default for CellSettings {
 }
 
 impl CellSettings {
-    pub(crate) fn patience(self) -> Duration {
+    pub fn patience(self) -> Duration {
         Duration::from_secs(self.patience.into())
     }
 
-    pub(crate) fn stop_grace(self) -> Duration {
+    pub fn stop_grace(self) -> Duration {
         Duration::from_secs(self.stop_grace.into())
     }
 
-    pub(crate) fn drain_grace(self) -> Duration {
+    pub fn drain_grace(self) -> Duration {
         Duration::from_secs(self.drain_grace.into())
     }
 }

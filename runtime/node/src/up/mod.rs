@@ -10,7 +10,7 @@ mod ready;
 mod scaled;
 mod turn;
 
-pub(crate) use self::cluster::last_run_ended;
+pub use self::cluster::last_run_ended;
 pub use self::cluster::{Cluster, Plan};
 pub use self::error::Error;
-pub(crate) use self::turn::Turn;
+pub use self::turn::Turn;

@@ -1,0 +1,13 @@
+//! The `nbos` commands, with the notebook runner, the load generator and the simulator's front.
+
+pub mod command;
+mod explain;
+pub mod load;
+pub mod notebook;
+mod relay;
+mod show;
+pub mod sim;
+
+use nbos_chart as chart;
+use nbos_client as client;
+use nbos_node::{config, connection, node, program, python, secrets, state_dir, stop, up};

@@ -1,0 +1,17 @@
+//! A node and all that it needs to start: configuration, state directory, secrets and Python. [`up`] runs a cluster of child processes.
+
+pub mod config;
+pub mod connection;
+mod control_groups;
+mod environments;
+pub mod node;
+mod peers;
+pub mod program;
+pub mod python;
+pub mod secrets;
+mod socket_dir;
+pub mod state_dir;
+pub mod stop;
+pub mod up;
+
+use nbos_client as client;

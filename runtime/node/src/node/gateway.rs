@@ -1,0 +1,66 @@
+//! The part of a node with the role `gateway`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use nbos_files::Files;
+use nbos_gateway::{Gateway, GatewayOptions};
+use nbos_mesh::Mesh;
+use nbos_scheduler::ControlHandle;
+
+use super::{Boot, NodePaths};
+use crate::state_dir::StateDir;
+
+impl Boot<'_> {
+    /// What front ends offer besides the cluster's own Python.
+    fn kernelspecs(&self) -> BTreeMap<String, String> {
+        let tables = self.config.environments.iter();
+        tables
+            .map(|(name, table)| (name.clone(), table.shown_as(name)))
+            .collect()
+    }
+
+    /// ipykernel installs them beside the interpreter's `bin`.
+    fn logos(&self) -> Option<PathBuf> {
+        Some(self.prefix()?.join("share/jupyter/kernels/python3")).filter(|dir| dir.is_dir())
+    }
+
+    pub(super) async fn gateway(
+        &self,
+        listen: std::net::SocketAddr,
+        mesh: &Mesh,
+        control: &ControlHandle,
+        files: Option<Files>,
+    ) -> anyhow::Result<nbos_gateway::GatewayHandle> {
+        let kernel = &self.config.kernel;
+        let options = GatewayOptions {
+            listen,
+            token: self.secrets.token.expose().to_owned(),
+            options: nbos_gateway::Options {
+                kernelspecs: self.kernelspecs(),
+                logos: self.logos(),
+                ..self.config.gateway.clone()
+            },
+            lab: crate::python::lab::files(&self.paths.python),
+            users: Arc::new(self.config.users.clone()),
+            disk_reserve: if kernel.is_isolated() { kernel.disk_reserve } else { 0 },
+            accounts: self.accounts(mesh),
+            prices: self.config.prices.clone(),
+            audit: self.config.audit,
+            audit_file: self.paths.dir.join("audit.log"),
+            closed: state_of(self.paths),
+            files,
+        };
+        let defaults = self.settings.kernel_defaults(self.config);
+        Ok(Gateway::start_with(options, defaults, mesh.clone(), control.clone(), self.tree, self.root).await?)
+    }
+}
+
+/// What no client may read through a gateway: the state directory, and its parts where people keep other things in it too.
+fn state_of(paths: &NodePaths) -> Vec<PathBuf> {
+    let own = [paths.dir.clone(), paths.projects()].into_iter();
+    let parts = StateDir::parts(paths.state());
+    own.chain(parts.into_iter().filter(|_| paths.state() != paths.dir))
+        .collect()
+}

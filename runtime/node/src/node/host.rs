@@ -1,0 +1,96 @@
+//! The parts of a node with the role `host`.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use nbos_accounts::Meter;
+use nbos_consensus::Groups;
+use nbos_files::{Files, Register};
+use nbos_gpu::{GpuOptions, Gpus};
+use nbos_host::{Host, Lender, PlannedStops};
+use nbos_kernel::{HostServices, Sleepers};
+use nbos_mesh::{Mesh, NodeName};
+use nbos_python::Guard;
+use nbos_scheduler::ControlHandle;
+use nbos_supervision::{Intensity, Options};
+
+use super::Boot;
+use crate::config::Role;
+
+/// Restarts of replicas that a host tolerates in a window: one bad kernel must not take the host down.
+const REPLICA_RESTARTS: u32 = 200;
+
+impl Boot<'_> {
+    pub(super) async fn host(
+        &self,
+        mesh: &Mesh,
+        groups: &Groups,
+        control: &ControlHandle,
+        guard: Guard,
+        register: Option<Register>,
+    ) -> anyhow::Result<(Option<Files>, Lender, PlannedStops)> {
+        let host = self.supervisor("host", Options::one_for_one()).await?;
+        let gpu_supervisor = self.below(&host, "gpus", Options::one_for_one()).await?;
+        let object_supervisor = self.below(&host, "objects", Options::one_for_one()).await?;
+        let mut often = Options::one_for_one();
+        often.intensity = Intensity {
+            max_restarts: REPLICA_RESTARTS,
+            ..often.intensity
+        };
+        let replicas = self.below(&host, "replicas", often).await?;
+        let foreign = self.below(&host, "foreign", often).await?;
+        let warm = self.warm(&host, &guard).await?;
+        let pythons = self.pythons(&host, &warm, control, &guard);
+        let objects = self.objects(mesh, &object_supervisor).await?;
+        let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
+        let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
+        self.beside_root(meter.clone().keep_reporting());
+        let stops = PlannedStops::new(mesh.local().clone(), control.clone(), replicas.clone());
+        self.beside_root(stops.clone().follow_drains(self.settings.cells.drain_grace()));
+        let services = HostServices {
+            meter,
+            kernel_limits: nbos_host::kernel_limits(control.clone(), self.config.users.clone()),
+            spill: self.paths.dir.clone(),
+            sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.sleep_after),
+            mesh: mesh.clone(),
+            groups: groups.clone(),
+            objects,
+            files: files.clone(),
+            holders: nbos_host::holders(control.clone()),
+            gpus: Gpus::start(
+                self.table.gpus.unwrap_or(GpuOptions::Simulated(0)),
+                &self.config.gpu,
+                &self.paths.dir.join("gpus"),
+                self.tree,
+                &gpu_supervisor,
+            )
+            .await?,
+            control: self
+                .config
+                .with_role(Role::Control)
+                .map(|node| NodeName::from(node.name.as_str()))
+                .collect(),
+            guard,
+            pythons,
+            warm,
+            options: self.kernels(),
+        };
+        let lender = Lender::check(mesh, control, &services.gpus, self.config.kernel.is_isolated()).await?;
+        let foreign_services = nbos_foreign::Services {
+            host: services.clone(),
+            sockets: self.sockets.to_owned(),
+            lives: self.paths.dir.join("foreign"),
+            prefix: self.prefix().map(Path::to_owned),
+        };
+        let arguments = nbos_host::Arguments {
+            services,
+            foreign: (foreign_services, foreign),
+            control: control.clone(),
+            tree: self.tree.clone(),
+            replicas,
+            replication: u32::try_from(self.config.cluster.replicas)?,
+        };
+        host.add(Host::child(arguments)).await?;
+        Ok((files, lender, stops))
+    }
+}

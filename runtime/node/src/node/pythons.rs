@@ -1,0 +1,100 @@
+//! The Python processes of a host, and their settings.
+
+use std::path::Path;
+
+use nbos_gpu::GpuOptions;
+use nbos_python::{Environments, Guard, PoolKeeper, PythonOptions, Pythons, WarmPool};
+use nbos_scheduler::ControlHandle;
+use nbos_supervision::SupervisorHandle;
+
+use super::Boot;
+use crate::environments::Catalogue;
+use crate::python::PythonEnv;
+
+impl Boot<'_> {
+    /// The zygote, and the kernels started ahead.
+    pub(super) async fn warm(&self, host: &SupervisorHandle, guard: &Guard) -> anyhow::Result<WarmPool> {
+        let python = self.python(self.paths.python.clone());
+        let (options, policy) = (self.kernels(), self.config.kernel.pool);
+        let path = format!("{}/warm", host.path());
+        let pool = WarmPool::new(python, &options, guard.clone(), self.tree, &path);
+        host.add(PoolKeeper::child(pool.clone(), policy)).await?;
+        Ok(pool)
+    }
+
+    /// The Pythons of environments, beside the common one.
+    pub(super) fn pythons(
+        &self,
+        host: &SupervisorHandle,
+        common: &WarmPool,
+        control: &ControlHandle,
+        guard: &Guard,
+    ) -> Pythons {
+        let catalogue = Catalogue::new(
+            self.config.environments.clone(),
+            control.clone(),
+            self.python(self.paths.python.clone()),
+        );
+        let path = format!("{}/pythons", host.path());
+        let pythons = Pythons::new(
+            common.clone(),
+            catalogue.recipes(),
+            &self.kernels(),
+            guard.clone(),
+            self.tree,
+            &path,
+        );
+        tokio::spawn(catalogue.follow(pythons.clone()));
+        tokio::spawn(crate::environments::tidy(
+            control.clone(),
+            self.kernels(),
+            pythons.clone(),
+            self.paths.python.clone(),
+        ));
+        pythons
+    }
+
+    fn python(&self, env: PythonEnv) -> PythonOptions {
+        PythonOptions {
+            interpreter: env.interpreter,
+            shim_path: env.shim_path,
+            socket_dir: self.sockets.to_owned(),
+            hash_seed: self.hash_seed(),
+        }
+    }
+
+    pub(super) fn kernels(&self) -> nbos_python::Options {
+        // Other machines cannot reach a node on this machine's loopback: all nodes are here, and see the same files.
+        let is_apart = !self.table.mesh.ip().is_loopback();
+        let takes_files = self.config.kernel.take_files.unwrap_or(is_apart);
+        let mut options = nbos_python::Options {
+            host: self.table.name.clone(),
+            state: self.paths.state().to_owned(),
+            notebooks: self.config.gateway.notebooks.clone().unwrap_or_else(|| ".".into()),
+            store_has_credentials: self.config.objects.s3.is_some(),
+            projects: takes_files.then(|| self.paths.projects()),
+            environments: Some(Environments {
+                below: self.paths.state().join("environments"),
+                // Also where the projects themselves are on a disk that all hosts mount: the state directory seldom is.
+                travel: is_apart || takes_files,
+            }),
+            ..self.config.kernel.clone()
+        };
+        if self.table.gpus == Some(GpuOptions::Nvml) {
+            // Only the cells that have leased GPUs see some.
+            options.env.entry("CUDA_VISIBLE_DEVICES".to_owned()).or_default();
+        }
+        options
+    }
+
+    /// The same on every node, and known only to nodes.
+    fn hash_seed(&self) -> u32 {
+        let seed = blake3::derive_key("nbos 2026 hash seed of kernels", self.secrets.mesh.expose().as_bytes());
+        u32::from_le_bytes([seed[0], seed[1], seed[2], seed[3]])
+    }
+
+    /// The environment of the cluster's own Python.
+    pub(super) fn prefix(&self) -> Option<&Path> {
+        self.paths.python.interpreter.parent()?.parent()
+    }
+}

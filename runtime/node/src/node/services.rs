@@ -1,0 +1,140 @@
+//! The replicated services of the control nodes, and every node's clients of them.
+
+use std::sync::Arc;
+
+use nbos_accounts::{Accountant, Accounts};
+use nbos_consensus::{GroupId, GroupOptions};
+use nbos_files::{Files, Machine, Register, Registrar};
+use nbos_mesh::{Mesh, NodeName};
+use nbos_objects::Objects;
+use nbos_scheduler::{ControlHandle, ControlMachine, Extent, Planner, Scheduler};
+use nbos_supervision::{Options, SupervisorHandle};
+
+use super::Boot;
+use crate::config::Role;
+use crate::control_groups::{self, ControlGroups};
+
+impl Boot<'_> {
+    pub(super) async fn consensus(&self, mesh: &Mesh) -> anyhow::Result<ControlGroups> {
+        let supervisor = self.supervisor("consensus", Options::one_for_one()).await?;
+        let dir = self.paths.dir.join("consensus");
+        ControlGroups::open(self.config, &dir, mesh, (self.tree, supervisor)).await
+    }
+
+    /// The control group's replica on a control node, and every node's handle.
+    pub(super) async fn control(&self, mesh: &Mesh, consensus: &mut ControlGroups) -> anyhow::Result<ControlHandle> {
+        let nodes = consensus.nodes();
+        let (machine, view) = ControlMachine::new();
+        let Some(group) = consensus
+            .join(GroupId::control(), Box::new(machine), GroupOptions::control())
+            .await?
+        else {
+            let extent = if self.table.has(Role::Gateway) {
+                Extent::Whole
+            } else {
+                Extent::WithoutPeople
+            };
+            return Ok(ControlHandle::remote(mesh.clone(), nodes, extent));
+        };
+        let handle = ControlHandle::local(mesh.clone(), nodes, view.clone()).fed_by(&group);
+        let hosts = self.config.with_role(Role::Host);
+        let hosts = hosts.map(|node| NodeName::from(node.name.as_str())).collect();
+        let arguments = nbos_scheduler::Arguments {
+            mesh: mesh.clone(),
+            group,
+            view,
+            replicas: self.config.cluster.replicas,
+            users: Arc::new(self.config.users.clone()),
+            idle: self.config.idle,
+            loads: nbos_scheduler::Loads::default(),
+            planner: Planner::new(self.config.scheduler.clone(), hosts, self.config.cluster.replicas),
+        };
+        self.root.add(Scheduler::child(arguments)).await?;
+        Ok(handle)
+    }
+
+    /// Control nodes keep the accounts.
+    pub(super) async fn accountant(
+        &self,
+        mesh: &Mesh,
+        consensus: &mut ControlGroups,
+        control: &ControlHandle,
+    ) -> anyhow::Result<()> {
+        let (machine, control) = (nbos_accounts::Machine::default(), control.clone());
+        if let Some(group) = consensus
+            .join(
+                GroupId::new("accounts")?,
+                Box::new(machine.clone()),
+                GroupOptions::kernel(),
+            )
+            .await?
+        {
+            let exists = Arc::new(move |kernel| {
+                let view = control.view();
+                view.version == 0 || view.kernels.contains_key(&kernel)
+            });
+            self.root
+                .add(Accountant::child(nbos_accounts::Arguments {
+                    mesh: mesh.clone(),
+                    group,
+                    machine,
+                    exists,
+                }))
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn accounts(&self, mesh: &Mesh) -> Accounts {
+        Accounts::new(
+            mesh.clone(),
+            control_groups::members(self.config).into_values().collect(),
+        )
+    }
+
+    /// The index of files that hosts take from each other, where they have disks of their own.
+    pub(super) async fn register(
+        &self,
+        mesh: &Mesh,
+        consensus: &mut ControlGroups,
+    ) -> anyhow::Result<Option<Register>> {
+        if self.kernels().projects.is_none() {
+            return Ok(None);
+        }
+        let register = Register::new(mesh.clone(), consensus.nodes());
+        if let Some(group) = consensus
+            .join(
+                GroupId::new("files")?,
+                Box::new(Machine::of(&register)),
+                GroupOptions::kernel(),
+            )
+            .await?
+        {
+            let arguments = nbos_files::Arguments {
+                mesh: mesh.clone(),
+                group,
+                register: register.clone(),
+            };
+            self.root.add(Registrar::child(arguments)).await?;
+        }
+        Ok(Some(register))
+    }
+
+    pub(super) async fn objects(&self, mesh: &Mesh, supervisor: &SupervisorHandle) -> anyhow::Result<Objects> {
+        let dir = self.paths.dir.join("objects");
+        Ok(Objects::open_with(&dir, &self.config.objects, mesh, supervisor).await?)
+    }
+
+    pub(super) fn files(&self, register: Register, objects: Objects, mesh: &Mesh, control: &ControlHandle) -> Files {
+        let control = control.clone();
+        let hosts = Arc::new(move || control.view().hosts.keys().cloned().collect::<Vec<_>>());
+        Files::new(
+            register,
+            objects,
+            mesh.clone(),
+            self.paths.projects(),
+            hosts,
+            self.config.kernel.links(),
+        )
+    }
+}
