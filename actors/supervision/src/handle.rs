@@ -1,30 +1,58 @@
 //! How others talk to a supervisor.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use ractor::rpc::CallResult;
-use ractor::{ActorCell, ActorRef, RpcReplyPort};
+use ractor::{ActorCell, ActorRef, RpcReplyPort, SpawnErr};
 
 use crate::supervisor::Message;
-use crate::{ChildSpec, Error, Tree};
+use crate::{ChildSpec, Error, Options, Restart, Supervisor, Tree};
 
 /// Longest wait for a supervisor's answer: one child start (30 s) queued behind another one.
 const ASK_DEADLINE: Duration = Duration::from_secs(60);
 
 /// A cheap clone that addresses whatever supervisor runs at its path, so it stays good across restarts of the
-/// supervisor itself. Children added by hand are not remembered across such a restart: the code that starts the
-/// supervisor has to add them again.
+/// supervisor itself. Only a supervisor of [`SupervisorHandle::nest`] gets its children back after such a restart; for
+/// others, the code that starts the supervisor has to add them again.
 #[derive(Debug, Clone)]
 pub struct SupervisorHandle {
     tree: Tree,
     path: String,
     /// The supervisor this handle was made for; used once it has left the tree.
     first: ActorRef<Message>,
+    /// The children to start again with a nested supervisor. The parent owns the list, because children may hold this handle.
+    kept: Weak<Children>,
 }
+
+type Children = Mutex<Vec<ChildSpec>>;
 
 impl SupervisorHandle {
     pub(crate) fn new(tree: Tree, path: String, first: ActorRef<Message>) -> Self {
-        Self { tree, path, first }
+        Self {
+            tree,
+            path,
+            first,
+            kept: Weak::new(),
+        }
+    }
+
+    /// Starts a supervisor as a child. When it is restarted, it starts all children again that it had, in their order.
+    ///
+    /// # Errors
+    /// As [`SupervisorHandle::add`].
+    pub async fn nest(&self, name: &str, options: Options) -> Result<Self, Error> {
+        let (path, children) = (self.child_path(name), Arc::default());
+        let kept = Arc::downgrade(&children);
+        let spec = nested(name, (self.tree.clone(), path.clone()), options, children);
+        let first = self.add(spec).await?.into();
+        Ok(Self {
+            tree: self.tree.clone(),
+            path,
+            first,
+            kept,
+        })
     }
 
     /// Starts a child and keeps it running.
@@ -34,11 +62,21 @@ impl SupervisorHandle {
     /// [`Error::BadName`], [`Error::Gone`].
     pub async fn add(&self, spec: ChildSpec) -> Result<ActorCell, Error> {
         let path = self.child_path(&spec.name);
-        ask(&self.current(), &path, |reply| Message::Add { spec, reply }).await
+        let lasting = (spec.restart != Restart::Temporary).then(|| spec.clone());
+        let cell = ask(&self.current(), &path, |reply| Message::Add { spec, reply }).await?;
+        if let (Some(spec), Some(kept)) = (lasting, self.kept.upgrade()) {
+            let mut kept = kept.lock();
+            kept.retain(|other| other.name != spec.name);
+            kept.push(spec);
+        }
+        Ok(cell)
     }
 
     /// Stops a child for good and takes it out of the tree. Nothing happens when it is not there.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
+        if let Some(kept) = self.kept.upgrade() {
+            kept.lock().retain(|other| other.name != name);
+        }
         let path = self.child_path(name);
         ask(&self.current(), &path, |reply| Message::Remove {
             name: name.to_owned(),
@@ -98,6 +136,29 @@ impl SupervisorHandle {
     fn child_path(&self, name: &str) -> String {
         join(&self.path, name)
     }
+}
+
+fn nested(name: &str, (tree, path): (Tree, String), options: Options, children: Arc<Children>) -> ChildSpec {
+    ChildSpec::new(name, "supervisor", Restart::Permanent, move |parent| {
+        let (tree, path, children) = (tree.clone(), path.clone(), children.lock().clone());
+        async move {
+            let failed = |error: Error| SpawnErr::StartupFailed(error.into());
+            let supervisor = Supervisor::start(&tree, Some(parent), &path, options)
+                .await
+                .map_err(failed)?;
+            for child in children {
+                match supervisor.add(child).await {
+                    // The child's owner may have missed it meanwhile, and added it.
+                    Ok(_) | Err(Error::AlreadyThere(_)) => {}
+                    Err(error) => {
+                        supervisor.cell().kill();
+                        return Err(failed(error));
+                    }
+                }
+            }
+            Ok(supervisor.cell())
+        }
+    })
 }
 
 /// The path of a child below a path.

@@ -88,7 +88,7 @@ impl ChildSpec {
     /// # #[tokio::main] async fn main() -> Result<(), nbos_supervision::Error> {
     /// let tree = Tree::new("node");
     /// let root = Supervisor::start(&tree, None, "", Options::one_for_one()).await?;
-    /// root.add(ChildSpec::task("waiting", || std::future::pending())).await?;
+    /// root.add(ChildSpec::task("waiting", std::future::pending)).await?;
     /// assert_eq!(tree.snapshot().children[0].path, "node/waiting");
     /// # root.stop().await }
     /// ```
@@ -98,6 +98,15 @@ impl ChildSpec {
         F: Future<Output = ()> + Send + 'static,
     {
         task_child(name.into(), Arc::new(move || Box::pin(start())))
+    }
+
+    /// As [`ChildSpec::task`], for a loop that takes a copy of `arguments` at each start.
+    pub fn task_with<A, F>(name: impl Into<String>, arguments: A, start: fn(A) -> F) -> Self
+    where
+        A: Clone + Send + Sync + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        Self::task(name, move || start(arguments.clone()))
     }
 }
 

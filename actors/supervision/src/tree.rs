@@ -111,6 +111,16 @@ impl Tree {
         ask(&supervisor, path, |reply| Message::Restart { name, reply }).await
     }
 
+    /// Ends the actor at the path as a panic does, without its `post_stop`. Tests use this to see that its supervisor mends that.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchChild`] when no actor runs there.
+    pub fn kill(&self, path: &str) -> Result<(), Error> {
+        let cell = self.cell(path).ok_or_else(|| Error::NoSuchChild(path.to_owned()))?;
+        cell.kill();
+        Ok(())
+    }
+
     /// A consistent copy of the whole tree. Paths that only group others appear as kind `group`.
     pub fn snapshot(&self) -> TreeNode {
         let records = self.records.lock();

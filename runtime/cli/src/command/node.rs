@@ -10,15 +10,14 @@ use std::time::Duration;
 use nbos_protocol::Code;
 
 use super::start::{environment, fetch_pages, log_to_stderr, python};
-use crate::config::{ClusterConfig, Ports, Role, Source, load};
+use crate::config::{Ports, Role, Source, load};
 use crate::node::{self, NodePaths};
 use crate::python::PythonEnv;
-use crate::secrets::{Clients, Secrets};
-use crate::state_dir::{self, StateDir};
+use crate::state_dir::StateDir;
 use crate::stop::Stop;
 
 /// Ours in full; libraries only when something is wrong. ractor_cluster writes whole messages at debug level.
-const NODE_LOG: &str = "info,openraft=error,ractor=warn,ractor_cluster=warn,actix_server=warn,fjall=warn,lsm_tree=warn";
+const NODE_LOG: &str = "info,openraft=error,ractor=warn,ractor_cluster=warn,actix_server=warn";
 /// A process that was killed lets go of its lock at once; one that is ending may need some seconds.
 const LOCK_WITHIN: Duration = Duration::from_secs(10);
 /// A node gets this long to end when its cells are over; `nbos up` kills it after 10 s.
@@ -85,7 +84,7 @@ impl Node {
             super::helper::expect(&config).await?;
         }
         let state = StateDir::open(&self.state_dir)?;
-        let secrets = secrets(&state, &config, &self.name)?;
+        let secrets = node::secrets_of(&state, &config, &self.name)?;
         let _lock = state.lock_node(&self.name, LOCK_WITHIN)?;
         let prepared = if self.supervised {
             PythonEnv::read(&state.python_file())
@@ -136,47 +135,4 @@ fn start_again_if_forked(error: anyhow::Error) -> anyhow::Error {
     let name = arguments.next().unwrap_or_default();
     let failure = Command::new(program).arg0(name).args(arguments).exec();
     error.context(format!("the node cannot start itself again ({failure}); start it"))
-}
-
-/// Only a node that is a whole new cluster makes its secrets: no other node has them yet.
-fn secrets(state: &StateDir, config: &ClusterConfig, name: &str) -> Result<Secrets, state_dir::Error> {
-    let is_alone = config.nodes.len() == 1;
-    if is_alone && !state.has_log_of(name) {
-        return Secrets::open(state, None);
-    }
-    let serves = config.node(name).is_some_and(|node| node.has(Role::Gateway));
-    Secrets::shared(state, if serves { Clients::Served } else { Clients::None })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use super::*;
-
-    #[test]
-    fn only_a_new_cluster_of_one_node_makes_its_secrets() {
-        let dir = tempfile::tempdir().unwrap();
-        let state = |name: &str| StateDir::open(&dir.path().join(name)).unwrap();
-        let three = load(&Source::BuiltIn, &Default::default(), Ports::AsWritten)
-            .unwrap()
-            .config;
-        let mut one = three.clone();
-        one.nodes.truncate(1);
-        let mut added = one.clone();
-        added.add_host("auto-1", "127.0.0.1:7700".parse().unwrap());
-
-        assert_eq!(secrets(&state("three"), &three, "h2").unwrap_err().code(), "NB0125");
-        assert_eq!(secrets(&state("added"), &added, "auto-1").unwrap_err().code(), "NB0125");
-        let made = secrets(&state("one"), &one, "h1").unwrap();
-        fs::create_dir_all(dir.path().join("one/nodes/h1/consensus")).unwrap();
-        assert_eq!(secrets(&state("one"), &one, "h1").unwrap(), made);
-        fs::remove_file(dir.path().join("one/secrets/token")).unwrap();
-        assert_eq!(secrets(&state("one"), &one, "h1").unwrap_err().code(), "NB0125");
-
-        // A host that scaling adds is given the mesh secret, and serves no clients.
-        let given = state("given").secret_file("mesh").unwrap();
-        fs::write(given, made.mesh.expose()).unwrap();
-        assert_eq!(secrets(&state("given"), &added, "auto-1").unwrap().mesh, made.mesh);
-    }
 }

@@ -54,6 +54,31 @@ impl Loaded {
     }
 }
 
+impl ClusterConfig {
+    /// A cluster of one node `h1` with all roles, on free ports of this machine. It has no GPUs, and only the packages that kernels need.
+    /// Change its fields as you would change the keys of `cluster.toml`.
+    ///
+    /// # Errors
+    /// The machine has no free ports.
+    pub fn single_node() -> Result<Self, Error> {
+        let free = |table: &mut Table, _: &str| ports::set(table, Ports::Free);
+        let mut config = load_text("the built-in configuration".into(), ONE_MACHINE, &BTreeMap::new(), free)?.config;
+        config.nodes.iter_mut().for_each(|node| node.gpus = None);
+        config.python.packages.clear();
+        Ok(config)
+    }
+
+    /// Checks a configuration that was made or changed in code, as [`load`] checks a file.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        let (origin, problems) = ("the program's configuration".to_owned(), check(self));
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Invalid { origin, problems })
+        }
+    }
+}
+
 /// Reads `source`, lets `environment` override keys (`NBOS_CLUSTER__REPLICAS=1`: two underscores between table and key),
 /// sets ports, and checks the result.
 pub fn load(source: &Source, environment: &BTreeMap<String, String>, ports: Ports) -> Result<Loaded, Error> {
@@ -101,11 +126,20 @@ fn load_with(
         }
         Source::BuiltIn => ("the built-in cluster.toml".to_owned(), BUILT_IN.to_owned()),
     };
-    // Parsed alone first: only here is it known which line a mistake is on.
-    parse(&text).map_err(|error| refuse(&origin, in_file(&text, &error)))?;
+    load_text(origin, &text, environment, set_ports)
+}
 
-    let mut table = overridden(&text, environment).map_err(|problem| refuse("environment", problem))?;
-    set_ports(&mut table, &text).map_err(|problem| refuse(&origin, problem))?;
+fn load_text(
+    origin: String,
+    text: &str,
+    environment: &BTreeMap<String, String>,
+    set_ports: impl FnOnce(&mut Table, &str) -> Result<(), Problem>,
+) -> Result<Loaded, Error> {
+    // Parsed alone first: only here is it known which line a mistake is on.
+    parse(text).map_err(|error| refuse(&origin, in_file(text, &error)))?;
+
+    let mut table = overridden(text, environment).map_err(|problem| refuse("environment", problem))?;
+    set_ports(&mut table, text).map_err(|problem| refuse(&origin, problem))?;
     let effective = table.to_string();
     let (config, _) = parse(&effective).map_err(|error| {
         let place = "an NBOS_… environment variable".to_owned();

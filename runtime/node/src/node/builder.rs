@@ -1,0 +1,232 @@
+//! Prepares a node in an embedder's process, and starts it on threads of its own.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use nbos_protocol::{Code, Refusal};
+use nbos_supervision::ChildSpec;
+use tokio::sync::{oneshot, watch};
+
+use super::handle::NodeThread;
+use super::life::{Plan, table_of};
+use super::{Context, Node, NodePaths, Plugins};
+use crate::config::{self, ClusterConfig, Loaded, Ports, Role, Settings, Source};
+use crate::python::PythonEnv;
+use crate::secrets::{Clients, Secrets};
+use crate::state_dir::{self, StateDir};
+use crate::stop::Stop;
+
+/// A process that was killed lets go of its lock at once; one that is ending may need some seconds.
+const LOCK_WITHIN: Duration = Duration::from_secs(10);
+/// The longest wait for blocking work at a node's end, such as a write to a stalled disk.
+const SHUTDOWN_WITHIN: Duration = Duration::from_secs(10);
+
+/// The configuration of [`Node::builder`]: made from a [`ClusterConfig`], a [`Loaded`] one, or the path of a file.
+#[derive(Debug)]
+pub struct Configuration(Result<(ClusterConfig, Settings), config::Error>);
+
+impl From<ClusterConfig> for Configuration {
+    fn from(config: ClusterConfig) -> Self {
+        (config, Settings::default()).into()
+    }
+}
+
+impl From<(ClusterConfig, Settings)> for Configuration {
+    fn from((config, settings): (ClusterConfig, Settings)) -> Self {
+        Self(config.check().map(|()| (config, settings)))
+    }
+}
+
+impl From<Loaded> for Configuration {
+    fn from(loaded: Loaded) -> Self {
+        let settings = loaded.settings();
+        (loaded.config, settings).into()
+    }
+}
+
+impl From<&Path> for Configuration {
+    fn from(file: &Path) -> Self {
+        let loaded = config::load(&Source::File(file.into()), &BTreeMap::new(), Ports::AsWritten);
+        loaded.map_or_else(|error| Self(Err(error)), Self::from)
+    }
+}
+
+/// The choices for a node, before [`Builder::start`].
+#[must_use]
+pub struct Builder {
+    configuration: Configuration,
+    name: Option<String>,
+    state_dir: PathBuf,
+    plugins: Plugins,
+}
+
+impl Builder {
+    pub(super) fn new(configuration: Configuration) -> Self {
+        Self {
+            configuration,
+            name: None,
+            state_dir: StateDir::DEFAULT.into(),
+            plugins: Plugins::default(),
+        }
+    }
+
+    /// Chooses the `[[node]]` of the configuration. A configuration with one node needs no choice.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
+        self
+    }
+
+    /// Sets the directory for the node's state and secrets. Default: `.nbos`.
+    pub fn state_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.state_dir = dir.into();
+        self
+    }
+
+    /// Adds a supervised child, an actor or a loop. `nbos tree` shows it below `plugins`.
+    ///
+    /// Children start after the node's own parts, in the order of these calls, and stop before them.
+    pub fn actor(mut self, make: impl Fn(&Context) -> ChildSpec + Send + Sync + 'static) -> Self {
+        self.plugins.actors.push(Box::new(make));
+        self
+    }
+
+    /// Starts the node, and returns when its parts run. The first start makes the Python environment, which can take minutes.
+    ///
+    /// # Errors
+    /// The configuration is not valid, the state directory or a port is in use, Python cannot be prepared, or this process has a node already.
+    pub async fn start(self) -> anyhow::Result<Node> {
+        let (stop_handle, stop) = Stop::manual();
+        let (started, context) = oneshot::channel();
+        let (living, alive) = watch::channel(());
+        let thread = std::thread::Builder::new().name("nbos-node".into());
+        let handle = thread.spawn(move || {
+            let _living = living;
+            self.run(stop, started)
+        });
+        let thread = NodeThread {
+            stop: stop_handle,
+            alive,
+            handle: Some(handle.context("cannot start the node's thread")?),
+        };
+        match context.await {
+            Ok(context) => Ok(Node { context, thread }),
+            Err(_) => Err(thread
+                .join()
+                .await
+                .expect_err("invariant: a node ends well only after its start")),
+        }
+    }
+
+    /// Blocks for the node's whole life. The runtime is the node's alone, so no task outlives it.
+    fn run(self, stop: Stop, started: oneshot::Sender<Context>) -> anyhow::Result<()> {
+        let (config, settings) = self.configuration.0?;
+        let name = match (self.name, &config.nodes[..]) {
+            (Some(name), _) => table_of(&config, &name)?.name.clone(),
+            (None, [only]) => only.name.clone(),
+            (None, _) => {
+                let why = "the configuration has several nodes; choose one with `Builder::name`";
+                return Err(Refusal::new(Code::UnknownNode, why).into());
+            }
+        };
+        let _only_node = OnlyNode::claim()?;
+        let state = StateDir::open(&self.state_dir)?;
+        let secrets = secrets_of(&state, &config, &name)?;
+        let _lock = state.lock_node(&name, LOCK_WITHIN)?;
+        let table = &config.python;
+        let python = PythonEnv::prepare(&state, table.interpreter.as_deref(), &table.packages, &mut |_| {})?;
+        let paths = NodePaths {
+            dir: state.node_dir(&name)?,
+            python,
+            stop,
+        };
+        let plan = Plan {
+            config: Arc::new(config),
+            settings,
+            name,
+            paths,
+            secrets,
+            plugins: self.plugins,
+        };
+
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .thread_name("nbos-worker")
+            .enable_all()
+            .build();
+        let runtime = runtime.context("cannot start the node's threads")?;
+        let outcome = runtime.block_on(plan.live(Box::new(|context| drop(started.send(context)))));
+        runtime.shutdown_timeout(SHUTDOWN_WITHIN);
+        outcome
+    }
+}
+
+/// The right to run a node in this process. There is one, because ractor's registry of actors is global.
+struct OnlyNode;
+
+static IS_CLAIMED: AtomicBool = AtomicBool::new(false);
+
+impl OnlyNode {
+    fn claim() -> Result<Self, Refusal> {
+        if IS_CLAIMED.swap(true, Ordering::AcqRel) {
+            let why = "this process runs a node already; stop that one first, or start another process";
+            return Err(Refusal::new(Code::StateInUse, why));
+        }
+        Ok(Self)
+    }
+}
+
+impl Drop for OnlyNode {
+    fn drop(&mut self) {
+        IS_CLAIMED.store(false, Ordering::Release);
+    }
+}
+
+/// The secrets of the node `name`. Only a node that is a whole new cluster makes its secrets: no other node has them yet.
+pub fn secrets_of(state: &StateDir, config: &ClusterConfig, name: &str) -> Result<Secrets, state_dir::Error> {
+    let is_alone = config.nodes.len() == 1;
+    if is_alone && !state.has_log_of(name) {
+        return Secrets::open(state, None);
+    }
+    let serves = config.node(name).is_some_and(|node| node.has(Role::Gateway));
+    Secrets::shared(state, if serves { Clients::Served } else { Clients::None })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::config::load;
+
+    #[test]
+    fn only_a_new_cluster_of_one_node_makes_its_secrets() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = |name: &str| StateDir::open(&dir.path().join(name)).unwrap();
+        let three = load(&Source::BuiltIn, &Default::default(), Ports::AsWritten)
+            .unwrap()
+            .config;
+        let mut one = three.clone();
+        one.nodes.truncate(1);
+        let mut added = one.clone();
+        added.add_host("auto-1", "127.0.0.1:7700".parse().unwrap());
+
+        assert_eq!(secrets_of(&state("three"), &three, "h2").unwrap_err().code(), "NB0125");
+        assert_eq!(
+            secrets_of(&state("added"), &added, "auto-1").unwrap_err().code(),
+            "NB0125"
+        );
+        let made = secrets_of(&state("one"), &one, "h1").unwrap();
+        fs::create_dir_all(dir.path().join("one/nodes/h1/consensus")).unwrap();
+        assert_eq!(secrets_of(&state("one"), &one, "h1").unwrap(), made);
+        fs::remove_file(dir.path().join("one/secrets/token")).unwrap();
+        assert_eq!(secrets_of(&state("one"), &one, "h1").unwrap_err().code(), "NB0125");
+
+        // A host that scaling adds is given the mesh secret, and serves no clients.
+        let given = state("given").secret_file("mesh").unwrap();
+        fs::write(given, made.mesh.expose()).unwrap();
+        assert_eq!(secrets_of(&state("given"), &added, "auto-1").unwrap().mesh, made.mesh);
+    }
+}

@@ -1,0 +1,122 @@
+//! A node from its start to its end.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use futures_util::future::BoxFuture;
+use nbos_consensus::Health;
+use nbos_host::PlannedStops;
+use nbos_protocol::{Code, Refusal, Subcode};
+use nbos_python::Guard;
+use nbos_supervision::{Options, Supervisor, Tree};
+
+use super::{Boot, Context, NodePaths, Plugins};
+use crate::config::{ClusterConfig, NodeTable, Settings};
+use crate::secrets::Secrets;
+use crate::socket_dir;
+use crate::stop::Stop;
+
+/// A node that is prepared, and not started yet.
+pub(super) struct Plan {
+    pub(super) config: Arc<ClusterConfig>,
+    pub(super) settings: Settings,
+    pub(super) name: String,
+    pub(super) paths: NodePaths,
+    pub(super) secrets: Secrets,
+    pub(super) plugins: Plugins,
+}
+
+/// The callback for the moment at which all parts of the node run.
+type OnStarted = Box<dyn FnOnce(Context) + Send>;
+
+impl Plan {
+    /// Runs the node until its stop fires or it fails. In both cases its actors and processes have ended afterwards.
+    pub(super) fn live(self, on_started: OnStarted) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let table = table_of(&self.config, &self.name)?;
+            let sockets = socket_dir::make(&self.paths.dir).context("cannot make a temporary directory for sockets")?;
+            let guard = crate::program::program()
+                .and_then(|program| Guard::start(&program, sockets.path()))
+                .map_err(|error| {
+                    Subcode::GuardMissing.refusal(format!("the guard process cannot be started: {error}"))
+                })?;
+            let tree = Tree::new(&self.name);
+            let root = Supervisor::start(&tree, None, "", Options::one_for_one()).await?;
+            let boot = Boot {
+                config: &self.config,
+                settings: &self.settings,
+                table,
+                paths: &self.paths,
+                sockets: sockets.path(),
+                secrets: &self.secrets,
+                plugins: &self.plugins,
+                tree: &tree,
+                root: &root,
+            };
+            let outcome = serve(&boot, &guard, on_started).await;
+            let stopped = root.stop().await;
+            outcome.and(stopped.map_err(Into::into))
+        })
+    }
+}
+
+pub(super) fn table_of<'a>(config: &'a ClusterConfig, name: &str) -> Result<&'a NodeTable, Refusal> {
+    let unknown = || format!("the configuration has no [[node]] called `{name}`");
+    config
+        .node(name)
+        .ok_or_else(|| Refusal::new(Code::UnknownNode, unknown()))
+}
+
+async fn serve(boot: &Boot<'_>, guard: &Guard, on_started: OnStarted) -> anyhow::Result<()> {
+    let mut parts = boot.start(guard.clone()).await?;
+    tracing::info!(node = boot.table.name, "node started");
+    on_started(parts.context);
+    let outcome = tokio::select! {
+        () = wind_down(&boot.paths.stop, parts.stops.as_ref(), boot.settings) => Ok(()),
+        () = boot.root.ended() => Err(gave_up(boot.tree).into()),
+        Some(refusal) = async { parts.lender.as_ref()?.find_rival().await } => Err(refusal.into()),
+        () = guard.lost() => Err(Subcode::GuardMissing.refusal("the guard process ended, and a node runs no cells without it").into()),
+        error = parts.consensus.failed() => Err(error.into()),
+        why = log_failed(parts.health) => Err(Refusal::new(Code::LogFailed, format!("a write to the log failed: {why}")).into()),
+    };
+    if let Some(gateway) = parts.gateway {
+        gateway.stop().await?;
+    }
+    outcome
+}
+
+/// Returns when the node is asked to end and its cells allow that.
+async fn wind_down(stop: &Stop, stops: Option<&PlannedStops>, settings: &Settings) {
+    stop.wait().await;
+    tracing::info!("node stops");
+    if let Some(stops) = stops {
+        tokio::select! {
+            biased;
+            () = stop.hurried() => {}
+            () = stops.wind_down(settings.cells.stop_grace()) => {}
+        }
+    }
+}
+
+/// The reason for which the node's top supervisor has ended.
+fn gave_up(tree: &Tree) -> Refusal {
+    let why = tree.snapshot().last_error;
+    Refusal::new(
+        Code::SupervisorGaveUp,
+        why.unwrap_or_else(|| "the node's supervisor has ended".into()),
+    )
+}
+
+/// Returns when a write or sync of the log failed: after that only a new process may read it (a failed fsync may have dropped
+/// what it should have kept).
+async fn log_failed(mut health: tokio::sync::watch::Receiver<Health>) -> Arc<str> {
+    match health
+        .wait_for(|health| matches!(health, Health::Failed(_)))
+        .await
+        .as_deref()
+    {
+        Ok(Health::Failed(why)) => Arc::clone(why),
+        // The log went with its node.
+        Ok(Health::Good | Health::Full) | Err(_) => std::future::pending().await,
+    }
+}

@@ -1,0 +1,27 @@
+//! The parts of a node that an embedder adds or replaces.
+
+use nbos_supervision::{ChildSpec, Options, SupervisorHandle};
+
+use super::Context;
+
+/// Makes an embedder's child once the node runs.
+pub(super) type MakeChild = Box<dyn Fn(&Context) -> ChildSpec + Send + Sync>;
+
+/// An empty field leaves the part to the configuration.
+#[derive(Default)]
+pub(super) struct Plugins {
+    pub(super) actors: Vec<MakeChild>,
+}
+
+impl Plugins {
+    /// Starts the embedder's children under a supervisor of their own, so that their failures do not count against the node's actors.
+    pub(super) async fn start_actors(&self, context: &Context, root: &SupervisorHandle) -> anyhow::Result<()> {
+        if !self.actors.is_empty() {
+            let supervisor = root.nest("plugins", Options::one_for_one()).await?;
+            for make in &self.actors {
+                supervisor.add(make(context)).await?;
+            }
+        }
+        Ok(())
+    }
+}
