@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use nbos_isolation::Links;
-use nbos_objects::BlobId;
+use nbos_objects::{BlobId, CHUNK_BYTES, Chunks};
 use nbos_protocol::Refusal;
-use nbos_python::{CHUNK_BYTES, Chunks};
 
 use crate::entry::{Entry, Kind, Piece, is_missing};
 use crate::files::{Files, blocking};

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_objects::{Chunks, FetchPriority, Peers};
 use nbos_protocol::Refusal;
-use nbos_python::{Chunks, FetchPriority, Peers};
 
 use crate::files::{Files, blocking};
 use crate::publish::Waits;

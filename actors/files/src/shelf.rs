@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use nbos_objects::BlobId;
-use nbos_python::{Chunks, Package};
+use nbos_objects::{BlobId, Chunks};
+use nbos_protocol::Package;
 
 use crate::entry::{Entry, Kind, Piece, Stamp};
 use crate::files::Files;

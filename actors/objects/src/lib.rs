@@ -13,6 +13,7 @@
 mod acceptor;
 mod actor;
 mod background_pool;
+mod chunks;
 #[cfg_attr(not(feature = "s3"), path = "cold_none.rs")]
 mod cold;
 mod collection;
@@ -21,6 +22,7 @@ mod encoding;
 mod error;
 mod fetch;
 mod fetch_plan;
+mod group;
 mod handle;
 mod holds;
 mod id;
@@ -38,8 +40,10 @@ mod store;
 mod wire;
 mod write_buffer;
 
+pub use chunks::{Chunks, FetchFailure, FetchPriority, Peers};
 pub use collection::{Census, Sweep};
 pub use error::Error;
+pub use group::{Buffer, CHUNK_BYTES, FIRST_DEFERRABLE_RANK, Group};
 pub use handle::{MAX_CHUNK, Objects};
 pub use holds::{Hold, SWEEP_GRACE};
 pub use id::BlobId;

@@ -17,6 +17,18 @@ pub struct EnvironmentSpec {
     pub python: Option<String>,
 }
 
+/// A package that was installed or uninstalled.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Package {
+    pub name: String,
+    /// Unix time in nanoseconds: the later of two counts.
+    pub when: i64,
+    /// What another process needs to unpack it. The node does not read it.
+    pub label: String,
+    /// Name and size of each chunk; the process has sent them before.
+    pub chunks: Vec<(String, u32)>,
+}
+
 impl EnvironmentSpec {
     /// What people see of the environment called `name`.
     pub fn shown_as(&self, name: &str) -> String {

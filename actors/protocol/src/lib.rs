@@ -7,6 +7,7 @@ mod code;
 mod environment;
 mod events;
 mod gpu;
+mod gpu_options;
 mod host;
 mod id;
 mod info;
@@ -26,9 +27,12 @@ pub mod users;
 mod wish;
 
 pub use code::Code;
-pub use environment::{EnvironmentInfo, EnvironmentSpec, EnvironmentState, NAME_MAX, is_name, is_python_version};
+pub use environment::{
+    EnvironmentInfo, EnvironmentSpec, EnvironmentState, NAME_MAX, Package, is_name, is_python_version,
+};
 pub use events::{CellOutput, Cursor, EventBody, GATEWAY_PATH, KernelEvent};
 pub use gpu::{DeviceState, GpuInfo, GpuProcess, Health, LeaseInfo, Vacated};
+pub use gpu_options::GpuOptions;
 pub use host::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, NODE_PATH, NodeReply, NodeRequest};
 pub use id::{CellSeq, Epoch, KernelId, Version};
 pub use info::{ExecutionState, Pinned, ReplicaInfo, Replicating, Role, Work, WorkItem};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::change::CHUNK_BYTES;
+use crate::CHUNK_BYTES;
 
 /// Kept for the next chunk: as many as the store has on their way to peers, 64 MiB.
 const MOST: usize = 16;

@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use zeromq::{DealerSocket, SocketRecv, SocketSend, SubSocket};
 
+use crate::Chunks;
 use crate::boot::{Booted, NUDGE_PREFIX, Sockets};
 use crate::buffers::Buffers;
-use crate::chunks::Chunks;
 use crate::event::ChildEvent;
 use crate::flood::Gauge;
 use crate::launch::KernelEnv;

@@ -1,6 +1,7 @@
 //! What a process asks about its project, where hosts have disks of their own. It waits for the answer.
 
 use bytes::Bytes;
+use nbos_protocol::Package;
 use serde::Deserialize;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -14,18 +15,6 @@ pub enum Question {
     Chunk { name: String },
     /// The project is to have this package in place of an earlier one of its name.
     Shelving(Package),
-}
-
-/// A package that was installed or uninstalled.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Package {
-    pub name: String,
-    /// Unix time in nanoseconds: the later of two counts.
-    pub when: i64,
-    /// What another process needs to unpack it. The node does not read it.
-    pub label: String,
-    /// Name and size of each chunk; the process has sent them before.
-    pub chunks: Vec<(String, u32)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,15 +7,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use nbos_objects::BlobId;
+use nbos_objects::{BlobId, Buffer, CHUNK_BYTES, Chunks, Group};
 use nbos_protocol::Pinned;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::buffers::Buffers;
-use crate::change::{Apply, Buffer, CHUNK_BYTES, Captured, Group, RawDelta, RawPinned};
-use crate::chunks::Chunks;
+use crate::change::{Apply, Captured, RawDelta, RawPinned};
 use crate::event::{GpuUse, Released};
 use crate::question::{Answer, Question};
 

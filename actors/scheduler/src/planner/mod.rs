@@ -14,13 +14,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nbos_gpu::GpuOptions;
 use nbos_mesh::NodeName;
 use nbos_policy::{
     Action, Bounds, Documented, DocumentedOptions, Event, HostId, KernelNo, Micros, Need, NotPlaced, Own, OwnOptions,
     Policy,
 };
-use nbos_protocol::{KernelId, KernelSpec, Relocate};
+use nbos_protocol::{GpuOptions, KernelId, KernelSpec, Relocate};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;

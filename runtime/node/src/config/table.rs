@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use nbos_gpu::GpuOptions;
-use nbos_protocol::Code;
+use nbos_protocol::{Code, GpuOptions};
 use serde::{Deserialize, Deserializer};
 
 use super::environment::EnvironmentTable;

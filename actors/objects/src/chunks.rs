@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
-use nbos_objects::{BlobId, Error, Hold, Objects};
 use nbos_protocol::users::Limit;
 use nbos_protocol::{Code, Refusal, Replicating};
 use nbos_supervision::spawn;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-use crate::change::{FIRST_DEFERRABLE_RANK, Group};
+use crate::{BlobId, Error, FIRST_DEFERRABLE_RANK, Group, Hold, Objects};
 
 /// Pause between two attempts while a disk is full or too few hosts answer: short beside what it takes a person to make room.
 const RETRY: Duration = Duration::from_millis(500);
