@@ -72,8 +72,10 @@ async fn heavy_many_variables_sleep_wake_restart_and_move() {
         .flatten()
         .filter_map(|file| Some(file.metadata().ok()?.len()))
         .max();
+    // Snapshots follow each other at growing distances, so a larger session has its newest variables in the log alone.
+    let least = mib.min((VARIABLES * 60) >> 10);
     assert!(
-        largest >= Some((mib as u64) << 20),
+        largest >= Some((least as u64) << 20),
         "the variables are not in the snapshot: {largest:?}"
     );
     done(&cluster, "asleep");
