@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use nbos_supervision::{
-    BackOff, ChildSpec, Error, Intensity, Options, Restart, Status, Strategy, Supervisor, SupervisorHandle, Tree,
-    TreeNode,
+    BackOff, ChildSpec, Error, Intensity, Options, Restart, SpawnTask as _, Status, Strategy, Supervisor,
+    SupervisorHandle, Tree, TreeNode,
 };
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SpawnErr};
 
@@ -278,4 +278,78 @@ async fn a_root_that_gives_up_is_noticed() {
         sup.add(worker("x", Restart::Permanent)).await,
         Err(Error::Gone(_))
     ));
+}
+
+/// A loop that counts how many of its kind run, and panics when it is told to.
+fn counted_loop(running: &Arc<()>, told: &Arc<tokio::sync::Notify>) -> ChildSpec {
+    let arguments = (Arc::downgrade(running), told.clone());
+    ChildSpec::task_with("loop", arguments, async |(running, told)| {
+        let _running = running.upgrade();
+        told.notified().await;
+        panic!("as told, in a loop");
+    })
+}
+
+#[tokio::test]
+async fn a_loop_is_restarted_after_its_panic_and_never_runs_twice() {
+    let (tree, running, told) = (Tree::new("n1"), Arc::new(()), Arc::default());
+    let sup = Supervisor::start(&tree, None, "", options(Strategy::OneForOne, 10))
+        .await
+        .unwrap();
+    sup.add(counted_loop(&running, &told)).await.unwrap();
+    let runs_once =
+        |root: &TreeNode, restarts| is(root, "n1/loop", Status::Running, restarts) && Arc::strong_count(&running) == 2;
+
+    told.notify_one();
+    until(&tree, "after a panic", |root| runs_once(root, 1)).await;
+    let error = tree.snapshot().children[0].last_error.clone();
+    assert_eq!(error.as_deref(), Some("a task panicked: as told, in a loop"));
+    tree.kill("loop").unwrap();
+    until(&tree, "after a kill", |root| runs_once(root, 2)).await;
+    tree.restart("loop").await.unwrap();
+    until(&tree, "after a restart", |root| runs_once(root, 3)).await;
+    sup.stop().await.unwrap();
+    assert_eq!(Arc::strong_count(&running), 1);
+}
+
+#[tokio::test]
+async fn a_task_ends_with_an_actor_that_panics() {
+    let tree = Tree::new("n1");
+    let sup = Supervisor::start(&tree, None, "", options(Strategy::OneForOne, 10))
+        .await
+        .unwrap();
+    let actor = sup.add(worker("owner", Restart::Permanent)).await.unwrap();
+    let task = actor.spawn_task(std::future::pending());
+    order(&sup, "owner", Order::Panic);
+    tokio::time::timeout(Duration::from_secs(10), task)
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_nested_supervisor_comes_back_with_the_children_that_it_had() {
+    let tree = Tree::new("n1");
+    let root = Supervisor::start(&tree, None, "", options(Strategy::OneForOne, 10))
+        .await
+        .unwrap();
+    let outer = root.nest("outer", options(Strategy::OneForOne, 0)).await.unwrap();
+    let inner = outer.nest("inner", options(Strategy::OneForOne, 0)).await.unwrap();
+    for (name, restart) in [
+        ("kept", Restart::Permanent),
+        ("removed", Restart::Permanent),
+        ("once", Restart::Temporary),
+    ] {
+        inner.add(worker(name, restart)).await.unwrap();
+    }
+    inner.remove("removed").await.unwrap();
+
+    // Neither tolerates a restart, so the failure goes up to the root.
+    order(&inner, "kept", Order::Panic);
+    until(&tree, "all is back", |root| {
+        is(root, "n1/outer", Status::Running, 1) && is(root, "n1/outer/inner/kept", Status::Running, 0)
+    })
+    .await;
+    assert_eq!(find(&tree.snapshot(), "n1/outer/inner").unwrap().children.len(), 1);
+    inner.add(worker("later", Restart::Permanent)).await.unwrap();
 }

@@ -6,6 +6,7 @@ mod control_groups;
 mod environments;
 pub mod node;
 mod peers;
+pub mod plugin;
 pub mod program;
 pub mod python;
 pub mod secrets;

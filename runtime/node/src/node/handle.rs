@@ -12,7 +12,7 @@ use nbos_supervision::Tree;
 use tokio::sync::watch;
 
 use super::{Boot, Builder, Configuration};
-use crate::client::Client;
+use crate::client::{self, Client, Events};
 use crate::connection::Connection;
 use crate::stop::StopHandle;
 
@@ -140,6 +140,14 @@ impl Context {
     /// A client with the admin's token. It asks this node's gateway first, and then the others of the configuration.
     pub fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Follows the cluster's kernels, hosts and leases from now on.
+    ///
+    /// # Errors
+    /// No gateway answers, or this node's state directory lacks the admin's token.
+    pub async fn events(&self) -> Result<Events, client::Error> {
+        self.client.events().await
     }
 
     /// The supervision tree of this node, which `nbos tree` shows.
