@@ -282,12 +282,12 @@ async fn a_root_that_gives_up_is_noticed() {
 
 /// A loop that counts how many of its kind run, and panics when it is told to.
 fn counted_loop(running: &Arc<()>, told: &Arc<tokio::sync::Notify>) -> ChildSpec {
-    let arguments = (Arc::downgrade(running), told.clone());
-    ChildSpec::task_with("loop", arguments, async |(running, told)| {
+    async fn run((running, told): (std::sync::Weak<()>, Arc<tokio::sync::Notify>)) {
         let _running = running.upgrade();
         told.notified().await;
         panic!("as told, in a loop");
-    })
+    }
+    ChildSpec::task_with("loop", (Arc::downgrade(running), told.clone()), run)
 }
 
 #[tokio::test]

@@ -110,13 +110,11 @@ fn gave_up(tree: &Tree) -> Refusal {
 /// Returns when a write or sync of the log failed: after that only a new process may read it (a failed fsync may have dropped
 /// what it should have kept).
 async fn log_failed(mut health: tokio::sync::watch::Receiver<Health>) -> Arc<str> {
-    match health
-        .wait_for(|health| matches!(health, Health::Failed(_)))
-        .await
-        .as_deref()
-    {
-        Ok(Health::Failed(why)) => Arc::clone(why),
+    let is_failed = |health: &Health| matches!(health, Health::Failed(_));
+    let failed = health.wait_for(is_failed).await.ok().map(|health| health.clone());
+    match failed {
+        Some(Health::Failed(why)) => why,
         // The log went with its node.
-        Ok(Health::Good | Health::Full) | Err(_) => std::future::pending().await,
+        Some(Health::Good | Health::Full) | None => std::future::pending().await,
     }
 }
