@@ -280,7 +280,7 @@ impl Cluster {
 
     /// The cluster's events, as a node's gateway tells them from now on.
     pub async fn events(&self, name: &str) -> Events {
-        Events::listen(&self.node(name).gateway_address(), &self.connection().token).await
+        Events::listen(&self.client_of(name)).await
     }
 
     pub fn node(&self, name: &str) -> Node<'_> {

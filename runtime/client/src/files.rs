@@ -3,18 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty};
+use http_body_util::BodyExt;
+use hyper::Method;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HOST};
-use hyper::{Method, Request};
-use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::error::Error;
-use super::http::{Client, message_of};
+use super::http::{Client, broken};
 
 /// Above what a gateway gives its disk.
 const DISK_WITHIN: Duration = Duration::from_secs(70);
@@ -45,7 +43,7 @@ pub struct FileModel {
 /// A file that arrives piece by piece.
 #[derive(Debug)]
 pub struct Download {
-    url: String,
+    pub(super) url: String,
     body: Incoming,
 }
 
@@ -70,39 +68,14 @@ impl Client {
 
     /// Begins to download a file of any size.
     pub async fn download(&self, path: &str) -> Result<Download, Error> {
-        let (stream, endpoint) = self.dial().await?;
-        let (url, path) = (endpoint.url(), format!("/files/{}", quoted(path)));
-        let request = Request::get(format!("{}{path}", endpoint.base))
-            .header(HOST, &endpoint.authority)
-            .header(AUTHORIZATION, format!("token {}", self.token()))
-            .body(Empty::<Bytes>::new());
-        let request = request.map_err(|error| broken(&url, &error))?;
-        let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = shaken.map_err(|error| broken(&url, &error))?;
-        // It ends with the download, whose body it feeds.
-        tokio::spawn(connection);
-        let response = timeout(DISK_WITHIN, sender.send_request(request)).await;
-        let response = response
-            .map_err(|_| silent(&url))?
-            .map_err(|error| broken(&url, &error))?;
-        let status = response.status().as_u16();
-        let mut download = Download {
-            url,
-            body: response.into_body(),
-        };
-        if status == 200 {
-            return Ok(download);
-        }
-        let mut refusal = Vec::new();
-        while let Some(piece) = download.next().await? {
-            refusal.extend_from_slice(&piece);
-        }
-        Err(Error::Refused {
-            url: download.url,
-            what: format!("GET {path}"),
-            status,
-            message: message_of(&refusal),
-        })
+        self.stream(&format!("/files/{}", quoted(path))).await
+    }
+
+    /// `GET`s an answer of any length.
+    pub(super) async fn stream(&self, path: &str) -> Result<Download, Error> {
+        let opened = self.open(&Method::GET, path, None, DISK_WITHIN).await?;
+        let (url, body) = (opened.url, opened.response.into_body());
+        Ok(Download { url, body })
     }
 
     /// Saves a file, or a piece of one: `chunk` counts from 1, and is -1 for the last.
@@ -141,13 +114,6 @@ impl Download {
                 return Ok(Some(piece));
             }
         }
-    }
-}
-
-fn broken(url: &str, error: &dyn std::error::Error) -> Error {
-    Error::Broken {
-        url: url.to_owned(),
-        why: error.to_string(),
     }
 }
 

@@ -1,24 +1,25 @@
 //! Requests to the first gateway that answers.
 
+use std::error::Error as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use hyper::{Method, Request};
-use hyper_util::rt::TokioIo;
+use hyper::{Method, Request, Response};
+use hyper_util::client::legacy::connect::capture_connection;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::time::timeout;
 
 use super::endpoint::Endpoint;
 use super::error::Error;
+use super::pool::{Pool, Reuse};
 use super::tls::{self, Stream};
 
-/// A gateway on a reachable machine accepts within a round trip; one that does not is passed over for the next.
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 /// Listings take milliseconds; a cluster that is electing a leader answers within seconds.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Starting and restarting a kernel: what Jupyter's own GatewayClient waits by default.
@@ -33,7 +34,7 @@ const MAX_BODY: usize = 64 * 1024 * 1024;
 pub struct Client {
     endpoints: Arc<[Endpoint]>,
     token: Arc<str>,
-    certificate: Option<Arc<[u8]>>,
+    pool: Arc<Pool>,
     preferred: Arc<AtomicUsize>,
 }
 
@@ -43,6 +44,14 @@ pub(super) struct Answer {
     url: String,
     what: String,
     body: Bytes,
+}
+
+/// An answer whose body has yet to be read.
+pub(super) struct Opened {
+    pub(super) url: String,
+    pub(super) response: Response<Incoming>,
+    /// Ends with the error to give when the request's time is over.
+    deadline: BoxFuture<'static, Error>,
 }
 
 impl Client {
@@ -58,7 +67,7 @@ impl Client {
         Ok(Self {
             endpoints,
             token: token.into(),
-            certificate: None,
+            pool: Arc::default(),
             preferred: Arc::default(),
         })
     }
@@ -72,7 +81,7 @@ impl Client {
     #[must_use]
     pub fn trusting(self, certificate: &[u8]) -> Self {
         Self {
-            certificate: Some(certificate.into()),
+            pool: Arc::new(Pool::trusting(certificate)),
             ..self
         }
     }
@@ -103,30 +112,30 @@ impl Client {
 
     /// Opens a connection to the preferred gateway, or to the next gateway that accepts.
     pub(super) async fn dial(&self) -> Result<(Stream, Endpoint), Error> {
+        let connect = |endpoint: Endpoint| async move {
+            match tls::connect(&endpoint, self.pool.certificate.clone(), None).await {
+                Ok(stream) => Ok((stream, endpoint)),
+                Err(error) => Err(unreachable(endpoint.url(), &error)),
+            }
+        };
+        self.at_first_reachable(connect).await
+    }
+
+    async fn at_first_reachable<T, F>(&self, attempt: impl Fn(Endpoint) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
         let count = self.endpoints.len();
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failure = None;
         for index in (first..first + count).map(|index| index % count) {
-            let endpoint = &self.endpoints[index];
-            let why = match timeout(
-                CONNECT_WITHIN,
-                Box::pin(tls::connect(endpoint, self.certificate.clone())),
-            )
-            .await
-            {
-                Ok(Ok(stream)) => {
+            match Box::pin(attempt(self.endpoints[index].clone())).await {
+                Err(error @ Error::Unreachable { .. }) => failure = failure.or(Some(error)),
+                outcome => {
                     self.preferred.store(index, Ordering::Relaxed);
-                    return Ok((stream, endpoint.clone()));
+                    return outcome;
                 }
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no connection within {} s", CONNECT_WITHIN.as_secs()),
-            };
-            failure = failure.or_else(|| {
-                Some(Error::Unreachable {
-                    url: endpoint.url(),
-                    why,
-                })
-            });
+            }
         }
         Err(failure.expect("invariant: a client has at least one endpoint"))
     }
@@ -140,7 +149,6 @@ impl Client {
         &self.token
     }
 
-    /// One connection a request: a client makes few of them, and a pool would have to notice gateways that died.
     pub(super) async fn request(
         &self,
         method: Method,
@@ -148,66 +156,106 @@ impl Client {
         body: Option<&Value>,
         within: Duration,
     ) -> Result<Answer, Error> {
-        let (stream, endpoint) = self.dial().await?;
-        let url = endpoint.url();
-        let what = format!("{method} {path}");
-        let answered = timeout(within, self.exchange(stream, &endpoint, method, path, body)).await;
-        let (status, body) = match answered {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(why)) => {
-                self.avoid_current();
-                return Err(Error::Broken {
-                    url,
-                    why: why.to_string(),
-                });
-            }
-            Err(_) => {
-                self.avoid_current();
-                return Err(Error::Timeout { url, within });
-            }
-        };
-        if !(200..300).contains(&status) {
-            return Err(Error::Refused {
-                url,
-                what,
-                status,
-                message: message_of(&body),
-            });
-        }
-        Ok(Answer { url, what, body })
+        let opened = self.open(&method, path, body, within).await?;
+        self.read_answer(opened, format!("{method} {path}")).await
     }
 
-    async fn exchange(
+    /// Sends a request, and gives the beginning of an answer that is no refusal.
+    pub(super) async fn open(
         &self,
-        stream: Stream,
-        endpoint: &Endpoint,
-        method: Method,
+        method: &Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(u16, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-        let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        within: Duration,
+    ) -> Result<Opened, Error> {
+        let body = &body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        let send = |reuse| self.at_first_reachable(move |at| self.send(at, reuse, method, path, body.clone(), within));
+        // When an old connection breaks, it is unknown whether its gateway died before or after it acted. Only a GET can be sent
+        // again then: a PUT may append to a file, and a second DELETE is refused. All others take a new connection.
+        let first = if method == Method::GET {
+            Reuse::Allowed
+        } else {
+            Reuse::Never
+        };
+        let mut sent = send(first).await;
+        if first == Reuse::Allowed && matches!(sent, Err(Error::Broken { .. })) {
+            sent = send(Reuse::Never).await;
+        }
+        if let Err(Error::Broken { .. } | Error::Timeout { .. }) = sent {
+            self.avoid_current();
+        }
+        let opened = sent?;
+        let status = opened.response.status();
+        if status.is_success() {
+            return Ok(opened);
+        }
+        let Answer { url, what, body } = self.read_answer(opened, format!("{method} {path}")).await?;
+        Err(Error::Refused {
+            url,
+            what,
+            status: status.as_u16(),
+            message: message_of(&body),
+        })
+    }
+
+    async fn send(
+        &self,
+        endpoint: Endpoint,
+        reuse: Reuse,
+        method: &Method,
+        path: &str,
+        body: Bytes,
+        within: Duration,
+    ) -> Result<Opened, Error> {
+        let url = endpoint.url();
         let request = Request::builder()
             .method(method)
-            .uri(format!("{}{path}", endpoint.base))
+            .uri(format!("{url}{path}"))
             .header(HOST, &endpoint.authority)
             .header(AUTHORIZATION, format!("token {}", self.token))
             .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(body))?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let exchange = async {
-            let response = sender.send_request(request).await?;
-            let status = response.status().as_u16();
-            let body = Limited::new(response.into_body(), MAX_BODY).collect().await?.to_bytes();
-            Ok((status, body))
+            .body(Full::new(body));
+        let mut request = request.map_err(|error| broken(&url, &error))?;
+        let (mut connection, silent) = (capture_connection(&mut request), url.clone());
+        // Connecting has a limit of its own, so that the next gateway gets the whole time.
+        let mut deadline: BoxFuture<'static, Error> = Box::pin(async move {
+            drop(connection.wait_for_connection_metadata().await);
+            tokio::time::sleep(within).await;
+            Error::Timeout { url: silent, within }
+        });
+        let response = tokio::select! {
+            biased;
+            response = self.pool.client(reuse).request(request) => response,
+            late = &mut deadline => return Err(late),
         };
-        tokio::pin!(connection);
-        tokio::pin!(exchange);
-        // The connection does the sending and receiving; it may end first, with the answer already handed over.
-        tokio::select! {
-            answer = &mut exchange => return answer,
-            ended = &mut connection => ended?,
+        match response {
+            Ok(response) => Ok(Opened {
+                url,
+                response,
+                deadline,
+            }),
+            // The pool's own message names only the step that failed.
+            Err(error) if error.is_connect() => Err(unreachable(url, error.source().unwrap_or(&error))),
+            Err(error) => Err(broken(&url, error.source().unwrap_or(&error))),
         }
-        exchange.await
+    }
+
+    async fn read_answer(
+        &self,
+        Opened {
+            url,
+            response,
+            deadline,
+        }: Opened,
+        what: String,
+    ) -> Result<Answer, Error> {
+        let body = tokio::select! {
+            biased;
+            body = Limited::new(response.into_body(), MAX_BODY).collect() => body.map_err(|error| broken(&url, &*error)),
+            late = deadline => Err(late),
+        };
+        let body = body.inspect_err(|_| self.avoid_current())?.to_bytes();
+        Ok(Answer { url, what, body })
     }
 }
 
@@ -219,6 +267,16 @@ impl Answer {
             why: error.to_string(),
         })
     }
+}
+
+fn unreachable(url: String, why: &dyn std::error::Error) -> Error {
+    let why = why.to_string();
+    Error::Unreachable { url, why }
+}
+
+pub(super) fn broken(url: &str, why: &dyn std::error::Error) -> Error {
+    let (url, why) = (url.to_owned(), why.to_string());
+    Error::Broken { url, why }
 }
 
 /// Jupyter's errors are `{"message": …, "reason": …}`, and ours have a `code` too; anything else is shown as it is, shortened.

@@ -8,7 +8,7 @@ async fn server(answer: &'static str) -> (String, tokio::sync::mpsc::UnboundedRe
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (sender, seen) = tokio::sync::mpsc::unbounded_channel();
-    tokio::spawn(async move {
+    nbos_supervision::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = Vec::new();
             while !request.ends_with(b"\r\n\r\n") && !request.ends_with(b"}") {

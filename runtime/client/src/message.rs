@@ -1,9 +1,8 @@
 //! A Jupyter message, parsed.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use bytes::Bytes;
 pub use nbos_protocol::Channel;
+use nbos_protocol::time::{iso8601, now_us};
 use serde_json::{Value, json};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -25,7 +24,7 @@ impl Message {
             "msg_type": msg_type,
             "session": session,
             "username": "nbos",
-            "date": rfc3339(SystemTime::now()),
+            "date": iso8601(now_us()),
             "version": "5.4",
         });
         Self {
@@ -66,49 +65,9 @@ pub(super) fn text<'a>(value: &'a Value, key: &str) -> &'a str {
     value.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// `2026-11-23T02:35:06.123456Z`: the form of jupyter_client's headers.
-fn rfc3339(time: SystemTime) -> String {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (seconds, micros) = (since.as_secs(), since.subsec_micros());
-    let (year, month, day) = civil(seconds / 86_400);
-    let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
-}
-
-/// Year, month and day of a day counted from 1970-01-01, in the Gregorian calendar.
-fn civil(mut days: u64) -> (u64, u64, u64) {
-    let leap = |year: u64| year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    let mut year = 1970;
-    while days >= 365 + u64::from(leap(year)) {
-        days -= 365 + u64::from(leap(year));
-        year += 1;
-    }
-    let february = 28 + u64::from(leap(year));
-    let mut month = 1;
-    for length in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31] {
-        if days < length {
-            break;
-        }
-        days -= length;
-        month += 1;
-    }
-    (year, month, days + 1)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
-
-    #[test]
-    fn dates() {
-        let at = |seconds| rfc3339(UNIX_EPOCH + Duration::from_secs(seconds));
-        assert_eq!(at(0), "1970-01-01T00:00:00.000000Z");
-        assert_eq!(at(951_827_696), "2000-02-29T12:34:56.000000Z");
-        assert_eq!(at(1_735_689_599), "2024-12-31T23:59:59.000000Z");
-        assert_eq!(at(1_735_689_600), "2025-01-01T00:00:00.000000Z");
-    }
 
     #[test]
     fn requests_have_distinct_ids_unless_one_is_given() {

@@ -1,29 +1,54 @@
 //! TLS to a gateway: which certificates are believed.
 
+use std::fmt::Debug;
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{self, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use tokio_util::either::Either;
 
 use super::endpoint::Endpoint;
 
-pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+/// A gateway on a reachable machine accepts within a round trip; one that does not is passed over for the next.
+pub(super) const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 
-/// `known` is a certificate in DER that counts whatever names it has.
-pub(super) async fn connect(endpoint: &Endpoint, known: Option<Arc<[u8]>>) -> io::Result<Stream> {
+/// A connection with or without TLS.
+pub(super) type Stream = Box<dyn Io>;
+
+pub(super) trait Io: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Io for T {}
+
+/// `known` is a certificate in DER that counts whatever names it has. The connection breaks if the peer's machine takes longer than
+/// `acknowledge_within` to acknowledge what is sent.
+pub(super) async fn connect(
+    endpoint: &Endpoint,
+    known: Option<Arc<[u8]>>,
+    acknowledge_within: Option<Duration>,
+) -> io::Result<Stream> {
+    let opened = tokio::time::timeout(CONNECT_WITHIN, Box::pin(open(endpoint, known, acknowledge_within))).await;
+    opened.map_err(|_| io::Error::other(format!("no connection within {} s", CONNECT_WITHIN.as_secs())))?
+}
+
+async fn open(
+    endpoint: &Endpoint,
+    known: Option<Arc<[u8]>>,
+    acknowledge_within: Option<Duration>,
+) -> io::Result<Stream> {
     let stream = TcpStream::connect(&endpoint.authority).await?;
     // Requests are small and waited for.
     let _ = stream.set_nodelay(true);
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(acknowledge_within);
     let Some(name) = endpoint.tls_name.clone() else {
-        return Ok(Either::Left(stream));
+        return Ok(Box::new(stream));
     };
     let provider = aws_lc_rs::default_provider();
     let verifier = Verifier {
@@ -37,7 +62,7 @@ pub(super) async fn connect(endpoint: &Endpoint, known: Option<Arc<[u8]>>) -> io
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
-    Ok(Either::Right(Box::new(stream)))
+    Ok(Box::new(stream))
 }
 
 /// The system's authorities, or those of `SSL_CERT_FILE`, as they are and as anchors.
