@@ -131,20 +131,20 @@ impl Costs {
     fn measured() -> Self {
         Self {
             // load.md: the median from ready to first words.
-            bind_us: 12 * MS,
+            bind_us: 11 * MS,
             // Not measured yet: the GPUs of load.md are simulated, and nothing has to come back to them.
             restore_us: 0,
             transfer_us: 0,
             // Assumed from what scenario t50 prints: a cell whose host is full starts some 50 ms later at another replica.
             takeover_us: 50 * MS,
             // migration.md: the median of a small session.
-            migration_us: 165 * MS,
+            migration_us: 110 * MS,
             // start.md: the medians until the first reply, from the pool and in the ordinary way.
             warm_start_us: 41 * MS,
             cold_start_us: 1_076 * MS,
             // state.md: 185 MB at the speed of a new array.
-            load_us: 402 * MS,
-            save_us: 402 * MS,
+            load_us: 336 * MS,
+            save_us: 336 * MS,
             ..Self::documented()
         }
     }
