@@ -2,16 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::path::Path;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nbos::Node;
-use nbos::client::{Client, Execute, Framing, Host, KernelSession, StartOptions};
+use nbos::client::{Client, Event, Execute, Framing, Host, KernelSession, StartOptions};
 use nbos::config::ClusterConfig;
 use nbos::node::NodePaths;
-use nbos::plugin::GpuOptions;
+use nbos::plugin::{
+    Description, Device, GpuDevice, GpuError, GpuOptions, HostProvider, NodeName, Occupancy, Provided, ProviderFuture,
+    Reading,
+};
 use nbos::python::PythonEnv;
 use nbos::secrets::Secrets;
 use nbos::state_dir::StateDir;
@@ -68,6 +72,18 @@ async fn an_actor_of_ones_own_bills_every_lease_once_across_its_panic() {
         printed,
         "admin has had 2 leases\nh1/plugins/billing was restarted 1 time\n"
     );
+}
+
+#[tokio::test]
+async fn a_policy_of_ones_own_places_the_kernel() {
+    let printed = printed_by("own_policy", &[]).await;
+    assert_eq!(printed, "the policy has placed a kernel on 1 host\n42\n");
+}
+
+#[tokio::test]
+async fn a_login_of_ones_own_lets_its_users_in_and_no_others() {
+    let printed = printed_by("own_login", &[]).await;
+    assert_eq!(printed, "key-of-ada: a kernel of ada\nkey-of-eve: status 401\n");
 }
 
 #[test]
@@ -215,7 +231,7 @@ async fn a_node_that_cannot_start_says_why_and_leaves_nothing() {
     );
     // The gateway starts last, so all other parts run by then.
     let taken = config();
-    let _listener = std::net::TcpListener::bind(taken.nodes[0].gateway.expect("a gateway")).expect("a free port");
+    let _listener = TcpListener::bind(taken.nodes[0].gateway.expect("a gateway")).expect("a free port");
     let told = refusal(Node::builder(taken)).await;
     assert!(told.contains("in use"), "{told}");
     settles("nothing is left", || &held(dir.path()) - &before, BTreeSet::is_empty).await;
@@ -243,6 +259,92 @@ async fn run_serves_a_program_that_prepares_everything_itself() {
     };
     tokio::join!(node, user).0.expect("the node ends well");
     settles("no task is left", tasks, |tasks| *tasks == 0).await;
+}
+
+#[derive(Debug)]
+struct Card(Description);
+
+impl GpuDevice for Card {
+    fn description(&self) -> &Description {
+        &self.0
+    }
+
+    fn read(&self) -> Result<Reading, GpuError> {
+        Ok(Reading::new(Occupancy::Clear))
+    }
+}
+
+/// A provider that starts real nodes, with the configuration and the secrets of the test's directory.
+struct Machines(PathBuf, Mutex<Vec<tokio::process::Child>>);
+
+impl HostProvider for Machines {
+    fn start<'a>(&'a self, host: &'a NodeName, mesh: SocketAddr) -> ProviderFuture<'a> {
+        Box::pin(async move {
+            let mut command = tokio::process::Command::new(program());
+            command.args(["node", host.as_str(), "--mesh", &mesh.to_string()]);
+            let node = command.current_dir(&self.0).kill_on_drop(true).spawn()?;
+            self.1.lock().expect("the lock").push(node);
+            Ok(Provided::Done)
+        })
+    }
+
+    fn stop<'a>(&'a self, _: &'a NodeName, _: SocketAddr) -> ProviderFuture<'a> {
+        Box::pin(async { Err("this test keeps its hosts".into()) })
+    }
+}
+
+#[tokio::test]
+async fn gpus_and_a_provider_of_ones_own_serve_a_node_from_a_file() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    let [mesh, gateway, added] = listeners.map(|listener| listener.local_addr().expect("an address"));
+    let file = dir.path().join("cluster.toml");
+    let text = format!(
+        "cluster.replicas = 1\npython.packages = []\nscheduler.hosts = {{ min = 2, max = 2, mesh = '{added}' }}\n\
+         [[node]]\nname = 'one'\nroles = ['control', 'host', 'gateway']\nmesh = '{mesh}'\ngateway = '{gateway}'\n"
+    );
+    fs::write(&file, text).expect("cluster.toml is written");
+    let device = Device {
+        index: 0,
+        uuid: "GPU-ours".into(),
+        path: None,
+    };
+    let builder = Node::builder(file.as_path())
+        .state_dir(dir.path().join(StateDir::DEFAULT))
+        .gpus([Card(Description::new(device, "Our card", 1 << 30))])
+        .host_provider(Machines(dir.path().into(), Mutex::default()));
+    let node = builder.start().await.expect("the node starts");
+    node.ready().await.expect("the node is ready");
+
+    let client = node.client();
+    let mut events = node.events().await.expect("events");
+    let kernel = new_kernel(client).await;
+    let cell = "%%gpu\nimport os; os.environ['NBOS_GPUS']";
+    assert_eq!(result(client, &kernel, cell).await, "'GPU-ours'");
+    let lease = within("the lease is an event", LONG, async {
+        loop {
+            if let Event::LeaseEnded(lease) = events.next().await.expect("an event") {
+                break lease;
+            }
+        }
+    });
+    assert_eq!(lease.await.kernel, kernel);
+    let up = async || {
+        Some(
+            client
+                .hosts(SHORT)
+                .await
+                .ok()?
+                .iter()
+                .filter(|host| host.is_up())
+                .count(),
+        )
+    };
+    eventually("the provider's host is up", LONG, async || {
+        up().await.filter(|up| *up == 2)
+    })
+    .await;
+    node.stop().await.expect("the node stops");
 }
 
 fn flat(node: TreeNode) -> Vec<TreeNode> {

@@ -15,6 +15,8 @@ use super::handle::NodeThread;
 use super::life::{Plan, table_of};
 use super::{Context, Node, NodePaths, Plugins};
 use crate::config::{self, ClusterConfig, Loaded, Ports, Role, Settings, Source};
+use crate::plugin::policy::Bounds;
+use crate::plugin::{Authenticator, GpuDevice, HostProvider, Policy};
 use crate::python::PythonEnv;
 use crate::secrets::{Clients, Secrets};
 use crate::state_dir::{self, StateDir};
@@ -91,6 +93,31 @@ impl Builder {
     /// Children start after the node's own parts, in the order of these calls, and stop before them.
     pub fn actor(mut self, make: impl Fn(&Context) -> ChildSpec + Send + Sync + 'static) -> Self {
         self.plugins.actors.push(Box::new(make));
+        self
+    }
+
+    /// Lends these GPUs in place of those that the node's `gpus` key names. Their indexes count from 0.
+    pub fn gpus<D: GpuDevice>(mut self, devices: impl IntoIterator<Item = D>) -> Self {
+        let shared = devices.into_iter().map(|device| Arc::new(device) as Arc<dyn GpuDevice>);
+        self.plugins.gpus = Some(shared.collect());
+        self
+    }
+
+    /// Replaces `[scheduler] policy`. `make` is called whenever the policy begins anew, as after a panic. Give every control node the same.
+    pub fn policy<P: Policy + 'static>(mut self, make: impl Fn(Bounds) -> P + Send + Sync + 'static) -> Self {
+        self.plugins.policy = Some(Arc::new(move |bounds| Box::new(make(bounds))));
+        self
+    }
+
+    /// Adds a way to log in. The gateway asks it after the cluster's own tokens, and after the ways that were added before.
+    pub fn authenticator(mut self, authenticator: impl Authenticator) -> Self {
+        self.plugins.authenticators.push(Arc::new(authenticator));
+        self
+    }
+
+    /// Replaces `[scheduler] hosts.provider`; the other keys of that table still apply. Give every control node the same.
+    pub fn host_provider(mut self, provider: impl HostProvider) -> Self {
+        self.plugins.provider = Some(Arc::new(provider));
         self
     }
 

@@ -137,7 +137,7 @@ impl Context {
         })
     }
 
-    /// A client with the admin's token. It asks this node's gateway first, and then the others of the configuration.
+    /// A client with the admin's token, which only a node with the role `gateway` has. It asks this node's gateway first, and then the others of the configuration.
     pub fn client(&self) -> &Client {
         &self.client
     }
@@ -145,7 +145,7 @@ impl Context {
     /// Follows the cluster's kernels, hosts and leases from now on.
     ///
     /// # Errors
-    /// No gateway answers, or this node's state directory lacks the admin's token.
+    /// No gateway answers, or this node lacks the role `gateway` and so the admin's token.
     pub async fn events(&self) -> Result<Events, client::Error> {
         self.client.events().await
     }

@@ -1,6 +1,7 @@
 //! A node from its start to its end.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::future::BoxFuture;
@@ -15,6 +16,9 @@ use crate::config::{ClusterConfig, NodeTable, Settings};
 use crate::secrets::Secrets;
 use crate::socket_dir;
 use crate::stop::Stop;
+
+/// The processes are killed, so only one that waits for a stalled disk or driver takes longer.
+const PROCESSES_END_WITHIN: Duration = Duration::from_secs(5);
 
 /// A node that is prepared, and not started yet.
 pub(super) struct Plan {
@@ -55,6 +59,9 @@ impl Plan {
             };
             let outcome = serve(&boot, &guard, on_started).await;
             let stopped = root.stop().await;
+            if !guard.close(PROCESSES_END_WITHIN).await {
+                tracing::warn!("python processes have not ended in time");
+            }
             outcome.and(stopped.map_err(Into::into))
         })
     }
