@@ -1,5 +1,7 @@
 //! What sleeping sessions cost, and how fast one wakes: `just bench-idle`.
 
+#![allow(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
+
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};

@@ -7,6 +7,8 @@
 //! promised (`released/`), t10 to t14 a session and its front ends, t15 to t19 its state, t20 the command line, t30 to t49 faults, t50 to t59, t61 and t64 GPUs,
 //! moves, hosts, loads and starts, t60 bad input, t62 and t63 isolation, t70 the corpus, t90 regressions. The simulator is in `actors/kernel/src/core/tests`.
 
+#![allow(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
+
 mod apart;
 mod campaign;
 mod client;

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use nbos::client::{Execute, Framing, KernelSession};
 
@@ -176,8 +176,5 @@ fn read(trace: &Path) -> Vec<Step> {
 }
 
 fn now() -> f64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_secs_f64()
+    nbos_protocol::time::now().as_secs_f64()
 }

@@ -1,6 +1,6 @@
 //! Random choices that can be made again.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// A stream of choices (splitmix64). Its start is printed, so that a failure can be repeated.
 #[derive(Debug)]
@@ -10,7 +10,7 @@ impl Seed {
     /// `NBOS_SEED`, else the time.
     pub fn announced() -> Self {
         let given = std::env::var("NBOS_SEED").ok().and_then(|text| text.parse().ok());
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = nbos_protocol::time::now();
         let seed = given.unwrap_or(now.as_nanos() as u64);
         println!("seed {seed}; repeat with NBOS_SEED={seed}");
         Self(seed)

@@ -140,8 +140,7 @@ async fn connect(listener: &UnixListener, files: &ConnectionFile) -> Result<(Uni
         | Frame::Aside { .. }
         | Frame::Ask { .. }
         | Frame::Files { .. }
-        | Frame::Begun
-        | Frame::Pong => return Err("it did not say hello first".to_owned()),
+        | Frame::Begun => return Err("it did not say hello first".to_owned()),
     }
     let signer = Signer::new(&files.key);
     let identity = Uuid::new_v4().simple().to_string();

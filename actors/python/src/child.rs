@@ -399,7 +399,7 @@ async fn pump_side(
                 Err(why) => return why,
             },
             Ok(Frame::Files { id, paths }) => ChildEvent::Files { id, paths },
-            Ok(Frame::Hello | Frame::Begun | Frame::Pong) => continue,
+            Ok(Frame::Hello | Frame::Begun) => continue,
             Err(error) => return format!("its side channel broke: {error}"),
         };
         outlet.put(event, 0).await;

@@ -102,7 +102,6 @@ enum Header {
     Aside {
         against: Option<String>,
     },
-    Pong {},
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -282,7 +281,6 @@ pub(crate) enum Frame {
         question: Question,
     },
     Begun,
-    Pong,
 }
 
 pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) -> Result<Frame, Error> {
@@ -366,7 +364,6 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
         Header::Aside { against } => Ok(Frame::Aside { against }),
         Header::Ask { id, question } => Ok(Frame::Ask { id, question }),
         Header::Begun {} => Ok(Frame::Begun),
-        Header::Pong {} => Ok(Frame::Pong),
     }
 }
 

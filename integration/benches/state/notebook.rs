@@ -1,6 +1,6 @@
 //! A user whose cells say when they have ended.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use nbos::client::Execute;
 use nbos_integration::{Cluster, Kernel, Notebook, memory_kib};
@@ -40,13 +40,11 @@ impl Bench {
 
     pub(crate) async fn timed(&mut self, code: &str) -> Seen {
         let code = format!("{code}\nprint(time.time_ns())");
-        let (sent, at) = (loopback_bytes(), SystemTime::now());
+        let (sent, at) = (loopback_bytes(), nbos_protocol::time::now());
         let outcome = self.notebook.run(&Execute::new(code)).await;
         let sent = loopback_bytes() - sent;
         assert!(outcome.is_ok(), "{:?}", outcome.error());
-        let replied = (at + outcome.replied_after)
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        let replied = at + outcome.replied_after;
         let ended = outcome.stdout().trim().parse().expect("nanoseconds");
         Seen {
             durable: replied.saturating_sub(Duration::from_nanos(ended)),

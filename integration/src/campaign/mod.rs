@@ -10,10 +10,11 @@ mod model;
 mod user;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use nbos::client::{Client, Kernel, TreeNode};
+use nbos_protocol::time::{iso8601, now_us};
 
 use self::fault::Fault;
 use self::machines::{Machines, NAMES};
@@ -223,14 +224,7 @@ async fn record(client: &Client, kernel: &str) -> Kernel {
 
 /// The time of day as the nodes' logs have it.
 fn now() -> String {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (seconds, millis) = (since.as_secs(), since.subsec_millis());
-    format!(
-        "{:02}:{:02}:{:02}.{millis:03}",
-        seconds / 3_600 % 24,
-        seconds / 60 % 60,
-        seconds % 60
-    )
+    iso8601(now_us())["YYYY-MM-DDT".len()..][.."hh:mm:ss.mmm".len()].to_owned()
 }
 
 impl Tally {

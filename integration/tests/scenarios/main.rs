@@ -2,11 +2,14 @@
 //!
 //! One program for all of them: linked once, not twenty times. Each file is about one noun; numbers give the order, the quick ones first.
 
+#![allow(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
+
 mod lone_node;
 mod reference;
 mod t00_tidy;
 mod t01_released;
 mod t02_protocol_page;
+mod t03_new_types;
 mod t03_released_types;
 mod t04_reference;
 mod t05_pages;

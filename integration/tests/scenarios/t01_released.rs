@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use nbos::config::{Ports, Source, load};
 use nbos_integration::{Cluster, Shape};
@@ -58,6 +59,34 @@ fn every_error_code_still_has_its_page() {
     let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/errors");
     for code in lines("codes.txt") {
         assert!(pages.join(format!("{code}.md")).exists(), "{code} is gone");
+    }
+}
+
+#[test]
+fn without_default_features_the_library_builds_no_command_line() {
+    let crates = |features: &[&str]| {
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args("tree --offline --package nbos --edges normal --prefix none".split(' '));
+        let tree = cargo
+            .args(features)
+            .current_dir(env!("CARGO_MANIFEST_DIR"))
+            .output()
+            .expect("cargo runs");
+        assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+        String::from_utf8_lossy(&tree.stdout).into_owned()
+    };
+    let (program, library) = (crates(&[]), crates(&["--no-default-features"]));
+    for name in [
+        "nbos-cli",
+        "nbos-sim",
+        "nbos-trace",
+        "nbos-chart",
+        "plotters",
+        "clap",
+        "indicatif",
+    ] {
+        let has = |tree: &str| tree.contains(&format!("\n{name} v"));
+        assert_eq!((has(&program), has(&library)), (true, false), "{name}");
     }
 }
 

@@ -69,12 +69,22 @@ async fn a_new_cluster_of_one_node_makes_its_secrets() {
 async fn secrets_that_protect_nothing_are_refused() {
     let cluster = Cluster::prepared(&Shape::default());
     let up = ["up", "--config", "cluster.toml"];
-    let short = cluster.nbos(&[&up[..], &["--token", "a"]].concat()).await;
+    let closed = fs::read_to_string(cluster.path("cluster.toml")).expect("cluster.toml");
+    let open = closed.replacen("gateway = \"127.0.0.1", "gateway = \"0.0.0.0", 1);
+    fs::write(cluster.path("open.toml"), open).expect("a configuration");
+    let short = cluster.nbos(&["up", "--config", "open.toml", "--token", "a"]).await;
     assert_eq!(short.code, Some(1));
     assert!(short.stderr.contains("error NB0126"), "{}", short.stderr);
     assert!(short.stderr.contains("list of processes"), "{}", short.stderr);
     let secrets = cluster.state_dir().join("secrets");
+    assert!(!secrets.join("token").exists(), "the refused token was kept");
     fs::create_dir_all(&secrets).expect("a directory");
+    fs::write(secrets.join("token"), "a").expect("a token");
+    fs::write(secrets.join("mesh"), TOKEN).expect("a mesh secret");
+    for start in [&["up"][..], &["node", "h2"]] {
+        let kept = cluster.nbos(&[start, &["--config", "open.toml"]].concat()).await;
+        assert!(kept.stderr.contains("error NB0126"), "{start:?}: {}", kept.stderr);
+    }
     fs::write(secrets.join("mesh"), "abc").expect("a mesh secret");
     let short = cluster.nbos(&up).await;
     assert!(
@@ -83,6 +93,17 @@ async fn secrets_that_protect_nothing_are_refused() {
         short.stderr
     );
     assert!(!short.stderr.contains("abc"), "the secret is shown: {}", short.stderr);
+}
+
+#[tokio::test]
+async fn a_short_token_works_with_a_warning_where_all_gateways_listen_on_loopback() {
+    let machine = Cluster::prepared(&Shape::default());
+    let mut up = Running::start(&machine, "one", &["up"], &[("NBOS_TOKEN", "abc")]);
+    let url = up.ready().await;
+    let hosts = async |token| Client::at(&url, token).expect("an address").hosts(LONG).await;
+    assert!(!hosts("abc").await.expect("the token works").is_empty());
+    assert!(hosts("abd").await.expect_err("another does not").status().is_some());
+    assert_eq!(up.said().matches("NB0126").count(), 1, "{}", up.said());
 }
 
 #[tokio::test]

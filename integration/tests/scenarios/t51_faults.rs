@@ -1,6 +1,6 @@
 //! GPUs that fail or do not come back clean are not lent, and cells go elsewhere.
 
-use nbos::client::{Execute, Framing};
+use nbos::client::{Event, Events, Execute, Framing};
 use nbos_integration::{Answer, Cells, Cluster, Http, Kernel, LONG, SHORT, Shape, eventually, holds, within};
 use serde_json::json;
 
@@ -51,6 +51,34 @@ async fn becomes(cluster: &Cluster, host: &str, state: &str) {
         state_of(cluster, host).await.as_deref() == Some(state)
     })
     .await;
+}
+
+#[tokio::test]
+async fn each_lease_is_an_event_once_and_a_new_listener_can_ask_for_earlier_ones() {
+    let (cluster, kernel, mut cells) = scene().await;
+    let next_lease = async |events: &mut Events| loop {
+        if let Event::LeaseEnded(lease) = within("an event", LONG, events.next()).await.expect("the events go on") {
+            return lease;
+        }
+    };
+    let client = cluster.client();
+    let mut events = client.events().await.expect("events");
+    let mut leases = Vec::new();
+    for _ in 0..2 {
+        assert!(cells.run(&on_a_gpu("import time; time.sleep(0.1)")).await.is_ok());
+        leases.push(next_lease(&mut events).await);
+    }
+    let (first, second) = (&leases[0], &leases[1]);
+    assert_eq!(
+        (&first.kernel, first.host.as_str(), &first.devices[..]),
+        (&kernel.id, "h1", &[0][..])
+    );
+    assert!(
+        first.ended - first.began >= 0.1 && second.number == first.number + 1,
+        "{leases:?}"
+    );
+    let mut resumed = client.events_after(first.number).await.expect("events");
+    assert_eq!(next_lease(&mut resumed).await, *second);
 }
 
 #[tokio::test]

@@ -177,10 +177,10 @@ enum Cursor {
     After(u64),
 }
 
+type Follower = (Client, Cursor);
+
 /// Leases come from the replicated accounts, not from one gateway's route, because a bill must miss none.
-async fn next_leases(
-    (client, cursor): (Client, Cursor),
-) -> Result<Option<(Vec<UsageRecord>, (Client, Cursor))>, Error> {
+async fn next_leases((client, cursor): Follower) -> Result<Option<(Vec<UsageRecord>, Follower)>, Error> {
     loop {
         // The start is a time ago and the end is far away, so that the clocks of the machines need not agree.
         let start = match cursor {
@@ -236,4 +236,26 @@ fn parse(block: &str) -> Option<serde_json::Result<Event>> {
             serde_json::from_value(data.into())
         }),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_are_typed_and_those_of_newer_gateways_are_no_error() {
+        let read = |name: &str, data: &str| parse(&format!("event: {name}\ndata: {data}\n\n")).unwrap();
+        let moved = r#"{"kernel":"k","from":"a","to":"b","phase":"undoing","why":"asked","undone":"full","time":""}"#;
+        let Ok(Event::ReplicaNotMoved(change)) = read("replica_not_moved", moved) else {
+            panic!("{moved} is not read");
+        };
+        assert_eq!(
+            (change.moving.to.as_str(), change.undone.as_deref()),
+            ("b", Some("full"))
+        );
+        assert_eq!(read("missed", r#"{"count":3}"#).unwrap(), Event::Missed { count: 3 });
+        assert_eq!(read("member_joined", r#"{"node":"h9"}"#).unwrap(), Event::Unknown);
+        assert!(read("peer_up", "{}").is_err());
+        assert!(parse(": still here\n\n").is_none());
+    }
 }

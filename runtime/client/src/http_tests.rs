@@ -96,3 +96,72 @@ async fn a_silent_or_babbling_gateway_is_an_error() {
     let error = Client::at(&html, "t").unwrap().get("/x", SOON).await.unwrap_err();
     assert_eq!(error.code(), "NB0134");
 }
+
+/// Answers `limit` requests on each connection, and closes it when it has read one more. Gives each request's connection and method.
+async fn forgetful(limit: usize) -> (Client, Arc<std::sync::Mutex<Vec<String>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = Client::at(&format!("http://{}", listener.local_addr().unwrap()), "t").unwrap();
+    let seen = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let noted = Arc::clone(&seen);
+    nbos_supervision::spawn(async move {
+        for connection in 0..usize::MAX {
+            let (mut stream, noted) = (listener.accept().await.unwrap().0, Arc::clone(&noted));
+            nbos_supervision::spawn(async move {
+                let (mut buffer, mut answered) = ([0; 1024], 0);
+                while let Ok(1..) = stream.read(&mut buffer).await {
+                    noted
+                        .lock()
+                        .unwrap()
+                        .push(format!("{connection} {}", String::from_utf8_lossy(&buffer[..3])));
+                    if answered == limit {
+                        break;
+                    }
+                    answered += 1;
+                    stream
+                        .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}")
+                        .await
+                        .unwrap();
+                }
+            });
+        }
+    });
+    (client, seen)
+}
+
+#[tokio::test]
+async fn a_get_uses_an_open_connection_and_survives_its_end() {
+    let (client, seen) = forgetful(1).await;
+    client.get("/x", SOON).await.unwrap();
+    // The connection returns to the pool in a task of its own.
+    tokio::task::yield_now().await;
+    client.get("/x", SOON).await.unwrap();
+    assert_eq!(*seen.lock().unwrap(), ["0 GET", "0 GET", "1 GET"]);
+}
+
+#[tokio::test]
+async fn a_change_takes_a_new_connection_and_is_sent_once() {
+    let (client, seen) = forgetful(1).await;
+    client.get("/x", SOON).await.unwrap();
+    client.delete("/x", SOON).await.unwrap();
+    assert_eq!(*seen.lock().unwrap(), ["0 GET", "1 DEL"]);
+    let (client, seen) = forgetful(0).await;
+    let error = client.delete("/x", SOON).await.unwrap_err();
+    assert!(matches!(error, Error::Broken { .. }), "{error}");
+    assert_eq!(*seen.lock().unwrap(), ["0 DEL"]);
+}
+
+#[test]
+fn a_connection_of_a_runtime_that_rests_is_not_used() {
+    let serving = tokio::runtime::Runtime::new().unwrap();
+    let (client, seen) = serving.block_on(forgetful(9));
+    let runtime = || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap()
+    };
+    for runtime in &[runtime(), runtime()] {
+        runtime.block_on(client.get("/x", SOON)).unwrap();
+    }
+    assert_eq!(*seen.lock().unwrap(), ["0 GET", "1 GET"]);
+}

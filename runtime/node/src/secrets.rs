@@ -4,6 +4,9 @@ use std::fmt;
 use std::fs;
 use std::io;
 
+use nbos_protocol::Code;
+
+use crate::config::ClusterConfig;
 use crate::state_dir::{Error, StateDir, write_private};
 
 /// Bytes of a generated secret: 256 bits, as strong as the hash that is keyed with it.
@@ -18,7 +21,9 @@ struct Kept {
 }
 
 /// Tokens are guessed over the network, one request a try: eight characters are out of reach.
-const TOKEN: Kept = Kept { name: "token", min: 8 };
+const STRONG_TOKEN: usize = 8;
+/// The length that a token needs depends on where the gateways listen, so [`Secret::check_as_token`] looks at it.
+const TOKEN: Kept = Kept { name: "token", min: 1 };
 /// A recorded handshake lets an attacker try secrets without asking a node.
 const MESH: Kept = Kept { name: "mesh", min: 16 };
 
@@ -34,6 +39,21 @@ impl Secret {
     /// The text itself, for the place where it is compared or sent.
     pub fn expose(&self) -> &str {
         &self.0
+    }
+
+    /// Refuses a short token if a gateway of this cluster listens beyond loopback. Otherwise it gives the warning for a short token.
+    pub fn check_as_token(&self, config: &ClusterConfig) -> Result<Option<String>, Error> {
+        let Err(weak) = check_length("the token (given, or kept in secrets/token)", &self.0, STRONG_TOKEN) else {
+            return Ok(None);
+        };
+        let mut gateways = config.nodes.iter().filter_map(|node| node.gateway);
+        if gateways.any(|address| !address.ip().is_loopback()) {
+            return Err(weak);
+        }
+        Ok(Some(format!(
+            "{}: {weak}; it works only while every gateway listens on loopback",
+            Code::SecretWeak
+        )))
     }
 }
 
@@ -60,12 +80,20 @@ pub enum Clients {
 }
 
 impl Secrets {
+    /// Checks the token before gateways start with it.
+    pub(crate) fn check_token(&self, config: &ClusterConfig) -> Result<(), Error> {
+        if let Some(warning) = self.token.check_as_token(config)? {
+            tracing::warn!("{warning}");
+        }
+        Ok(())
+    }
+
     /// The secrets of a cluster that is this state directory's alone: missing ones are generated. A `token` that is given replaces the
     /// kept one.
     pub fn open(state: &StateDir, token: Option<&str>) -> Result<Self, Error> {
         let token = match token.map(str::trim) {
             Some(given) => {
-                check_length("the given token", given, TOKEN)?;
+                check_length("the given token", given, TOKEN.min)?;
                 keep(state, TOKEN, given.to_owned())?
             }
             None => kept_or_new(state, TOKEN)?,
@@ -133,7 +161,7 @@ fn kept(state: &StateDir, file: Kept) -> Result<Option<Secret>, Error> {
             why: "every account of this machine can read it, and its mode cannot be changed from here".into(),
         });
     }
-    check_length(&path(state, file), text, file)?;
+    check_length(&path(state, file), text, file.min)?;
     Ok(Some(Secret::new(text)))
 }
 
@@ -142,14 +170,14 @@ fn keep(state: &StateDir, file: Kept, text: String) -> Result<Secret, Error> {
     Ok(Secret(text))
 }
 
-fn check_length(what: &str, text: &str, file: Kept) -> Result<(), Error> {
+fn check_length(what: &str, text: &str, min: usize) -> Result<(), Error> {
     let length = text.chars().count();
-    if length >= file.min {
+    if length >= min {
         return Ok(());
     }
     Err(Error::WeakSecret {
         what: what.to_owned(),
-        why: format!("it needs at least {} characters and has {length}", file.min),
+        why: format!("it needs at least {min} characters and has {length}"),
     })
 }
 
@@ -198,23 +226,40 @@ mod tests {
     }
 
     #[test]
-    fn short_secrets_are_refused_wherever_they_come_from() {
+    fn a_short_token_is_refused_only_where_a_gateway_listens_beyond_loopback() {
         let (_dir, state) = state();
-        let given = Secrets::open(&state, Some("a")).unwrap_err();
-        assert_eq!(given.code(), "NB0126");
-        assert!(given.to_string().contains("8 characters and has 1"), "{given}");
-        for (name, text) in [("token", "short"), ("mesh", "abc")] {
-            Secrets::open(&state, Some("long enough")).unwrap();
-            fs::write(state.secret_file(name).unwrap(), text).unwrap();
-            for error in [
-                Secrets::open(&state, None).unwrap_err(),
-                Secrets::shared(&state, Clients::Served).unwrap_err(),
-            ] {
-                assert_eq!(error.code(), "NB0126");
-                assert!(error.to_string().contains(&format!("secrets/{name}")), "{error}");
-                assert!(!error.to_string().contains(text), "the secret is shown: {error}");
-            }
-            fs::remove_file(state.secret_file(name).unwrap()).unwrap();
+        let gateways = |second: &str| {
+            let node = |at| format!("[[node]]\nname = 'g'\nroles = ['gateway']\ngateway = '{at}:8888'\n");
+            toml::from_str(&(node("127.0.0.1") + &node(second))).unwrap()
+        };
+        let (closed, open) = (gateways("[::1]"), gateways("0.0.0.0"));
+        assert_eq!(Secrets::open(&state, Some(" ")).unwrap_err().code(), "NB0126");
+        let given = Secrets::open(&state, Some("xyz")).unwrap();
+        assert_eq!(Secrets::shared(&state, Clients::Served).unwrap(), given);
+        let warning = given.token.check_as_token(&closed).unwrap().expect("a warning");
+        let refused = given.token.check_as_token(&open).unwrap_err();
+        assert_eq!(refused.code(), "NB0126");
+        for text in [warning, refused.to_string()] {
+            assert!(
+                text.contains("8 characters and has 3") && !text.contains("xyz"),
+                "{text}"
+            );
+        }
+        assert_eq!(Secret::new("released").check_as_token(&open).unwrap(), None);
+    }
+
+    #[test]
+    fn a_short_mesh_secret_is_refused() {
+        let (_dir, state) = state();
+        Secrets::open(&state, None).unwrap();
+        fs::write(state.secret_file("mesh").unwrap(), "x-y").unwrap();
+        for error in [
+            Secrets::open(&state, None).unwrap_err(),
+            Secrets::shared(&state, Clients::Served).unwrap_err(),
+        ] {
+            assert_eq!(error.code(), "NB0126");
+            assert!(error.to_string().contains("secrets/mesh"), "{error}");
+            assert!(!error.to_string().contains("x-y"), "the secret is shown: {error}");
         }
     }
 

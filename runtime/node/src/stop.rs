@@ -37,8 +37,13 @@ impl Stop {
         for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
             let mut signals = signal(kind)?;
             let handle = handle.clone();
-            tokio::spawn(async move {
-                while signals.recv().await.is_some() {
+            // The task ends with the last clone of the stop.
+            nbos_supervision::spawn(async move {
+                loop {
+                    tokio::select! {
+                        Some(()) = signals.recv() => {}
+                        () = handle.fired.closed() => return,
+                    }
                     if handle.fired.borrow().is_some() {
                         handle.fire();
                     } else {
@@ -112,7 +117,7 @@ mod tests {
     async fn every_clone_sees_it() {
         let (handle, stop) = Stop::manual();
         let other = stop.clone();
-        let waiting = tokio::spawn(async move { other.wait().await });
+        let waiting = nbos_supervision::spawn(async move { other.wait().await });
         assert!(!stop.has_fired());
         handle.fire();
         waiting.await.unwrap();

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use nbos_protocol::Code;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read the trace {}", path.display())]
@@ -28,13 +30,6 @@ pub enum Error {
 
 impl Error {
     pub fn code(&self) -> &'static str {
-        match self {
-            Self::Unreadable { .. }
-            | Self::Unknown { .. }
-            | Self::NoColumn { .. }
-            | Self::BadLine { .. }
-            | Self::TooLarge { .. }
-            | Self::Empty { .. } => "NB0137",
-        }
+        Code::TraceUnreadable.as_str()
     }
 }

@@ -96,7 +96,7 @@ fn mistakes_are_refused() {
 
 #[test]
 fn a_wrapped_error_keeps_its_code() {
-    let inner = client::Error::Malformed("x".into());
+    let inner = crate::client::Error::Malformed("x".into());
     let error = anyhow::Error::new(inner).context("cannot start a kernel");
     assert_eq!(
         describe(&error),

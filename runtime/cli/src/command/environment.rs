@@ -21,11 +21,11 @@ const FAILURES: u32 = 10;
 #[derive(Debug, clap::Args)]
 pub(super) struct Environment {
     #[command(subcommand)]
-    what: What,
+    action: Action,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum What {
+enum Action {
     Add(Add),
     List(List),
     Remove(Remove),
@@ -77,13 +77,13 @@ struct Remove {
 
 impl Environment {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
-        match self.what {
-            What::Add(add) => add.run().await,
-            What::List(list) => {
+        match self.action {
+            Action::Add(add) => add.run().await,
+            Action::List(list) => {
                 let answer = list.target.client()?.admin("environments").await?;
                 list.output.print(answer, |all: &Vec<Record>| show::environments(all))
             }
-            What::Remove(remove) => {
+            Action::Remove(remove) => {
                 remove.target.client()?.remove_environment(&remove.name).await?;
                 Ok(ExitCode::SUCCESS)
             }

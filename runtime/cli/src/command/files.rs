@@ -22,11 +22,11 @@ const PIECE: usize = 8 * 1024 * 1024;
 #[derive(Debug, clap::Args)]
 pub(super) struct Files {
     #[command(subcommand)]
-    what: What,
+    action: Action,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum What {
+enum Action {
     Ls(Ls),
     Get(Get),
     Put(Put),
@@ -93,19 +93,19 @@ struct Rm {
 
 impl Files {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
-        match self.what {
-            What::Ls(ls) => {
+        match self.action {
+            Action::Ls(ls) => {
                 let answer = ls.target.client()?.files(&ls.path).await?;
                 return ls.output.print(answer, |files: &Vec<FileModel>| show::files(files));
             }
-            What::Get(get) => get.run().await?,
-            What::Put(put) => put.run().await?,
-            What::Mv(mv) => {
+            Action::Get(get) => get.run().await?,
+            Action::Put(put) => put.run().await?,
+            Action::Mv(mv) => {
                 let client = mv.target.client()?;
                 let to = inside(&client, &mv.to, name_of(&mv.from)).await?;
                 client.rename_file(&mv.from, &to).await?;
             }
-            What::Rm(rm) => {
+            Action::Rm(rm) => {
                 let client = rm.target.client()?;
                 for path in &rm.paths {
                     client.delete_file(path).await?;

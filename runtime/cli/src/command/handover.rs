@@ -46,20 +46,8 @@ impl Handover {
                 }
             }
         };
-        tokio::pin!(handing);
-        let mut progress = MoveProgress::new();
-        let answer = loop {
-            tokio::select! {
-                answer = &mut handing => break answer,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            // What cannot be shown now is shown the next time.
-            if let Ok(kernel) = client.cluster_kernel(&id).await {
-                progress.say(describe(&kernel, self.to.as_deref()));
-            }
-        };
-        progress.finish();
-        let answer = answer?;
+        let look = async || Some(describe(&client.cluster_kernel(&id).await.ok()?, self.to.as_deref()));
+        let answer = MoveProgress::during(handing, LOOK_EVERY, look).await?;
         let kernel = client.cluster_kernel(&id).await?;
         self.output.print(answer, |_: &serde_json::Value| {
             let executor = kernel.executor.as_deref().unwrap_or("no host yet");

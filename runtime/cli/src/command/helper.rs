@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use nbos_isolation::helper::{Options, enter, serve};
-use nbos_protocol::Code;
+use nbos_protocol::{Code, Refusal};
 use nix::unistd::{Group, User};
 
 use super::start::log_to_stderr;
@@ -42,10 +42,6 @@ struct Account {
     gid: u32,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("[kernel] isolation needs `nbos helper`: {0}")]
-pub(super) struct Unreachable(String);
-
 impl Helper {
     pub(super) fn run(self) -> anyhow::Result<ExitCode> {
         let Some(node) = self.node.filter(|_| !self.enter) else {
@@ -60,26 +56,25 @@ impl Helper {
             node_gid: node.gid,
             uids: self.uids,
             groups: self.groups,
-        })?;
+        })
+        .map_err(|error| Refusal::new(Code::HelperNotStarted, format!("{:#}", anyhow::Error::new(error))))?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
 /// Fails when the configuration needs a helper and none serves this account.
-pub(super) async fn expect(config: &ClusterConfig) -> Result<(), Unreachable> {
+pub(super) async fn expect(config: &ClusterConfig) -> Result<(), Refusal> {
     if !config.kernel.is_isolated() {
         return Ok(());
     }
     let socket = config.kernel.helper.clone();
-    nbos_isolation::Helper { socket }.greet().await.map_err(Unreachable)
-}
-
-pub(super) fn code(error: &(dyn std::error::Error + 'static)) -> Option<&'static str> {
-    let own = error
-        .is::<nbos_isolation::helper::Error>()
-        .then_some(Code::HelperNotStarted);
-    own.or_else(|| error.is::<Unreachable>().then_some(Code::HelperUnreachable))
-        .map(Code::as_str)
+    let greeted = nbos_isolation::Helper { socket }.greet().await;
+    greeted.map_err(|why| {
+        Refusal::new(
+            Code::HelperUnreachable,
+            format!("[kernel] isolation needs `nbos helper`: {why}"),
+        )
+    })
 }
 
 fn account(text: &str) -> Result<Account, &'static str> {

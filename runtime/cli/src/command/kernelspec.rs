@@ -9,7 +9,7 @@ use super::start::{log_to_stderr, token};
 use super::target::Target;
 use crate::client::{Client, StartOptions};
 use crate::relay;
-use crate::relay::spec::{Cluster, Place, Spec};
+use crate::relay::spec::{Cluster, Directories, Spec};
 
 /// Offer the cluster's kernels to other Jupyter programs on this machine
 ///
@@ -18,11 +18,11 @@ use crate::relay::spec::{Cluster, Place, Spec};
 #[derive(Debug, clap::Args)]
 pub(super) struct Kernelspec {
     #[command(subcommand)]
-    what: What,
+    action: Action,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum What {
+enum Action {
     Install(Install),
     Remove(Remove),
     #[command(hide = true)]
@@ -80,13 +80,13 @@ struct Serve {
 
 impl Kernelspec {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
-        match self.what {
-            What::Install(install) => install.run()?,
-            What::Remove(remove) => {
-                let dir = Place::of(remove.place.prefix)?.remove(&remove.name)?;
+        match self.action {
+            Action::Install(install) => install.run()?,
+            Action::Remove(remove) => {
+                let dir = Directories::of(remove.place.prefix)?.remove(&remove.name)?;
                 eprintln!("removed {}", dir.display());
             }
-            What::Serve(serve) => serve.run().await?,
+            Action::Serve(serve) => serve.run().await?,
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -109,7 +109,7 @@ impl Install {
             kernel: self.kernel,
             cluster,
         };
-        let dir = Place::of(self.place.prefix)?.install(&self.name, &spec)?;
+        let dir = Directories::of(self.place.prefix)?.install(&self.name, &spec)?;
         eprintln!("installed {}", dir.display());
         Ok(())
     }

@@ -34,20 +34,9 @@ impl Migrate {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
         let client = self.target.client()?;
         let id = kernel_id::resolve(&client, &self.id).await?;
-        let mut progress = MoveProgress::new();
         let moving = client.migrate(&id, self.from.as_deref(), self.to.as_deref());
-        tokio::pin!(moving);
-        let answer = loop {
-            tokio::select! {
-                answer = &mut moving => break answer,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            // What cannot be shown now is shown the next time.
-            if let Ok(kernel) = client.cluster_kernel(&id).await {
-                describe(&kernel).into_iter().for_each(|text| progress.say(text));
-            }
-        };
-        progress.finish();
+        let look = async || describe(&client.cluster_kernel(&id).await.ok()?);
+        let answer = MoveProgress::during(moving, LOOK_EVERY, look).await;
         self.output.print(answer?, |kernel: &Kernel| {
             let hosts: Vec<&str> = kernel.replicas.iter().map(|replica| replica.host.as_str()).collect();
             format!("kernel {id} has its replicas on {}\n", hosts.join(", "))

@@ -34,8 +34,6 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use nbos_protocol::{Refusal, Subcode};
 
-use crate::{client, config, load as replay, notebook, python, relay, sim as simulation, state_dir, up as cluster};
-
 /// The exit code for a command line that is not valid, as clap has it.
 const USAGE: u8 = 2;
 
@@ -173,7 +171,7 @@ pub fn describe(error: &anyhow::Error) -> String {
             told = format!("{told}: {cause}");
         }
     }
-    match code(error) {
+    match error.chain().find_map(code) {
         Some(_) if Subcode::split(&told).is_some() => format!("error {told}"),
         Some(code) => format!("error {code}: {told}"),
         None if error.chain().any(|cause| cause.is::<std::io::Error>()) => {
@@ -183,56 +181,22 @@ pub fn describe(error: &anyhow::Error) -> String {
     }
 }
 
-fn code(error: &anyhow::Error) -> Option<&'static str> {
-    error.chain().find_map(|cause| {
-        None.or_else(|| cause.downcast_ref::<config::Error>().map(config::Error::code))
-            .or_else(|| cause.downcast_ref::<client::Error>().map(client::Error::code))
-            .or_else(|| cause.downcast_ref::<cluster::Error>().map(cluster::Error::code))
-            .or_else(|| cause.downcast_ref::<notebook::Error>().map(notebook::Error::code))
-            .or_else(|| cause.downcast_ref::<python::Error>().map(python::Error::code))
-            .or_else(|| cause.downcast_ref::<state_dir::Error>().map(state_dir::Error::code))
-            .or_else(|| cause.downcast_ref::<kernel_id::Error>().map(kernel_id::Error::code))
-            .or_else(|| cause.downcast_ref::<target::Error>().map(target::Error::code))
-            .or_else(|| cause.downcast_ref::<node::Error>().map(node::Error::code))
-            .or_else(|| cause.downcast_ref::<relay::Error>().map(relay::Error::code))
-            .or_else(|| cause.downcast_ref::<relay::spec::Error>().map(relay::spec::Error::code))
-            .or_else(|| cause.downcast_ref::<nbos_trace::Error>().map(nbos_trace::Error::code))
-            .or_else(|| cause.downcast_ref::<replay::Error>().map(replay::Error::code))
-            .or_else(|| cause.downcast_ref::<simulation::Error>().map(simulation::Error::code))
-            .or_else(|| helper::code(cause))
-            // What keeps a node from starting.
-            .or_else(|| cause.downcast_ref::<Refusal>().map(|refusal| refusal.code.as_str()))
-            .or_else(|| {
-                cause
-                    .downcast_ref::<nbos_gateway::Error>()
-                    .map(|error| error.code().as_str())
-            })
-            .or_else(|| {
-                cause
-                    .downcast_ref::<nbos_mesh::StartError>()
-                    .map(|error| error.code().as_str())
-            })
-            .or_else(|| {
-                cause
-                    .downcast_ref::<nbos_consensus::Error>()
-                    .map(|error| error.code().as_str())
-            })
-            .or_else(|| {
-                cause
-                    .downcast_ref::<nbos_objects::Error>()
-                    .map(|error| error.code().as_str())
-            })
-            .or_else(|| {
-                cause
-                    .downcast_ref::<nbos_gpu::Error>()
-                    .map(|error| error.code().as_str())
-            })
-            .or_else(|| {
-                cause
-                    .downcast_ref::<nbos_supervision::Error>()
-                    .map(|error| error.code().as_str())
-            })
-    })
+/// The code of one cause. An error that only the command line knows is a [`Refusal`]; the others are types that programs match.
+fn code(cause: &(dyn std::error::Error + 'static)) -> Option<String> {
+    macro_rules! try_types {
+        ($($error:ty),+) => {$(
+            if let Some(error) = cause.downcast_ref::<$error>() {
+                return Some(error.code().to_string());
+            }
+        )+};
+    }
+    try_types! {
+        crate::client::Error, crate::config::Error, crate::load::Error, crate::notebook::Error, crate::python::Error,
+        crate::relay::spec::Error, crate::sim::Error, crate::state_dir::Error, crate::up::Error, nbos_consensus::Error,
+        nbos_gateway::Error, nbos_gpu::Error, nbos_mesh::StartError, nbos_objects::Error, nbos_supervision::Error,
+        nbos_trace::Error
+    }
+    cause.downcast_ref::<Refusal>().map(|refusal| refusal.code.to_string())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_protocol::Code;
+use nbos_protocol::{Code, Refusal};
 
 use super::start::{environment, fetch_pages, log_to_stderr, python};
 use crate::config::{Ports, Role, Source, load};
@@ -46,20 +46,6 @@ pub(super) struct Node {
     supervised: bool,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
-    #[error("the configuration has no [[node]] called `{name}`; it has {known}")]
-    UnknownNode { name: String, known: String },
-}
-
-impl Error {
-    pub(super) fn code(&self) -> &'static str {
-        match self {
-            Self::UnknownNode { .. } => Code::UnknownNode.as_str(),
-        }
-    }
-}
-
 impl Node {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
         log_to_stderr(NODE_LOG);
@@ -74,11 +60,9 @@ impl Node {
         }
         if config.node(&self.name).is_none() {
             let known: Vec<_> = config.nodes.iter().map(|node| node.name.as_str()).collect();
-            return Err(Error::UnknownNode {
-                name: self.name,
-                known: known.join(", "),
-            }
-            .into());
+            let (name, known) = (&self.name, known.join(", "));
+            let why = format!("the configuration has no [[node]] called `{name}`; it has {known}");
+            return Err(Refusal::new(Code::UnknownNode, why).into());
         }
         if config.node(&self.name).is_some_and(|node| node.has(Role::Host)) {
             super::helper::expect(&config).await?;

@@ -1,8 +1,8 @@
 //! `nbos run`.
 
 mod cells;
-mod given;
-mod line;
+mod connection;
+mod parameters;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 
 use self::cells::{Cells, Ended, Rules};
-use self::given::Given;
-use super::start::{Wanted, log_to_stderr, token};
+use self::parameters::ParameterOptions;
+use super::start::{ClusterRequest, log_to_stderr, token};
 use super::target::Target;
 use crate::client::{CellError, Client, StartOptions};
 use crate::config::{Ports, Source};
@@ -52,7 +52,7 @@ pub(super) struct Run {
     #[arg(long, conflicts_with = "output")]
     inplace: bool,
     #[command(flatten)]
-    given: Given,
+    given: ParameterOptions,
     /// Interrupt a cell that runs for longer, and stop with exit code 1. Default: no limit
     #[arg(long, aliases = ["timeout", "execution_timeout"], value_name = "SECONDS", value_parser = seconds, allow_negative_numbers = true)]
     execution_timeout: Option<Duration>,
@@ -219,7 +219,7 @@ impl Run {
             Err(error) => return Err(error.into()),
         };
         let token = token(self.target.token.as_ref());
-        let wanted = Wanted {
+        let wanted = ClusterRequest {
             source: Source::find(self.config.as_deref()),
             // Only this command has to find it, and it must not stand in another cluster's way.
             ports: Ports::Free,

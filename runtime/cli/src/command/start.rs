@@ -10,21 +10,21 @@ use nbos_protocol::{Code, Subcode};
 use crate::config::{ClusterConfig, Error, FoundPorts, Loaded, Ports, PythonTable, Source, load_here};
 use crate::program::program;
 use crate::python::{PythonEnv, lab};
-use crate::secrets::Secrets;
+use crate::secrets::{Secret, Secrets};
 use crate::show::PythonProgress;
 use crate::state_dir::{Lock, StateDir, write_private};
 use crate::up::{self, Plan, Turn};
 
 /// The cluster that a command asks for.
 #[derive(Debug)]
-pub(super) struct Wanted<'a> {
+pub(super) struct ClusterRequest<'a> {
     pub(super) source: Source,
     pub(super) ports: Ports,
     pub(super) token: Option<&'a str>,
     pub(super) python: Option<&'a Path>,
 }
 
-impl Wanted<'_> {
+impl ClusterRequest<'_> {
     /// Reads the configuration, makes the Python environment and the secrets. Blocks for minutes on the very first start. The turn is
     /// to be held until the nodes listen on their ports.
     pub(super) fn prepare(mut self, state: StateDir, lock: Lock) -> anyhow::Result<(Plan, Option<Turn>)> {
@@ -45,6 +45,10 @@ impl Wanted<'_> {
                 first.name, second.name
             );
             return Err(Subcode::GpuLentTwice.refusal(why).into());
+        }
+        if let Some(token) = self.token {
+            // A token that is refused must not replace the kept one.
+            Secret::new(token).check_as_token(&loaded.config)?;
         }
         let secrets = Secrets::open(&state, self.token)?;
         let python = python(&state, self.python, &loaded.config.python)?;

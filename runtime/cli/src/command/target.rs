@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use nbos_protocol::Code;
+use nbos_protocol::{Code, Refusal};
 
 use super::start::token;
 use crate::client::Client;
@@ -23,30 +23,18 @@ pub(super) struct Target {
     pub(super) token: Option<String>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
-    #[error(
-        "no cluster runs on the state directory {dir}; start one with `nbos up`, or name one with --state-dir or --url"
-    )]
-    NoCluster { dir: String },
-}
-
-impl Error {
-    pub(super) fn code(&self) -> &'static str {
-        match self {
-            Self::NoCluster { .. } => Code::NoClusterRuns.as_str(),
-        }
-    }
-}
-
 impl Target {
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         if !self.url.is_empty() {
             let token = token(self.token.as_ref()).unwrap_or_default();
             return Ok(Client::new(self.url.iter().map(String::as_str), &token)?);
         }
-        let no_cluster = || Error::NoCluster {
-            dir: self.state_dir.display().to_string(),
+        let no_cluster = || {
+            let why = format!(
+                "no cluster runs on the state directory {}; start one with `nbos up`, or name one with --state-dir or --url",
+                self.state_dir.display()
+            );
+            Refusal::new(Code::NoClusterRuns, why)
         };
         // A look-up must not create the directory.
         if !self.state_dir.is_dir() {

@@ -14,11 +14,11 @@ use crate::show::{self, Output};
 #[derive(Debug, clap::Args)]
 pub(super) struct Trace {
     #[command(subcommand)]
-    what: What,
+    action: Action,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum What {
+enum Action {
     Synth(Synth),
     Show(Show),
 }
@@ -64,9 +64,9 @@ struct Show {
 
 impl Trace {
     pub(super) fn run(self) -> anyhow::Result<ExitCode> {
-        match self.what {
-            What::Synth(synth) => synth.run(),
-            What::Show(show) => show.run(),
+        match self.action {
+            Action::Synth(synth) => synth.run(),
+            Action::Show(show) => show.run(),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::start::{Wanted, fetch_pages, log_to_stderr, token};
+use super::start::{ClusterRequest, fetch_pages, log_to_stderr, token};
 use crate::config::{Ports, Source};
 use crate::show::{NamedKernel, still_running};
 use crate::state_dir::StateDir;
@@ -55,7 +55,7 @@ impl Up {
             );
         }
         let token = token(self.token.as_ref());
-        let wanted = Wanted {
+        let wanted = ClusterRequest {
             source: Source::find(self.config.as_deref()),
             ports: self.port.map_or(Ports::AsWritten, Ports::GatewaysFrom),
             token: token.as_deref(),

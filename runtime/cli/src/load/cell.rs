@@ -16,7 +16,7 @@ const REPORT: &str = "nbos-load ";
 
 /// What a cell that ran to its end says of itself.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
-pub(super) struct Said {
+pub(super) struct CellReport {
     /// Seconds of training.
     pub(super) trained: f64,
     /// What of its state was not as the cell before had left it.
@@ -27,7 +27,7 @@ pub(super) struct Said {
 
 /// What the replica that ran it says.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub(super) struct Told {
+pub(super) struct ReplicaReport {
     #[serde(default)]
     pub(super) host: Option<String>,
     #[serde(default)]
@@ -55,18 +55,18 @@ fn on(gpus: u32, code: String) -> Execute {
     execute
 }
 
-pub(super) fn said(outcome: &ExecuteOutcome) -> Option<Said> {
+pub(super) fn said(outcome: &ExecuteOutcome) -> Option<CellReport> {
     let stdout = outcome.stdout();
     let line = stdout.lines().find_map(|line| line.strip_prefix(REPORT))?;
     serde_json::from_str(line).ok()
 }
 
-pub(super) fn told(outcome: &ExecuteOutcome) -> Told {
+pub(super) fn told(outcome: &ExecuteOutcome) -> ReplicaReport {
     let nbos = outcome.metadata.get("nbos").cloned().unwrap_or_default();
     serde_json::from_value(nbos).unwrap_or_default()
 }
 
-impl Told {
+impl ReplicaReport {
     pub(super) fn waited(&self) -> Option<Duration> {
         self.waited_us.map(Duration::from_micros)
     }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::live::Live;
 use super::plan::Plan;
 use super::record::{CellRecord, Life, Sampled};
-use super::session::{self, Around, Done, LEAD, Opening};
+use super::session::{self, Done, LEAD, Opening, Shared};
 use super::watch::{Watched, watch as look};
 use crate::client::Client;
 use crate::stop::Stop;
@@ -41,7 +41,7 @@ pub async fn drive(
     stop: Stop,
 ) -> Outcome {
     let (begin, clock) = watch::channel(None);
-    let around = Arc::new(Around {
+    let shared = Arc::new(Shared {
         client,
         live,
         stop: stop.clone(),
@@ -60,7 +60,7 @@ pub async fn drive(
         } else {
             Opening::InTime
         };
-        tasks.spawn(session::run(Arc::clone(&around), session.clone(), opening));
+        tasks.spawn(session::run(Arc::clone(&shared), session.clone(), opening));
     }
     tokio::select! {
         // One that could not be started does not hold up the others.
@@ -72,7 +72,7 @@ pub async fn drive(
 
     let (mut seen, mut outcome) = (Watched::default(), Outcome::default());
     {
-        let mut watching = std::pin::pin!(look(around, start, plan.lasts(), &mut seen));
+        let mut watching = std::pin::pin!(look(shared, start, plan.lasts(), &mut seen));
         loop {
             tokio::select! {
                 ended = tasks.join_next() => match ended {

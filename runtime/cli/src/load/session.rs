@@ -27,7 +27,7 @@ const DELETE_AGAIN: Duration = Duration::from_secs(1);
 const DELETES: usize = 3;
 
 /// What all sessions of a load share.
-pub(super) struct Around {
+pub(super) struct Shared {
     pub(super) client: Client,
     pub(super) live: Arc<Live>,
     pub(super) stop: Stop,
@@ -57,7 +57,7 @@ pub(super) struct Done {
 }
 
 struct Running {
-    around: Arc<Around>,
+    shared: Arc<Shared>,
     session: PlannedSession,
     notebook: KernelSession,
     start: Instant,
@@ -74,7 +74,7 @@ enum After {
 }
 
 /// Runs a session to its end, or to the load's.
-pub(super) async fn run(around: Arc<Around>, session: PlannedSession, opening: Opening) -> Done {
+pub(super) async fn run(shared: Arc<Shared>, session: PlannedSession, opening: Opening) -> Done {
     let mut done = Done {
         life: Life {
             session: session.number,
@@ -85,29 +85,29 @@ pub(super) async fn run(around: Arc<Around>, session: PlannedSession, opening: O
         },
         cells: Vec::new(),
     };
-    if !its_time(&around, &session, &opening).await {
+    if !its_time(&shared, &session, &opening).await {
         return done;
     }
     let permit = tokio::select! {
-        permit = around.kernels.acquire() => permit.expect("invariant: never closed"),
-        () = around.stop.wait() => return done,
+        permit = shared.kernels.acquire() => permit.expect("invariant: never closed"),
+        () = shared.stop.wait() => return done,
     };
     // Not cut short by the load's end: a kernel that is on its way would stay behind.
-    let kernel = match start(&around, &session).await {
+    let kernel = match start(&shared, &session).await {
         Ok(kernel) => kernel,
         Err((kind, what)) => {
             done.life.failures.push((kind, what));
             return done;
         }
     };
-    around.ours.lock().insert(kernel.clone(), session.number);
-    around.live.opened();
-    if let Err(failure) = work(&around, session, &kernel, opening, &mut done).await {
+    shared.ours.lock().insert(kernel.clone(), session.number);
+    shared.live.opened();
+    if let Err(failure) = work(&shared, session, &kernel, opening, &mut done).await {
         done.life.failures.push(failure);
     }
-    around.live.closed();
-    around.ours.lock().remove(&kernel);
-    if let Err(failure) = delete(&around.client, &kernel).await {
+    shared.live.closed();
+    shared.ours.lock().remove(&kernel);
+    if let Err(failure) = delete(&shared.client, &kernel).await {
         done.life.failures.push(failure);
     }
     drop(permit);
@@ -115,38 +115,38 @@ pub(super) async fn run(around: Arc<Around>, session: PlannedSession, opening: O
 }
 
 /// Waits until the kernel is to be started; false when the load ends first.
-async fn its_time(around: &Around, session: &PlannedSession, opening: &Opening) -> bool {
+async fn its_time(shared: &Shared, session: &PlannedSession, opening: &Opening) -> bool {
     match opening {
-        Opening::Before(_) => !around.stop.has_fired(),
+        Opening::Before(_) => !shared.stop.has_fired(),
         Opening::InTime => {
-            let Some(start) = started(around).await else {
+            let Some(start) = started(shared).await else {
                 return false;
             };
             tokio::select! {
                 () = sleep_until(start + session.opens.saturating_sub(LEAD)) => true,
-                () = around.stop.wait() => false,
+                () = shared.stop.wait() => false,
             }
         }
     }
 }
 
 /// The load's start; `None` when the load ends before it.
-async fn started(around: &Around) -> Option<Instant> {
-    let mut clock = around.clock.clone();
+async fn started(shared: &Shared) -> Option<Instant> {
+    let mut clock = shared.clock.clone();
     tokio::select! {
         start = clock.wait_for(Option::is_some) => start.ok().and_then(|start| *start),
-        () = around.stop.wait() => None,
+        () = shared.stop.wait() => None,
     }
 }
 
-async fn start(around: &Around, session: &PlannedSession) -> Result<String, (String, String)> {
-    let _turn = around.starts.acquire().await.expect("invariant: never closed");
+async fn start(shared: &Shared, session: &PlannedSession) -> Result<String, (String, String)> {
+    let _turn = shared.starts.acquire().await.expect("invariant: never closed");
     let options = StartOptions {
         gpus: Some(session.gpus),
         env: BTreeMap::from([("KERNEL_USERNAME".to_owned(), session.user.clone())]),
         ..StartOptions::default()
     };
-    match around.client.start_kernel(&options).await {
+    match shared.client.start_kernel(&options).await {
         Ok(kernel) => Ok(kernel.id),
         Err(error) => Err(("kernel not started".to_owned(), error.to_string())),
     }
@@ -168,17 +168,17 @@ async fn delete(client: &Client, kernel: &str) -> Result<(), (String, String)> {
 
 /// The session's cells in its kernel.
 async fn work(
-    around: &Arc<Around>,
+    shared: &Arc<Shared>,
     session: PlannedSession,
     kernel: &str,
     opening: Opening,
     done: &mut Done,
 ) -> Result<(), (String, String)> {
-    let mut notebook = KernelSession::new(around.client.clone(), kernel, Framing::V1);
+    let mut notebook = KernelSession::new(shared.client.clone(), kernel, Framing::V1);
     let definitions = cell::definitions(session.number);
     let defined = tokio::select! {
         defined = timeout(PATIENCE, notebook.execute(&definitions)) => defined,
-        () = around.stop.wait() => return Ok(()),
+        () = shared.stop.wait() => return Ok(()),
     };
     let failed = |what: String| Err(("session not prepared".to_owned(), what));
     match defined {
@@ -194,11 +194,11 @@ async fn work(
         // The receiver is gone when the load ends already.
         let _ = ready.send(());
     }
-    let Some(start) = started(around).await else {
+    let Some(start) = started(shared).await else {
         return Ok(());
     };
     let mut running = Running {
-        around: Arc::clone(around),
+        shared: Arc::clone(shared),
         session,
         notebook,
         start,
@@ -218,7 +218,7 @@ impl Running {
             let submit = self.start + planned.submit;
             tokio::select! {
                 () = sleep_until(submit) => {}
-                () = self.around.stop.wait() => return,
+                () = self.shared.stop.wait() => return,
             }
             let ready = submit.max(free);
             match self.one(&planned, ready).await {
@@ -229,18 +229,18 @@ impl Running {
         }
         tokio::select! {
             () = sleep_until(self.start + self.session.closes) => {}
-            () = self.around.stop.wait() => {}
+            () = self.shared.stop.wait() => {}
         }
     }
 
     async fn one(&mut self, planned: &PlannedCell, ready: Instant) -> After {
-        let execute = cell::task(self.session.number, self.steps, planned, self.around.gpu_bytes);
-        self.around.live.submitted();
+        let execute = cell::task(self.session.number, self.steps, planned, self.shared.gpu_bytes);
+        self.shared.live.submitted();
         let within = planned.trains.saturating_add(PATIENCE);
         let ended = tokio::select! {
             ended = timeout(within, self.notebook.execute(&execute)) => ended,
-            () = self.around.stop.wait() => {
-                self.around.live.cut();
+            () = self.shared.stop.wait() => {
+                self.shared.live.cut();
                 return After::Over;
             }
         };
@@ -275,7 +275,7 @@ impl Running {
             Err(_) => After::Over,
         };
         self.steps += usize::from(record.is_well());
-        self.around.live.ended(&record);
+        self.shared.live.ended(&record);
         self.cells.push(record);
         after
     }

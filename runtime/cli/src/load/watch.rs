@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::record::Sampled;
-use super::session::Around;
+use super::session::Shared;
 use crate::client::{Host, Kernel};
 
 /// A request to every host; more often would be work that the load does not ask for.
@@ -30,27 +30,27 @@ pub(super) struct Watched {
 }
 
 /// Runs until it is dropped; what was seen is in `seen`.
-pub(super) async fn watch(around: Arc<Around>, start: Instant, lasts: Duration, seen: &mut Watched) {
+pub(super) async fn watch(shared: Arc<Shared>, start: Instant, lasts: Duration, seen: &mut Watched) {
     let mut every = interval(EVERY.max(lasts / SAMPLES));
     every.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for round in 0_u32.. {
         every.tick().await;
-        if let Ok(hosts) = around.client.hosts(WITHIN).await {
-            seen.look(&around, &hosts, start.elapsed());
+        if let Ok(hosts) = shared.client.hosts(WITHIN).await {
+            seen.look(&shared, &hosts, start.elapsed());
         }
         if round.is_multiple_of(PLACES_EVERY)
-            && let Ok(kernels) = around.client.cluster_kernels().await
+            && let Ok(kernels) = shared.client.cluster_kernels().await
         {
-            let ours = around.ours.lock().clone();
+            let ours = shared.ours.lock().clone();
             seen.compare(kernels.iter().filter(|kernel| ours.contains_key(&kernel.id)));
         }
     }
 }
 
 impl Watched {
-    fn look(&mut self, around: &Around, hosts: &[Host], at: Duration) {
+    fn look(&mut self, shared: &Shared, hosts: &[Host], at: Duration) {
         let gpus = || hosts.iter().flat_map(|host| &host.gpus);
-        let ours = around.ours.lock();
+        let ours = shared.ours.lock();
         let holders: Vec<&str> = gpus()
             .filter_map(|gpu| gpu.lease.as_ref())
             .map(|lease| lease.holder.as_str())
@@ -58,7 +58,7 @@ impl Watched {
             .collect();
         let held = count(holders.len());
         let holding: BTreeSet<&str> = holders.into_iter().collect();
-        around.live.seen(held, holding.len(), count(gpus().count()));
+        shared.live.seen(held, holding.len(), count(gpus().count()));
         self.samples.push(Sampled { at, held });
     }
 

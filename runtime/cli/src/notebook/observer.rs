@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use nbos_supervision::{ScopedTask, spawn_scoped};
 use serde_json::{Value, json};
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::echo::Echo;
@@ -42,7 +42,7 @@ pub struct Observer {
     finish: oneshot::Sender<()>,
     begun: watch::Receiver<String>,
     answered: watch::Receiver<bool>,
-    heard: JoinHandle<Observed>,
+    heard: ScopedTask<Observed>,
 }
 
 impl Observer {
@@ -53,7 +53,7 @@ impl Observer {
         let (finish, finished) = oneshot::channel();
         let (begins, begun) = watch::channel(String::new());
         let (answers, answered) = watch::channel(false);
-        let ear = Ear {
+        let listener = Listener {
             client: client.clone(),
             kernel: kernel.to_owned(),
             connection,
@@ -66,7 +66,7 @@ impl Observer {
             finish,
             begun,
             answered,
-            heard: tokio::spawn(ear.hear(finished)),
+            heard: spawn_scoped(listener.hear(finished)),
         })
     }
 
@@ -99,7 +99,7 @@ impl Observer {
     }
 }
 
-struct Ear {
+struct Listener {
     client: Client,
     kernel: String,
     connection: KernelConnection,
@@ -109,7 +109,7 @@ struct Ear {
     observed: Observed,
 }
 
-impl Ear {
+impl Listener {
     async fn hear(mut self, mut finished: oneshot::Receiver<()>) -> Observed {
         let waits = loop {
             tokio::select! {

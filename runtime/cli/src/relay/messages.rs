@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use zeromq::{SocketRecv, SocketSend};
 
-use super::asked::Asked;
+use super::pending::PendingRequests;
 use super::sockets::{Received, Sockets};
 use crate::client::{Channel, Client, Error, Framing, KernelConnection, Message};
 
@@ -21,7 +21,7 @@ pub(super) struct Relay<'a> {
     kernel: &'a str,
     connection: KernelConnection,
     sockets: Sockets,
-    asked: Asked,
+    pending: PendingRequests,
 }
 
 /// Whether the local kernel goes on.
@@ -37,7 +37,7 @@ impl<'a> Relay<'a> {
             kernel,
             connection: client.connect(kernel, Framing::V1).await?,
             sockets,
-            asked: Asked::default(),
+            pending: PendingRequests::default(),
         })
     }
 
@@ -93,7 +93,7 @@ impl<'a> Relay<'a> {
             return Ok(Next::ShutDown);
         }
         // Remembered first: what a lost connection swallowed is sent by the next one.
-        self.asked.sent(way_back, request.clone());
+        self.pending.sent(way_back, request.clone());
         if let Err(error) = self.connection.send(&request).await {
             self.reconnect(error).await?;
         }
@@ -106,8 +106,8 @@ impl<'a> Relay<'a> {
                 let topic = format!("kernel.{}.{}", self.kernel, message.msg_type());
                 return self.sockets.publish(&topic, &raw(&message)).await;
             }
-            Channel::Stdin => self.asked.way_back(message.parent_id()).map(<[Bytes]>::to_vec),
-            Channel::Shell | Channel::Control => self.asked.settle(message.parent_id()),
+            Channel::Stdin => self.pending.way_back(message.parent_id()).map(<[Bytes]>::to_vec),
+            Channel::Shell | Channel::Control => self.pending.settle(message.parent_id()),
         };
         // A reply that came before the connection was lost comes again after it.
         if let Some(way_back) = way_back {
@@ -143,7 +143,7 @@ impl<'a> Relay<'a> {
 
     async fn again(&mut self, session: &str) -> Result<(), Error> {
         self.connection = self.client.connect_as(self.kernel, Framing::V1, session).await?;
-        for request in self.asked.repeatable() {
+        for request in self.pending.repeatable() {
             self.connection.send(&request).await?;
         }
         Ok(())

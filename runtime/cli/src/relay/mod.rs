@@ -1,35 +1,20 @@
 //! A replicated kernel as a local one: any Jupyter client on this machine talks ZMQ to this process, and this process to a gateway.
 
-mod asked;
-mod left;
 mod messages;
+mod orphan;
+mod pending;
 mod sockets;
 pub(crate) mod spec;
 
 use std::path::Path;
 
 use anyhow::Context;
-use nbos_protocol::Code;
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::left::Left;
 use self::messages::Relay;
+use self::orphan::Orphan;
 use self::sockets::Sockets;
 use crate::client::{Client, StartOptions};
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
-    #[error("{path} is not a connection file of Jupyter: {why}")]
-    ConnectionFile { path: String, why: String },
-    #[error("cannot listen on {endpoint}: {why}")]
-    Socket { endpoint: String, why: String },
-}
-
-impl Error {
-    pub(crate) fn code(&self) -> &'static str {
-        Code::ConnectionFileUnusable.as_str()
-    }
-}
 
 /// Starts a kernel of this kernelspec in the cluster and serves it at the sockets of the connection file, until a client shuts it down or
 /// the program that started this process ends it. The kernel ends with it.
@@ -40,14 +25,14 @@ pub(crate) async fn serve(
     file: &Path,
 ) -> anyhow::Result<()> {
     let sockets = Sockets::bind(file).await?;
-    let left = Left::beside(file);
+    let orphan = Orphan::beside(file);
     // A process that was killed could not end its kernel; a client that restarts it wants an empty one.
-    left.end(client).await;
+    orphan.end(client).await;
     let kernel = client
         .start_kernel_of(kernelspec, options)
         .await
         .context("cannot start a kernel")?;
-    left.note(&kernel.id);
+    orphan.note(&kernel.id);
     let mut terminated = signal(SignalKind::terminate())?;
     let mut interrupted = signal(SignalKind::interrupt())?;
     let served = async {
@@ -70,7 +55,7 @@ pub(crate) async fn serve(
             }
         }
     };
-    left.end(client).await;
+    orphan.end(client).await;
     Ok(ended?)
 }
 

@@ -4,12 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use nbos_protocol::JupyterMessage;
+use nbos_protocol::{Code, JupyterMessage, Refusal};
 use nbos_python::Signer;
+use nbos_supervision::{ScopedTask, spawn_scoped};
 use serde::Deserialize;
 use zeromq::{PubSocket, RouterSocket, Socket, SocketRecv, SocketSend, ZmqMessage};
-
-use super::Error;
 
 pub(super) struct Sockets {
     pub(super) shell: RouterSocket,
@@ -17,6 +16,7 @@ pub(super) struct Sockets {
     pub(super) stdin: RouterSocket,
     iopub: PubSocket,
     signer: Signer,
+    _heartbeat: ScopedTask,
 }
 
 /// What Jupyter's clients write; other keys are theirs.
@@ -50,10 +50,10 @@ pub(super) struct Received {
 }
 
 impl ConnectionFile {
-    fn read(path: &Path) -> Result<Self, Error> {
-        let unusable = |why: String| Error::ConnectionFile {
-            path: path.display().to_string(),
-            why,
+    fn read(path: &Path) -> Result<Self, Refusal> {
+        let unusable = |why: String| {
+            let why = format!("{} is not a connection file of Jupyter: {why}", path.display());
+            Refusal::new(Code::ConnectionFileUnusable, why)
         };
         let text = fs::read(path).map_err(|error| unusable(error.to_string()))?;
         let file: Self = serde_json::from_slice(&text).map_err(|error| unusable(error.to_string()))?;
@@ -79,24 +79,25 @@ impl ConnectionFile {
         format!("{}://{}{between}{port}", self.transport, self.ip)
     }
 
-    async fn bind<S: Socket>(&self, port: u16) -> Result<S, Error> {
+    async fn bind<S: Socket>(&self, port: u16) -> Result<S, Refusal> {
         let endpoint = self.endpoint(port);
         let mut socket = S::new();
-        match socket.bind(&endpoint).await {
-            Ok(_) => Ok(socket),
-            Err(error) => Err(Error::Socket {
-                endpoint,
-                why: error.to_string(),
-            }),
-        }
+        let bound = socket.bind(&endpoint).await;
+        bound.map_err(|why| {
+            Refusal::new(
+                Code::ConnectionFileUnusable,
+                format!("cannot listen on {endpoint}: {why}"),
+            )
+        })?;
+        Ok(socket)
     }
 }
 
 impl Sockets {
-    pub(super) async fn bind(file: &Path) -> Result<Self, Error> {
+    pub(super) async fn bind(file: &Path) -> Result<Self, Refusal> {
         let file = ConnectionFile::read(file)?;
-        tokio::spawn(beat(file.bind(file.hb_port).await?));
         Ok(Self {
+            _heartbeat: spawn_scoped(beat(file.bind(file.hb_port).await?)),
             shell: file.bind(file.shell_port).await?,
             control: file.bind(file.control_port).await?,
             stdin: file.bind(file.stdin_port).await?,

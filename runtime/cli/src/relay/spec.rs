@@ -47,12 +47,12 @@ pub(crate) enum Cluster {
 }
 
 /// Directories for kernelspecs and for the tokens that they need. Jupyter's servers hand out every file of a kernelspec.
-pub(crate) struct Place {
+pub(crate) struct Directories {
     kernels: PathBuf,
     tokens: PathBuf,
 }
 
-impl Place {
+impl Directories {
     pub(crate) fn of(prefix: Option<PathBuf>) -> Result<Self, Error> {
         let variable = |name| {
             std::env::var_os(name)
@@ -167,8 +167,8 @@ mod tests {
 
     use super::*;
 
-    fn place(dir: &Path) -> Place {
-        Place {
+    fn place(dir: &Path) -> Directories {
+        Directories {
             kernels: dir.join("kernels"),
             tokens: dir.join("tokens"),
         }

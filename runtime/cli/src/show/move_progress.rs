@@ -38,6 +38,22 @@ impl MoveProgress {
         self.last = text;
     }
 
+    /// Waits for `work`, and meanwhile says every so often what `look` finds. A look that fails is made up for by the next.
+    pub(crate) async fn during<T>(
+        work: impl Future<Output = T>,
+        every: Duration,
+        look: impl AsyncFn() -> Option<String>,
+    ) -> T {
+        let (mut work, mut progress) = (std::pin::pin!(work), Self::new());
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(every, &mut work).await {
+                progress.finish();
+                return outcome;
+            }
+            look().await.into_iter().for_each(|text| progress.say(text));
+        }
+    }
+
     /// Leaves the screen to what follows.
     pub(crate) fn finish(&self) {
         if let Some(bar) = &self.bar {

@@ -34,6 +34,9 @@ impl Plan {
     pub(super) fn live(self, on_started: OnStarted) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
             let table = table_of(&self.config, &self.name)?;
+            if table.gateway.is_some() {
+                self.secrets.check_token(&self.config)?;
+            }
             let sockets = socket_dir::make(&self.paths.dir).context("cannot make a temporary directory for sockets")?;
             let guard = crate::program::program()
                 .and_then(|program| Guard::start(&program, sockets.path()))

@@ -6,6 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_supervision::BackOff;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
@@ -15,7 +16,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
-use super::back_off::BackOff;
 use super::log_file::{LogFile, tail};
 use crate::stop::Stop;
 
@@ -26,6 +26,11 @@ const GRACE: Duration = Duration::from_secs(10);
 const LAST_WORDS: Duration = Duration::from_millis(100);
 /// More than the longest error.
 const LAST_BYTES: u64 = 3_000;
+
+/// A node that cannot start is tried rarely enough to leave the machine usable, and often enough to notice a repair.
+const BACK_OFF: BackOff = BackOff::from_millis(100, 5_000);
+/// A node that ran this long was healthy, so its earlier deaths no longer count.
+const HEALTHY: Duration = Duration::from_secs(30);
 
 /// What one node is started with.
 #[derive(Clone, Debug)]
@@ -45,7 +50,7 @@ pub(super) async fn keep_running(node: NodeProcess, started: impl Fn(&str, u32),
             return;
         }
     };
-    let mut back_off = BackOff::default();
+    let mut deaths = 0;
     while !stop.has_fired() {
         let since = Instant::now();
         match spawn(&node, &log) {
@@ -64,12 +69,20 @@ pub(super) async fn keep_running(node: NodeProcess, started: impl Fn(&str, u32),
             }
             Err(error) => error!(node = node.name, %error, "cannot start the node"),
         }
-        let pause = back_off.after(since.elapsed());
+        let pause = pause_after(since.elapsed(), &mut deaths);
         tokio::select! {
             () = sleep(pause) => {}
             () = stop.wait() => {}
         }
     }
+}
+
+/// Counts the death of a node that `ran` so long. The first restart in a row is at once.
+fn pause_after(ran: Duration, deaths: &mut u32) -> Duration {
+    *deaths = if ran >= HEALTHY { 1 } else { deaths.saturating_add(1) };
+    deaths
+        .checked_sub(2)
+        .map_or(Duration::ZERO, |earlier| BACK_OFF.pause(earlier))
 }
 
 /// Why a node ended that did so by itself; one that was killed had nothing to say.
@@ -98,13 +111,13 @@ fn spawn(node: &NodeProcess, log: &Arc<Mutex<LogFile>>) -> io::Result<(Child, Pi
         .spawn()?;
     let pid = child.id().ok_or_else(|| io::Error::other("ended while it started"))?;
     if let Some(stdout) = child.stdout.take() {
-        tokio::spawn(copy(stdout, log.clone()));
+        nbos_supervision::spawn(copy(stdout, log.clone()));
     }
     let stderr = child
         .stderr
         .take()
         .ok_or_else(|| io::Error::other("no standard error"))?;
-    let errors = tokio::spawn(copy(stderr, log.clone()));
+    let errors = nbos_supervision::spawn(copy(stderr, log.clone()));
     Ok((child, Pid::from_raw(pid.cast_signed()), errors))
 }
 

@@ -14,7 +14,7 @@ fn shell(dir: &std::path::Path, script: &str) -> NodeProcess {
 /// Runs a script as a node; gives its process ids as they come.
 fn run(node: NodeProcess, stop: Stop) -> (mpsc::UnboundedReceiver<u32>, tokio::task::JoinHandle<()>) {
     let (sender, pids) = mpsc::unbounded_channel();
-    let task = tokio::spawn(keep_running(
+    let task = nbos_supervision::spawn(keep_running(
         node,
         move |_, pid| sender.send(pid).unwrap_or_default(),
         stop,
@@ -23,6 +23,16 @@ fn run(node: NodeProcess, stop: Stop) -> (mpsc::UnboundedReceiver<u32>, tokio::t
 }
 
 const SOON: Duration = Duration::from_secs(20);
+
+#[test]
+fn restarts_are_at_once_then_doubling_then_forgiven() {
+    let mut deaths = 0;
+    let mut pause = |ran| pause_after(ran, &mut deaths).as_millis();
+    let first: Vec<_> = (0..9).map(|_| pause(Duration::from_secs(1))).collect();
+    assert_eq!(first, [0, 100, 200, 400, 800, 1600, 3200, 5000, 5000]);
+    assert!((0..100).all(|_| pause(Duration::ZERO) == 5000));
+    assert_eq!([pause(HEALTHY), pause(Duration::ZERO)], [0, 100]);
+}
 
 #[tokio::test]
 async fn a_killed_node_is_back_at_once_with_a_new_pid() {

@@ -60,6 +60,7 @@ impl Cluster {
             python,
             program,
         } = plan;
+        secrets.check_token(&loaded.config)?;
         last_run_ended(&state, &loaded.config)?;
         let certificate = loaded
             .config

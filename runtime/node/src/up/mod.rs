@@ -1,6 +1,5 @@
 //! Every node of `cluster.toml` on this machine, one child process each: started, restarted, stopped.
 
-mod back_off;
 mod child;
 mod cluster;
 mod error;

@@ -8,18 +8,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::child::{NodeProcess, keep_running};
 use super::cluster::{Pids, arguments};
-use crate::client::{Client, Scaling};
+use crate::client::{Client, Error, Event, Events, Scaling};
 use crate::connection::NodeEntry;
 use crate::state_dir::{self, StateDir};
 use crate::stop::{Stop, StopHandle};
 
-/// How often the cluster is asked which hosts it wants: a host starts in about a second, and nothing waits for its end.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+/// The pause before a gateway is asked for its events, which fails while the cluster starts.
+const LISTEN_AFTER: Duration = Duration::from_millis(300);
+/// A gateway that hangs tells of no change, so a silence of this length counts as one.
+const LONGEST_SILENCE: Duration = Duration::from_secs(10);
 
 /// What an ordered host's process is made of.
 pub(super) struct Template {
@@ -39,20 +41,43 @@ pub(super) async fn keep(template: Template, stop: Stop) {
         tasks: JoinSet::new(),
         version: 0,
     };
+    let mut listener = None;
     loop {
         tokio::select! {
-            () = sleep(LOOK_EVERY) => {}
+            scaling = next_scaling(&processes.template.client, &mut listener) => match scaling {
+                Ok(scaling) => processes.follow(&scaling),
+                Err(error) => tracing::debug!(%error, "ordered hosts not known now"),
+            },
+            Some(Ok(name)) = processes.tasks.join_next() => processes.reap(&name),
             () = stop.wait() => break,
         }
-        match processes.template.client.scaling().await {
-            Ok(scaling) => processes.follow(&scaling),
-            // The cluster is starting, or a gateway is.
-            Err(error) => tracing::debug!(%error, "ordered hosts not known now"),
-        }
-        processes.reap();
     }
+    // A gateway that stops waits for its listeners.
+    drop(listener);
     processes.running.values().for_each(|running| running.stop.fire());
     while processes.tasks.join_next().await.is_some() {}
+}
+
+/// The hosts that the cluster wants, after their next change. A call that fails or is dropped leaves no listener, and the next call
+/// then asks without waiting for a change, so none is missed.
+async fn next_scaling(client: &Client, listener: &mut Option<Events>) -> Result<Scaling, Error> {
+    let events = if let Some(mut events) = listener.take() {
+        let changed = async {
+            while !matches!(
+                events.next().await?,
+                Event::HostOrdered(_) | Event::HostRetiring(_) | Event::HostRemoved(_) | Event::Missed { .. }
+            ) {}
+            Ok::<(), Error>(())
+        };
+        timeout(LONGEST_SILENCE, changed).await.unwrap_or(Ok(()))?;
+        events
+    } else {
+        sleep(LISTEN_AFTER).await;
+        client.events().await?
+    };
+    let scaling = client.scaling().await?;
+    *listener = Some(events);
+    Ok(scaling)
 }
 
 impl Template {
@@ -143,21 +168,17 @@ impl Processes {
         });
     }
 
-    /// Hosts whose process has ended. What retired ones kept is deleted, because their name is never used again; others are started anew.
-    fn reap(&mut self) {
-        while let Some(ended) = self.tasks.try_join_next() {
-            let Ok(name) = ended else { continue };
-            let running = self.running.remove(&name);
-            if running.is_none_or(|running| running.standing == Standing::Wanted) {
-                continue;
-            }
-            self.template.pids.remove(&name);
-            let removed = self.template.state.node_dir(&name).map(fs::remove_dir_all);
-            match removed {
-                Ok(Ok(())) => info!(host = name, "host removed"),
-                Ok(Err(error)) => warn!(host = name, %error, "directory of a retired host not removed"),
-                Err(error) => warn!(host = name, %error, "directory of a retired host not found"),
-            }
+    /// A host's process has ended. A retired host's files are deleted, because its name is never used again; another is started anew.
+    fn reap(&mut self, name: &str) {
+        let running = self.running.remove(name);
+        if running.is_none_or(|running| running.standing == Standing::Wanted) {
+            return;
+        }
+        self.template.pids.remove(name);
+        match self.template.state.node_dir(name).map(fs::remove_dir_all) {
+            Ok(Ok(())) => info!(host = name, "host removed"),
+            Ok(Err(error)) => warn!(host = name, %error, "directory of a retired host not removed"),
+            Err(error) => warn!(host = name, %error, "directory of a retired host not found"),
         }
     }
 }

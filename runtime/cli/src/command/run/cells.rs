@@ -8,7 +8,7 @@ use anyhow::Context;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, sleep_until, timeout};
 
-use super::line::Line;
+use super::connection::CellConnection;
 use crate::client::{CellError, Client, Execute, ExecuteOutcome};
 use crate::notebook::{CodeCell, Echo, Error, MayFail, Notebook, Observer};
 use crate::show::{CellProgress, Shown};
@@ -94,7 +94,7 @@ impl Cells<'_> {
         {
             return Err(Error::NotStarted(limit.as_secs_f64()).into());
         }
-        let mut line = Line::new(self.client, self.kernel);
+        let mut line = CellConnection::new(self.client, self.kernel);
         let cells = self.notebook.code_cells();
         let progress = CellProgress::new(cells.len(), self.rules.shown);
         let (mut failed, mut saved) = (0, Instant::now());
@@ -148,7 +148,7 @@ impl Cells<'_> {
     /// One cell's outcome, and whether it ended in time; no outcome where it did not even end when it was interrupted.
     async fn one(
         &self,
-        line: &mut Line<'_>,
+        line: &mut CellConnection<'_>,
         execute: &Execute,
         observer: &Observer,
     ) -> Result<(Option<ExecuteOutcome>, bool), crate::client::Error> {
@@ -180,7 +180,7 @@ fn first_line(cell: &CodeCell) -> String {
 /// Ends the running cell with `KeyboardInterrupt`, while its end is awaited elsewhere.
 fn interrupt(client: &Client, kernel: &str) {
     let (client, kernel) = (client.clone(), kernel.to_owned());
-    tokio::spawn(async move { timeout(INTERRUPT_WITHIN, client.interrupt(&kernel)).await });
+    nbos_supervision::spawn(async move { timeout(INTERRUPT_WITHIN, client.interrupt(&kernel)).await });
 }
 
 /// Ctrl-C interrupts the kernel and sets `stop`, so that the work ends by itself; a second one, SIGTERM, or a kernel that does not end

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::notebook::{Error, Parameters};
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Given {
+pub(super) struct ParameterOptions {
     /// Set a parameter; may be repeated. True, False, None and numbers become Python values, and everything else a
     /// string
     #[arg(short, num_args = 2, value_names = ["NAME", "VALUE"], allow_hyphen_values = true)]
@@ -50,7 +50,7 @@ pub(super) struct Given {
     inject_paths: bool,
 }
 
-impl Given {
+impl ParameterOptions {
     /// In papermill's order; the last value of a name counts.
     pub(super) fn parameters(&self, notebook: &Path, output: &Path) -> Result<Parameters, Error> {
         let mut parameters = Parameters::default();

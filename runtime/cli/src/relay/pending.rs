@@ -10,7 +10,7 @@ use crate::client::Message;
 const KEPT: usize = 4096;
 
 #[derive(Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct PendingRequests {
     list: VecDeque<Request>,
 }
 
@@ -21,7 +21,7 @@ struct Request {
     message: Message,
 }
 
-impl Asked {
+impl PendingRequests {
     /// Remembers a request until its reply. Messages without a reply, such as `comm_msg`, are not kept.
     pub(super) fn sent(&mut self, way_back: Vec<Bytes>, message: Message) {
         if !message.msg_type().ends_with("_request") {
@@ -82,25 +82,25 @@ mod tests {
 
     #[test]
     fn a_reply_goes_to_who_asked_and_once() {
-        let mut asked = Asked::default();
-        asked.sent(way("console"), message("execute_request", "1"));
-        asked.sent(way("lab"), message("execute_request", "2"));
-        assert_eq!(asked.way_back("2"), Some(&way("lab")[..]));
-        assert_eq!(asked.settle("2"), Some(way("lab")));
-        assert_eq!(asked.settle("2"), None);
-        assert_eq!(asked.settle("1"), Some(way("console")));
+        let mut pending = PendingRequests::default();
+        pending.sent(way("console"), message("execute_request", "1"));
+        pending.sent(way("lab"), message("execute_request", "2"));
+        assert_eq!(pending.way_back("2"), Some(&way("lab")[..]));
+        assert_eq!(pending.settle("2"), Some(way("lab")));
+        assert_eq!(pending.settle("2"), None);
+        assert_eq!(pending.settle("1"), Some(way("console")));
     }
 
     #[test]
     fn only_what_may_run_again_is_asked_again() {
-        let mut asked = Asked::default();
+        let mut pending = PendingRequests::default();
         for (id, msg_type) in ["execute_request", "comm_msg", "debug_request", "complete_request"]
             .iter()
             .enumerate()
         {
-            asked.sent(way("lab"), message(msg_type, &id.to_string()));
+            pending.sent(way("lab"), message(msg_type, &id.to_string()));
         }
-        let again: Vec<String> = asked
+        let again: Vec<String> = pending
             .repeatable()
             .iter()
             .map(|message| message.msg_id().to_owned())
@@ -110,11 +110,11 @@ mod tests {
 
     #[test]
     fn requests_without_reply_do_not_pile_up() {
-        let mut asked = Asked::default();
+        let mut pending = PendingRequests::default();
         for id in 0..=KEPT {
-            asked.sent(way("lab"), message("complete_request", &id.to_string()));
+            pending.sent(way("lab"), message("complete_request", &id.to_string()));
         }
-        assert_eq!(asked.settle("0"), None);
-        assert_eq!(asked.settle("1"), Some(way("lab")));
+        assert_eq!(pending.settle("0"), None);
+        assert_eq!(pending.settle("1"), Some(way("lab")));
     }
 }

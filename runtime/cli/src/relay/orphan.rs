@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use crate::client::Client;
 
-pub(super) struct Left {
+pub(super) struct Orphan {
     note: PathBuf,
 }
 
-impl Left {
+impl Orphan {
     pub(super) fn beside(connection_file: &Path) -> Self {
         Self {
             note: connection_file.with_extension("nbos-kernel"),

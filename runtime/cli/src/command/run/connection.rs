@@ -3,13 +3,13 @@
 use crate::client::{Client, Error, Execute, ExecuteOutcome, Framing, KernelConnection, KernelSession};
 
 #[derive(Debug)]
-pub(super) struct Line<'a> {
+pub(super) struct CellConnection<'a> {
     client: &'a Client,
     kernel: &'a str,
     connection: Option<KernelConnection>,
 }
 
-impl<'a> Line<'a> {
+impl<'a> CellConnection<'a> {
     pub(super) fn new(client: &'a Client, kernel: &'a str) -> Self {
         Self {
             client,
