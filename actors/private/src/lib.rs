@@ -35,19 +35,6 @@ pub fn create(path: &Path) -> io::Result<File> {
     options.mode(FILE).open(path)
 }
 
-/// Puts a full log aside as `PATH.1`, and each older one a number further. At most `older` of them stay.
-///
-/// # Errors
-/// The log cannot be renamed.
-pub fn rotate(path: &Path, older: u32) -> io::Result<()> {
-    let numbered = |number: u32| path.with_added_extension(number.to_string());
-    for number in (1..older).rev() {
-        // A young log has fewer files.
-        let _ = fs::rename(numbered(number), numbered(number + 1));
-    }
-    fs::rename(path, numbered(1))
-}
-
 /// A file to write that is not there yet.
 ///
 /// # Errors

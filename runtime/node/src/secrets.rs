@@ -74,7 +74,7 @@ pub struct Secrets {
 
 /// Whether a node serves clients, who present the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Clients {
+pub(crate) enum Clients {
     Served,
     None,
 }
@@ -105,7 +105,7 @@ impl Secrets {
     }
 
     /// The secrets that a node shares with others. None is generated: the others would refuse the node, or clients be refused by it.
-    pub fn shared(state: &StateDir, clients: Clients) -> Result<Self, Error> {
+    pub(crate) fn shared(state: &StateDir, clients: Clients) -> Result<Self, Error> {
         let needed = |file: Kept| {
             kept(state, file)?.ok_or_else(|| Error::NoSecret {
                 path: path(state, file),

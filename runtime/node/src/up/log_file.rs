@@ -1,6 +1,6 @@
 //! A node's log on disk, bounded in size.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -23,9 +23,7 @@ impl LogFile {
     }
 
     fn open_bounded(path: &Path, max: u64) -> io::Result<Self> {
-        [path, &path.with_added_extension("1")]
-            .into_iter()
-            .for_each(nbos_private::narrow);
+        [path, &old(path)].into_iter().for_each(nbos_private::narrow);
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
         let size = file.metadata()?.len();
         Ok(Self {
@@ -38,13 +36,18 @@ impl LogFile {
 
     pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.size > 0 && self.size + bytes.len() as u64 > self.max {
-            nbos_private::rotate(&self.path, 1)?;
+            fs::rename(&self.path, old(&self.path))?;
             *self = Self::open_bounded(&self.path, self.max)?;
         }
         self.file.write_all(bytes)?;
         self.size += bytes.len() as u64;
         Ok(())
     }
+}
+
+/// Where the log before this one is.
+fn old(path: &Path) -> PathBuf {
+    path.with_extension("log.1")
 }
 
 /// The last lines of a log, at most `max_bytes` of it; empty when there is none.
@@ -68,8 +71,6 @@ pub(super) fn tail(path: &Path, max_bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     #[test]
