@@ -1,5 +1,6 @@
 //! The `nbos` commands, with the notebook runner, the load generator and the simulator's front.
 
+mod charts;
 pub mod command;
 mod explain;
 pub mod load;

@@ -6,18 +6,16 @@ use hyper::Method;
 use nbos_policy::JournalPage;
 use nbos_protocol::EnvironmentSpec;
 pub use nbos_protocol::admin::*;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::error::Error;
 use super::http::{ANSWER_WITHIN, Client, MOVE_WITHIN, START_WITHIN};
+use super::people::quoted;
 
 impl Client {
     /// All nodes' actors and processes; the top is the cluster.
     pub async fn tree(&self) -> Result<TreeNode, Error> {
-        self.request(Method::GET, "/api/cluster/tree", None, ANSWER_WITHIN)
-            .await?
-            .json()
+        self.read("/api/cluster/tree").await
     }
 
     pub async fn hosts(&self, within: Duration) -> Result<Vec<Host>, Error> {
@@ -28,9 +26,7 @@ impl Client {
 
     /// The hosts that scaling ordered, and its bounds.
     pub async fn scaling(&self) -> Result<Scaling, Error> {
-        self.request(Method::GET, "/api/cluster/scaling", None, ANSWER_WITHIN)
-            .await?
-            .json()
+        self.read("/api/cluster/scaling").await
     }
 
     /// Has the scheduling policy start anew and a journal of it kept.
@@ -42,27 +38,20 @@ impl Client {
 
     /// What came after so many steps of the journal.
     pub async fn journal(&self, after: u64) -> Result<JournalPage, Error> {
-        let path = format!("/api/cluster/journal?after={after}");
-        self.request(Method::GET, &path, None, ANSWER_WITHIN).await?.json()
+        self.read(&format!("/api/cluster/journal?after={after}")).await
     }
 
     pub async fn cluster_kernels(&self) -> Result<Vec<Kernel>, Error> {
-        self.request(Method::GET, "/api/cluster/kernels", None, ANSWER_WITHIN)
-            .await?
-            .json()
+        self.read("/api/cluster/kernels").await
     }
 
     pub async fn cluster_kernel(&self, id: &str) -> Result<Kernel, Error> {
-        self.request(Method::GET, &format!("/api/cluster/kernels/{id}"), None, ANSWER_WITHIN)
-            .await?
-            .json()
+        self.read(&format!("/api/cluster/kernels/{id}")).await
     }
 
     /// Kernelspecs with a Python of their own, and how far the hosts are with them.
     pub async fn environments(&self) -> Result<Vec<Environment>, Error> {
-        self.request(Method::GET, "/api/cluster/environments", None, ANSWER_WITHIN)
-            .await?
-            .json()
+        self.read("/api/cluster/environments").await
     }
 
     /// Has every host make the Python of a new kernelspec.
@@ -116,6 +105,5 @@ impl Client {
 }
 
 fn environment(name: &str) -> String {
-    let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
-    format!("/api/cluster/environments/{name}")
+    format!("/api/cluster/environments/{}", quoted(name))
 }

@@ -101,6 +101,11 @@ impl Client {
         }
     }
 
+    /// `GET`s a listing as a type.
+    pub(super) async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        self.request(Method::GET, path, None, ANSWER_WITHIN).await?.json()
+    }
+
     /// `PUT`s JSON.
     pub(super) async fn put(&self, path: &str, body: &Value, within: Duration) -> Result<(), Error> {
         self.request(Method::PUT, path, Some(body), within).await.map(drop)

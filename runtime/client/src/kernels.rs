@@ -44,10 +44,7 @@ impl Client {
 
     /// Names of the kernelspecs that kernels can be started of.
     pub async fn kernelspecs(&self) -> Result<Vec<String>, Error> {
-        let listed = self
-            .request(Method::GET, "/api/kernelspecs", None, ANSWER_WITHIN)
-            .await?;
-        let listed: Value = listed.json()?;
+        let listed: Value = self.read("/api/kernelspecs").await?;
         let specs = listed["kernelspecs"].as_object();
         Ok(specs.map_or_else(Vec::new, |specs| specs.keys().cloned().collect()))
     }
@@ -66,15 +63,11 @@ impl Client {
     }
 
     pub async fn kernels(&self) -> Result<Vec<KernelModel>, Error> {
-        self.request(Method::GET, "/api/kernels", None, ANSWER_WITHIN)
-            .await?
-            .json()
+        self.read("/api/kernels").await
     }
 
     pub async fn kernel(&self, id: &str) -> Result<KernelModel, Error> {
-        self.request(Method::GET, &kernel_path(id, ""), None, ANSWER_WITHIN)
-            .await?
-            .json()
+        self.read(&kernel_path(id, "")).await
     }
 
     pub async fn delete_kernel(&self, id: &str) -> Result<(), Error> {
@@ -92,7 +85,7 @@ impl Client {
     }
 
     async fn command(&self, path: &str, within: Duration) -> Result<(), Error> {
-        self.request(Method::POST, path, Some(&Value::Object(Default::default())), within)
+        self.request(Method::POST, path, Some(&json!({})), within)
             .await
             .map(drop)
     }

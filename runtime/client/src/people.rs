@@ -6,7 +6,6 @@ use hyper::Method;
 use nbos_protocol::usage::{LimitInUse, MeasuredUsage, NamedToken, Usage, UsageRecord};
 use nbos_protocol::users::{Access, UserRole};
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::error::Error;
@@ -82,10 +81,6 @@ impl Client {
         let query = user.map(|user| format!("?user={}", quoted(user))).unwrap_or_default();
         self.read(&format!("/api/cluster/limits{query}")).await
     }
-
-    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
-        self.request(Method::GET, path, None, ANSWER_WITHIN).await?.json()
-    }
 }
 
 impl UsageQuery {
@@ -101,6 +96,6 @@ impl UsageQuery {
     }
 }
 
-fn quoted(text: &str) -> PercentEncode<'_> {
+pub(super) fn quoted(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }

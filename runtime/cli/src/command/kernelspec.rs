@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 
-use super::start::{log_to_stderr, token};
+use super::start::{environment, log_to_stderr, token};
 use super::target::Target;
 use crate::client::{Client, StartOptions};
 use crate::relay;
@@ -123,11 +123,8 @@ impl Serve {
             self.target.token = Some(token);
         }
         let client: Client = self.target.client()?;
-        let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        };
         // What jupyter_server's gateway client passes on, too.
-        let env = std::env::vars_os().filter_map(text);
+        let env = environment().into_iter();
         let env = env.filter(|(name, _)| name.starts_with("KERNEL_") || name == "JPY_SESSION_NAME");
         let options = StartOptions {
             gpus: None,

@@ -101,23 +101,20 @@ pub fn main() -> ExitCode {
 impl Cli {
     /// Carries out the command.
     pub fn run(self) -> anyhow::Result<ExitCode> {
-        // A guard has to work while everything else on the machine does not: one thread and nothing else.
-        if let Command::Guard(guard) = self.command {
-            return guard.run();
-        }
-        // The helper changes namespaces and waits for signals, both of which need a process without other threads.
-        if let Command::Helper(helper) = self.command {
-            return helper.run();
-        }
-        // Computes, and waits for no other process.
-        if let Command::Sim(sim) = self.command {
-            return sim.run();
-        }
+        let command = match self.command {
+            // A guard has to work while everything else on the machine does not: one thread and nothing else.
+            Command::Guard(guard) => return guard.run(),
+            // The helper changes namespaces and waits for signals, both of which need a process without other threads.
+            Command::Helper(helper) => return helper.run(),
+            // A simulation computes, and waits for no other process.
+            Command::Sim(sim) => return sim.run(),
+            command => command,
+        };
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()
             .map_err(|error| Subcode::CommandFailed.refusal(format!("cannot start threads: {error}")))?;
-        let outcome = runtime.block_on(self.command.run());
+        let outcome = runtime.block_on(command.run());
         // A blocked thread (standard input, a name look-up) must not hold up the end.
         runtime.shutdown_background();
         outcome

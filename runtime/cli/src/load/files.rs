@@ -9,7 +9,8 @@ use super::drive::Outcome;
 use super::error::Error;
 use super::record::{CellRecord, Ending};
 use super::report::{Report, completions, delays};
-use crate::chart::{Axis, Chart, Line, Scale, draw_both};
+use crate::chart::{Chart, Line, draw_both};
+use crate::charts::{cumulative, linear};
 
 /// Writes everything into a directory, which is made if need be. Takes a second: not for a thread that serves others.
 pub fn write(dir: &Path, report: &Report, outcome: &Outcome) -> Result<(), Error> {
@@ -59,26 +60,7 @@ fn cells(cells: &[CellRecord]) -> String {
 
 fn charts(outcome: &Outcome) -> [(&'static str, Chart); 4] {
     let cells = &outcome.cells;
-    let time = || Axis {
-        name: "time, s".to_owned(),
-        scale: Scale::Linear,
-        at_least: outcome.lasted.as_secs_f64(),
-    };
-    let count = |name: &str| Axis {
-        name: name.to_owned(),
-        scale: Scale::Linear,
-        at_least: 1.0,
-    };
-    let cumulative = |title: &str, axis: &str, name: &str, figures: Vec<f64>| Chart {
-        title: title.to_owned(),
-        x: Axis {
-            name: axis.to_owned(),
-            scale: Scale::Logarithmic,
-            at_least: 0.01,
-        },
-        y: count("share of cells"),
-        lines: vec![Line::cumulative(name, figures)],
-    };
+    let time = ("time, s", outcome.lasted.as_secs_f64());
     let held = outcome
         .samples
         .iter()
@@ -91,38 +73,24 @@ fn charts(outcome: &Outcome) -> [(&'static str, Chart); 4] {
         let begins = cell.ready + cell.delay.unwrap_or(cell.took);
         (cell.ready.as_secs_f64(), begins.as_secs_f64(), 1)
     });
+    let delay = vec![Line::cumulative("delay", delays(cells))];
+    let completion = vec![Line::cumulative("completion", completions(cells))];
+    let lent = Line {
+        name: "lent".to_owned(),
+        points: held.collect(),
+    };
+    let gpus = vec![lent, Line::stacked("training", active)];
+    let queue = vec![Line::stacked("waiting", waiting)];
     [
-        (
-            "delay",
-            cumulative("Ready until first words", "delay, s", "delay", delays(cells)),
-        ),
+        ("delay", cumulative("Ready until first words", "delay, s", delay)),
         (
             "completion",
-            cumulative("Ready until reply", "completion, s", "completion", completions(cells)),
+            cumulative("Ready until reply", "completion, s", completion),
         ),
-        (
-            "gpus",
-            Chart {
-                title: "GPUs lent and GPUs training".to_owned(),
-                x: time(),
-                y: count("GPUs"),
-                lines: vec![
-                    Line {
-                        name: "lent".to_owned(),
-                        points: held.collect(),
-                    },
-                    Line::stacked("training", active),
-                ],
-            },
-        ),
+        ("gpus", linear("GPUs lent and GPUs training", time, ("GPUs", 1.0), gpus)),
         (
             "queue",
-            Chart {
-                title: "Cells asked for that have not begun".to_owned(),
-                x: time(),
-                y: count("cells"),
-                lines: vec![Line::stacked("waiting", waiting)],
-            },
+            linear("Cells asked for that have not begun", time, ("cells", 1.0), queue),
         ),
     ]
 }

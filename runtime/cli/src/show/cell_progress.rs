@@ -1,9 +1,10 @@
 //! A notebook's run.
 
-use std::io::IsTerminal;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
+
+use super::bar::bar;
 
 /// How far a run is, on standard error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,14 +25,10 @@ pub(crate) struct CellProgress {
 
 impl CellProgress {
     pub(crate) fn new(cells: usize, shown: Shown) -> Self {
-        let is_bar = shown == Shown::Usual && std::io::stderr().is_terminal();
-        let bar = is_bar.then(|| {
-            let style = ProgressStyle::with_template("{spinner} {bar:40} {pos}/{len} cells  {msg}  {elapsed}");
-            let bar = ProgressBar::new(cells as u64);
-            bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-            bar.enable_steady_tick(Duration::from_millis(120));
-            bar
-        });
+        let bar = match shown {
+            Shown::Usual => bar(cells, "{spinner} {bar:40} {pos}/{len} cells  {msg}  {elapsed}"),
+            Shown::Lines | Shown::Nothing => None,
+        };
         Self { shown, bar, cells }
     }
 

@@ -5,10 +5,11 @@ use std::io::IsTerminal;
 use std::sync::Arc;
 use std::time::Duration;
 
-use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use indicatif::{MultiProgress, ProgressBar};
 use nbos_trace::Distribution;
 use tokio::time::{Instant, interval};
 
+use super::bar::style;
 use super::table::table;
 use crate::load::{Live, Now, Report};
 
@@ -27,8 +28,6 @@ pub(crate) async fn follow(live: Arc<Live>) -> Infallible {
 
 async fn on_terminal(live: &Live) -> Infallible {
     let all = MultiProgress::new();
-    let style =
-        |template: &str| ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     let bar = all.add(ProgressBar::new(live.now().planned as u64));
     bar.set_style(style("{spinner} {bar:40} {pos}/{len} cells  {elapsed}"));
     let shown = all.add(ProgressBar::new_spinner());

@@ -1,9 +1,10 @@
 //! Replicas on their way.
 
-use std::io::IsTerminal;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
+
+use super::bar::bar;
 
 /// A spinner on a terminal, a line a change elsewhere; both on standard error.
 #[derive(Debug, Default)]
@@ -14,15 +15,8 @@ pub(crate) struct MoveProgress {
 
 impl MoveProgress {
     pub(crate) fn new() -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| {
-            let style = ProgressStyle::with_template("{spinner} {msg}  {elapsed}");
-            let bar = ProgressBar::new_spinner();
-            bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
-            bar.enable_steady_tick(Duration::from_millis(120));
-            bar
-        });
         Self {
-            bar,
+            bar: bar(0, "{spinner} {msg}  {elapsed}"),
             last: String::new(),
         }
     }

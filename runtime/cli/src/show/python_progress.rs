@@ -1,10 +1,8 @@
 //! The one-off installation of Python packages.
 
-use std::io::IsTerminal;
-use std::time::Duration;
+use indicatif::ProgressBar;
 
-use indicatif::{ProgressBar, ProgressStyle};
-
+use super::bar::bar;
 use crate::python::Progress;
 
 /// A bar on a terminal, a line a step elsewhere.
@@ -35,9 +33,10 @@ impl PythonProgress {
                 direct_requirements,
             } => {
                 eprintln!("preparing {} in {} (first start only)", self.what(), dir.display());
-                if std::io::stderr().is_terminal() {
-                    self.bar = Some(bar(direct_requirements));
-                }
+                self.bar = bar(
+                    direct_requirements,
+                    "{spinner} {bar:30} {pos}/{len} packages  {msg}  {elapsed}",
+                );
             }
             Progress::Waiting => eprintln!("another nbos prepares {}, waiting for it", self.what()),
             Progress::Collecting(name) => match &self.bar {
@@ -66,12 +65,4 @@ impl PythonProgress {
             }
         }
     }
-}
-
-fn bar(requirements: usize) -> ProgressBar {
-    let style = ProgressStyle::with_template("{spinner} {bar:30} {pos}/{len} packages  {msg}  {elapsed}");
-    let bar = ProgressBar::new(requirements as u64);
-    bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-    bar.enable_steady_tick(Duration::from_millis(120));
-    bar
 }

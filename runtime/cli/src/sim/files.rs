@@ -6,7 +6,8 @@ use std::path::Path;
 use nbos_sim::{Outcome, Report};
 
 use super::error::Error;
-use crate::chart::{Axis, Chart, Line, Scale, draw_both};
+use crate::chart::{Chart, Line, draw_both};
+use crate::charts::{cumulative, linear};
 
 /// Writes everything into a directory, which is made if need be. `active` is how many GPUs computed when.
 pub fn write(dir: &Path, outcomes: &[Outcome], active: Vec<(f64, f64)>) -> Result<(), Error> {
@@ -36,17 +37,6 @@ fn charts(outcomes: &[Outcome], active: Vec<(f64, f64)>) -> [(&'static str, Char
         });
         lines.collect::<Vec<_>>()
     };
-    let axis = |name: &str, scale, at_least| Axis {
-        name: name.to_owned(),
-        scale,
-        at_least,
-    };
-    let cumulative = |title: &str, name: &str, lines| Chart {
-        title: title.to_owned(),
-        x: axis(name, Scale::Logarithmic, 0.01),
-        y: axis("share of cells", Scale::Linear, 1.0),
-        lines,
-    };
     let mut gpus = vec![Line {
         name: "active".to_owned(),
         points: active,
@@ -54,43 +44,25 @@ fn charts(outcomes: &[Outcome], active: Vec<(f64, f64)>) -> [(&'static str, Char
     gpus.extend(lines(|outcome| &outcome.curves.provisioned));
     // That is what is active.
     gpus.retain(|line| line.name != "oracle-gpu");
+    let gpus = linear(
+        "GPUs paid for, and GPUs that compute",
+        ("time, h", 0.0),
+        ("GPUs", 1.0),
+        gpus,
+    );
+    let delay = cumulative("Ready until the code runs", "delay, s", lines(|it| &it.curves.delay));
+    let completion = cumulative("Ready until reply", "completion, s", lines(|it| &it.curves.completion));
+    let saving = linear(
+        "What is saved, and who waits for it",
+        ("cells that got their GPUs at once, %", 100.0),
+        ("saving, % of the oracle's", 100.0),
+        first().map(|it| savings(outcomes, &it.report.policy)).collect(),
+    );
     [
-        (
-            "gpus",
-            Chart {
-                title: "GPUs paid for, and GPUs that compute".to_owned(),
-                x: axis("time, h", Scale::Linear, 0.0),
-                y: axis("GPUs", Scale::Linear, 1.0),
-                lines: gpus,
-            },
-        ),
-        (
-            "delay",
-            cumulative(
-                "Ready until the code runs",
-                "delay, s",
-                lines(|outcome| &outcome.curves.delay),
-            ),
-        ),
-        (
-            "completion",
-            cumulative(
-                "Ready until reply",
-                "completion, s",
-                lines(|outcome| &outcome.curves.completion),
-            ),
-        ),
-        (
-            "saving",
-            Chart {
-                title: "What is saved, and who waits for it".to_owned(),
-                x: axis("cells that got their GPUs at once, %", Scale::Linear, 100.0),
-                y: axis("saving, % of the oracle's", Scale::Linear, 100.0),
-                lines: first()
-                    .map(|outcome| savings(outcomes, &outcome.report.policy))
-                    .collect(),
-            },
-        ),
+        ("gpus", gpus),
+        ("delay", delay),
+        ("completion", completion),
+        ("saving", saving),
     ]
 }
 
