@@ -1,6 +1,7 @@
 //! The host actor: keeps the replicas that the control state wants here, and tells about them.
 
 mod hibernation;
+mod loops;
 
 use std::collections::BTreeMap;
 use std::sync::Once;
@@ -10,22 +11,19 @@ use futures_util::future::join_all;
 use nbos_consensus::{GroupId, ReplicaId};
 use nbos_foreign::Keeper;
 use nbos_kernel::{HostServices, Identity, ReplicaHandle};
-use nbos_mesh::{Delivery, Responder, codec};
+use nbos_mesh::{Delivery, Responder};
 use nbos_objects::SWEEP_GRACE;
-use nbos_protocol::{Code, GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, Refusal};
+use nbos_protocol::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, Refusal};
 use nbos_scheduler::ControlHandle;
-use nbos_supervision::{ChildSpec, Restart, Status, SupervisorHandle, Tree};
+use nbos_supervision::{BackOff, ChildSpec, Restart, SpawnTask, Status, SupervisorHandle, Tree};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 use crate::garbage::{Collection, Source, collect};
-use crate::plan::{Change, Running, plan};
+use crate::plan::{self, Change, Running, plan};
 use crate::stand_in::Hibernating;
 
 /// A replica answers at once or is hung.
 const INFO_WITHIN: Duration = Duration::from_millis(400);
-
-/// The control group may be electing; registration goes on until it succeeds.
-const REGISTER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Objects live ten minutes at least (the store's grace), so looking more often finds nothing.
 const COLLECT_EVERY: Duration = Duration::from_secs(600);
@@ -33,18 +31,14 @@ const COLLECT_EVERY: Duration = Duration::from_secs(600);
 /// The chunks of a kernel that is gone are swept when their grace is over, together with those of others that went in the same seconds.
 const SWEEP_TOGETHER: Duration = Duration::from_secs(3);
 
-/// Save points and checkpoints replace their chunks every few seconds. A store is swept whenever it has grown by so many bytes, as soon as
-/// the grace of a sweep allows.
-const SWEEP_AFTER_BYTES: u64 = 256 << 20;
-
 /// How often a collection is repeated that a replica has disturbed by hibernating or waking.
 const COLLECT_AGAIN: u8 = 3;
 
-/// What could not be started is tried again after this.
-const RETRY: Duration = Duration::from_millis(500);
+/// The pause before a start or a collection is tried again.
+const RETRY: Duration = BACK_OFF.first;
 
-/// The pause doubles up to this while a replica fails again and again: each attempt reads its whole snapshot.
-const LONGEST_RETRY: Duration = Duration::from_secs(16);
+/// The pause grows while a replica fails again and again: each attempt reads its whole snapshot.
+const BACK_OFF: BackOff = BackOff::from_millis(500, 16_000);
 
 pub struct Host;
 
@@ -79,9 +73,8 @@ pub struct State {
     foreign: Keeper,
     /// When the last sweep was ordered.
     sweep_ordered: Option<Instant>,
-    /// The pause before the next attempt at what has failed, and when the attempt that is ordered is due.
-    retry: (Duration, Option<Instant>),
-    background: Vec<tokio::task::JoinHandle<()>>,
+    /// Attempts in a row that have failed, and when the attempt that is ordered is due.
+    retry: (u32, Option<Instant>),
 }
 
 pub enum Message {
@@ -128,26 +121,8 @@ impl Actor for Host {
         myself.send_interval(COLLECT_EVERY, || {
             Message::CollectGarbage(Collection::Old, COLLECT_AGAIN)
         });
-        let mut background = vec![
-            watch_control(&arguments.control, myself.clone()),
-            hibernation::watch_offers(&arguments.services, myself.clone()),
-            register(&arguments),
-            sweep_growth(&arguments.services, myself.clone()),
-            tokio::spawn(crate::load::report(
-                arguments.services.gpus.clone(),
-                arguments.control.clone(),
-            )),
-            tokio::spawn(crate::memory::spare(
-                arguments.services.mesh.local().clone(),
-                arguments.control.clone(),
-                arguments.replicas.clone(),
-                arguments.services.gpus.clone(),
-            )),
-        ];
-        if arguments.services.options.is_isolated() {
-            let watch = crate::trespass::watch(arguments.services.clone(), arguments.control.clone());
-            background.push(tokio::spawn(watch));
-        }
+        myself.spawn_task(loops::register(arguments.clone()));
+        loops::start(&arguments, &myself).await?;
         let (services, supervisor) = arguments.foreign.clone();
         Ok(State {
             foreign: Keeper::new(services, arguments.tree.clone(), supervisor),
@@ -157,8 +132,7 @@ impl Actor for Host {
             hibernating: BTreeMap::new(),
             not_started: Vec::new(),
             sweep_ordered: None,
-            retry: (RETRY, None),
-            background,
+            retry: (0, None),
         })
     }
 
@@ -177,14 +151,6 @@ impl Actor for Host {
             }
             Message::Wake(kernel) => state.wake(kernel).await,
             Message::Delivery(delivery) => state.deliver(delivery),
-        }
-        Ok(())
-    }
-
-    async fn post_stop(&self, _: ActorRef<Message>, state: &mut State) -> Result<(), ActorProcessingErr> {
-        state.arguments.services.mesh.unregister(HOST_PATH);
-        for task in &state.background {
-            task.abort();
         }
         Ok(())
     }
@@ -215,11 +181,12 @@ impl State {
             }
         }
         failed |= !self.foreign.reconcile(&view).await;
-        let (pause, due) = self.retry;
+        let (failures, due) = self.retry;
         if !failed {
-            self.retry = (RETRY, None);
+            self.retry = (0, None);
         } else if due.is_none_or(|due| due <= Instant::now()) {
-            self.retry = ((pause * 2).min(LONGEST_RETRY), Some(Instant::now() + pause));
+            let pause = BACK_OFF.pause(failures);
+            self.retry = (failures + 1, Some(Instant::now() + pause));
             myself.send_after(pause, || Message::Reconcile);
         }
     }
@@ -246,7 +213,7 @@ impl State {
                 }
                 let is_deleted = !self.arguments.control.view().kernels.contains_key(&kernel);
                 if let Some(files) = self.arguments.services.files.clone().filter(|_| is_deleted) {
-                    tokio::spawn(async move { files.forget(&kernel.to_string()).await });
+                    nbos_supervision::spawn(async move { files.forget(&kernel.to_string()).await });
                 }
                 Ok(())
             }
@@ -275,13 +242,16 @@ impl State {
             let _ = self.arguments.replicas.remove(&name).await;
         }
         let services = self.arguments.services.clone();
-        let tree = self.arguments.tree.clone();
+        let (tree, control) = (self.arguments.tree.clone(), self.arguments.control.clone());
         let path = self.path_of(kernel);
         services.sleepers.forget_summary(kernel, replica);
         tree.forget(&path);
         let spec = ChildSpec::new(name, "replica", Restart::Permanent, move |supervisor| {
-            let (identity, services, tree, path) = (identity.clone(), services.clone(), tree.clone(), path.clone());
-            async move { nbos_kernel::spawn(identity, services, tree, path, supervisor).await }
+            // Other replicas may have moved since the first start, and the host tells each change only once.
+            let view = control.view();
+            let record = view.kernels.get(&kernel);
+            let identity = record.map_or_else(|| identity.clone(), |record| plan::identity(record, replica));
+            nbos_kernel::spawn(identity, services.clone(), tree.clone(), path.clone(), supervisor)
         });
         match self.arguments.replicas.add(spec).await {
             Ok(_) => {
@@ -330,7 +300,7 @@ impl State {
         // The chunks of a replica that does not run are not known.
         if let Some(replicas) = replicas.filter(|_| !changes.iter().any(|change| matches!(change, Change::Start(_)))) {
             let myself = self.myself.clone();
-            tokio::spawn(async move {
+            self.myself.spawn_task(async move {
                 if !collect(services, replicas, collection).await && again > 0 {
                     myself.send_after(RETRY, move || Message::CollectGarbage(collection, again - 1));
                 }
@@ -339,28 +309,20 @@ impl State {
     }
 
     fn deliver(&self, delivery: Delivery) {
-        let Some(responder) = delivery.reply else {
+        let Some((request, responder)) = delivery.question() else {
             return;
         };
-        match codec::decode::<HostRequest>(&delivery.body) {
-            Ok(HostRequest::Infos) => self.infos(responder),
-            Ok(HostRequest::Host) => self.host_info(responder),
-            Ok(HostRequest::Kernelspecs) => {
-                let installed = tokio::task::spawn_blocking(self.foreign.installed());
-                tokio::spawn(async move {
-                    let found = installed.await.unwrap_or_default();
-                    responder.send(Ok(codec::to_bytes(&HostReply::Kernelspecs(found))));
-                });
+        match request {
+            HostRequest::Infos => self.infos(responder),
+            HostRequest::Host => self.host_info(responder),
+            HostRequest::Kernelspecs => {
+                let installed = self.foreign.installed();
+                tokio::task::spawn_blocking(move || responder.answer(&HostReply::Kernelspecs(installed())));
             }
-            Ok(HostRequest::Environments) => {
-                let infos = self.arguments.services.pythons.infos();
-                responder.send(Ok(codec::to_bytes(&HostReply::Environments(infos))));
+            HostRequest::Environments => {
+                responder.answer(&HostReply::Environments(self.arguments.services.pythons.infos()))
             }
-            Ok(HostRequest::Fault { gpu, fault }) => responder.send(Ok(codec::to_bytes(&self.fault(gpu, fault)))),
-            Err(error) => responder.send(Err(Refusal::new(
-                Code::UnexpectedAnswer,
-                format!("the request is not readable: {error}"),
-            ))),
+            HostRequest::Fault { gpu, fault } => responder.answer(&self.fault(gpu, fault)),
         }
     }
 
@@ -389,11 +351,11 @@ impl State {
             .map(|replica| replica.summary.info.clone())
             .collect();
         let foreign = self.foreign.infos(INFO_WITHIN);
-        tokio::spawn(async move {
+        self.myself.spawn_task(async move {
             let asked = join_all(replicas.iter().map(|replica| replica.info(INFO_WITHIN)));
             let (infos, foreign) = tokio::join!(asked, foreign);
             let infos = infos.into_iter().flatten().chain(hibernating).chain(foreign).collect();
-            responder.send(Ok(codec::to_bytes(&HostReply::Infos(infos))));
+            responder.answer(&HostReply::Infos(infos));
         });
     }
 
@@ -401,7 +363,7 @@ impl State {
         let services = self.arguments.services.clone();
         let view = self.arguments.control.view();
         let replication = u64::from(self.arguments.replication.max(1));
-        tokio::spawn(async move {
+        self.myself.spawn_task(async move {
             let name = services.mesh.local().clone();
             let gpus = match services.gpus.inventory().await {
                 Ok(gpus) => gpus,
@@ -423,55 +385,7 @@ impl State {
                 gpus,
                 name,
             };
-            responder.send(Ok(codec::to_bytes(&HostReply::Host(Box::new(info)))));
+            responder.answer(&HostReply::Host(Box::new(info)));
         });
     }
-}
-
-/// Orders a sweep whenever the store has grown much since the last one.
-fn sweep_growth(services: &HostServices, host: ActorRef<Message>) -> tokio::task::JoinHandle<()> {
-    let objects = services.objects.clone();
-    tokio::spawn(async move {
-        let (mut least, mut swept) = (objects.stats().stored_bytes, Instant::now());
-        loop {
-            tokio::time::sleep(SWEEP_TOGETHER).await;
-            let stored = objects.stats().stored_bytes;
-            least = least.min(stored);
-            if stored >= least + SWEEP_AFTER_BYTES && swept.elapsed() >= SWEEP_GRACE {
-                (least, swept) = (stored, Instant::now());
-                let _ = host.cast(Message::CollectGarbage(Collection::Sweep, COLLECT_AGAIN));
-            }
-        }
-    })
-}
-
-fn watch_control(control: &ControlHandle, host: ActorRef<Message>) -> tokio::task::JoinHandle<()> {
-    let mut view = control.watch();
-    tokio::spawn(async move {
-        loop {
-            if host.cast(Message::Reconcile).is_err() || view.changed().await.is_err() {
-                return;
-            }
-        }
-    })
-}
-
-/// Tells the control group of this host, until it has heard.
-fn register(arguments: &Arguments) -> tokio::task::JoinHandle<()> {
-    let control = arguments.control.clone();
-    let mesh = arguments.services.mesh.clone();
-    let gpus = arguments.services.gpus.installed();
-    tokio::spawn(async move {
-        loop {
-            let host = mesh.local().clone();
-            match control
-                .register_host(host, mesh.incarnation().0, gpus, REGISTER_WITHIN)
-                .await
-            {
-                Ok(()) => return tracing::info!(gpus, "host registered"),
-                Err(error) => tracing::info!(%error, "host not registered yet"),
-            }
-            tokio::time::sleep(RETRY).await;
-        }
-    })
 }

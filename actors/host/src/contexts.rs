@@ -1,6 +1,6 @@
 //! Bounds the CUDA contexts that idle sessions keep on a GPU. Each takes some hundred megabytes for as long as its process lives. Pure.
 
-use std::time::SystemTime;
+use std::time::Duration;
 
 use nbos_gpu::{GpuInfo, GpuProcess};
 use nbos_protocol::KernelId;
@@ -10,7 +10,8 @@ const PART: u64 = 10;
 
 /// An idle session whose process can end without a loss.
 pub(crate) struct Idle {
-    pub(crate) since: SystemTime,
+    /// Unix time.
+    pub(crate) since: Duration,
     pub(crate) kernel: KernelId,
     pub(crate) pid: u32,
 }
@@ -47,8 +48,6 @@ fn sum<'a>(processes: impl Iterator<Item = &'a GpuProcess>, context: u64) -> u64
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
-
     use nbos_gpu::DeviceState;
 
     use super::*;
@@ -65,7 +64,7 @@ mod tests {
         };
         // Process 1 has pinned variables, and process 6 is on another GPU.
         let idle = [(5, 0), (6, 1), (4, 2), (2, 3), (3, 4)].map(|(pid, since)| Idle {
-            since: UNIX_EPOCH + Duration::from_secs(since),
+            since: Duration::from_secs(since),
             kernel: KernelId::random(),
             pid,
         });

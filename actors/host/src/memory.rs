@@ -3,7 +3,7 @@
 //! where their CUDA contexts take too much of a GPU.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_gpu::Gpus;
@@ -36,7 +36,7 @@ fn is_short(memory: Memory) -> bool {
 }
 
 /// The host chooses the session that has been idle longest, unless even that session was used a moment ago.
-fn choose(now: SystemTime, idle: impl Iterator<Item = (SystemTime, KernelId)>) -> Option<KernelId> {
+fn choose(now: Duration, idle: impl Iterator<Item = (Duration, KernelId)>) -> Option<KernelId> {
     idle.min()
         .filter(|(since, _)| *since + USED_LATELY <= now)
         .map(|(_, kernel)| kernel)
@@ -68,7 +68,10 @@ pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: Supe
         let infos: Vec<ReplicaInfo> = join_all(asked).await.into_iter().flatten().collect();
         let idle: Vec<Idle> = infos.iter().filter_map(can_end).collect();
         let mut ending = Vec::new();
-        let oldest = choose(SystemTime::now(), idle.iter().map(|idle| (idle.since, idle.kernel)));
+        let oldest = choose(
+            nbos_protocol::time::now(),
+            idle.iter().map(|idle| (idle.since, idle.kernel)),
+        );
         if let Some(kernel) = oldest.filter(|_| is_short(memory)) {
             let available = memory.available >> 20;
             tracing::warn!(%kernel, available_mib = available, "memory is short, the python process of an idle session ends");
@@ -100,7 +103,7 @@ fn can_end(info: &ReplicaInfo) -> Option<Idle> {
         .iter()
         .any(|pinned| pinned.keeps_process_on(info.host.as_str()));
     Some(Idle {
-        since: UNIX_EPOCH + Duration::from_micros(info.idle_since_us.filter(|_| !has_pins)?),
+        since: Duration::from_micros(info.idle_since_us.filter(|_| !has_pins)?),
         kernel: info.kernel,
         pid: info.pid?,
     })
@@ -116,7 +119,7 @@ mod tests {
             [1, 50].map(|available| is_short(Memory { total: 100, available })),
             [true, false]
         );
-        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        let at = Duration::from_secs;
         let (later, earlier) = ((at(50), KernelId::random()), (at(0), KernelId::random()));
         assert_eq!(choose(at(50), [later, earlier].into_iter()), None, "both ran lately");
         assert_eq!(choose(at(120), [later, earlier].into_iter()), Some(earlier.1));

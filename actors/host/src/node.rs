@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nbos_mesh::{Mesh, Post, codec};
+use nbos_mesh::{Mesh, Post};
 use nbos_protocol::{Code, NODE_PATH, NodeReply, NodeRequest, Refusal};
 use nbos_supervision::{ChildSpec, Restart, Tree};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -20,7 +20,6 @@ impl NodeActor {
 }
 
 pub struct State {
-    mesh: Mesh,
     tree: Tree,
 }
 
@@ -31,7 +30,7 @@ impl Actor for NodeActor {
 
     async fn pre_start(&self, myself: ActorRef<Post>, (mesh, tree): (Mesh, Tree)) -> Result<State, ActorProcessingErr> {
         mesh.register(NODE_PATH, myself.get_derived());
-        Ok(State { mesh, tree })
+        Ok(State { tree })
     }
 
     async fn handle(
@@ -40,17 +39,12 @@ impl Actor for NodeActor {
         Post(delivery): Post,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
-        let Some(responder) = delivery.reply else {
-            return Ok(());
-        };
-        match codec::decode::<NodeRequest>(&delivery.body) {
-            Ok(NodeRequest::Tree) => {
-                responder.send(Ok(codec::to_bytes(&NodeReply::Tree(Box::new(state.tree.snapshot())))))
-            }
-            Ok(NodeRequest::Restart { path }) => {
+        match delivery.question() {
+            Some((NodeRequest::Tree, responder)) => responder.answer(&NodeReply::Tree(Box::new(state.tree.snapshot()))),
+            Some((NodeRequest::Restart { path }, responder)) => {
                 let tree = state.tree.clone();
-                // Beside the actor: it may be the one to be restarted.
-                tokio::spawn(async move {
+                // The task outlives the actor, which may be the one to be restarted.
+                nbos_supervision::spawn(async move {
                     let reply = match tokio::time::timeout(RESTART_WITHIN, tree.restart(&path)).await {
                         Ok(Ok(())) => NodeReply::Done,
                         Ok(Err(error)) => NodeReply::Refused(Refusal::new(error.code(), error.to_string())),
@@ -59,19 +53,11 @@ impl Actor for NodeActor {
                             format!("{path} did not come up in time"),
                         )),
                     };
-                    responder.send(Ok(codec::to_bytes(&reply)));
+                    responder.answer(&reply);
                 });
             }
-            Err(error) => responder.send(Err(Refusal::new(
-                Code::UnexpectedAnswer,
-                format!("the request is not readable: {error}"),
-            ))),
+            None => {}
         }
-        Ok(())
-    }
-
-    async fn post_stop(&self, _: ActorRef<Post>, state: &mut State) -> Result<(), ActorProcessingErr> {
-        state.mesh.unregister(NODE_PATH);
         Ok(())
     }
 }

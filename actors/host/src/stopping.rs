@@ -66,7 +66,8 @@ impl PlannedStops {
     /// drains it whenever it is not needed.
     pub async fn follow_drains(self, grace: Duration) {
         let mut states = self.control.watch();
-        let mut told = BTreeSet::new();
+        // An earlier run of this loop may have told any replica of a drain that is over.
+        let mut told: BTreeSet<_> = self.placed(&self.control.view()).map(|record| record.id).collect();
         loop {
             let state = states.borrow_and_update().clone();
             let is_drained = |host: &NodeName| state.hosts.get(host).is_some_and(|it| it.duty == Duty::Draining);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::ActorRef;
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -19,13 +19,13 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
 /// Accepts for ever. Dropping the future ends the handshakes under way.
-pub(crate) async fn run(shared: Arc<Shared>, manager: ActorRef<Message>) {
+pub(crate) async fn run(shared: Arc<Shared>, listener: Arc<TcpListener>, manager: ActorRef<Message>) {
     let strangers = Arc::new(Semaphore::new(shared.options.max_unauthenticated));
     let log = Arc::new(parking_lot::Mutex::new(LogGate::default()));
     let mut tasks = JoinSet::new();
     loop {
         while tasks.try_join_next().is_some() {}
-        let (stream, address) = match shared.listener.accept().await {
+        let (stream, address) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "mesh port cannot accept");

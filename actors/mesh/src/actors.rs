@@ -9,6 +9,7 @@ use nbos_supervision::{ChildSpec, Options, Restart, Supervisor, Tree};
 use ractor::{Actor, ActorCell, SpawnErr};
 use ractor_cluster::node::NodeConnectionMode;
 use ractor_cluster::{IncomingEncryptionMode, NodeServer};
+use tokio::net::TcpListener;
 
 use crate::manager::LinkManager;
 use crate::router::Router;
@@ -18,15 +19,20 @@ use crate::tls;
 /// Largest frame that a session of `ractor_cluster` takes: four envelopes. A larger one ends the session without an error.
 const MAX_FRAME: u64 = 4 * crate::wire::MAX_ENVELOPE as u64;
 
-/// A child that starts the whole mesh under a supervisor.
-pub(crate) fn mesh(shared: Arc<Shared>, tree: Tree, path: String) -> ChildSpec {
+/// A child that starts the whole mesh under a supervisor. The child owns the port, which so outlives restarts but not the node, whatever
+/// handles an embedder keeps.
+pub(crate) fn mesh(shared: Arc<Shared>, listener: TcpListener, tree: Tree, path: String) -> ChildSpec {
+    let manager = (shared.clone(), Arc::new(listener));
+    let links = ChildSpec::actor("links", "link-manager", Restart::Permanent, || LinkManager, manager);
+    let router = ChildSpec::actor("router", "router", Restart::Permanent, || Router, shared.clone());
+    let children = [node_server(shared), router, links];
     ChildSpec::new("mesh", "mesh", Restart::Permanent, move |parent: ActorCell| {
-        let (shared, tree, path) = (shared.clone(), tree.clone(), path.clone());
+        let (children, tree, path) = (children.clone(), tree.clone(), path.clone());
         async move {
             let supervisor = Supervisor::start(&tree, Some(parent), &path, Options::rest_for_one()).await?;
-            supervisor.add(node_server(shared.clone())).await?;
-            supervisor.add(router(shared.clone())).await?;
-            supervisor.add(link_manager(shared)).await?;
+            for child in children {
+                supervisor.add(child).await?;
+            }
             Ok(supervisor.cell())
         }
     })
@@ -58,26 +64,6 @@ fn node_server(shared: Arc<Shared>) -> ChildSpec {
             }
         },
     )
-}
-
-fn router(shared: Arc<Shared>) -> ChildSpec {
-    ChildSpec::new("router", "router", Restart::Permanent, move |parent: ActorCell| {
-        let shared = shared.clone();
-        async move {
-            let (router, _) = Actor::spawn_linked(None, Router, shared, parent).await?;
-            Ok(router.get_cell())
-        }
-    })
-}
-
-fn link_manager(shared: Arc<Shared>) -> ChildSpec {
-    ChildSpec::new("links", "link-manager", Restart::Permanent, move |parent: ActorCell| {
-        let shared = shared.clone();
-        async move {
-            let (manager, _) = Actor::spawn_linked(None, LinkManager, shared, parent).await?;
-            Ok(manager.get_cell())
-        }
-    })
 }
 
 /// Derives the cookie of `ractor_cluster` from the secret. `ractor_cluster` hashes its cookie with a 32-bit challenge, so it never sees the

@@ -44,9 +44,9 @@ impl Mesh {
     /// The address on which this node's mesh listens. A port for channels belongs on the same interface.
     ///
     /// # Errors
-    /// When the system does not tell the address.
+    /// None: the address is known since the start.
     pub fn address(&self) -> std::io::Result<SocketAddr> {
-        self.0.listener.local_addr()
+        Ok(self.0.address)
     }
 
     /// The address on which a peer's mesh listens.

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nbos_protocol::{Code, Refusal};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use crate::Peer;
 use crate::link::Link;
 use crate::shared::Shared;
 use crate::wire::MAX_REASON;
+use crate::{Peer, codec};
 
 /// A message for a registered endpoint.
 #[derive(Debug)]
@@ -23,7 +25,49 @@ pub struct Delivery {
     pub reply: Option<Responder>,
 }
 
+impl Delivery {
+    /// Reads the question of a [`Mesh::ask`](crate::Mesh::ask). None for a cast, and for a question that cannot be read: its caller gets a
+    /// refusal.
+    pub fn question<Q: DeserializeOwned>(self) -> Option<(Q, Responder)> {
+        let responder = self.reply?;
+        match codec::decode(&self.body) {
+            Ok(question) => Some((question, responder)),
+            Err(error) => {
+                responder.send(Err(Refusal::new(error.code(), error.to_string())));
+                None
+            }
+        }
+    }
+}
+
 /// The message type of an actor that takes nothing but deliveries.
+///
+/// The actor registers its path at each start. An actor that has ended counts as not registered, so it needs no `post_stop`.
+///
+/// ```
+/// use nbos_mesh::{Mesh, Post};
+/// use ractor::{Actor, ActorProcessingErr, ActorRef};
+///
+/// struct Doubler;
+///
+/// impl Actor for Doubler {
+///     type Msg = Post;
+///     type State = ();
+///     type Arguments = Mesh;
+///
+///     async fn pre_start(&self, myself: ActorRef<Post>, mesh: Mesh) -> Result<(), ActorProcessingErr> {
+///         mesh.register("double", myself.get_derived());
+///         Ok(())
+///     }
+///
+///     async fn handle(&self, _: ActorRef<Post>, post: Post, _: &mut ()) -> Result<(), ActorProcessingErr> {
+///         if let Some((number, caller)) = post.0.question::<u64>() {
+///             caller.answer(&(2 * number));
+///         }
+///         Ok(())
+///     }
+/// }
+/// ```
 #[derive(Debug)]
 pub struct Post(pub Delivery);
 
@@ -77,10 +121,15 @@ impl Responder {
 
     /// Sends the answer. Returns at once; a large answer is sent in the background until the caller's deadline.
     pub fn send(mut self, answer: Result<Bytes, Refusal>) {
-        self.answer(answer);
+        self.finish(answer);
     }
 
-    fn answer(&mut self, answer: Answer) {
+    /// Sends a value that [`Mesh::ask`](crate::Mesh::ask) reads.
+    pub fn answer<A: Serialize>(self, answer: &A) {
+        self.send(Ok(codec::to_bytes(answer)));
+    }
+
+    fn finish(&mut self, answer: Answer) {
         match self.0.take() {
             // The send fails when the caller has stopped waiting.
             Some(Route::Local(caller)) => drop(caller.send(answer)),
@@ -97,7 +146,7 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        self.answer(Err(Refusal::new(Code::EndpointSilent, "the endpoint did not answer")));
+        self.finish(Err(Refusal::new(Code::EndpointSilent, "the endpoint did not answer")));
     }
 }
 

@@ -153,8 +153,8 @@ mod tests {
             label: "x".into(),
         };
         let (mut reader, mut writer) = Box::new(stream).split();
-        let read = tokio::spawn(async move { reader.read_u8().await });
-        let write = tokio::spawn(async move { writer.write_all(&[0; 1000]).await });
+        let read = nbos_supervision::spawn(async move { reader.read_u8().await });
+        let write = nbos_supervision::spawn(async move { writer.write_all(&[0; 1000]).await });
         tokio::task::yield_now().await;
         gate.shut();
         let both = async { (read.await.unwrap(), write.await.unwrap()) };

@@ -17,25 +17,24 @@ fn shared(name: &str, peer: &str, secret: &[u8]) -> Shared {
         ..Options::default()
     };
     let peers = BTreeMap::from([(peer.into(), address)]);
-    Shared::new(
-        me,
-        options,
-        Secret::new(secret),
-        None,
-        socket::listen(address).unwrap(),
-        peers,
-    )
+    Shared::new(me, options, Secret::new(secret), None, address, peers)
+}
+
+fn listening() -> (tokio::net::TcpListener, SocketAddr) {
+    let listener = socket::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = listener.local_addr().unwrap();
+    (listener, address)
 }
 
 /// Has `near` dial `far` under the name `to`.
 async fn meet(near: &Shared, far: &Shared, to: &str) -> (Result<Proved, Error>, Result<Proved, Error>) {
-    let address = far.listener.local_addr().unwrap();
+    let (listener, address) = listening();
     let dialing = async {
         let stream = TcpStream::connect(address).await.unwrap();
         dial(near, stream, &to.into(), LINK).await
     };
     let accepting = async {
-        let (stream, _) = far.listener.accept().await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
         accept(far, stream, LINK).await
     };
     tokio::join!(dialing, accepting)
@@ -43,7 +42,7 @@ async fn meet(near: &Shared, far: &Shared, to: &str) -> (Result<Proved, Error>, 
 
 /// Sends bytes to a node's port, and returns its whole answer.
 async fn poke(far: &Shared, bytes: &[u8]) -> (String, Error) {
-    let address = far.listener.local_addr().unwrap();
+    let (listener, address) = listening();
     let poking = async {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(bytes).await.unwrap();
@@ -52,7 +51,7 @@ async fn poke(far: &Shared, bytes: &[u8]) -> (String, Error) {
         String::from_utf8_lossy(&answer).into_owned()
     };
     let accepting = async {
-        let (stream, _) = far.listener.accept().await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
         accept(far, stream, LINK).await
     };
     let (answer, result) = tokio::join!(poking, accepting);
@@ -137,8 +136,7 @@ async fn garbage_gets_one_line_with_its_code() {
 async fn a_proof_cannot_be_reflected() {
     // An impostor without the secret plays the acceptor and sends the dialer's own proof back.
     let near = shared("b", "a", SECRET);
-    let listener = socket::listen("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = listener.local_addr().unwrap();
+    let (listener, address) = listening();
     let impostor = async {
         let (mut stream, _) = listener.accept().await.unwrap();
         read_frame(&mut stream).await.unwrap();
@@ -167,21 +165,22 @@ async fn a_proof_cannot_be_reflected() {
 #[tokio::test]
 async fn a_probe_is_no_event() {
     let far = shared("a", "b", SECRET);
-    drop(TcpStream::connect(far.listener.local_addr().unwrap()).await.unwrap());
-    let (stream, _) = far.listener.accept().await.unwrap();
+    let (listener, address) = listening();
+    drop(TcpStream::connect(address).await.unwrap());
+    let (stream, _) = listener.accept().await.unwrap();
     assert!(matches!(accept(&far, stream, LINK).await, Err(Error::Closed)));
 }
 
 #[tokio::test]
 async fn a_proof_for_one_purpose_opens_no_connection_for_another() {
     let (near, far) = (shared("b", "a", SECRET), shared("a", "b", SECRET));
-    let address = far.listener.local_addr().unwrap();
+    let (listener, address) = listening();
     let dialing = async {
         let stream = TcpStream::connect(address).await.unwrap();
         dial(&near, stream, &"a".into(), "blobs").await
     };
     let accepting = async {
-        let (stream, _) = far.listener.accept().await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
         accept(&far, stream, LINK).await
     };
     let (dialed, accepted) = tokio::join!(dialing, accepting);

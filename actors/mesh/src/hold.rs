@@ -114,13 +114,12 @@ mod tests {
             node: "a".into(),
             incarnation: Incarnation(1),
         };
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let shared = Arc::new(Shared::new(
             me,
             Options::default(),
             Secret::new(*b"a secret of the test"),
             None,
-            listener,
+            ([127, 0, 0, 1], 0).into(),
             [].into(),
         ));
         let send = |number: usize, reply| {

@@ -6,10 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nbos_supervision::SpawnTask;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use ractor_cluster::node::NodeServerSessionInformation;
 use ractor_cluster::{NodeEventSubscription, NodeServerMessage};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::net::TcpListener;
+use tokio::task::AbortHandle;
 use uuid::Uuid;
 
 use crate::accept::{self, LogGate};
@@ -55,8 +57,6 @@ pub(crate) struct State {
     peers: BTreeMap<NodeName, Entry>,
     /// The peer of each connection.
     owners: HashMap<LinkId, NodeName>,
-    /// Dials, probes and the task that accepts connections. They end with this actor.
-    tasks: JoinSet<()>,
     /// Sends the next tick.
     timer: AbortHandle,
 }
@@ -76,9 +76,13 @@ struct Entry {
 impl Actor for LinkManager {
     type Msg = Message;
     type State = State;
-    type Arguments = Arc<Shared>;
+    type Arguments = (Arc<Shared>, Arc<TcpListener>);
 
-    async fn pre_start(&self, myself: ActorRef<Message>, shared: Arc<Shared>) -> Result<State, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        myself: ActorRef<Message>,
+        (shared, listener): Self::Arguments,
+    ) -> Result<State, ActorProcessingErr> {
         // Sessions of an earlier manager have no owner any more.
         shared.all_links_down();
         let node_server = shared
@@ -91,14 +95,12 @@ impl Actor for LinkManager {
             id: "nbos".to_owned(),
             subscription,
         })?;
-        let mut tasks = JoinSet::new();
-        tasks.spawn(accept::run(shared.clone(), myself.clone()));
+        myself.spawn_task(accept::run(shared.clone(), listener, myself.clone()));
         let mut state = State {
             timer: myself.send_after(TICK, || Message::Tick).abort_handle(),
             shared,
             peers: BTreeMap::new(),
             owners: HashMap::new(),
-            tasks,
         };
         state.reconcile();
         state.publish();
@@ -182,7 +184,6 @@ impl State {
     }
 
     fn tick(&mut self, myself: &ActorRef<Message>) {
-        while self.tasks.try_join_next().is_some() {}
         self.reconcile();
         let nodes: Vec<NodeName> = self.peers.keys().cloned().collect();
         for node in nodes {
@@ -280,7 +281,7 @@ impl State {
         match action {
             Action::Dial => {
                 let log = entry.log.pass(self.shared.now()).is_some();
-                self.tasks.spawn(dial(
+                myself.spawn_task(dial(
                     self.shared.clone(),
                     myself.clone(),
                     node.clone(),
@@ -290,7 +291,7 @@ impl State {
                 ));
             }
             Action::Probe => {
-                self.tasks.spawn(probe(myself.clone(), node.clone(), entry.beside));
+                myself.spawn_task(probe(myself.clone(), node.clone(), entry.beside));
             }
             Action::Admit { link } => {
                 if let Some(proved) = entry.waiting.remove(&link) {

@@ -63,7 +63,8 @@ pub struct Mesh(pub(crate) Arc<Shared>);
 impl Mesh {
     /// Binds the port and starts the mesh's actors as child `mesh` of the supervisor. Links to peers come up by themselves.
     ///
-    /// One mesh a process: ractor's process groups are process-global.
+    /// One mesh at a time in a process, because ractor's process groups are global. The next may start when the actors of this one have
+    /// ended.
     ///
     /// # Errors
     /// [`StartError::Bind`], [`StartError::Config`], [`StartError::Tls`], [`StartError::Supervision`].
@@ -99,20 +100,24 @@ impl Mesh {
         }
         let options = safe;
         let tls = options.tls.as_ref().map(tls::load).transpose()?;
-        let listener = socket::listen(listen).map_err(|source| StartError::Bind {
+        let not_bound = |source| StartError::Bind {
             address: listen,
             source,
-        })?;
+        };
+        let listener = socket::listen(listen).map_err(not_bound)?;
+        let address = listener.local_addr().map_err(not_bound)?;
         let me = Peer {
             node: local,
             incarnation: Incarnation::fresh(),
         };
-        let shared = Arc::new(Shared::new(me, options, secret, tls, listener, peers));
+        let shared = Arc::new(Shared::new(me, options, secret, tls, address, peers));
         let path = match supervisor.path() {
             "" => "mesh".to_owned(),
             parent => format!("{parent}/mesh"),
         };
-        supervisor.add(actors::mesh(shared.clone(), tree.clone(), path)).await?;
+        supervisor
+            .add(actors::mesh(shared.clone(), listener, tree.clone(), path))
+            .await?;
         Ok(Self(shared))
     }
 
@@ -143,7 +148,7 @@ impl Mesh {
     }
 
     /// From now on the mesh delivers messages for `path` to this actor, which replaces an earlier one. The actor's message type needs
-    /// `From<Delivery>` and a `TryFrom` back that succeeds for what `From` made.
+    /// `From<Delivery>` and a `TryFrom` back that succeeds for what `From` made; [`Post`](crate::Post) is such a type, and has an example.
     pub fn register(&self, path: &str, target: DerivedActorRef<Delivery>) {
         self.0.register(path, target);
     }
@@ -371,3 +376,7 @@ fn check(path: &str, body: &Bytes, limit: usize) -> Result<(), Error> {
 fn millis(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX).max(1)
 }
+
+#[cfg(test)]
+#[path = "mesh_tests.rs"]
+mod tests;

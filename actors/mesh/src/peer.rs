@@ -227,12 +227,11 @@ impl Machine {
     /// Half of each pause is fixed and half is random, so that nodes do not dial in step. A peer that was there a moment ago is dialed as
     /// often as it would get heartbeats, so that a link that is cut for less time than a suspicion takes does no harm.
     fn back_off(&mut self, now: Duration, jitter: u32) {
-        let first = Duration::from_millis(self.options.redial_first_ms);
-        let most = Duration::from_millis(match self.state {
+        let most = match self.state {
             PeerState::Down => self.options.redial_max_ms,
             PeerState::Up { .. } | PeerState::Suspected => self.options.redial_max_ms.min(self.options.heartbeat_ms),
-        });
-        let pause = first.saturating_mul(1 << self.attempts.min(20)).min(most);
+        };
+        let pause = nbos_supervision::BackOff::from_millis(self.options.redial_first_ms, most).pause(self.attempts);
         self.attempts = self.attempts.saturating_add(1);
         self.next_dial = now + pause / 2 + pause / 2 * jitter.min(1000) / 1000;
     }

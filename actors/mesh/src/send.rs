@@ -187,7 +187,9 @@ impl Shared {
         }
         let (shared, link) = (self.clone(), link.clone());
         let deadline = Instant::now() + remaining;
-        self.runtime.spawn(async move {
+        // An endpoint may answer from a thread outside the runtime.
+        let _runtime = self.runtime.enter();
+        nbos_supervision::spawn(async move {
             let sent = if body.len() <= MAX_WHOLE {
                 let ceiling = link.budget.lock().limit();
                 shared

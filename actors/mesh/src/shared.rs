@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use ractor::{ActorRef, ActorStatus, DerivedActorRef};
 use ractor_cluster::NodeServerMessage;
-use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -27,8 +26,8 @@ pub(crate) struct Shared {
     pub patience: Mutex<Duration>,
     pub secret: Secret,
     pub tls: Option<tls::Context>,
-    /// The port is bound before anything starts and kept over restarts of the actors, so a node never loses it.
-    pub listener: TcpListener,
+    /// The address on which this node listens.
+    pub address: SocketAddr,
     pub runtime: Handle,
     /// The names and addresses of the other nodes.
     pub peers: Mutex<BTreeMap<NodeName, SocketAddr>>,
@@ -52,7 +51,7 @@ impl Shared {
         options: Options,
         secret: Secret,
         tls: Option<tls::Context>,
-        listener: TcpListener,
+        address: SocketAddr,
         peers: BTreeMap<NodeName, SocketAddr>,
     ) -> Self {
         let presence = Presence::show(me.incarnation)
@@ -60,14 +59,14 @@ impl Shared {
             .ok();
         // Nodes whose clocks agree then send their heartbeats at the same moments, and each wakes once to send and to answer.
         let period = u128::from(options.heartbeat_ms.max(1)) * 1_000_000;
-        let phase = Duration::from_nanos_u128(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() % period);
+        let phase = Duration::from_nanos_u128(nbos_protocol::time::now().as_nanos() % period);
         Self {
             me,
             options,
             patience: Mutex::new(Timing::default().patience()),
             secret,
             tls,
-            listener,
+            address,
             runtime: Handle::current(),
             peers: Mutex::new(peers),
             status: watch::Sender::default(),

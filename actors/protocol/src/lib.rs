@@ -14,6 +14,7 @@ mod info;
 mod installed;
 mod membership;
 mod message;
+mod meta;
 mod node;
 mod refusal;
 mod replica;
@@ -39,6 +40,7 @@ pub use info::{ExecutionState, Pinned, ReplicaInfo, Replicating, Role, Work, Wor
 pub use installed::InstalledKernel;
 pub use membership::{Member, Membership, Replacement};
 pub use message::{HeaderFields, JupyterMessage, execution_state};
+pub use meta::{LentDevice, ReplyMeta, RequestMeta};
 pub use node::NodeName;
 pub use refusal::Refusal;
 pub use replica::{

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Epoch, GpuKind, JupyterMessage, KernelId, NodeName, Origin};
+use crate::{Epoch, JupyterMessage, KernelId, NodeName, Origin};
 
 /// Mesh path at which control nodes hear of cells without room.
 pub const RELOCATE_PATH: &str = "relocate";
@@ -15,13 +15,12 @@ pub struct ElectionId {
     pub round: u64,
 }
 
-/// GPUs wanted for a cell.
+/// GPUs wanted for a cell. Their [`GpuKind`](crate::GpuKind) follows the request in the same message, because this struct is released.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GpuReservation {
     pub election: ElectionId,
     pub msg_id: String,
     pub gpus: u32,
-    pub kind: GpuKind,
     /// How long to stand in the host's line for them.
     pub within_us: u64,
 }

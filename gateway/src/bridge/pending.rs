@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use nbos_mesh::NodeName;
 use nbos_protocol::{Channel, Epoch, HeaderFields, JupyterMessage};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::event::{ClientId, Millis};
 use crate::framing::Inbound;
@@ -229,7 +229,9 @@ impl Pending {
         {
             request.may_pass_the_log = false;
             self.bytes -= request.message.size();
-            request.message.metadata = json!({"nbos": {"may_have_run": true}}).to_string().into();
+            let mut meta = nbos_protocol::RequestMeta::default();
+            meta.may_have_run = true;
+            meta.write(&mut request.message);
             self.bytes += request.message.size();
         }
     }

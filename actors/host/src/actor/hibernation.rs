@@ -1,19 +1,12 @@
 //! The host ends the actors of sleeping replicas, and starts them again when a request needs them.
 
-use std::time::Duration;
-
-use nbos_kernel::{HostServices, Identity, Summary};
+use nbos_kernel::{Identity, Summary};
 use nbos_protocol::KernelId;
 use nbos_supervision::Status;
-use ractor::ActorRef;
-use tokio::sync::broadcast::error::RecvError;
 
 use super::{INFO_WITHIN, Message, RETRY, State};
 use crate::plan::identity;
 use crate::stand_in::StandIn;
-
-/// The host may be starting many replicas.
-const OFFER_WITHIN: Duration = Duration::from_secs(60);
 
 impl State {
     /// Requests are held first, so that the replica has seen all others when it decides.
@@ -90,21 +83,4 @@ impl State {
         let view = self.arguments.control.view();
         view.kernels.get(&kernel).is_some_and(|record| record.moving.is_none())
     }
-}
-
-/// Passes on one offer at a time, so that a session that wakes does not wait behind many that fall asleep.
-pub(super) fn watch_offers(services: &HostServices, host: ActorRef<Message>) -> tokio::task::JoinHandle<()> {
-    let mut offers = services.sleepers.offers();
-    tokio::spawn(async move {
-        loop {
-            match offers.recv().await {
-                Ok(kernel) => drop(
-                    host.call(|done| Message::Hibernate(kernel, done), Some(OFFER_WITHIN))
-                        .await,
-                ),
-                Err(RecvError::Lagged(_)) => {}
-                Err(RecvError::Closed) => return,
-            }
-        }
-    })
 }

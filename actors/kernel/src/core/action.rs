@@ -6,8 +6,8 @@ use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
 use nbos_protocol::{
-    Channel, ElectionId, EventBody, GpuKind, GpuReservation, GpuWish, HeaderFields, JupyterMessage, LentCell, Origin,
-    ReplicaReply,
+    CellSeq, Channel, ElectionId, EventBody, GpuKind, GpuReservation, GpuWish, HeaderFields, JupyterMessage, LentCell,
+    Origin, ReplicaReply, RequestMeta,
 };
 use nbos_python::Apply;
 
@@ -136,6 +136,7 @@ pub(crate) enum Action {
     ReserveGpus {
         host: NodeName,
         room: GpuReservation,
+        kind: GpuKind,
     },
     /// The cell does not need them.
     CancelReservation {
@@ -152,6 +153,15 @@ pub(crate) enum Action {
         wish: GpuWish,
         waited: Micros,
     },
+    /// The session has fallen asleep. The replica's next start is to hear that as `Slept`.
+    FellAsleep {
+        since: Micros,
+        cells: CellSeq,
+    },
+    /// The session is awake, and the note of its sleep is void.
+    Woke,
+    /// Tells the host that it may end this replica's actors.
+    OfferHibernation,
 }
 
 #[derive(Clone, Debug)]
@@ -160,9 +170,10 @@ pub(crate) enum ChildCommand {
     Kill,
     /// `SIGINT`.
     Interrupt,
-    /// Runs a cell on the GPUs of this lease, or on none.
+    /// Runs a cell on the GPUs of this lease, or on none. The shell completes `meta`, and writes it into the message.
     Run {
         message: JupyterMessage,
+        meta: Box<RequestMeta>,
         lease: Option<LeaseId>,
     },
     /// Passes on any other message of a client.
@@ -188,8 +199,8 @@ pub(crate) enum ChildCommand {
     },
     /// Other sessions need the GPUs on which this one has copies of its memory.
     Vacate,
-    /// They need all that the process has there: it is to leave its GPUs as it is. Answered with `Aside`.
-    SetAside,
+    /// They need all that the process has there: it is to leave its GPUs as it is. Answered with `Suspension`.
+    Suspend,
     /// The session goes on in another process. What this one found in these groups is not the session's: it reports them again when it runs a
     /// cell, and nothing until then.
     StandBy {

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
-use nbos_protocol::{ElectionId, Membership, Place, Refusal, ReplicaRequest, Version};
+use nbos_protocol::{
+    ElectionId, GpuKind, GpuReservation, JupyterMessage, Membership, Place, Refusal, ReplicaRequest, ReplyMeta, Version,
+};
 use nbos_python::{ChildEvent, FetchFailure};
 
-use super::{PlannedStop, ProposalId};
+use super::{Attendance, PlannedStop, ProposalId};
 use crate::state::{Command, KernelState};
 
 /// Stands for a caller that waits for an answer.
@@ -43,7 +45,15 @@ pub(crate) enum Event {
         ticket: Ticket,
         request: ReplicaRequest,
     },
+    /// `ReserveGpus`, with the kind of GPUs that came with it.
+    Reserve {
+        ticket: Ticket,
+        room: GpuReservation,
+        kind: GpuKind,
+    },
     Child(ChildEvent),
+    /// An `execute_reply` of the Python process, with the shell's part of its metadata.
+    Reply(JupyterMessage, Box<ReplyMeta>),
     /// The chunks of a change are on a quorum, or could not be stored in time.
     Stored {
         change: Arrival,
@@ -81,8 +91,8 @@ pub(crate) enum Event {
     ForeignGpus,
     /// Another session needs GPUs on which this replica's process may have left something.
     GpusWanted,
-    /// What became of a process that was to leave its GPUs as it is, or to go back to them.
-    Aside(Aside),
+    /// The result of suspending the process, or of resuming it.
+    Suspension(Suspension),
     /// The host is short of memory, and this session has not been used for longer than the others there.
     Unload,
     /// The session was asleep when this replica last ran: idle since then, after so many cells.
@@ -90,6 +100,8 @@ pub(crate) enum Event {
         since: super::Micros,
         cells: nbos_protocol::CellSeq,
     },
+    /// The time of [`Core::alarm`](super::Core::alarm) has come.
+    Alarm(Attendance),
     /// A limit is near; the user of the cell at hand is to read this.
     Warning(String),
     /// Answer to a lease request, or why there is no lease.
@@ -123,7 +135,7 @@ pub(crate) enum Event {
 
 /// A process that NVIDIA's driver takes off its GPUs with all that it has there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Aside {
+pub(crate) enum Suspension {
     /// It has left so many GPUs. Whatever calls CUDA in it waits.
     Off { gpus: u32 },
     /// It is back.

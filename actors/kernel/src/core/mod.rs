@@ -10,42 +10,30 @@
 //! - [`Process`], [`Passes`], [`Residue`], [`Subshells`]: the Python child, what full passes find in it, what it leaves on GPUs, and where it
 //!   answers beside its cells;
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
-//! - [`Turn`]: the cell at hand and the queue behind it; [`Beside`]: the cells of subshell consoles that pass this queue;
+//! - [`Turn`]: the cell at hand and the queue behind it; [`SubshellCells`]: the cells of subshell consoles that pass this queue;
 //! - [`Saves`], [`Resuming`]: what the running cell commits on its way, and a cut cell that goes on from there;
 //! - [`OwnPermit`], [`Vigil`], [`Stopping`]: how long a cell may run here, how long its executor is waited for, and a planned stop;
-//! - [`Copies`]: the chunks of the session that this host has yet to get;
+//! - [`Copies`]: the chunks of the session that this host has yet to get; [`Sleep`]: since when the session is idle;
 //! - [`Clients`]: who asked what, and what clients are told.
 //!
-//! What concerns several of them is decided in the `impl Core` blocks beside them, one subject a file. [`Core::advance`] says in which
-//! order facts travel.
+//! Decisions that concern several of them are in [`flow`]. [`Core::advance`] says in which order facts travel.
 
 mod action;
-mod aftermath;
-mod background;
-mod beside;
-mod cell;
-mod child;
 mod clients;
 mod copies;
-mod ending;
 mod event;
+mod flow;
 mod gpus;
-mod idle;
 mod log;
-mod messages;
-mod patience;
 mod permit;
 mod process;
-mod requests;
 mod resume;
-mod returning;
 mod role;
-mod routing;
 mod saves;
-mod snapshot;
+mod sleep;
 mod step;
 mod stopping;
-mod takeover;
+mod subshell_cells;
 mod turn;
 mod vigil;
 
@@ -53,30 +41,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_mesh::{NodeName, Timing};
-use nbos_protocol::{KernelId, KernelSpec, Membership, Refusal};
+use nbos_protocol::{Channel, KernelId, KernelSpec, Membership, Refusal};
 
 use crate::state::{Applied, Command, Executor, KernelState};
-use beside::Beside;
 use clients::Clients;
 use copies::Copies;
 use gpus::Gpus;
-use idle::Idleness;
 use log::{Change, Log};
 use permit::OwnPermit;
 use process::{Passes, Process, Residue, Subshells};
 use resume::Resuming;
 use role::{Handovers, Leadership, Members, Restarts};
 use saves::Saves;
+use sleep::Sleep;
 use step::Step;
 use stopping::Stopping;
+use subshell_cells::SubshellCells;
 use turn::Turn;
 use vigil::Vigil;
 
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
-pub(crate) use event::{Arrival, Aside, Event, Liveness, Ticket};
+pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
 pub(crate) use gpus::PREFERENCE_KEY;
 pub(crate) use process::GpuResiduePolicy;
 pub(crate) use saves::AfterSave;
+pub(crate) use sleep::Attendance;
 pub use stopping::PlannedStop;
 
 /// Unix time in microseconds.
@@ -101,6 +90,8 @@ pub(crate) struct Settings {
     pub residue: GpuResiduePolicy,
     /// The permits of cells, and when a successor may begin.
     pub timing: Timing,
+    /// An idle session sleeps after this time.
+    pub sleep_after: Option<Duration>,
 }
 
 pub(crate) struct Core {
@@ -124,9 +115,9 @@ pub(crate) struct Core {
     permit: OwnPermit,
     vigil: Vigil,
     stopping: Option<Stopping>,
-    beside: Beside,
+    subshell_cells: SubshellCells,
     clients: Clients,
-    idleness: Idleness,
+    sleep: Sleep,
     /// The executor in whose process something was at work when the session moved on, unless that ended the process.
     predecessor: Option<Executor>,
     /// A host whose process has ended, with variables of the cell at hand.
@@ -169,9 +160,9 @@ impl Core {
             permit: OwnPermit::default(),
             vigil: Vigil::default(),
             stopping: None,
-            beside: Beside::default(),
+            subshell_cells: SubshellCells::default(),
             clients: Clients::new(kernel, me.replica),
-            idleness: Idleness::default(),
+            sleep: Sleep::new(settings.sleep_after.map(micros)),
             predecessor: None,
             lost_home: None,
             executor_since: 0,
@@ -185,6 +176,9 @@ impl Core {
     pub(crate) fn step(&mut self, now: Micros, event: Event) -> Vec<Action> {
         self.step.begin(now);
         self.note_use();
+        if matches!(event, Event::Request { .. } | Event::Reserve { .. }) {
+            self.sleep.note_request(self.step.now);
+        }
         match event {
             Event::Restored(state) => self.restored(*state),
             Event::Applied(command) => self.applied(&command),
@@ -195,7 +189,9 @@ impl Core {
                 self.cancel_orphaned_reservation();
             }
             Event::Request { ticket, request } => self.request(ticket, request),
+            Event::Reserve { ticket, room, kind } => self.reserve(ticket, room, kind),
             Event::Child(event) => self.child_event(event),
+            Event::Reply(reply, meta) => self.pass_on(Channel::Shell, reply, Some(*meta)),
             Event::Stored { change, result } => self.stored(change, result),
             Event::StoreWaits { change, failure } => self.store_waits(change, &failure),
             Event::Fetched { key, result } => self.process.fetched(&key, result, self.step.now),
@@ -206,9 +202,10 @@ impl Core {
             Event::Leased { msg_id, result } => self.leased(&msg_id, result),
             Event::ForeignGpus => self.residue.cannot_follow(&self.process),
             Event::GpusWanted => self.gpus_wanted(),
-            Event::Aside(aside) => self.set_aside(aside),
+            Event::Suspension(aside) => self.note_suspension(aside),
             Event::Unload => self.unload(),
             Event::Slept { since, cells } => self.slept(since, cells),
+            Event::Alarm(attendance) => self.offer_hibernation(attendance),
             Event::Warning(text) => self.tell(&text),
             Event::LeaseLost { lease, why } => self.lease_lost(lease, why),
             Event::Reserved { election, host, result } => self.reservation_answered(election, host, result),
@@ -264,6 +261,7 @@ impl Core {
         self.take_over_if_needed();
         // A cell that goes on from its save point comes before all that wait.
         self.advance_resume();
+        self.advance_sleep();
         // A process that is to go is replaced before it gets more of the session, or another cell.
         self.replace_child();
         // A cell runs only in a process that holds the last committed state.
@@ -272,9 +270,9 @@ impl Core {
         self.advance_passes();
         self.advance_saves();
         // A console's cell follows its console's running cell before it could get a turn, and passes a cell that has just begun.
-        self.advance_beside();
+        self.advance_subshell_cells();
         self.advance_cell();
-        self.advance_beside();
+        self.advance_subshell_cells();
         // A cell that has ended by now needs neither a permit nor an interrupt.
         self.advance_permit();
         self.advance_stop();
@@ -293,6 +291,7 @@ impl Core {
         self.leadership.follow(&self.members, &self.log, &mut self.step);
         // Clients hear last that a process is replaced: why it ended comes before.
         self.tell_recovery();
+        self.report_sleep();
     }
 
     fn applied(&mut self, command: &Arc<Command>) {

@@ -4,7 +4,7 @@
 //! run on any host.
 
 use bytes::Bytes;
-use nbos_protocol::{CellSeq, Epoch, JupyterMessage, Origin, Subcode};
+use nbos_protocol::{CellSeq, Epoch, JupyterMessage, Origin, RequestMeta, Subcode};
 use serde_json::{Value, json};
 
 use super::gpus::code_of;
@@ -80,6 +80,7 @@ impl Core {
         } else if !self.turn.cell().is_some_and(is_it) {
             let queued = self.turn.take_queued(&point.msg_id).unwrap_or_else(|| Queued {
                 message: request_of(&point),
+                meta: RequestMeta::default(),
                 msg_id: point.msg_id,
                 origins: Vec::new(),
                 since: now,
@@ -104,12 +105,12 @@ impl Core {
         if let Some(content) = content.as_object_mut() {
             content.insert("code".to_owned(), json!(rest));
         }
-        let mut metadata = json!({"nbos": {"resumed": true}});
-        if let Some(gpus) = point.gpus {
-            metadata["nbos"]["gpus"] = json!(gpus);
-        }
         queued.message.content = content.to_string().into();
-        queued.message.metadata = metadata.to_string().into();
+        queued.meta = RequestMeta::default();
+        queued.meta.resumed = true;
+        queued.meta.gpus = point.gpus.and_then(|gpus| gpus.try_into().ok()).map(Ok);
+        // The cell may yet be handed to another replica, which gets only the message.
+        queued.meta.write(&mut queued.message);
         Ok(())
     }
 

@@ -5,7 +5,6 @@
 
 use nbos_protocol::{Pinned, Refusal};
 use nbos_python::RawDelta;
-use serde_json::Value;
 
 use super::gpus::{code_of, gpu_magics};
 use super::turn::Cell;
@@ -186,12 +185,11 @@ impl Core {
         };
         let request = cell.message();
         let before = self.log.state().running_save_point().unwrap_or_default();
-        let metadata: Value = serde_json::from_slice(&request.metadata).unwrap_or_default();
         let magics = gpu_magics(&code_of(request).unwrap_or_default());
         point.rest = point.rest.map(|rest| magics + &rest);
         point.options = serde_json::from_slice(&request.content).unwrap_or_default();
         point.options.remove("code");
-        point.gpus = metadata["nbos"]["gpus"].as_u64();
+        point.gpus = cell.meta().gpus.clone().and_then(Result::ok).map(u64::from);
         point.msg_id = cell.msg_id().to_owned();
         point.at = self.step.now.max(before.at.max(self.saves.newest) + 1);
         (point.resumes, point.suspended) = (before.resumes, None);

@@ -2,26 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use nbos_consensus::{Group, GroupId, GroupOptions, ReplicaId};
 use nbos_gpu::Release;
-use nbos_mesh::codec::{self, to_bytes};
-use nbos_mesh::{Delivery, NodeName, PeerState, Responder};
-use nbos_protocol::{Channel, Code, Member, Refusal, ReplicaReply, ReplicaRequest, Role, replica_path};
+use nbos_mesh::{Delivery, NodeName, PeerState, Responder, codec};
+use nbos_protocol::{Channel, Code, GpuKind, Member, Refusal, ReplicaReply, ReplicaRequest, Role, replica_path};
 use nbos_python::{ChildEvent, ChildHandle, Chunks, FetchPriority, Peers};
-use nbos_supervision::{StartFuture, Status, Tree};
+use nbos_supervision::{SpawnTask, StartFuture, Status, Tree};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
+use tokio::task::JoinHandle;
 
-use super::cuda::{Cuda, Offspring};
-use super::files::Workplace;
+use super::cuda::{ChildProcessGpus, Cuda};
+use super::files::WorkingDirectory;
 use super::gpus::Leases;
-use super::hibernation::Drowsiness;
 use super::log::{LogMachine, attend};
 use super::members::reshape;
 use super::message::Message;
 use super::progress::Progress;
-use super::sleep::Bedtime;
 use super::span::CellSpan;
 use super::spill::Spill;
 use super::storage::Storage;
@@ -55,7 +53,7 @@ pub(super) struct State {
     pub(super) myself: ActorRef<Message>,
     pub(super) chunks: Chunks,
     /// Waits for a quorum to have a change's chunks.
-    pub(super) storing: Option<tokio::task::JoinHandle<()>>,
+    pub(super) storing: Option<JoinHandle<()>>,
     pub(super) child: Option<ChildHandle>,
     pub(super) next_child: u64,
     /// The process that the guard was last told to stop, and the time for that.
@@ -66,15 +64,15 @@ pub(super) struct State {
     next_ticket: u64,
     pub(super) leases: Leases,
     pub(super) cuda: Option<Cuda>,
-    pub(super) offspring: Option<Offspring>,
+    pub(super) child_gpus: Option<ChildProcessGpus>,
     pub(super) usage: GpuUsage,
-    pub(super) bedtime: Bedtime,
-    pub(super) drowsiness: Drowsiness,
+    /// The time for which the core's alarm is set.
+    pub(super) alarm: Option<Micros>,
     pub(super) progress: Progress,
     pub(super) storage: Storage,
     /// The owner's limit on memory was near before the last cell.
     pub(super) is_short_of_memory: bool,
-    pub(super) workplace: Workplace,
+    pub(super) directory: WorkingDirectory,
     pub(super) tree: Tree,
     pub(super) path: String,
     span: CellSpan,
@@ -84,7 +82,6 @@ pub(super) struct State {
     pub(super) outbox_large: BTreeSet<NodeName>,
     /// When the next tick is due, if one is.
     next_tick: Option<Instant>,
-    background: Vec<tokio::task::JoinHandle<()>>,
 }
 
 /// Starts a replica under a supervisor. `path` is its place in the tree.
@@ -132,6 +129,7 @@ impl Actor for Replica {
             Settings {
                 defer_above: services.options.defer_above,
                 timing: services.mesh.timing(),
+                sleep_after: services.sleepers.after,
                 gpu_wait: services.options.gpu_wait.saturating_mul(1_000_000),
                 residue: match services.gpus.release_by() {
                     Release::Offload => GpuResiduePolicy::OnDemand,
@@ -149,7 +147,7 @@ impl Actor for Replica {
         let id = group_id(&identity)?;
         let replica = ReplicaId(identity.replica);
         if services.groups.get(&id).is_some() {
-            // An earlier life of this actor that ended in a panic has left it.
+            // An earlier life of this actor has left it, because a panic or a kill skips `post_stop`.
             services.groups.stop(&id).await?;
         }
         let founders: BTreeMap<ReplicaId, NodeName> = identity
@@ -171,22 +169,17 @@ impl Actor for Replica {
             .mesh
             .register(&replica_path(identity.kernel), myself.get_derived());
         let span = CellSpan::new(identity.kernel);
-        let mut background = vec![
-            watch_peers(&services, myself.clone()),
-            attend(&group, &tree, &path, myself.clone()),
-        ];
+        watch_peers(&services, myself.clone());
+        attend(&group, &tree, &path, myself.clone());
         if identity.membership.has(identity.replica) && services.groups.last_log(group.id(), replica).is_none() {
             let members = identity.membership.members.iter();
             let members = members.map(|member| (ReplicaId(member.replica), member.host.clone()));
-            background.push(nbos_supervision::spawn(
-                group.clone().call_for_leader(members.collect()),
-            ));
+            myself.spawn_task(group.clone().call_for_leader(members.collect()));
         }
         let mut state = State {
             storage: Storage::new(services.meter.storage_limit(&identity.spec.person())),
             outbox: Outbox::with_patience(services.mesh.timing().patience()),
-            bedtime: Bedtime::default(),
-            drowsiness: Drowsiness::default(),
+            alarm: None,
             progress: Progress::default(),
             core,
             identity,
@@ -204,18 +197,19 @@ impl Actor for Replica {
             next_ticket: 0,
             leases: Leases::default(),
             cuda: None,
-            offspring: None,
+            child_gpus: None,
             usage: GpuUsage::default(),
-            workplace: Workplace::default(),
+            directory: WorkingDirectory::default(),
             tree,
             path,
             span,
             outbox_stalled: false,
             outbox_large: BTreeSet::new(),
             next_tick: None,
-            background,
         };
         let entered = state.span.current(&state.core).entered();
+        // An earlier life may have ended without `post_stop`.
+        state.leave();
         state.go_on_sleeping();
         state.step(Event::Peers(state.liveness()));
         drop(entered);
@@ -252,15 +246,14 @@ impl Actor for Replica {
                 state.step(Event::Peers(state.liveness()));
             }
             Message::Tick => state.tick(),
-            Message::Bedtime => state.bedtime(),
-            Message::Drowsy => state.drowsy(),
+            Message::Alarm(at) => state.ring(at),
             Message::Summary(port) => {
                 let _ = port.send(state.summary());
             }
             Message::Leased { asked, msg_id, lease } => state.leased(asked, msg_id, lease),
             Message::FilesHere(process, leftovers) => state.files_are_here(process, leftovers),
             Message::GpusWanted(process) => state.gpus_wanted(process),
-            Message::Aside(process, aside) => state.suspended(process, aside),
+            Message::Suspension(process, aside) => state.suspended(process, aside),
             Message::Back(process, back) => state.resumed(process, back),
             Message::LeaseLost(lease, error) => state.lease_lost(lease, &error),
             Message::MayStop(plan, port) => {
@@ -283,10 +276,8 @@ impl Actor for Replica {
 
     async fn post_stop(&self, _: ActorRef<Message>, state: &mut State) -> Result<(), ActorProcessingErr> {
         state.services.mesh.unregister(&replica_path(state.identity.kernel));
-        for task in state.background.iter().chain(&state.storing) {
-            task.abort();
-        }
-        state.release_all();
+        // A state that is dropped does the same, but ractor may keep it until the next life has begun.
+        state.leases = Leases::default();
         state.leave();
         state.child = None;
         state.services.groups.stop(state.group.id()).await?;
@@ -306,8 +297,7 @@ impl State {
         self.outbox.note_cell(now(), self.core.cell().is_some());
         self.flush_outbox();
         self.schedule_tick();
-        self.watch_idleness();
-        self.watch_drowsiness();
+        self.set_alarm();
         self.count_stored();
     }
 
@@ -327,31 +317,33 @@ impl State {
         let Some(responder) = delivery.reply else {
             return;
         };
-        match codec::decode::<ReplicaRequest>(&delivery.body) {
-            Ok(ReplicaRequest::Info) => {
-                let reply = ReplicaReply::Info(Box::new(self.info()));
-                responder.send(Ok(to_bytes(&reply)));
+        // Only `ReserveGpus` has more in its message.
+        let decoded = codec::decode(&delivery.body).map(|request| (request, GpuKind::default()));
+        let (request, kind) = match decoded.or_else(|error| codec::decode(&delivery.body).map_err(|_| error)) {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                let why = format!("the request is not readable: {error}");
+                return responder.send(Err(Refusal::new(Code::RequestUnreadable, why)));
             }
-            Ok(ReplicaRequest::Reshape {
+        };
+        match request {
+            ReplicaRequest::Info => responder.answer(&ReplicaReply::Info(Box::new(self.info()))),
+            ReplicaRequest::Reshape {
                 voters,
                 learners,
                 known,
                 within_us,
-            }) => {
-                let within = Duration::from_micros(within_us);
-                nbos_supervision::spawn(reshape(
-                    self.group.clone(),
-                    (voters, learners, known),
-                    within,
-                    responder,
-                ));
+            } => {
+                let (wanted, within) = ((voters, learners, known), Duration::from_micros(within_us));
+                self.myself
+                    .spawn_task(reshape(self.group.clone(), wanted, within, responder));
             }
-            Ok(ReplicaRequest::Place) => {
+            ReplicaRequest::Place => {
                 let place = self.place();
-                nbos_supervision::spawn(async move { responder.send(Ok(to_bytes(&ReplicaReply::Place(place.await)))) });
+                self.myself
+                    .spawn_task(async move { responder.answer(&ReplicaReply::Place(place.await)) });
             }
-            Ok(request) => {
-                self.drowsiness.asked = Some(Instant::now());
+            request => {
                 self.next_ticket += 1;
                 self.tickets.insert(self.next_ticket, responder);
                 let ticket = Ticket(self.next_ticket);
@@ -364,61 +356,59 @@ impl State {
                 for origin in origins {
                     self.outbox.subscribe(now(), &origin.gateway, None, None);
                 }
-                self.step(Event::Request { ticket, request });
-            }
-            Err(error) => {
-                let why = format!("the request is not readable: {error}");
-                responder.send(Err(Refusal::new(Code::RequestUnreadable, why)));
+                self.step(match request {
+                    ReplicaRequest::ReserveGpus(room) => Event::Reserve { ticket, room, kind },
+                    request => Event::Request { ticket, request },
+                });
             }
         }
     }
 
+    /// Runs a task that ends with the actor, and gives the actor its result.
+    pub(super) fn pipe<M: Into<Message>>(&self, task: impl Future<Output = M> + Send + 'static) -> JoinHandle<()> {
+        let myself = self.myself.clone();
+        self.myself.spawn_task(async move {
+            let _ = myself.cast(task.await.into());
+        })
+    }
+
     fn child_event(&mut self, mut event: ChildEvent) {
-        if let ChildEvent::Message {
-            channel: Channel::Shell,
-            message,
-        } = &mut event
-        {
-            self.usage.note(message, self.services.mesh.local().as_str());
-        }
-        if let ChildEvent::Exited { why } = &event {
-            tracing::info!(why, "python process ended");
-            self.child = None;
-            self.lose_process();
-            self.chunks.forget_progress();
-            self.note_python(Status::Restarting, Some(why));
-        }
-        if let ChildEvent::Cuda { shown } = &event {
-            self.cuda_started(shown.clone());
-        }
-        if let ChildEvent::Aside { against } = &event {
-            self.suspend(against.clone());
-        }
-        if let ChildEvent::Vacated { indices } = &event {
-            self.services.gpus.vacated(indices.clone());
-        }
-        if let ChildEvent::Delta(delta) = &mut event {
-            if delta.groups.iter().all(|group| group.chunks().next().is_none()) {
-                // What was sent for it was cut by an interrupt: nothing of that is to be replicated.
-                self.chunks.forget_progress();
+        match &mut event {
+            ChildEvent::Message {
+                channel: Channel::Shell,
+                message,
+            } if message.header_fields().is_some_and(|it| it.msg_type == "execute_reply") => {
+                let meta = self.usage.meta(self.services.mesh.local().as_str());
+                return self.step(Event::Reply(std::mem::take(message), Box::new(meta)));
             }
-            self.name_files(delta);
-        }
-        if let ChildEvent::Ready { pid } = &event {
-            self.has_entered(*pid);
-            self.note_python(Status::Running, None);
-        }
-        if let ChildEvent::Ask { id, question } = &event {
-            self.answer_question(*id, question.clone());
-        }
-        if let ChildEvent::Files { id, paths } = &event {
-            self.publish(*id, paths);
-        }
-        if let ChildEvent::Applied { failed, .. } = &event
-            && !failed.is_empty()
-        {
-            // The child put placeholders in their place that say so.
-            tracing::warn!(?failed, "a part of the session could not be rebuilt here");
+            ChildEvent::Exited { why } => {
+                tracing::info!(why, "python process ended");
+                self.child = None;
+                self.lose_process();
+                self.chunks.forget_progress();
+                self.note_python(Status::Restarting, Some(why));
+            }
+            ChildEvent::Cuda { shown } => self.cuda_started(shown.clone()),
+            ChildEvent::Aside { against } => self.suspend(against.clone()),
+            ChildEvent::Vacated { indices } => self.services.gpus.vacated(indices.clone()),
+            ChildEvent::Delta(delta) => {
+                if delta.groups.iter().all(|group| group.chunks().next().is_none()) {
+                    // What was sent for it was cut by an interrupt: nothing of that is to be replicated.
+                    self.chunks.forget_progress();
+                }
+                self.name_files(delta);
+            }
+            ChildEvent::Ready { pid } => {
+                self.has_entered(*pid);
+                self.note_python(Status::Running, None);
+            }
+            ChildEvent::Ask { id, question } => self.answer_question(*id, question.clone()),
+            ChildEvent::Files { id, paths } => self.publish(*id, paths),
+            ChildEvent::Applied { failed, .. } if !failed.is_empty() => {
+                // The child put placeholders in their place that say so.
+                tracing::warn!(?failed, "a part of the session could not be rebuilt here");
+            }
+            _ => {}
         }
         self.step(Event::Child(event));
     }
@@ -484,13 +474,7 @@ impl State {
 /// Unix time that never jumps: the wall clock at the first call, carried on by the monotonic clock.
 pub(super) fn now() -> Micros {
     static START: OnceLock<(Instant, Micros)> = OnceLock::new();
-    let (start, wall) = START.get_or_init(|| {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        (
-            Instant::now(),
-            Micros::try_from(since.as_micros()).unwrap_or(Micros::MAX),
-        )
-    });
+    let (start, wall) = START.get_or_init(|| (Instant::now(), nbos_protocol::time::now_us()));
     wall + Micros::try_from(start.elapsed().as_micros()).unwrap_or(Micros::MAX)
 }
 
@@ -518,13 +502,11 @@ fn group_id(identity: &Identity) -> Result<GroupId, nbos_consensus::Error> {
     GroupId::new(identity.kernel.to_string())
 }
 
-fn watch_peers(services: &HostServices, replica: ActorRef<Message>) -> tokio::task::JoinHandle<()> {
+fn watch_peers(services: &HostServices, replica: ActorRef<Message>) {
     let mut peers = services.mesh.subscribe();
-    nbos_supervision::spawn(async move {
+    replica.get_cell().spawn_task(async move {
         while peers.changed().await.is_ok() {
-            if replica.cast(Message::PeersChanged).is_err() {
-                return;
-            }
+            let _ = replica.cast(Message::PeersChanged);
         }
-    })
+    });
 }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use nbos_mesh::NodeName;
 use nbos_mesh::codec::to_bytes;
 use nbos_protocol::{Cursor, EventBody, GATEWAY_PATH, KernelEvent};
-use nbos_supervision::spawn;
 
 use super::actor::{State, now};
 use super::message::Message;
@@ -49,10 +48,9 @@ impl State {
     fn send_large(&mut self, gateway: NodeName, cursor: Cursor, event: Bytes) {
         self.outbox_large.insert(gateway.clone());
         let mesh = self.services.mesh.clone();
-        let myself = self.myself.clone();
-        spawn(async move {
+        self.pipe(async move {
             let sent = mesh.call(&gateway, GATEWAY_PATH, event, LARGE_WITHIN).await.map(drop);
-            let _ = myself.cast(Message::LargeSent { gateway, cursor, sent });
+            Message::LargeSent { gateway, cursor, sent }
         });
     }
 

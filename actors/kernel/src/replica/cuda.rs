@@ -7,8 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use nbos_gpu::{Device, LeaseId, Release, has_children};
 use nbos_python::{ChildHandle, ChildId, Order};
-use nbos_supervision::spawn;
-use tokio::task::JoinHandle;
+use nbos_supervision::{ScopedTask, SpawnTask};
 
 use super::actor::State;
 use super::message::Message;
@@ -24,7 +23,7 @@ pub(super) struct Cuda {
     /// The same, by their index on this host.
     pub(super) devices: BTreeSet<u32>,
     pub(super) place: Place,
-    watch: JoinHandle<()>,
+    _watch: ScopedTask,
 }
 
 /// Where the process is, with all that it has on its GPUs.
@@ -33,42 +32,34 @@ pub(super) enum Place {
     There,
     /// The driver is moving it, or is about to.
     Between,
-    Aside,
-}
-
-impl Drop for Cuda {
-    fn drop(&mut self) {
-        self.watch.abort();
-    }
+    Suspended,
 }
 
 /// Processes that cells have started may be on any GPU that a cell had, also where the kernel's own process has never called CUDA.
-pub(super) struct Offspring {
+pub(super) struct ChildProcessGpus {
     pub(super) devices: BTreeSet<u32>,
-    watch: JoinHandle<()>,
-}
-
-impl Drop for Offspring {
-    fn drop(&mut self) {
-        self.watch.abort();
-    }
+    _watch: ScopedTask,
 }
 
 impl State {
     /// A cell is about to run with this lease.
-    pub(super) fn watch_offspring(&mut self, lease: Option<LeaseId>) {
+    pub(super) fn watch_child_processes(&mut self, lease: Option<LeaseId>) {
         let Some(lent) = lease.and_then(|lease| self.lent(lease)) else {
             return;
         };
         let lent = self.services.gpus.of_uuids(&lent);
-        let known = self.offspring.as_ref().map(|it| it.devices.clone()).unwrap_or_default();
+        let known = self
+            .child_gpus
+            .as_ref()
+            .map(|it| it.devices.clone())
+            .unwrap_or_default();
         if !lent.is_subset(&known) {
-            self.watch_offspring_on(&lent | &known);
+            self.watch_child_processes_on(&lent | &known);
         }
     }
 
     /// The GPUs on which the process itself is have a watch of their own.
-    fn watch_offspring_on(&mut self, devices: BTreeSet<u32>) {
+    fn watch_child_processes_on(&mut self, devices: BTreeSet<u32>) {
         let Some((process, pid)) = self.child.as_ref().and_then(|child| Some((child.id, child.pid()?))) else {
             return;
         };
@@ -80,7 +71,7 @@ impl State {
             self.identity.kernel.to_string(),
             self.myself.clone(),
         );
-        let watch = spawn(async move {
+        let watch = self.myself.spawn_task(async move {
             loop {
                 gpus.wanted(&holder, &others).await;
                 // Every device is cleared for a moment after a lease.
@@ -91,12 +82,15 @@ impl State {
                         .is_some()
                 };
                 let wanted = others.iter().copied().filter(is_wanted).collect();
-                if gpus.child_on(pid, &wanted).await.is_some() && myself.cast(Message::GpusWanted(process)).is_err() {
-                    return;
+                if gpus.child_on(pid, &wanted).await.is_some() {
+                    let _ = myself.cast(Message::GpusWanted(process));
                 }
             }
         });
-        self.offspring = Some(Offspring { devices, watch });
+        self.child_gpus = Some(ChildProcessGpus {
+            devices,
+            _watch: ScopedTask::new(watch),
+        });
     }
 
     /// CUDA has started in the process, with these GPUs or none.
@@ -107,12 +101,10 @@ impl State {
         let gpus = self.services.gpus.clone();
         let devices = gpus.of_uuids(&shown);
         let (holder, of, myself) = (self.identity.kernel.to_string(), devices.clone(), self.myself.clone());
-        let watch = spawn(async move {
+        let watch = self.myself.spawn_task(async move {
             loop {
                 gpus.wanted(&holder, &of).await;
-                if myself.cast(Message::GpusWanted(process)).is_err() {
-                    return;
-                }
+                let _ = myself.cast(Message::GpusWanted(process));
                 tokio::time::sleep(LEAVES_WITHIN).await;
             }
         });
@@ -121,10 +113,10 @@ impl State {
             shown,
             devices,
             place: Place::There,
-            watch,
+            _watch: ScopedTask::new(watch),
         });
-        if let Some(offspring) = self.offspring.take() {
-            self.watch_offspring_on(offspring.devices.clone());
+        if let Some(child_gpus) = self.child_gpus.take() {
+            self.watch_child_processes_on(child_gpus.devices.clone());
         }
     }
 

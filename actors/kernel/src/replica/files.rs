@@ -1,16 +1,14 @@
 //! The directory in which the session works, where hosts have disks of their own: it has what other hosts wrote there before anything here
 //! needs it, and they hear of what cells write.
 
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use nbos_files::{CellNotes, Files, Shelf, Waits};
-use nbos_protocol::{Channel, JupyterMessage, Pinned};
+use nbos_protocol::{Channel, JupyterMessage, Pinned, RequestMeta};
 use nbos_python::{Answer, Captured, ChildEvent, ChildId, Flow, Group, Order, Question, RawDelta, RawPinned};
-use nbos_supervision::spawn;
-use serde_json::{Value, json};
+use nbos_supervision::SpawnTask;
 use tokio::task::AbortHandle;
 
 use super::actor::State;
@@ -27,7 +25,7 @@ const OF_RUNNING_CELL: u64 = 1 << 40;
 const MAX_HELD: usize = 1_024;
 
 #[derive(Default)]
-pub(super) struct Workplace {
+pub(super) struct WorkingDirectory {
     /// Where the process works.
     folder: Option<PathBuf>,
     /// The packages of its project.
@@ -40,17 +38,23 @@ pub(super) struct Workplace {
     named: u64,
     /// The session's directory was searched for what cut cells have left there.
     is_searched: bool,
-    /// Messages for its shell that wait until the directory is ready: a cell, and what came after it.
-    held: Option<VecDeque<JupyterMessage>>,
+    held: Option<Held>,
 }
 
-impl Workplace {
+/// A cell that waits until the directory is ready, and the messages for the shell that came after it.
+struct Held {
+    cell: JupyterMessage,
+    meta: RequestMeta,
+    behind: Vec<JupyterMessage>,
+}
+
+impl WorkingDirectory {
     /// Whether the message has to wait, and does so.
     pub(super) fn holds(&mut self, message: &JupyterMessage) -> bool {
-        let Some(held) = self.held.as_mut().filter(|held| held.len() < MAX_HELD) else {
+        let Some(held) = self.held.as_mut().filter(|held| held.behind.len() < MAX_HELD) else {
             return false;
         };
-        held.push_back(message.clone());
+        held.behind.push(message.clone());
         true
     }
 }
@@ -58,13 +62,13 @@ impl Workplace {
 impl State {
     /// A new process works there, with the packages of this environment.
     pub(super) fn enter(&mut self, folder: Option<&Path>, environment: Option<&Path>) {
-        self.workplace = Workplace {
+        self.directory = WorkingDirectory {
             folder: folder.map(Path::to_owned),
             shelf: folder
                 .zip(environment)
                 .and_then(|(folder, environment)| self.shelf(folder, environment)),
             told: self.services.files.as_ref().map_or(0, Files::version),
-            ..Workplace::default()
+            ..WorkingDirectory::default()
         };
     }
 
@@ -90,31 +94,30 @@ impl State {
     }
 
     pub(super) fn files(&self) -> Option<(Files, PathBuf)> {
-        self.services.files.clone().zip(self.workplace.folder.clone())
+        self.services.files.clone().zip(self.directory.folder.clone())
     }
 
     /// Sends a cell to the process, once its directory has what other hosts have.
-    pub(super) fn run(&mut self, cell: JupyterMessage) {
-        if self.workplace.holds(&cell) {
-            return;
-        }
-        let (Some((files, folder)), Some(child)) = (self.files(), self.child.as_ref().map(|child| child.id)) else {
+    pub(super) fn run(&mut self, mut cell: JupyterMessage, meta: RequestMeta) {
+        let files = self.files().filter(|_| self.directory.held.is_none());
+        let (Some((files, folder)), Some(child)) = (files, self.child.as_ref().map(|child| child.id)) else {
+            meta.write(&mut cell);
             return self.send_to_child(Channel::Shell, cell);
         };
         // A cell is cut with its process, so only the first cell of a process can find what it has left.
-        let is_first = !std::mem::replace(&mut self.workplace.is_searched, true);
+        let is_first = !std::mem::replace(&mut self.directory.is_searched, true);
         if !is_first && files.is_current(&folder) {
-            return self.begin(&files, &folder, cell, None);
+            return self.begin(&files, &folder, cell, meta, None);
         }
-        self.workplace.held = Some(VecDeque::from([cell]));
-        let (myself, notes) = (self.myself.clone(), self.cell_notes());
-        spawn(async move {
+        let (behind, notes) = (Vec::new(), self.cell_notes());
+        self.directory.held = Some(Held { cell, meta, behind });
+        self.pipe(async move {
             files.bring(&folder).await;
             let leftovers = match is_first {
                 true => files.leftovers(&folder, notes).await,
                 false => None,
             };
-            let _ = myself.cast(Message::FilesHere(child, leftovers));
+            Message::FilesHere(child, leftovers)
         });
     }
 
@@ -123,11 +126,11 @@ impl State {
         if self.child.as_ref().is_none_or(|running| running.id != child) {
             return;
         }
-        let mut held = self.workplace.held.take().unwrap_or_default();
-        if let (Some(cell), Some((files, folder))) = (held.pop_front(), self.files()) {
-            self.begin(&files, &folder, cell, leftovers);
-        }
-        for message in held {
+        let (Some(held), Some((files, folder))) = (self.directory.held.take(), self.files()) else {
+            return;
+        };
+        self.begin(&files, &folder, held.cell, held.meta, leftovers);
+        for message in held.behind {
             self.send_to_child(Channel::Shell, message);
         }
     }
@@ -136,23 +139,19 @@ impl State {
         CellNotes::of_node(&self.services.spill)
     }
 
-    fn begin(&mut self, files: &Files, folder: &Path, mut cell: JupyterMessage, leftovers: Option<String>) {
-        let mut news = files.news(folder, self.workplace.told);
-        news.extend(leftovers);
-        self.workplace.told = files.version();
-        let packages = self.workplace.shelf.as_ref().and_then(Shelf::visit);
-        if !news.is_empty() || packages.is_some() {
-            let mut metadata = serde_json::from_slice::<Value>(&cell.metadata).unwrap_or_default();
-            if !metadata.is_object() {
-                metadata = json!({});
-            }
-            if !metadata["nbos"].is_object() {
-                metadata["nbos"] = json!({});
-            }
-            metadata["nbos"]["files"] = json!(news);
-            metadata["nbos"]["packages"] = json!(packages);
-            cell.metadata = metadata.to_string().into();
-        }
+    fn begin(
+        &mut self,
+        files: &Files,
+        folder: &Path,
+        mut cell: JupyterMessage,
+        mut meta: RequestMeta,
+        leftovers: Option<String>,
+    ) {
+        meta.files = files.news(folder, self.directory.told);
+        meta.files.extend(leftovers);
+        self.directory.told = files.version();
+        meta.packages = self.directory.shelf.as_ref().and_then(Shelf::visit);
+        meta.write(&mut cell);
         files.writes(&self.identity.kernel.to_string(), true);
         self.cell_notes().begin(&self.identity.kernel.to_string(), folder);
         self.send_to_child(Channel::Shell, cell);
@@ -168,7 +167,8 @@ impl State {
         };
         let paths = paths.iter().map(|path| folder.join(path)).collect();
         let (chunks, waits) = (self.chunks.clone(), self.waits(number));
-        spawn(async move {
+        // The task outlives the replica: a publication that is cut would leave the index and the directory at odds.
+        nbos_supervision::spawn(async move {
             let published = match id >= OF_RUNNING_CELL {
                 true => files.publish_meanwhile(&folder, paths, &chunks).await,
                 false => files.publish(&folder, paths, &chunks, &waits).await,
@@ -182,8 +182,8 @@ impl State {
     pub(super) fn answer_question(&mut self, need: u64, question: Question) {
         let Some(child) = &self.child else { return };
         let (orders, waits) = (child.orders(), self.waits(child.id));
-        let (files, shelf, chunks) = (self.files(), self.workplace.shelf.clone(), self.chunks.clone());
-        let answering = spawn(async move {
+        let (files, shelf, chunks) = (self.files(), self.directory.shelf.clone(), self.chunks.clone());
+        let answering = self.myself.spawn_task(async move {
             let texts = |texts| {
                 Ok(Answer {
                     texts,
@@ -209,7 +209,7 @@ impl State {
             // A closed channel means that the process is gone.
             let _ = orders.send(Order::Answer { need, answer }).await;
         });
-        if let Some(before) = self.workplace.answering.replace(answering.abort_handle()) {
+        if let Some(before) = self.directory.answering.replace(answering.abort_handle()) {
             before.abort();
         }
     }
@@ -247,12 +247,12 @@ impl State {
             return;
         }
         let newest = files.newest(&folder);
-        let is_news = newest > self.workplace.named;
+        let is_news = newest > self.directory.named;
         // Files that a running cell sends may fail without its process.
         if is_end {
             files.writes(&self.identity.kernel.to_string(), false);
             self.cell_notes().end(&self.identity.kernel.to_string());
-            self.workplace.named = newest;
+            self.directory.named = newest;
         }
         if is_news {
             delta.groups.push(Group {

@@ -2,14 +2,12 @@
 //! their lease.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use nbos_accounts::Metered;
-use nbos_gpu::{Device, Gpus, Lease, LeaseId, LeaseRequest, Terms};
-use nbos_protocol::{Code, GpuWish, JupyterMessage, Place, Refusal};
-use nbos_supervision::spawn;
-use serde_json::{Value, json};
-use tokio::task::JoinHandle;
+use nbos_gpu::{Device, Gpus, LeaseId, LeaseRequest, Terms};
+use nbos_protocol::{Code, GpuWish, LentDevice, Place, Refusal};
+use nbos_supervision::{ScopedTask, SpawnTask};
 
 use super::actor::{State, now};
 use super::cuda::Place as ProcessPlace;
@@ -24,24 +22,23 @@ const RENEW_EVERY: Duration = Duration::from_secs(3);
 /// What this replica has asked of its host's ledger, and what the ledger has lent it.
 #[derive(Default)]
 pub(super) struct Leases {
-    held: BTreeMap<LeaseId, Held>,
+    held: BTreeMap<LeaseId, Granted>,
     /// A lease for the cell of this `msg_id`, which does not begin before the process is on its GPUs.
     pub(super) held_back: Option<(String, LeaseId)>,
     /// The request that waits for its answer, with its number.
-    waiting: Option<(u64, JoinHandle<()>)>,
+    waiting: Option<(u64, ScopedTask)>,
     /// Requests so far.
     asked: u64,
     /// The cell that asked last, and since when it waits.
     cell: Option<(String, Micros)>,
 }
 
-/// A lease with its entry in the accounts.
+/// A lease with its entry in the accounts. The lease ends when this is dropped, so also with a replica that is killed or panics.
 pub(super) struct Granted {
-    lease: Lease,
-    metered: Metered,
-}
-
-struct Held {
+    id: LeaseId,
+    gpus: Gpus,
+    /// Devices on which the process keeps copies of its memory after the lease.
+    stays: Vec<u32>,
     metered: Metered,
     devices: Vec<Device>,
     /// When the lease was granted or last renewed.
@@ -49,12 +46,22 @@ struct Held {
     waste: Waste,
 }
 
-impl Held {
+impl Granted {
     /// Books the time since the last call for each device that has done no work in it.
-    fn note_rest(&mut self, gpus: &Gpus) {
-        let rested = |device: &Device| gpus.has_rested_since(device, self.waste.noted());
+    fn note_rest(&mut self) {
+        let rested = |device: &Device| self.gpus.has_rested_since(device, self.waste.noted());
         let rested: Vec<bool> = self.devices.iter().map(rested).collect();
         self.metered.rested(self.waste.note(&rested, Instant::now()));
+    }
+}
+
+impl Drop for Granted {
+    fn drop(&mut self) {
+        let (gpus, id, stays) = (self.gpus.clone(), self.id, std::mem::take(&mut self.stays));
+        // Without a runtime the ledger is gone too.
+        if tokio::runtime::Handle::try_current().is_ok() {
+            nbos_supervision::spawn(async move { gpus.release_keeping(id, stays).await });
+        }
     }
 }
 
@@ -92,7 +99,7 @@ impl State {
             self.identity.spec.person(),
             self.identity.kernel,
         );
-        let waiting = spawn(async move {
+        let waiting = self.pipe(async move {
             let lease = async {
                 let (mut metered, warning) = meter.ask(person, kernel, count, waited).await?;
                 if let Some(warning) = warning.filter(|_| is_first) {
@@ -109,49 +116,42 @@ impl State {
                 if !on_condition {
                     metered.lent(lease.devices.iter().map(|device| device.index));
                 }
-                Ok(Granted { lease, metered })
+                Ok(Granted {
+                    id: lease.id,
+                    gpus,
+                    stays: Vec::new(),
+                    metered,
+                    devices: lease.devices,
+                    renewed: Instant::now(),
+                    waste: Waste::new(Instant::now()),
+                })
             };
             let lease = lease.await;
-            let granted = lease.as_ref().ok().map(|granted| granted.lease.id);
-            let told = myself.cast(Message::Leased { asked, msg_id, lease });
-            if let (Some(id), Err(_)) = (granted, told) {
-                // The replica has ended, so that this task alone knows of the lease.
-                let _ = gpus.release(id).await;
-            }
+            Message::Leased { asked, msg_id, lease }
         });
-        if let Some((_, before)) = self.leases.waiting.replace((asked, waiting)) {
-            before.abort();
-        }
+        self.leases.waiting = Some((asked, ScopedTask::new(waiting)));
     }
 
     /// The ledger has answered a request.
     pub(super) fn leased(&mut self, asked: u64, msg_id: String, lease: Result<Granted, Refusal>) {
         if self.leases.waiting.take_if(|(current, _)| *current == asked).is_none() {
             // The request was withdrawn while its answer was on the way.
-            if let Ok(Granted { lease, .. }) = lease {
-                self.release(lease.id);
-            }
             return;
         }
         let result = match lease {
-            Ok(Granted { lease, metered }) => {
+            Ok(lease) => {
                 self.usage.lent(lease.devices.len());
                 let is_elsewhere = self.cuda().is_some_and(|cuda| cuda.place != ProcessPlace::There);
                 if !is_elsewhere && !self.can_use(&lease.devices) {
                     self.step(Event::ForeignGpus);
                 }
-                let held = Held {
-                    metered,
-                    devices: lease.devices,
-                    renewed: Instant::now(),
-                    waste: Waste::new(Instant::now()),
-                };
-                self.leases.held.insert(lease.id, held);
+                let id = lease.id;
+                self.leases.held.insert(id, lease);
                 if is_elsewhere {
-                    self.leases.held_back = Some((msg_id, lease.id));
+                    self.leases.held_back = Some((msg_id, id));
                     return self.bring_process();
                 }
-                Ok(lease.id)
+                Ok(id)
             }
             Err(refusal) => Err(refusal),
         };
@@ -166,9 +166,7 @@ impl State {
 
     /// Withdraws the request that waits, if one does.
     pub(super) fn leave_line(&mut self) {
-        if let Some((_, waiting)) = self.leases.waiting.take() {
-            waiting.abort();
-        }
+        self.leases.waiting = None;
     }
 
     /// The first renewal makes a conditional lease firm.
@@ -186,7 +184,7 @@ impl State {
         for (lease, held) in &mut self.leases.held {
             if held.renewed.elapsed() >= RENEW_EVERY {
                 held.renewed = Instant::now();
-                held.note_rest(&self.services.gpus);
+                held.note_rest();
                 notice = notice.or_else(|| held.waste.notice(self.core.runs_cell()));
                 due.push(*lease);
             }
@@ -202,7 +200,7 @@ impl State {
     fn renew(&self, lease: LeaseId) {
         let gpus = self.services.gpus.clone();
         let myself = self.myself.clone();
-        spawn(async move {
+        self.myself.spawn_task(async move {
             if let Err(error @ nbos_gpu::Error::Refused(_)) = gpus.renew(lease).await {
                 tracing::warn!(%error, %lease, "gpu lease lost");
                 let _ = myself.cast(Message::LeaseLost(lease, error));
@@ -220,50 +218,18 @@ impl State {
 
     pub(super) fn release_lease(&mut self, lease: LeaseId) {
         if let Some(mut held) = self.leases.held.remove(&lease) {
-            held.note_rest(&self.services.gpus);
+            held.note_rest();
             self.usage.given_back();
-            let stays = self.stays_on(&held.devices);
-            let gpus = self.services.gpus.clone();
-            spawn(async move { gpus.release_keeping(lease, stays).await });
+            held.stays = self.stays_on(&held.devices);
         }
     }
 
-    /// The replica ends: withdraws its request and gives back all that it holds.
-    pub(super) fn release_all(&mut self) {
-        self.leave_line();
-        for lease in std::mem::take(&mut self.leases.held).into_keys() {
-            self.release(lease);
-        }
-    }
-
-    fn release(&self, lease: LeaseId) {
-        let gpus = self.services.gpus.clone();
-        spawn(async move { gpus.release(lease).await });
-    }
-
-    /// Tells a cell which GPUs are lent to it, in its request's metadata. Only this replica may say so: what a client wrote there is
-    /// removed.
-    pub(super) fn name_devices(&self, message: &mut JupyterMessage, lease: Option<LeaseId>) {
-        let mut metadata = serde_json::from_slice::<Value>(&message.metadata).unwrap_or_default();
-        let Some(held) = lease.and_then(|lease| self.leases.held.get(&lease)) else {
-            let nbos = metadata.get_mut("nbos").and_then(Value::as_object_mut);
-            if nbos.is_some_and(|nbos| nbos.remove("devices").is_some()) {
-                message.metadata = metadata.to_string().into();
-            }
-            return;
-        };
-        if !metadata.is_object() {
-            metadata = json!({});
-        }
-        if !metadata["nbos"].is_object() {
-            metadata["nbos"] = json!({});
-        }
-        metadata["nbos"]["devices"] = held
-            .devices
-            .iter()
-            .map(|device| json!({"index": device.index, "uuid": device.uuid, "simulated": device.path}))
-            .collect();
-        message.metadata = metadata.to_string().into();
+    /// The GPUs of a lease, as its cell is told them.
+    pub(super) fn devices(&self, lease: LeaseId) -> Vec<LentDevice> {
+        let devices = self.leases.held.get(&lease).into_iter().flat_map(|held| &held.devices);
+        devices
+            .map(|it| LentDevice::new(it.index, it.uuid.clone(), it.path.clone()))
+            .collect()
     }
 
     /// Where a cell of this kernel stands in this host's line.
@@ -275,7 +241,7 @@ impl State {
             let mut reason = reason(&place);
             let leases = gpus.leases().await.unwrap_or_default();
             if !leases.is_empty() {
-                let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+                let now_ms = nbos_protocol::time::now_ms();
                 reason = format!("{reason}; held by {}", describe(&leases, &holders, &user, now_ms));
             }
             Some(Place {

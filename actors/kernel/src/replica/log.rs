@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nbos_consensus::{Group, ReplicaId};
 use nbos_mesh::codec::to_bytes;
-use nbos_supervision::{Tree, spawn};
+use nbos_supervision::{SpawnTask, Tree};
 use ractor::ActorRef;
 
 use super::actor::State;
@@ -68,14 +68,11 @@ impl nbos_consensus::StateMachine for LogMachine {
 
 /// Shows in the tree why the replica's log does not count. A replica that has applied another history than its group's starts again, because
 /// its Python process has that history too.
-pub(super) fn attend(
-    group: &Group,
-    tree: &Tree,
-    path: &str,
-    replica: ActorRef<Message>,
-) -> tokio::task::JoinHandle<()> {
+pub(super) fn attend(group: &Group, tree: &Tree, path: &str, replica: ActorRef<Message>) {
     let attending = group.attend(tree.clone(), format!("{path}/log"));
-    spawn(async move { replica.stop(Some(attending.await.to_string())) })
+    replica
+        .get_cell()
+        .spawn_task(async move { replica.stop(Some(attending.await.to_string())) });
 }
 
 impl State {
@@ -91,7 +88,7 @@ impl State {
             .delay_notices(if is_routine { NOTICES_WAIT } else { Duration::ZERO });
         let group = self.group.clone();
         let myself = self.myself.clone();
-        spawn(async move {
+        self.myself.spawn_task(async move {
             if let Err(error) = group.propose(body, PROPOSE_WITHIN).await {
                 tracing::debug!(%error, "proposal not confirmed");
                 let _ = myself.cast(Message::Event(Event::ProposalFailed(id)));
@@ -107,7 +104,7 @@ impl State {
         if !leads || status.members_changing {
             return;
         }
-        spawn(async move {
+        self.myself.spawn_task(async move {
             if let Err(error) = group.transfer_to(ReplicaId(to), TRANSFER_WITHIN).await {
                 tracing::debug!(%error, to, "the executor does not lead the kernel's group");
             }

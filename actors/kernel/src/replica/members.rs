@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nbos_consensus::{Group, Newcomers, ReplicaId, Shape};
-use nbos_mesh::codec::to_bytes;
 use nbos_mesh::{NodeName, Responder};
 use nbos_protocol::{Known, Refusal, ReplicaReply};
 
@@ -29,5 +28,5 @@ pub(super) async fn reshape(group: Group, (voters, learners, known): Wanted, wit
         Ok(()) => ReplicaReply::Done,
         Err(error) => ReplicaReply::Refused(Refusal::new(error.code(), error.to_string())),
     };
-    responder.send(Ok(to_bytes(&reply)));
+    responder.answer(&reply);
 }

@@ -8,7 +8,7 @@ use nbos_protocol::{Cursor, Membership, ReplicaInfo};
 use nbos_python::{ChildId, Flow};
 use ractor::RpcReplyPort;
 
-use crate::core::{Aside, Event, PlannedStop};
+use crate::core::{Event, Micros, PlannedStop, Suspension};
 
 pub(super) enum Message {
     /// A request that came over the mesh.
@@ -22,10 +22,8 @@ pub(super) enum Message {
     /// The failure detector's view changed.
     PeersChanged,
     Tick,
-    /// The session may have been idle long enough to sleep.
-    Bedtime,
-    /// The sleeping replica may be able to hibernate.
-    Drowsy,
+    /// The core's alarm for this time is due.
+    Alarm(Micros),
     /// The host wants to end this actor, and holds its requests.
     Summary(RpcReplyPort<Option<super::Summary>>),
     /// What a request for GPUs came to.
@@ -39,7 +37,7 @@ pub(super) enum Message {
     /// Another session needs GPUs that this process has used.
     GpusWanted(ChildId),
     /// Whether the driver has taken this process off its GPUs.
-    Aside(ChildId, Aside),
+    Suspension(ChildId, Suspension),
     /// Whether the driver has put this process on these GPUs, by uuid; else why not.
     Back(ChildId, Result<Vec<String>, String>),
     /// The lease of the running cell could not be renewed.
@@ -60,6 +58,12 @@ pub(super) enum Message {
 
 impl ractor::Message for Message {}
 
+impl From<Event> for Message {
+    fn from(event: Event) -> Self {
+        Self::Event(event)
+    }
+}
+
 impl From<Delivery> for Message {
     fn from(delivery: Delivery) -> Self {
         Self::Delivery(delivery)
@@ -72,24 +76,7 @@ impl TryFrom<Message> for Delivery {
     fn try_from(message: Message) -> Result<Self, ()> {
         match message {
             Message::Delivery(delivery) => Ok(delivery),
-            Message::Event(_)
-            | Message::Child(_)
-            | Message::Members(_)
-            | Message::PeersChanged
-            | Message::Tick
-            | Message::Bedtime
-            | Message::Drowsy
-            | Message::Summary(_)
-            | Message::Leased { .. }
-            | Message::FilesHere(..)
-            | Message::GpusWanted(_)
-            | Message::Aside(..)
-            | Message::Back(..)
-            | Message::LeaseLost(..)
-            | Message::LargeSent { .. }
-            | Message::MayStop(..)
-            | Message::Info(_)
-            | Message::Blobs(_) => Err(()),
+            _ => Err(()),
         }
     }
 }

@@ -1,14 +1,12 @@
 //! The replica actor: performs what [`crate::core::Core`] decides.
 
 mod actor;
-mod aside;
 mod clients;
 mod cuda;
 mod files;
 mod gpus;
 mod handle;
 mod heap;
-mod hibernation;
 mod holders;
 mod limits;
 mod log;
@@ -23,6 +21,7 @@ mod span;
 mod spill;
 mod storage;
 mod supply;
+mod suspension;
 mod usage;
 mod waste;
 
@@ -39,10 +38,9 @@ use crate::state::ReplicaNumber;
 
 pub use actor::spawn;
 pub use handle::ReplicaHandle;
-pub use hibernation::Summary;
 pub use holders::{Holder, Holders};
 pub use limits::KernelLimits;
-pub use sleep::Sleepers;
+pub use sleep::{Sleepers, Summary};
 
 /// What every replica of a host shares.
 #[derive(Clone)]

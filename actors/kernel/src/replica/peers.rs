@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use nbos_mesh::NodeName;
 use nbos_mesh::codec::{self, to_bytes};
-use nbos_protocol::{Code, ElectionId, GpuReservation, LentCell, Refusal, ReplicaReply, ReplicaRequest, replica_path};
-use nbos_supervision::spawn;
+use nbos_protocol::{
+    Code, ElectionId, GpuKind, GpuReservation, LentCell, Refusal, ReplicaReply, ReplicaRequest, replica_path,
+};
+use serde::Serialize;
 
 use super::actor::State;
-use super::message::Message;
 use crate::core::{Event, Micros};
 
 /// Another replica answers at once, or after the time that it was given.
@@ -72,9 +73,10 @@ impl State {
     }
 
     /// Asks a host's replica to keep GPUs there for a cell.
-    pub(super) fn ask_gpus(&self, host: NodeName, room: GpuReservation) {
+    pub(super) fn ask_gpus(&self, host: NodeName, room: GpuReservation, kind: GpuKind) {
         let (election, within) = (room.election, Duration::from_micros(room.within_us) + ANSWER_WITHIN);
-        self.ask(host.clone(), &ReplicaRequest::ReserveGpus(room), within, move |reply| {
+        let request = (ReplicaRequest::ReserveGpus(room), kind);
+        self.ask(host.clone(), &request, within, move |reply| {
             let result = match reply {
                 Ok(ReplicaReply::Done) => Ok(()),
                 Ok(ReplicaReply::Refused(refusal)) => Err(refusal),
@@ -87,10 +89,10 @@ impl State {
     /// Asks where a cell stands in a host's line for GPUs.
     pub(super) fn ask_place(&self, host: NodeName, election: ElectionId) {
         if host == *self.services.mesh.local() {
-            let (place, myself) = (self.place(), self.myself.clone());
-            spawn(async move {
+            let place = self.place();
+            self.pipe(async move {
                 let place = place.await;
-                let _ = myself.cast(Message::Event(Event::Place { election, host, place }));
+                Event::Place { election, host, place }
             });
             return;
         }
@@ -107,13 +109,13 @@ impl State {
     fn ask(
         &self,
         host: NodeName,
-        request: &ReplicaRequest,
+        request: &impl Serialize,
         within: Duration,
         event: impl FnOnce(Result<ReplicaReply, Silence>) -> Event + Send + 'static,
     ) {
-        let (mesh, myself) = (self.services.mesh.clone(), self.myself.clone());
+        let mesh = self.services.mesh.clone();
         let (path, body) = (replica_path(self.identity.kernel), to_bytes(request));
-        spawn(async move {
+        self.pipe(async move {
             let reply = match mesh.call(&host, &path, body, within).await {
                 Ok(reply) => codec::decode(&reply).map_err(|_| Silence::Unknown),
                 Err(error) => {
@@ -126,7 +128,7 @@ impl State {
                     })
                 }
             };
-            let _ = myself.cast(Message::Event(event(reply)));
+            event(reply)
         });
     }
 
@@ -134,6 +136,7 @@ impl State {
     pub(super) fn tell(&self, host: NodeName, request: &ReplicaRequest) {
         let (mesh, path) = (self.services.mesh.clone(), replica_path(self.identity.kernel));
         let body = to_bytes(request);
-        spawn(async move { mesh.call(&host, &path, body, ANSWER_WITHIN).await });
+        // The news is true even when this replica ends at once.
+        nbos_supervision::spawn(async move { mesh.call(&host, &path, body, ANSWER_WITHIN).await });
     }
 }

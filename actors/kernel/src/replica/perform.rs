@@ -1,7 +1,6 @@
 //! Performs the core's actions, each with the part of the shell that belongs to its owner. Nothing here decides; whatever takes time runs
 //! beside the actor and comes back as an event.
 
-use nbos_mesh::codec::to_bytes;
 use nbos_protocol::{Channel, EventBody, GpuWish, ReplicaReply, ReplicaRequest};
 use nbos_python::ChildHandle;
 
@@ -98,7 +97,7 @@ impl State {
             Action::ForwardInterrupt { host } => self.tell(host, &ReplicaRequest::Interrupt),
             Action::TellSuperseded { host, epoch } => self.tell(host, &ReplicaRequest::Superseded { epoch }),
 
-            Action::ReserveGpus { host, room } => self.ask_gpus(host, room),
+            Action::ReserveGpus { host, room, kind } => self.ask_gpus(host, room, kind),
             // Should this fail, what is held there ends by itself.
             Action::CancelReservation { host, election } => {
                 self.tell(host, &ReplicaRequest::CancelReservation { election })
@@ -115,12 +114,16 @@ impl State {
             Action::LeaveLine => self.leave_line(),
             Action::ConfirmLease(lease) => self.confirm_lease(lease),
             Action::ReleaseLease(lease) => self.release_lease(lease),
+
+            Action::FellAsleep { since, cells } => self.fall_asleep(since, cells),
+            Action::Woke => self.wake(),
+            Action::OfferHibernation => self.services.sleepers.offer(self.identity.kernel),
         }
     }
 
     fn answer(&mut self, ticket: u64, reply: &ReplicaReply) {
         if let Some(responder) = self.tickets.remove(&ticket) {
-            responder.send(Ok(to_bytes(reply)));
+            responder.answer(reply);
         }
     }
 }

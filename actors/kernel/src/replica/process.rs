@@ -10,7 +10,7 @@ use nbos_protocol::{Channel, JupyterMessage};
 use nbos_python::{
     self as python, Answer, Apply, ChildEvent, ChildHandle, ChildId, Flow, KernelEnv, Order, Owner, Sink, Start,
 };
-use nbos_supervision::{Status, spawn};
+use nbos_supervision::{SpawnTask, Status};
 
 use super::actor::{State, now};
 use super::files::{self, named_files};
@@ -41,14 +41,18 @@ impl State {
                     child.interrupt();
                 }
             }
-            ChildCommand::Run { mut message, lease } => {
+            ChildCommand::Run {
+                message,
+                mut meta,
+                lease,
+            } => {
                 if lease.is_none() {
                     self.usage.clear();
                 }
                 self.warn_of_limits();
-                self.watch_offspring(lease);
-                self.name_devices(&mut message, lease);
-                self.run(message);
+                self.watch_child_processes(lease);
+                meta.devices = lease.map(|lease| self.devices(lease)).unwrap_or_default();
+                self.run(message, *meta);
             }
             ChildCommand::Send { channel, message } => self.send_to_child(channel, message),
             ChildCommand::Apply(apply) => self.apply(*apply),
@@ -65,7 +69,7 @@ impl State {
                 self.order(Order::Answer { need, answer });
             }
             ChildCommand::Vacate => self.vacate(),
-            ChildCommand::SetAside => self.set_aside(),
+            ChildCommand::Suspend => self.ask_to_suspend(),
             ChildCommand::StandBy { mut again } => {
                 again.retain(|key| key != files::KEY && !RECORDS.contains(&key.as_str()));
                 self.order(Order::StandBy { again });
@@ -83,7 +87,7 @@ impl State {
         let (here, myself) = (self.chunks.clone(), self.myself.clone());
         apply.groups.retain(|group| !RECORDS.contains(&group.key.as_str()));
         let (files, newest) = (self.files(), named_files(&mut apply.groups));
-        spawn(async move {
+        self.myself.spawn_task(async move {
             if let Some((files, folder)) = files {
                 // Modules are imported from files, and variables open them.
                 files.follow(&folder, newest).await;
@@ -109,12 +113,12 @@ impl State {
     pub(super) fn order(&self, order: Order) {
         if let Some(child) = &self.child {
             let orders = child.orders();
-            spawn(async move { orders.send(order).await });
+            self.myself.spawn_task(async move { drop(orders.send(order).await) });
         }
     }
 
     pub(super) fn send_to_child(&mut self, channel: Channel, message: JupyterMessage) {
-        if channel == Channel::Shell && self.workplace.holds(&message) {
+        if channel == Channel::Shell && self.directory.holds(&message) {
             return;
         }
         let Some(child) = &self.child else {
@@ -203,7 +207,7 @@ impl State {
         };
         let myself = self.myself.clone();
         let allowed = self.may_store(change);
-        let storing = spawn(async move {
+        let storing = self.pipe(async move {
             let waits = |failure| {
                 let _ = myself.cast(Message::Event(Event::StoreWaits { change, failure }));
             };
@@ -211,7 +215,7 @@ impl State {
                 Ok(()) => here.settle(&ids, bytes, waits).await,
                 refused => refused,
             };
-            let _ = myself.cast(Message::Event(Event::Stored { change, result }));
+            Event::Stored { change, result }
         });
         if let Some(before) = self.storing.replace(storing) {
             before.abort();
@@ -220,19 +224,19 @@ impl State {
 
     /// Brings chunks of a group that the process needs to this host.
     pub(super) fn fetch(&self, key: String, chunks: Vec<BlobId>) {
-        let (here, myself) = (self.chunks.clone(), self.myself.clone());
-        spawn(async move {
+        let here = self.chunks.clone();
+        self.pipe(async move {
             let result = here.fetch(&chunks).await;
-            let _ = myself.cast(Message::Event(Event::Fetched { key, result }));
+            Event::Fetched { key, result }
         });
     }
 
     /// Makes one attempt to complete this host's copy of the session.
     pub(super) fn pull(&self, chunks: Vec<BlobId>, failures: u32) {
-        let (here, myself) = (self.chunks.clone(), self.myself.clone());
-        spawn(async move {
+        let here = self.chunks.clone();
+        self.pipe(async move {
             let missing = here.pull_once(&chunks, failures).await;
-            let _ = myself.cast(Message::Event(Event::Pulled { missing }));
+            Event::Pulled { missing }
         });
     }
 

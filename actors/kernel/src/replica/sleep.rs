@@ -1,17 +1,21 @@
-//! Puts an idle session to sleep, and notes that on the disk: a node that starts again must not start the Python of a thousand sleepers.
+//! Notes on the disk which sessions sleep, and which replicas hibernate: a node that starts again must not start the Python of a thousand
+//! sleepers. The core decides both.
 
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_protocol::{CellSeq, KernelId};
-use tokio::sync::broadcast;
+use nbos_consensus::{GroupId, Groups, LogIndex, ReplicaId};
+use nbos_objects::BlobId;
+use nbos_protocol::{CellSeq, KernelId, ReplicaInfo};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, broadcast};
 
 use super::actor::{State, now};
-use super::hibernation::Summary;
 use super::message::Message;
-use crate::core::Event;
+use crate::core::{Attendance, Event, Micros};
 use crate::state::ReplicaNumber;
 
 /// Offers that wait for the host. A replica repeats an offer that was lost.
@@ -22,15 +26,25 @@ const OFFERS: usize = 256;
 pub struct Sleepers {
     /// Has a note for each sleeping replica. A note that is lost costs one start of Python.
     dir: PathBuf,
-    after: Option<Duration>,
+    pub(super) after: Option<Duration>,
     offers: broadcast::Sender<KernelId>,
+    /// A session has freed memory.
+    freed: Arc<Notify>,
 }
 
-/// One replica's part.
-#[derive(Default)]
-pub(super) struct Bedtime {
-    has_timer: bool,
-    is_noted: bool,
+/// The answers of a replica for as long as its log does not grow.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Summary {
+    pub info: ReplicaInfo,
+    pub blobs: Vec<BlobId>,
+}
+
+impl Summary {
+    /// Whether the log still ends where it did.
+    pub fn is_current(&self, groups: &Groups) -> bool {
+        let last = |group| groups.last_log(&group, ReplicaId(self.info.replica));
+        GroupId::new(self.info.kernel.to_string()).ok().and_then(last) == Some(LogIndex(self.info.log))
+    }
 }
 
 impl Sleepers {
@@ -38,8 +52,17 @@ impl Sleepers {
     pub fn new(dir: PathBuf, after_seconds: u64) -> Self {
         Self {
             dir,
+            freed: Arc::default(),
             offers: broadcast::Sender::new(OFFERS),
             after: (after_seconds > 0).then(|| Duration::from_secs(after_seconds)),
+        }
+    }
+
+    /// Gives the memory of sleeping sessions back to the system. The host runs this loop.
+    pub async fn trim_heap(self) {
+        loop {
+            self.freed.notified().await;
+            super::heap::trim_soon().await;
         }
     }
 
@@ -60,7 +83,7 @@ impl Sleepers {
 
     /// A replica has ended its actors, and the next start of the node need not start them.
     pub fn keep_summary(&self, summary: &Summary) {
-        super::heap::trim_soon();
+        self.freed.notify_one();
         let file = nbos_private::create(&self.summary_file(summary.info.kernel, summary.info.replica));
         if let Err(error) = file.and_then(|mut file| file.write_all(&serde_json::to_vec(summary)?)) {
             tracing::warn!(%error, "the replica will read its log when this node starts again");
@@ -90,9 +113,8 @@ impl State {
     pub(super) fn go_on_sleeping(&mut self) {
         let note = fs::read(self.services.sleepers.note(self.identity.kernel, self.identity.replica));
         if let Ok(Ok((since, cells))) = note.map(|note| serde_json::from_slice(&note)) {
-            self.bedtime.is_noted = true;
             self.group.allow_dormancy(true);
-            super::heap::trim_soon();
+            self.services.sleepers.freed.notify_one();
             self.step(Event::Slept {
                 since,
                 cells: CellSeq(cells),
@@ -100,55 +122,58 @@ impl State {
         }
     }
 
-    /// Comes after each step. A replica with a process has one timer, which cells do not move.
-    pub(super) fn watch_idleness(&mut self) {
-        let (sleepers, kernel, replica) = (&self.services.sleepers, self.identity.kernel, self.identity.replica);
-        match (
-            self.core.is_asleep(),
-            std::mem::replace(&mut self.bedtime.is_noted, self.core.is_asleep()),
-        ) {
-            (true, false) => {
-                tracing::info!("session sleeps");
-                self.group.allow_dormancy(true);
-                super::heap::trim_soon();
-                self.note_python(nbos_supervision::Status::Stopped, None);
-                let note = format!(
-                    "[{}, {}]",
-                    self.core.idle_since().unwrap_or_else(now),
-                    self.core.state().cells().0
-                );
-                let file = nbos_private::make_dir(&sleepers.dir)
-                    .and_then(|()| nbos_private::create(&sleepers.note(kernel, replica)));
-                if let Err(error) = file.and_then(|mut file| file.write_all(note.as_bytes())) {
-                    tracing::warn!(%error, "the session will wake when this node starts again");
-                }
-            }
-            (false, true) => {
-                self.group.allow_dormancy(false);
-                sleepers.forget(kernel, replica);
-            }
-            (true, true) | (false, false) => {}
-        }
-        if let Some(after) = sleepers
-            .after
-            .filter(|_| self.child.is_some() && !self.bedtime.has_timer)
-        {
-            // A process that could not end in time, as for a pinned variable, is looked at again after the whole time.
-            let left = after.checked_sub(self.idle_for()).unwrap_or(after);
-            self.bedtime.has_timer = true;
-            self.myself.send_after(left, || Message::Bedtime);
+    pub(super) fn fall_asleep(&self, since: Micros, cells: CellSeq) {
+        tracing::info!("session sleeps");
+        let sleepers = &self.services.sleepers;
+        self.group.allow_dormancy(true);
+        sleepers.freed.notify_one();
+        self.note_python(nbos_supervision::Status::Stopped, None);
+        let note = sleepers.note(self.identity.kernel, self.identity.replica);
+        let file = nbos_private::make_dir(&sleepers.dir).and_then(|()| nbos_private::create(&note));
+        if let Err(error) = file.and_then(|mut file| file.write_all(format!("[{since}, {}]", cells.0).as_bytes())) {
+            tracing::warn!(%error, "the session will wake when this node starts again");
         }
     }
 
-    pub(super) fn bedtime(&mut self) {
-        self.bedtime.has_timer = false;
-        match self.services.sleepers.after {
-            Some(after) if self.idle_for() >= after => self.step(Event::Unload),
-            _ => self.watch_idleness(),
+    pub(super) fn wake(&self) {
+        self.group.allow_dormancy(false);
+        self.services
+            .sleepers
+            .forget(self.identity.kernel, self.identity.replica);
+    }
+
+    /// Comes after each step.
+    pub(super) fn set_alarm(&mut self) {
+        let alarm = self.core.alarm(self.attendance());
+        if let Some(at) = alarm.filter(|at| self.alarm.is_none_or(|set| *at < set)) {
+            self.alarm = Some(at);
+            let pause = Duration::from_micros(at.saturating_sub(now()));
+            self.myself.send_after(pause, move || Message::Alarm(at));
         }
     }
 
-    fn idle_for(&self) -> Duration {
-        Duration::from_micros(self.core.idle_since().map_or(0, |since| now().saturating_sub(since)))
+    /// An alarm is void when an earlier one was set after it.
+    pub(super) fn ring(&mut self, at: Micros) {
+        if self.alarm.take_if(|set| *set == at).is_some() {
+            self.step(Event::Alarm(self.attendance()));
+        }
+    }
+
+    /// None unless the replica may end now.
+    pub(super) fn summary(&self) -> Option<Summary> {
+        self.core.may_hibernate(self.attendance()).then(|| Summary {
+            info: self.info(),
+            blobs: self.core.state().manifest().blobs().into_iter().collect(),
+        })
+    }
+
+    fn attendance(&self) -> Attendance {
+        if self.outbox.has_subscribers() || !self.spill.is_empty() {
+            Attendance::Clients
+        } else if !self.tickets.is_empty() || !self.group.is_dormant() {
+            Attendance::Traffic
+        } else {
+            Attendance::None
+        }
     }
 }

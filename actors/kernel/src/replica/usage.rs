@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use nbos_protocol::JupyterMessage;
-use serde_json::{Value, json};
+use nbos_protocol::ReplyMeta;
 
 /// The GPUs of the cell at hand.
 #[derive(Default)]
@@ -46,41 +45,33 @@ impl GpuUsage {
         self.lent = None;
     }
 
-    /// Adds the host, and the GPUs if the cell had any, to the metadata of a cell's reply; any other message stays as it is.
-    pub(super) fn note(&self, reply: &mut JupyterMessage, host: &str) {
-        let header = reply.header_fields();
-        if header.is_none_or(|header| header.msg_type != "execute_reply") {
-            return;
-        }
-        let Ok(Value::Object(mut metadata)) = serde_json::from_slice(&reply.metadata) else {
-            return;
-        };
-        let mut nbos = json!({"host": host, "gpus": 0});
+    /// The host, and the GPUs if the cell had any.
+    pub(super) fn meta(&self, host: &str) -> ReplyMeta {
+        let mut meta = ReplyMeta::default();
+        meta.host = host.to_owned();
         if let Some(lent) = &self.lent {
             let held = lent.until.unwrap_or_else(Instant::now) - lent.since;
-            nbos["gpus"] = json!(lent.gpus);
-            nbos["waited_us"] = micros(lent.waited);
-            nbos["held_us"] = micros(held);
+            meta.gpus = lent.gpus;
+            meta.waited_us = lent.waited.as_micros().try_into().ok();
+            meta.held_us = held.as_micros().try_into().ok();
         }
-        metadata.insert("nbos".to_owned(), nbos);
-        reply.metadata = Value::Object(metadata).to_string().into();
+        meta
     }
-}
-
-fn micros(duration: Duration) -> Value {
-    json!(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
+    use nbos_protocol::JupyterMessage;
+    use serde_json::{Value, json};
 
     use super::*;
 
-    fn noted(usage: &GpuUsage, msg_type: &str) -> Value {
-        let mut reply = JupyterMessage::build(&json!({"msg_type": msg_type}), Bytes::new(), &json!({}));
-        reply.metadata = Bytes::from_static(br#"{"status": "ok"}"#);
-        usage.note(&mut reply, "h1");
+    fn noted(usage: &GpuUsage) -> Value {
+        let mut reply = JupyterMessage {
+            metadata: r#"{"status": "ok"}"#.into(),
+            ..JupyterMessage::default()
+        };
+        usage.meta("h1").write(&mut reply);
         serde_json::from_slice(&reply.metadata).unwrap()
     }
 
@@ -88,24 +79,18 @@ mod tests {
     fn a_reply_tells_its_host_and_its_gpus() {
         let mut usage = GpuUsage::default();
         assert_eq!(
-            noted(&usage, "execute_reply"),
+            noted(&usage),
             json!({"status": "ok", "nbos": {"host": "h1", "gpus": 0}})
         );
-        assert_eq!(noted(&usage, "kernel_info_reply"), json!({"status": "ok"}));
         usage.asked();
         usage.lent(2);
         usage.given_back();
-        let told = noted(&usage, "execute_reply");
-        assert_eq!(
-            (&told["nbos"]["host"], &told["nbos"]["gpus"]),
-            (&json!("h1"), &json!(2))
-        );
-        let held = told["nbos"]["held_us"].as_u64().unwrap();
-        assert!(told["nbos"]["waited_us"].is_u64());
+        let told = &noted(&usage)["nbos"];
+        assert_eq!((&told["host"], &told["gpus"]), (&json!("h1"), &json!(2)));
+        assert!(told["waited_us"].is_u64() && told["held_us"].is_u64());
         std::thread::sleep(Duration::from_millis(2));
-        let later = noted(&usage, "execute_reply")["nbos"]["held_us"].as_u64().unwrap();
-        assert_eq!(later, held, "it was given back");
+        assert_eq!(noted(&usage)["nbos"]["held_us"], told["held_us"], "it was given back");
         usage.clear();
-        assert_eq!(noted(&usage, "execute_reply")["nbos"]["gpus"], 0);
+        assert_eq!(noted(&usage)["nbos"]["gpus"], 0);
     }
 }

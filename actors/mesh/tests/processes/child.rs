@@ -69,20 +69,15 @@ async fn serve(plan: &str) {
         Ok(mesh) => mesh,
         Err(error) => return say(&format!("ready {} {error}", error.code())),
     };
-    let (endpoint, _) = Actor::spawn(None, Endpoint(Kind::Echo), ()).await.unwrap();
-    mesh.register("echo", endpoint.get_derived());
-    let (endpoint, _) = Actor::spawn(None, Endpoint(Kind::Count), ()).await.unwrap();
-    mesh.register("count", endpoint.get_derived());
-    let (endpoint, _) = Actor::spawn(None, Endpoint(Kind::Refuse), ()).await.unwrap();
-    mesh.register("refuse", endpoint.get_derived());
-    let (endpoint, _) = Actor::spawn(None, Endpoint(Kind::Silent), ()).await.unwrap();
-    mesh.register("silent", endpoint.get_derived());
-    let (endpoint, _) = Actor::spawn(None, Endpoint(Kind::Hold), ()).await.unwrap();
-    mesh.register("hold", endpoint.get_derived());
+    let kinds = [Kind::Echo, Kind::Count, Kind::Refuse, Kind::Silent, Kind::Hold];
+    for (path, kind) in ["echo", "count", "refuse", "silent", "hold"].into_iter().zip(kinds) {
+        let (endpoint, _) = Actor::spawn(None, Endpoint(kind), ()).await.unwrap();
+        mesh.register(path, endpoint.get_derived());
+    }
     let (endpoint, _) = Actor::spawn(None, Endpoint(Kind::Ended), ()).await.unwrap();
     mesh.register("ended", endpoint.get_derived());
     endpoint.stop_and_wait(None, None).await.unwrap();
-    tokio::spawn(report(mesh.clone()));
+    nbos_supervision::spawn(report(mesh.clone()));
     say("ready");
 
     let (sender, mut commands) = tokio::sync::mpsc::unbounded_channel();
@@ -94,7 +89,7 @@ async fn serve(plan: &str) {
     while let Some(command) = commands.recv().await {
         if let Some(command) = command.strip_prefix("later ").map(str::to_owned) {
             let (mesh, tree) = (mesh.clone(), tree.clone());
-            tokio::spawn(async move { say(&format!("later {}", obey(&mesh, &tree, &command).await)) });
+            nbos_supervision::spawn(async move { say(&format!("later {}", obey(&mesh, &tree, &command).await)) });
             continue;
         }
         let answer = obey(&mesh, &tree, &command).await;

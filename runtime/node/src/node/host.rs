@@ -12,7 +12,7 @@ use nbos_kernel::{HostServices, Sleepers};
 use nbos_mesh::{Mesh, NodeName};
 use nbos_python::Guard;
 use nbos_scheduler::ControlHandle;
-use nbos_supervision::{Intensity, Options};
+use nbos_supervision::{ChildSpec, Intensity, Options};
 
 use super::Boot;
 use crate::config::Role;
@@ -44,9 +44,13 @@ impl Boot<'_> {
         let objects = self.objects(mesh, &object_supervisor).await?;
         let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
         let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
-        self.beside_root(meter.clone().keep_reporting());
+        let usage = meter.clone();
+        host.add(ChildSpec::task("usage", move || usage.clone().keep_reporting()))
+            .await?;
         let stops = PlannedStops::new(mesh.local().clone(), control.clone(), replicas.clone());
-        self.beside_root(stops.clone().follow_drains(self.settings.cells.drain_grace()));
+        let (drains, grace) = (stops.clone(), self.settings.cells.drain_grace());
+        host.add(ChildSpec::task("drains", move || drains.clone().follow_drains(grace)))
+            .await?;
         let services = HostServices {
             meter,
             kernel_limits: nbos_host::kernel_limits(control.clone(), self.config.users.clone()),

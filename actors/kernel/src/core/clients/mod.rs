@@ -1,6 +1,7 @@
 //! The kernel's clients: which of them asked for what, and what they are told.
 
 mod messages;
+mod missed;
 mod states;
 #[cfg(test)]
 mod tests;
@@ -9,11 +10,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use nbos_protocol::{CellOutput, CellSeq, Channel, EventBody, JupyterMessage, KernelId, Origin};
 
-use super::returning::{Has, MAY_BE_MISSING};
 use super::turn::follow;
 use super::{Action, Micros, Recipients, Step};
 use crate::state::{NumberedOutput, Outcome, ReplicaNumber};
+use missed::MAY_BE_MISSING;
 use states::Recovery;
+
+pub(super) use missed::Has;
 
 /// Messages for a child that is not up yet.
 const MAX_BACKLOG: usize = 256;

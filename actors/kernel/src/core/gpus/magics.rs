@@ -58,7 +58,7 @@ impl Magics {
     }
 }
 
-/// The code as Python is to see it; none when it has no such magic. A magic becomes a comment, so that lines keep their numbers. Beside
+/// The code as Python is to see it; none when it has no such magic. A magic becomes a comment, so that lines keep their numbers. SubshellCells
 /// another cell magic it becomes an empty line, as comments above that one do, because IPython takes a cell magic only as the first line.
 pub(super) fn without_magics(code: &str) -> Option<String> {
     let lines = classify(code);

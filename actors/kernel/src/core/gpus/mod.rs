@@ -20,7 +20,7 @@ use reservation::Reservation;
 use search::Search;
 
 pub(super) use magics::gpu_magics;
-pub(super) use needs::{Needs, code_of, for_python, with_lost_homes};
+pub(super) use needs::{Needs, code_of, for_python};
 pub(crate) use preference::KEY as PREFERENCE_KEY;
 pub(super) use preference::Preference;
 

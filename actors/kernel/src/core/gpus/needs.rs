@@ -1,8 +1,8 @@
 //! Which GPUs a cell needs: what its request's metadata say, else its `%%gpu`, else the notebook's `%gpu`, else its kernel.
 
-use nbos_protocol::{GpuKind, GpuWish, JupyterMessage};
+use nbos_protocol::{GpuKind, GpuWish, JupyterMessage, RequestMeta};
 use nbos_python::{GpuUse, Group};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Scope;
 use super::magics::{Magics, without_magics};
@@ -46,12 +46,19 @@ impl Needs {
     }
 
     /// What a request needs in a kernel that asks for so many. An error says what is wrong with the request.
-    pub(in crate::core) fn of(message: &JupyterMessage, kernel: u32, preference: Preference) -> Result<Self, String> {
+    pub(in crate::core) fn of(
+        message: &JupyterMessage,
+        meta: &RequestMeta,
+        kernel: u32,
+        preference: Preference,
+    ) -> Result<Self, String> {
         let Magics { cell, notebook } = Magics::of(&code_of(message).unwrap_or_default())?;
         let chosen = notebook.clone().or(preference.chosen);
         let declines = chosen.as_ref().is_some_and(|wish| wish.count == 0);
         let usual = chosen.or(preference.of_cuda).unwrap_or_else(|| GpuWish::any(kernel));
-        let count = count_in_metadata(message)?.or_else(|| Some(cell.as_ref()?.count));
+        let unreadable = |gpus| format!("the cell's metadata asks for {gpus} GPUs, which is not a number of GPUs");
+        let count = meta.gpus.clone().transpose().map_err(unreadable)?;
+        let count = count.or_else(|| Some(cell.as_ref()?.count));
         let own_kind = cell.map(|wish| wish.kind).filter(|kind| *kind != GpuKind::default());
         Ok(Self {
             wish: GpuWish::new(count.unwrap_or(usual.count), own_kind.unwrap_or(usual.kind)),
@@ -66,15 +73,21 @@ impl Needs {
     }
 
     /// What a request needs that another replica has handed over with so many GPUs.
-    pub(in crate::core) fn lent(message: &JupyterMessage, gpus: u32, preference: Preference) -> Self {
-        let mut needs = Self::of(message, gpus, preference).unwrap_or_else(|_| Self::asked(gpus));
+    pub(in crate::core) fn lent(
+        message: &JupyterMessage,
+        meta: &RequestMeta,
+        gpus: u32,
+        preference: Preference,
+    ) -> Self {
+        let mut needs = Self::of(message, meta, gpus, preference).unwrap_or_else(|_| Self::asked(gpus));
         (needs.wish.count, needs.source) = (gpus, Source::Request);
         needs
     }
 
     /// Whether a request neither asks for GPUs itself nor chooses some for later cells.
-    pub(in crate::core) fn are_none(message: &JupyterMessage) -> bool {
-        Self::of(message, 0, Preference::default()).is_ok_and(|needs| needs.gpus() == 0 && needs.chooses.is_none())
+    pub(in crate::core) fn are_none(message: &JupyterMessage, meta: &RequestMeta) -> bool {
+        Self::of(message, meta, 0, Preference::default())
+            .is_ok_and(|needs| needs.gpus() == 0 && needs.chooses.is_none())
     }
 
     pub(in crate::core) fn gpus(&self) -> u32 {
@@ -146,43 +159,15 @@ impl Needs {
         (after != *before).then(|| after.group())
     }
 
-    /// Says in the reply's metadata how many GPUs the cell had, and why.
-    pub(in crate::core) fn explain(&self, reply: &mut JupyterMessage) {
-        let mut metadata = serde_json::from_slice::<Value>(&reply.metadata).unwrap_or_default();
-        if !metadata.is_object() {
-            metadata = json!({});
-        }
-        if !metadata["nbos"].is_object() {
-            metadata["nbos"] = json!({});
-        }
-        metadata["nbos"]["gpus"] = json!(self.gpus());
-        metadata["nbos"]["why"] = json!(self.source.why());
-        reply.metadata = metadata.to_string().into();
-    }
-}
-
-impl Source {
-    /// For people.
-    fn why(&self) -> &str {
-        match self {
-            Self::Request => "the cell asks for them",
-            Self::Kernel => "the kernel asks for them, and whether the cell uses one could not be told",
-            Self::Used(why) => why,
-            Self::Unused => "nothing that the cell can reach uses a GPU",
+    /// The reason for the number of GPUs, for people.
+    pub(in crate::core) fn why(&self) -> &str {
+        match &self.source {
+            Source::Request => "the cell asks for them",
+            Source::Kernel => "the kernel asks for them, and whether the cell uses one could not be told",
+            Source::Used(why) => why,
+            Source::Unused => "nothing that the cell can reach uses a GPU",
         }
     }
-}
-
-/// The number of GPUs in a request's metadata. An error says what is wrong with it.
-fn count_in_metadata(message: &JupyterMessage) -> Result<Option<u32>, String> {
-    let metadata = serde_json::from_slice::<Value>(&message.metadata).unwrap_or_default();
-    let Some(gpus) = metadata.get("nbos").and_then(|nbos| nbos.get("gpus")) else {
-        return Ok(None);
-    };
-    let count = gpus.as_u64().and_then(|gpus| u32::try_from(gpus).ok());
-    count
-        .map(Some)
-        .ok_or_else(|| format!("the cell's metadata asks for {gpus} GPUs, which is not a number of GPUs"))
 }
 
 /// The code of an `execute_request`.
@@ -207,22 +192,6 @@ pub(in crate::core) fn for_python(message: &JupyterMessage) -> JupyterMessage {
     message
 }
 
-/// Names hosts whose processes have ended with variables of the session, if there are any.
-pub(in crate::core) fn with_lost_homes(mut message: JupyterMessage, hosts: &[String]) -> JupyterMessage {
-    if !hosts.is_empty() {
-        let mut metadata = serde_json::from_slice::<Value>(&message.metadata).unwrap_or_default();
-        if !metadata.is_object() {
-            metadata = json!({});
-        }
-        if !metadata["nbos"].is_object() {
-            metadata["nbos"] = json!({});
-        }
-        metadata["nbos"]["ended"] = json!(hosts);
-        message.metadata = metadata.to_string().into();
-    }
-    message
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -237,7 +206,7 @@ mod tests {
 
     /// The GPUs that a request asks for itself.
     fn gpus_of(request: &JupyterMessage) -> Result<Option<u32>, String> {
-        let needs = Needs::of(request, 7, Preference::default())?;
+        let needs = Needs::of(request, &RequestMeta::of(request), 7, Preference::default())?;
         Ok((!needs.are_in_doubt()).then(|| needs.gpus()))
     }
 
@@ -277,7 +246,13 @@ mod tests {
     fn wishes(kernel: u32, cells: &[&str]) -> Vec<String> {
         let mut preference = Preference::default();
         let run = |code: &&str| {
-            let needs = Needs::of(&request(code, &json!({})), kernel, preference.clone()).unwrap();
+            let needs = Needs::of(
+                &request(code, &json!({})),
+                &RequestMeta::default(),
+                kernel,
+                preference.clone(),
+            )
+            .unwrap();
             let cuda = Some(needs.gpus()).filter(|gpus| *gpus > 0);
             if let Some(group) = needs.new_preference(&preference, cuda, kernel) {
                 preference = serde_json::from_slice(&group.inline).unwrap();

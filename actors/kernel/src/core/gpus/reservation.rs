@@ -1,7 +1,7 @@
 //! GPUs of this host that are kept for a cell of another replica, for as long as it takes to hand the cell over.
 
 use nbos_gpu::LeaseId;
-use nbos_protocol::{ElectionId, GpuReservation, Refusal, ReplicaReply};
+use nbos_protocol::{ElectionId, GpuKind, GpuReservation, Refusal, ReplicaReply};
 
 use super::{Gpus, NOT_READY};
 use crate::core::{Action, Micros, Step, Ticket};
@@ -35,7 +35,7 @@ impl Gpus {
     }
 
     /// Asks this host's ledger for GPUs on behalf of the executor, whose own host has none. A new reservation takes the place of the last.
-    pub(in crate::core) fn reserve(&mut self, ticket: Ticket, room: GpuReservation, step: &mut Step) {
+    pub(in crate::core) fn reserve(&mut self, ticket: Ticket, room: GpuReservation, kind: GpuKind, step: &mut Step) {
         self.cancel(step);
         self.reservation = Some(Reservation {
             election: room.election,
@@ -45,7 +45,7 @@ impl Gpus {
         step.push(Action::Lease {
             msg_id: room.msg_id,
             gpus: room.gpus,
-            kind: room.kind,
+            kind,
             within: room.within_us,
             on_condition: true,
         });

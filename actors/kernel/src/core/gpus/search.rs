@@ -206,10 +206,10 @@ impl Search {
                     election,
                     msg_id: self.msg_id.clone(),
                     gpus,
-                    kind: wish.kind.clone(),
                     within_us: left,
                 };
-                step.push(Action::ReserveGpus { host, room });
+                let kind = wish.kind.clone();
+                step.push(Action::ReserveGpus { host, room, kind });
             }
         }
         if lines.relocate_at <= now && self.scope == Scope::AnyHost {

@@ -63,7 +63,7 @@ fn asked(code: Code, within: Micros) -> Vec<Micros> {
         let mut step = step(now);
         gpus.advance(&neighbours(), &mut step);
         for action in step.end() {
-            if let Action::ReserveGpus { host, room } = action {
+            if let Action::ReserveGpus { host, room, .. } = action {
                 times.push(now);
                 gpus.answered(room.election, host, Err(failure(code)), &mut step);
             }
@@ -80,10 +80,9 @@ fn reserves(gpus: &mut Gpus, lease: LeaseId) -> ElectionId {
         election,
         msg_id: "b".to_owned(),
         gpus: 1,
-        kind: Default::default(),
         within_us: 1_000,
     };
-    gpus.reserve(Ticket(1), room, &mut step);
+    gpus.reserve(Ticket(1), room, Default::default(), &mut step);
     gpus.leased("b", Ok(lease), &mut step);
     let actions = step.end();
     assert!(

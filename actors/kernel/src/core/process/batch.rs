@@ -72,7 +72,8 @@ pub(super) fn join(batch: &mut Delta, next: &Delta) -> bool {
     true
 }
 
-/// It only sets small variables and the history. Deletions, settings, imports and classes take effect in the order of their cells.
+/// Whether the delta only sets small variables and history, and so can be batched. Deletions, settings, imports and classes take effect in
+/// the order of their cells.
 fn is_simple(delta: &Delta) -> bool {
     let is_simple = |group: &Group| {
         let is_variables = group.rank == VARIABLES && !group.key.starts_with('@');

@@ -309,6 +309,15 @@ impl Passes {
         self.is_unused = false;
     }
 
+    /// A cell starts, and a pass that was ordered before it cannot find its changes. The replicas that wait for that pass ask again.
+    pub(in crate::core) fn come_too_early(&mut self, step: &mut Step) {
+        self.open_order = None;
+        for Barrier { ticket, .. } in std::mem::take(&mut self.barriers) {
+            let reply = ReplicaReply::Busy;
+            step.push(Action::Answer { ticket, reply });
+        }
+    }
+
     /// The process is gone: a replica that waits for its pass need not.
     pub(in crate::core) fn lost_child(&mut self, log: &Log, step: &mut Step) {
         self.open_order = None;

@@ -7,7 +7,7 @@
 use nbos_python::LeftOnDevice;
 
 use super::Process;
-use crate::core::{Aside, Micros};
+use crate::core::{Micros, Suspension};
 
 /// What becomes of a process whose cell held devices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(in crate::core) struct Residue {
     /// The process that was asked to leave its GPUs since its last cell that had some, and when.
     asked: Option<(u64, Micros)>,
     /// The process that was to leave them as it is, and how far that is.
-    aside: Option<(u64, Way)>,
+    suspension: Option<(u64, Way)>,
     /// The process in which CUDA has started, and with how many GPUs.
     cuda: Option<(u64, u32)>,
     /// The process whose last cell with GPUs left memory on them.
@@ -98,7 +98,7 @@ impl Residue {
             replacement: None,
             told: 0,
             asked: None,
-            aside: None,
+            suspension: None,
             cuda: None,
             has_left: None,
         }
@@ -156,7 +156,7 @@ impl Residue {
             if way.is_some() || !may_leave {
                 return Wanted::Nothing;
             }
-            self.aside = Some((process.number(), Way::Leaving));
+            self.suspension = Some((process.number(), Way::Leaving));
             return Wanted::Process;
         }
         self.replace(process, After::Another);
@@ -187,23 +187,28 @@ impl Residue {
         }
     }
 
-    /// What became of a process that was to leave its GPUs as it is. `runs`: a cell runs in it, which may be the reason why it has not. Returns
+    /// Records the result of suspending the process to free its GPUs. `runs`: a cell runs in it, which may be the reason of a failure. Returns
     /// what the session's clients are to read, if anything.
-    pub(in crate::core) fn set_aside(&mut self, aside: Aside, runs: bool, process: &Process) -> Option<String> {
-        let way = match &aside {
-            Aside::Off { gpus } => Some(Way::Off { gpus: *gpus }),
-            Aside::Back => None,
+    pub(in crate::core) fn note_suspension(
+        &mut self,
+        result: Suspension,
+        runs: bool,
+        process: &Process,
+    ) -> Option<String> {
+        let way = match &result {
+            Suspension::Off { gpus } => Some(Way::Off { gpus: *gpus }),
+            Suspension::Back => None,
             // It is asked again as long as others need the GPUs.
-            Aside::Stays(_) if runs => None,
-            Aside::Stays(_) | Aside::Lost(_) => Some(Way::Stays),
+            Suspension::Stays(_) if runs => None,
+            Suspension::Stays(_) | Suspension::Lost(_) => Some(Way::Stays),
         };
-        self.aside = way.map(|way| (process.number(), way));
-        let (Aside::Stays(why) | Aside::Lost(why)) = &aside else {
+        self.suspension = way.map(|way| (process.number(), way));
+        let (Suspension::Stays(why) | Suspension::Lost(why)) = &result else {
             return None;
         };
         way?;
         self.replace(process, After::Another);
-        if let (Aside::Lost(_), Some(replacement)) = (&aside, &mut self.replacement) {
+        if let (Suspension::Lost(_), Some(replacement)) = (&result, &mut self.replacement) {
             replacement.at_any_price = true;
         }
         Some(format!(
@@ -226,7 +231,7 @@ impl Residue {
     }
 
     fn way_of(&self, process: &Process) -> Option<Way> {
-        let (of, way) = self.aside?;
+        let (of, way) = self.suspension?;
         (of == process.number()).then_some(way)
     }
 

@@ -8,7 +8,7 @@ use nbos_protocol::{Epoch, ReplicaReply};
 use nbos_python::{Captured, Group, LeftOnDevice, RawDelta};
 
 use super::{Found, GpuResiduePolicy, MAX_FAILED_STARTS, Passes, Process, Residue, Wanted, pass_takes_us};
-use crate::core::{Action, Aside, ChildCommand, Log, Micros, Step, Ticket};
+use crate::core::{Action, ChildCommand, Log, Micros, Step, Suspension, Ticket};
 use crate::state::{Applied, Command, Delta, Executor, ExecutorChanged, StateScrubbed};
 
 const MINUTE: Micros = 60_000_000;
@@ -210,32 +210,39 @@ fn a_process_is_suspended_before_it_is_replaced() {
         residue
     };
     let mut residue = asked();
-    assert_eq!(residue.set_aside(Aside::Off { gpus: 2 }, false, &process), None);
+    assert_eq!(
+        residue.note_suspension(Suspension::Off { gpus: 2 }, false, &process),
+        None
+    );
     assert_eq!(residue.gpus_left(&process), Some(2));
     assert_eq!(
         residue.is_wanted(&process, true, 99 * second),
         Wanted::Nothing,
         "it has nothing there"
     );
-    assert_eq!(residue.set_aside(Aside::Back, false, &process), None);
+    assert_eq!(residue.note_suspension(Suspension::Back, false, &process), None);
     assert_eq!(residue.gpus_left(&process), None);
 
     let why = || "a library shares it".to_owned();
     let mut residue = asked();
     assert_eq!(
-        residue.set_aside(Aside::Stays(why()), true, &process),
+        residue.note_suspension(Suspension::Stays(why()), true, &process),
         None,
         "the cell that runs may be why"
     );
     assert_eq!(residue.is_wanted(&process, true, 4 * second), Wanted::Process);
     let words = residue
-        .set_aside(Aside::Stays(why()), false, &process)
+        .note_suspension(Suspension::Stays(why()), false, &process)
         .expect("it is told");
     assert!(words.contains("NB0422") && words.contains("shares"), "{words}");
     assert!(residue.replaces(&process) && !residue.goes_at_any_price());
 
     let mut residue = asked();
-    assert!(residue.set_aside(Aside::Lost(why()), false, &process).is_some());
+    assert!(
+        residue
+            .note_suspension(Suspension::Lost(why()), false, &process)
+            .is_some()
+    );
     assert!(residue.replaces(&process) && residue.goes_at_any_price());
 }
 

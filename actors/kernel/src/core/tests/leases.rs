@@ -46,7 +46,6 @@ fn promises(kernel: &mut Solo) -> LeaseId {
         election: ELECTION,
         msg_id: "a".to_owned(),
         gpus: 1,
-        kind: Default::default(),
         within_us: 1_000_000,
     }));
     assert!(matches!(kernel.leased("a", Ok(())), Some(ReplicaReply::Done)));

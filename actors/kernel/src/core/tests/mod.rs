@@ -20,6 +20,7 @@ mod leases;
 mod loading;
 mod passes;
 mod python;
+mod sleep;
 mod solo;
 mod stopping;
 mod superseded;

@@ -1,6 +1,6 @@
 //! What full passes find, and which process found it.
 
-use nbos_protocol::Channel;
+use nbos_protocol::{Channel, ReplicaReply, ReplicaRequest};
 use nbos_python::{Captured, ChildEvent, RawDelta, RawPinned};
 
 use super::solo::Solo;
@@ -50,4 +50,38 @@ fn a_process_that_was_started_before_the_log_took_a_cell_does_not_undo_it() {
     );
     let is_apply = |order: &ChildCommand| matches!(order, ChildCommand::Apply(_));
     assert!(kernel.orders.iter().any(is_apply), "the process gets what it lacks");
+}
+
+/// An executor whose cell `b` waits for GPUs, while another replica waits for its pass.
+fn asked_for_a_pass() -> Solo {
+    let mut kernel = Solo::new();
+    kernel.has_run("a");
+    kernel.submit("b", 1);
+    assert!(kernel.leases == 1 && kernel.ask(ReplicaRequest::Scrub).is_none());
+    kernel
+}
+
+#[test]
+fn a_cell_that_gets_its_gpus_after_a_pass_waits_for_the_hand_over() {
+    let mut kernel = asked_for_a_pass();
+    kernel.passes();
+    assert!(matches!(kernel.answers.last(), Some(ReplicaReply::Scrubbed { .. })));
+    kernel.leased("b", Ok(()));
+    assert!(kernel.proposed.is_empty() && kernel.lent.is_empty());
+    // The other replica does not take the role after all.
+    kernel.wait(6);
+    kernel.leased("b", Ok(()));
+    kernel.commit();
+    assert_eq!(kernel.ran(), ["b"]);
+}
+
+#[test]
+fn a_slow_pass_does_not_count_for_a_cell_that_has_started_meanwhile() {
+    let mut kernel = asked_for_a_pass();
+    assert!(matches!(kernel.leased("b", Ok(())), Some(ReplicaReply::Busy)));
+    kernel.commit();
+    assert!(kernel.ask(ReplicaRequest::Scrub).is_none());
+    kernel.passes();
+    let is_promise = |answer: &ReplicaReply| matches!(answer, ReplicaReply::Scrubbed { .. });
+    assert!(!kernel.answers.iter().any(is_promise), "that pass came before the cell");
 }

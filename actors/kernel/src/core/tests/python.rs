@@ -121,7 +121,7 @@ impl Python {
             | ChildCommand::Send { .. }
             | ChildCommand::Saved { .. }
             | ChildCommand::Vacate
-            | ChildCommand::SetAside
+            | ChildCommand::Suspend
             | ChildCommand::Touches { .. } => {}
         }
         true

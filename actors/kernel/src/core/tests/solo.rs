@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_gpu::LeaseId;
@@ -24,7 +25,7 @@ const TICK_US: u64 = 50_000;
 
 pub(super) struct Solo {
     pub(super) core: Core,
-    now: u64,
+    pub(super) now: u64,
     tickets: u64,
     /// Proposed and not in the log, oldest first.
     pub(super) proposed: Vec<Arc<Command>>,
@@ -54,15 +55,20 @@ pub(super) struct Solo {
 impl Solo {
     /// The replica on the first of three hosts, all of which are up. It answers for a kernel that has run nothing.
     pub(super) fn new() -> Self {
-        Self::among(&HOSTS)
+        Self::among(&HOSTS, None)
     }
 
     /// The only replica of its kernel.
     pub(super) fn alone() -> Self {
-        Self::among(&HOSTS[..1])
+        Self::among(&HOSTS[..1], None)
     }
 
-    fn among(hosts: &[&str]) -> Self {
+    /// As [`Self::new`], and the session sleeps when it has been idle for a minute.
+    pub(super) fn sleepy() -> Self {
+        Self::among(&HOSTS, Some(Duration::from_secs(60)))
+    }
+
+    fn among(hosts: &[&str], sleep_after: Option<Duration>) -> Self {
         let members = hosts.iter().zip(1..).map(|(host, replica)| Member {
             replica,
             host: NodeName::from(*host),
@@ -77,6 +83,7 @@ impl Solo {
             gpu_wait: 600_000_000,
             residue: GpuResiduePolicy::OnDemand,
             timing: Timing::default(),
+            sleep_after,
         };
         let membership = Membership {
             members: members.collect(),
@@ -276,6 +283,24 @@ impl Solo {
             execution_count: 2,
         }));
         self.says("python", id, Channel::Shell, "execute_reply", &json!({"status": "ok"}));
+    }
+
+    /// The process answers the oldest order for a pass, and has found nothing.
+    pub(super) fn passes(&mut self) {
+        let order = self.orders.iter().find_map(|order| match order {
+            ChildCommand::Scrub { id } => Some(*id),
+            _ => None,
+        });
+        assert!(order.is_some(), "no pass was ordered");
+        self.orders.clear();
+        self.child(ChildEvent::Delta(RawDelta {
+            of: Captured::Scrub { order },
+            groups: Vec::new(),
+            deleted: Vec::new(),
+            pinned: Vec::new(),
+            execution_count: 2,
+        }));
+        self.step(Event::Tick);
     }
 
     /// A cell that runs, in a process that is there.

@@ -113,6 +113,7 @@ impl World {
                 _ => GpuResiduePolicy::Ends,
             },
             timing: Timing::default().with_patience(Duration::from_secs([0, 8, 600, 600][(seed / 6 % 4) as usize])),
+            sleep_after: seed.is_multiple_of(5).then_some(Duration::from_secs(30)),
         };
         let (control, mut chance) = (Control::new(), Chance::new(seed));
         let (membership, faults) = (control.record().membership(), Faults::new(&mut chance));
@@ -307,7 +308,7 @@ impl World {
                 Action::AskMove { host, msg_id, lent } => {
                     self.ask_other(node, &host, ReplicaRequest::BecomeExecutorFor { msg_id, lent }, 0);
                 }
-                Action::ReserveGpus { host, room } => {
+                Action::ReserveGpus { host, room, .. } => {
                     self.ask_other(node, &host, ReplicaRequest::ReserveGpus(room), 0);
                 }
                 Action::CancelReservation { host, election } => {
@@ -332,6 +333,9 @@ impl World {
                     let now = self.now;
                     self.nodes[node].gpus.ask(now, msg_id, gpus, within, on_condition);
                 }
+                Action::FellAsleep { since, cells } => self.nodes[node].slept = Some((since, cells)),
+                Action::Woke => self.nodes[node].slept = None,
+                Action::OfferHibernation => self.check_hibernation(node),
                 Action::LeaveLine => self.nodes[node].gpus.leave_line(),
                 Action::ReleaseLease(lease) => self.nodes[node].gpus.release(lease),
                 Action::ConfirmLease(lease) => {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
-use nbos_protocol::{CellOutput, CellSeq, JupyterMessage, Origin, Refusal};
+use nbos_protocol::{CellOutput, CellSeq, JupyterMessage, Origin, Refusal, RequestMeta};
 use nbos_python::{Group, RawDelta};
 
 use super::Queued;
@@ -67,6 +67,7 @@ pub(in crate::core) struct Cell {
     msg_id: String,
     /// The client's request.
     message: JupyterMessage,
+    meta: RequestMeta,
     /// The clients that wait for its reply.
     origins: Vec<Origin>,
     needs: Needs,
@@ -127,6 +128,7 @@ impl Cell {
         Self {
             msg_id: queued.msg_id,
             message: queued.message,
+            meta: queued.meta,
             origins: queued.origins,
             needs,
             phase: Phase::Starting,
@@ -154,6 +156,10 @@ impl Cell {
     /// The client's request.
     pub(in crate::core) fn message(&self) -> &JupyterMessage {
         &self.message
+    }
+
+    pub(in crate::core) fn meta(&self) -> &RequestMeta {
+        &self.meta
     }
 
     /// The header of the client's request.
@@ -233,8 +239,7 @@ impl Cell {
 
     /// The cell goes on from a save point.
     pub(in crate::core) fn is_resumed(&self) -> bool {
-        serde_json::from_slice::<serde_json::Value>(&self.message.metadata)
-            .is_ok_and(|it| it["nbos"]["resumed"] == true)
+        self.meta.resumed
     }
 
     /// What is kept of all that it has shown so far.
@@ -417,6 +422,7 @@ impl Cell {
         Queued {
             msg_id: self.msg_id,
             message: self.message,
+            meta: self.meta,
             origins: self.origins,
             since: now,
         }

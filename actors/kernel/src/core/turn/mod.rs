@@ -7,7 +7,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use nbos_protocol::{CellSeq, JupyterMessage, Origin};
+use nbos_protocol::{CellSeq, JupyterMessage, Origin, RequestMeta};
 
 use super::{Arrival, Micros};
 
@@ -26,12 +26,15 @@ pub(super) struct Turn {
     queue_bytes: usize,
     /// No cell starts before: another replica is to become the executor.
     yield_until: Micros,
+    /// Another replica has heard that the log has all that this process holds, and may act on that until this time.
+    promised_until: Micros,
 }
 
 /// A request that waits for its turn.
 pub(super) struct Queued {
     pub(super) msg_id: String,
     pub(super) message: JupyterMessage,
+    pub(super) meta: RequestMeta,
     pub(super) origins: Vec<Origin>,
     /// When this replica took it.
     pub(super) since: Micros,
@@ -109,7 +112,14 @@ impl Turn {
     }
 
     /// A client sends a cell. False when too many wait.
-    pub(super) fn submit(&mut self, msg_id: String, message: JupyterMessage, origin: Origin, now: Micros) -> bool {
+    pub(super) fn submit(
+        &mut self,
+        msg_id: String,
+        message: JupyterMessage,
+        meta: RequestMeta,
+        origin: Origin,
+        now: Micros,
+    ) -> bool {
         if self.add_origin(&msg_id, &origin) {
             return true;
         }
@@ -120,6 +130,7 @@ impl Turn {
         self.queue.push_back(Queued {
             msg_id,
             message,
+            meta,
             origins: vec![origin],
             since: now,
         });
@@ -151,10 +162,9 @@ impl Turn {
         self.queue.iter().map(|queued| &queued.message)
     }
 
-    /// The request of a cell that waits.
-    pub(super) fn queued(&self, msg_id: &str) -> Option<&JupyterMessage> {
-        let queued = self.queue.iter().find(|queued| queued.msg_id == msg_id)?;
-        Some(&queued.message)
+    /// A cell that waits.
+    pub(super) fn queued(&self, msg_id: &str) -> Option<&Queued> {
+        self.queue.iter().find(|queued| queued.msg_id == msg_id)
     }
 
     /// A cell leaves the queue out of turn.
@@ -198,8 +208,13 @@ impl Turn {
     }
 
     /// Another replica is about to become the executor: no cell starts for a while.
-    pub(super) fn yield_until(&mut self, time: Micros) {
-        self.yield_until = time;
+    pub(super) fn promise_until(&mut self, time: Micros) {
+        (self.yield_until, self.promised_until) = (time, time);
+    }
+
+    /// Whether not even the cell at hand may start now.
+    pub(super) fn is_promised(&self, now: Micros) -> bool {
+        now < self.promised_until
     }
 
     /// Another replica may become the executor: no cell starts for this long at least.
@@ -209,7 +224,7 @@ impl Turn {
 
     /// Cells start again.
     pub(super) fn stop_yielding(&mut self) {
-        self.yield_until = 0;
+        self.promise_until(0);
     }
 
     /// Whether no cell may start now.

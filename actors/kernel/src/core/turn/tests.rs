@@ -27,7 +27,7 @@ fn message() -> JupyterMessage {
 }
 
 fn submit(turn: &mut Turn, id: &str, connection: u64) -> bool {
-    turn.submit(id.to_owned(), message(), origin(connection), 0)
+    turn.submit(id.to_owned(), message(), Default::default(), origin(connection), 0)
 }
 
 /// A cell that runs since the beginning of time.

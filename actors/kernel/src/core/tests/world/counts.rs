@@ -26,6 +26,7 @@ pub(in crate::core::tests) const CASES: &[&str] = &[
     "a process was ended as hung",
     "a hand-over timed out",
     "a sleeping replica started again",
+    "a replica offered to hibernate",
     "a running cell was cut off",
     "a paused cell went on",
     "the patience for a cell ran out",

@@ -226,7 +226,12 @@ impl World {
                     python.order(ChildCommand::Apply(apply));
                 }
             }
-            ChildCommand::Run { message, lease } => {
+            ChildCommand::Run {
+                mut message,
+                meta,
+                lease,
+            } => {
+                meta.write(&mut message);
                 let content: serde_json::Value = serde_json::from_slice(&message.content).expect("a request is JSON");
                 let code = content["code"].as_str().unwrap_or_default();
                 let needs = gpus_in(code);
@@ -257,7 +262,7 @@ impl World {
                     if lease.is_some() {
                         python.asked = 0;
                     }
-                    python.order(ChildCommand::Run { message, lease });
+                    python.order(ChildCommand::Run { message, meta, lease });
                 }
             }
             command => {

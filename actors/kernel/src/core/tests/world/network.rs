@@ -6,7 +6,7 @@ use nbos_mesh::NodeName;
 use nbos_protocol::Member;
 
 use super::{HOSTS, World, position};
-use crate::core::{Event, Liveness, Ticket};
+use crate::core::{Attendance, Event, Liveness, Ticket};
 
 /// The mesh's default times.
 const SUSPECTED_US: u64 = 1_200_000;
@@ -56,6 +56,10 @@ impl World {
 
     pub(super) fn tick(&mut self, node: usize) {
         self.step(node, Event::Tick);
+        let alarm = self.nodes[node].core.alarm(Attendance::None);
+        if alarm.is_some_and(|at| at <= self.now) {
+            self.step(node, Event::Alarm(Attendance::None));
+        }
     }
 
     pub(super) fn is_reachable(&self, node: usize) -> bool {
@@ -95,8 +99,6 @@ impl World {
 
     pub(super) fn crash(&mut self, index: usize) {
         let node = &mut self.nodes[index];
-        let since = node.core.idle_since().filter(|_| node.core.is_asleep());
-        node.slept = since.map(|since| (since, node.core.state().cells()));
         node.up = false;
         node.has_said_farewell = self.cut.is_none() && self.chance.one_in(2);
         self.end_replica(index);
@@ -129,6 +131,7 @@ impl World {
         self.nodes[node].chunks.values_mut().for_each(|used| *used = self.now);
         if let Some((since, cells)) = slept {
             self.counts.note("a sleeping replica started again", true);
+            self.nodes[node].slept = slept;
             self.step(node, Event::Slept { since, cells });
         }
         self.tell_liveness();

@@ -37,7 +37,7 @@ pub(super) struct Node {
     pub(super) chunks: BTreeMap<BlobId, u64>,
     pub(super) disk: Disk,
     pub(super) transfers: Transfers,
-    /// The note of a replica that was asleep when its host ended.
+    /// The note on its disk, while the session sleeps.
     pub(super) slept: Option<(u64, CellSeq)>,
     pub(super) gpus: Gpus,
 }

@@ -98,6 +98,13 @@ impl World {
         }
     }
 
+    /// A replica that offers to end its actors would lose nothing by that, and would go on sleeping at its next start.
+    pub(super) fn check_hibernation(&mut self, index: usize) {
+        self.counts.note("a replica offered to hibernate", true);
+        let node = &self.nodes[index];
+        assert!(node.child.is_none() && node.gpus.held() == 0 && node.slept.is_some());
+    }
+
     /// The values of a replica that has applied something are those of its version.
     pub(super) fn check_replica(&self, index: usize) {
         let state = self.nodes[index].core.state();

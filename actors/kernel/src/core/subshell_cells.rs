@@ -6,8 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use nbos_protocol::{Channel, Code, ExecutionState, JupyterMessage};
-use serde_json::Value;
+use nbos_protocol::{Channel, Code, ExecutionState, JupyterMessage, RequestMeta};
 
 use super::gpus::{Needs, for_python};
 use super::process::{Process, Subshells};
@@ -21,7 +20,7 @@ const MAX_OPEN: usize = 64;
 const MAX_REPLIES: usize = 64;
 
 #[derive(Default)]
-pub(super) struct Beside {
+pub(super) struct SubshellCells {
     /// Cells in the queue that name a subshell, in their order.
     queued: Vec<Named>,
     /// Cells that `process` has yet to answer, with their headers.
@@ -37,7 +36,7 @@ struct Named {
     subshell: String,
 }
 
-impl Beside {
+impl SubshellCells {
     /// The process runs a console's cell.
     pub(super) fn runs(&self) -> bool {
         !self.open.is_empty()
@@ -71,14 +70,14 @@ impl Beside {
 
 impl Core {
     /// Looks at a cell before it joins the queue. False for a console's cell that has run, or may have, and must not run again.
-    pub(super) fn admit_cell(&mut self, msg_id: &str, request: &JupyterMessage) -> bool {
+    pub(super) fn admit_cell(&mut self, msg_id: &str, request: &JupyterMessage, meta: &RequestMeta) -> bool {
         let Some(subshell) = Subshells::named(request) else {
             return true;
         };
-        if self.beside.open.iter().any(|(cell, _)| cell.msg_id == msg_id) {
+        if self.subshell_cells.open.iter().any(|(cell, _)| cell.msg_id == msg_id) {
             return false;
         }
-        if let Some((_, reply)) = self.beside.replies.iter().find(|(asked, _)| asked == msg_id) {
+        if let Some((_, reply)) = self.subshell_cells.replies.iter().find(|(asked, _)| asked == msg_id) {
             self.clients.route(Channel::Shell, reply.clone(), &mut self.step);
             return false;
         }
@@ -91,59 +90,64 @@ impl Core {
             return true;
         }
         // The log knows nothing of cells that ran beside another, so the gateway says when an earlier executor may have had this one.
-        let metadata: Value = serde_json::from_slice(&request.metadata).unwrap_or_default();
-        if metadata["nbos"]["may_have_run"] == true {
-            self.cut_beside(msg_id, request.header.clone());
+        if meta.may_have_run {
+            self.cut_subshell_cell(msg_id, request.header.clone());
             return false;
         }
         let msg_id = msg_id.to_owned();
-        self.beside.queued.push(Named { msg_id, subshell });
+        self.subshell_cells.queued.push(Named { msg_id, subshell });
         true
     }
 
     /// Ends the consoles' cells whose process is gone, and takes those out of the queue that need not wait.
-    pub(super) fn advance_beside(&mut self) {
-        self.end_lost_beside();
+    pub(super) fn advance_subshell_cells(&mut self) {
+        self.end_lost_subshell_cells();
         // The cells of one subshell keep their order.
         let mut blocked = BTreeSet::new();
-        for cell in std::mem::take(&mut self.beside.queued) {
+        for cell in std::mem::take(&mut self.subshell_cells.queued) {
             let Some(request) = self.turn.queued(&cell.msg_id) else {
                 continue;
             };
             let starts = !blocked.contains(&cell.subshell)
                 && self.may_run_beside(&cell.subshell)
-                && Needs::are_none(request)
+                && Needs::are_none(&request.message, &request.meta)
                 && !self.reaches_gpus_unleased()
                 && self
                     .subshells
                     .provide(self.process.number(), &cell.subshell, &mut self.step);
             if starts && let Some(queued) = self.turn.take_queued(&cell.msg_id) {
-                self.beside.process = self.process.number();
-                let message = self.subshells.address(self.beside.process, for_python(&queued.message));
-                self.beside.open.push((cell, queued.message.header));
+                self.subshell_cells.process = self.process.number();
+                let message = self
+                    .subshells
+                    .address(self.subshell_cells.process, for_python(&queued.message));
+                self.subshell_cells.open.push((cell, queued.message.header));
                 self.passes.outdate();
                 Process::send(Channel::Shell, message, &mut self.step);
             } else {
                 blocked.insert(cell.subshell.clone());
-                self.beside.queued.push(cell);
+                self.subshell_cells.queued.push(cell);
             }
         }
     }
 
     fn may_run_beside(&self, subshell: &str) -> bool {
         let at_hand = self.turn.cell().and_then(|cell| Subshells::named(cell.message()));
-        if !self.is_executor() || self.beside.open.len() >= MAX_OPEN || at_hand.as_deref() == Some(subshell) {
+        if !self.is_executor() || self.subshell_cells.open.len() >= MAX_OPEN || at_hand.as_deref() == Some(subshell) {
             return false;
         }
         let waits_for_gpus = self.turn.phase() == Some(&Phase::AwaitingGpus) && !self.turn.yields(self.step.now);
         self.turn.is_running()
             || waits_for_gpus && self.child_is_current()
-            || self.beside.open.iter().any(|(cell, _)| cell.subshell == subshell)
+            || self
+                .subshell_cells
+                .open
+                .iter()
+                .any(|(cell, _)| cell.subshell == subshell)
     }
 
-    fn end_lost_beside(&mut self) {
-        let lives = self.process.is_live() && self.process.number() == self.beside.process;
-        if !self.beside.runs() || lives && self.is_executor() {
+    fn end_lost_subshell_cells(&mut self) {
+        let lives = self.process.is_live() && self.process.number() == self.subshell_cells.process;
+        if !self.subshell_cells.runs() || lives && self.is_executor() {
             return;
         }
         // The session has moved. In a process that stays for other reasons the cells go on, as threads of the notebook do.
@@ -153,15 +157,15 @@ impl Core {
         }
         if !self.acting_here() {
             // Their gateways ask the next executor.
-            return self.beside.open.clear();
+            return self.subshell_cells.open.clear();
         }
-        while let Some((cell, header)) = self.beside.open.first() {
+        while let Some((cell, header)) = self.subshell_cells.open.first() {
             let (msg_id, header) = (cell.msg_id.clone(), header.clone());
-            self.cut_beside(&msg_id, header);
+            self.cut_subshell_cell(&msg_id, header);
         }
     }
 
-    fn cut_beside(&mut self, msg_id: &str, header: bytes::Bytes) {
+    fn cut_subshell_cell(&mut self, msg_id: &str, header: bytes::Bytes) {
         let (ename, now) = ("SubshellLost", self.step.now);
         let evalue = format!(
             "{}: the session went on in another Python process before this cell had ended; it may have run, and is not run again",
@@ -170,7 +174,7 @@ impl Core {
         let error = self.clients.error_output(header.clone(), ename, &evalue, now);
         Clients::publish(None, error, &mut self.step);
         let reply = self.clients.error_reply(header.clone(), ename, &evalue, now);
-        self.beside.hear(msg_id, &reply);
+        self.subshell_cells.hear(msg_id, &reply);
         self.clients.route(Channel::Shell, reply, &mut self.step);
         self.clients
             .publish_status(ExecutionState::Idle, header, &mut self.step);

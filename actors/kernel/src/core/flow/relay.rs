@@ -1,18 +1,21 @@
 //! Messages between the Python process and the kernel's clients, and what clients are told in its place.
 
-use nbos_protocol::{Channel, ExecutionState, JupyterMessage};
+use nbos_protocol::{Channel, ExecutionState, JupyterMessage, ReplyMeta};
 
-use super::turn::{Cell, Phase};
-use super::{Action, ChildCommand, Clients, Core};
+use crate::core::turn::{Cell, Phase};
+use crate::core::{Action, ChildCommand, Clients, Core};
 
 impl Core {
-    /// A message of the Python process for its clients.
-    pub(super) fn pass_on(&mut self, channel: Channel, mut message: JupyterMessage) {
+    /// A message of the Python process for its clients. An `execute_reply` comes with its `meta`.
+    pub(in crate::core) fn pass_on(&mut self, channel: Channel, mut message: JupyterMessage, meta: Option<ReplyMeta>) {
+        if !self.acting_here() {
+            return;
+        }
         self.clients.note_activity(self.step.now);
         self.clients.name_session(&mut message);
         match channel {
             Channel::Iopub => self.iopub_from_child(message),
-            Channel::Shell | Channel::Control | Channel::Stdin => self.reply_from_child(channel, message),
+            Channel::Shell | Channel::Control | Channel::Stdin => self.reply_from_child(channel, message, meta),
         }
     }
 
@@ -31,7 +34,10 @@ impl Core {
                 Clients::publish(None, message, &mut self.step);
             }
             // Front ends show the last status that they have heard, and the cell still runs.
-            if status.as_deref() == Some("idle") && self.beside.is_diverted(&parent.msg_id) && self.turn.is_running() {
+            if status.as_deref() == Some("idle")
+                && self.subshell_cells.is_diverted(&parent.msg_id)
+                && self.turn.is_running()
+            {
                 self.clients
                     .publish_status(ExecutionState::Busy, bytes::Bytes::new(), &mut self.step);
             }
@@ -53,39 +59,43 @@ impl Core {
     }
 
     /// A reply or an input request of the child goes to the client that asked; the running cell's reply is held until the commit.
-    fn reply_from_child(&mut self, channel: Channel, mut message: JupyterMessage) {
+    fn reply_from_child(&mut self, channel: Channel, mut message: JupyterMessage, meta: Option<ReplyMeta>) {
         self.subshells.hear(self.process.number(), channel, &message);
         let parent = message.parent_fields();
         if channel == Channel::Shell && self.cell() == Some(&parent.msg_id) {
             self.explain_interrupt(&mut message);
         }
         let is_its = |cell: &&mut Cell| channel == Channel::Shell && cell.msg_id() == parent.msg_id;
-        let Some(cell) = self.turn.cell_mut().filter(is_its) else {
+        let cell = self.turn.cell_mut().filter(is_its);
+        if let Some(mut meta) = meta {
+            let needs = cell.as_ref().map(|cell| cell.needs());
+            let needs = needs.filter(|needs| needs.gpus() > 0 || self.spec.gpus > 0);
+            meta.why = needs.map(|needs| needs.why().to_owned());
+            meta.write(&mut message);
+        }
+        let Some(cell) = cell else {
             if channel == Channel::Shell {
-                self.beside.hear(&parent.msg_id, &message);
+                self.subshell_cells.hear(&parent.msg_id, &message);
             }
-            let channel = if self.beside.is_diverted(&parent.msg_id) {
+            let channel = if self.subshell_cells.is_diverted(&parent.msg_id) {
                 Channel::Shell
             } else {
                 channel
             };
             return self.clients.route(channel, message, &mut self.step);
         };
-        if cell.needs().gpus() > 0 || self.spec.gpus > 0 {
-            cell.needs().explain(&mut message);
-        }
         cell.hear_reply(message, self.step.now);
     }
 
     /// The cell at hand waits, and its clients see that.
-    pub(super) fn tell_busy(&mut self) {
+    pub(in crate::core) fn tell_busy(&mut self) {
         if let Some(cell) = self.turn.cell() {
             self.clients.tell_busy(cell.msg_id(), cell.header(), &mut self.step);
         }
     }
 
     /// Tells clients that a process is being replaced, and when that is done or given up.
-    pub(super) fn tell_recovery(&mut self) {
+    pub(in crate::core) fn tell_recovery(&mut self) {
         if !self.clients.await_recovery() {
             return;
         }

@@ -5,39 +5,38 @@ use std::sync::Arc;
 use nbos_protocol::{Refusal, ReplicaReply, Subcode};
 use nbos_python::{Captured, ChildEvent, Group, LeftOnDevice, RawDelta};
 
-use super::process::{After, Found, Pressure, Process, Wanted, delta_of, keys_of, pass_takes_us};
-use super::role::YIELD_US;
-use super::turn::{Cell, Phase};
-use super::{Action, Arrival, Aside, ChildCommand, Clients, Core, Micros, Ticket};
+use crate::core::process::{After, Found, Pressure, Process, Wanted, delta_of, keys_of, pass_takes_us};
+use crate::core::role::YIELD_US;
+use crate::core::turn::{Cell, Phase};
+use crate::core::{Action, Arrival, ChildCommand, Clients, Core, Micros, Suspension, Ticket};
 use crate::state::{Applied, Command};
 
 /// A cell that has waited this long for its process to load the session is told so. Large libraries take half of it on a busy machine.
 const TELL_LOADING_US: Micros = 20_000_000;
 
 impl Core {
-    pub(super) fn start_child(&mut self) {
+    pub(in crate::core) fn start_child(&mut self) {
         if self.process.start(&mut self.step) {
             self.passes.begin_process();
-            self.idleness.wake(self.step.now);
+            self.sleep.wake(self.step.now);
         }
     }
 
     /// Ends the process: what it holds is not the session's state (or the session has none any more).
-    pub(super) fn kill_child(&mut self) {
+    pub(in crate::core) fn kill_child(&mut self) {
         self.process.kill(&mut self.step);
     }
 
     /// The child is up and holds the state of the last cell.
-    pub(super) fn child_is_current(&self) -> bool {
+    pub(in crate::core) fn child_is_current(&self) -> bool {
         self.process.is_current(&self.log)
     }
 
-    pub(super) fn child_event(&mut self, event: ChildEvent) {
+    pub(in crate::core) fn child_event(&mut self, event: ChildEvent) {
         let now = self.step.now;
         match event {
             ChildEvent::Ready { pid } => self.process.came_up(pid),
-            ChildEvent::Message { channel, message } if self.acting_here() => self.pass_on(channel, message),
-            ChildEvent::Message { .. } => {}
+            ChildEvent::Message { channel, message } => self.pass_on(channel, message, None),
             ChildEvent::Delta(delta) => self.captured(delta),
             ChildEvent::Chunk(chunk) => {
                 self.passes.take_chunk(chunk);
@@ -68,7 +67,7 @@ impl Core {
     }
 
     /// Brings the child to the last committed state, or a step nearer.
-    pub(super) fn sync_child(&mut self) {
+    pub(in crate::core) fn sync_child(&mut self) {
         let serves = self.acting_here() && !self.process.rests();
         let wanted = self.process.is_off() && (serves || self.members.is_joining() || self.handovers.are_waiting());
         if wanted || self.process.is_due(self.step.now) {
@@ -100,7 +99,7 @@ impl Core {
     }
 
     /// The session's state changed by this command.
-    pub(super) fn remember_change(&mut self, command: &Arc<Command>) {
+    pub(in crate::core) fn remember_change(&mut self, command: &Arc<Command>) {
         if !self.is_executor() {
             let groups = delta_of(command).map_or(&[][..], |delta| &delta.groups);
             self.copies.want(groups.iter().flat_map(Group::chunks).copied());
@@ -108,7 +107,7 @@ impl Core {
         self.process.remember(command, &self.log, self.step.now);
     }
 
-    pub(super) fn check_deadlines(&mut self) {
+    pub(in crate::core) fn check_deadlines(&mut self) {
         if let Some(why) = self.process.hangs(self.step.now) {
             self.process.allow_more_time();
             self.end_child(why);
@@ -146,7 +145,7 @@ impl Core {
     }
 
     /// Ends the process for what it did, as if it had died.
-    pub(super) fn end_child(&mut self, why: &str) {
+    pub(in crate::core) fn end_child(&mut self, why: &str) {
         self.step.push(Action::NoteKill { why: why.to_owned() });
         self.step.push(Action::Child(ChildCommand::Kill));
         self.child_exited(why.to_owned());
@@ -199,7 +198,7 @@ impl Core {
     }
 
     /// Moves what full passes have found towards the log.
-    pub(super) fn advance_passes(&mut self) {
+    pub(in crate::core) fn advance_passes(&mut self) {
         let cell = self.turn.arrival();
         if let Some(command) = self.passes.advance(cell, &self.log, &mut self.step) {
             self.propose(command);
@@ -207,7 +206,7 @@ impl Core {
     }
 
     /// The chunks of what a pass found are on a quorum, or could not be stored.
-    pub(super) fn find_stored(&mut self, change: Arrival, result: Result<(), Refusal>) {
+    pub(in crate::core) fn find_stored(&mut self, change: Arrival, result: Result<(), Refusal>) {
         if let Err(failure) = self.passes.stored(change, result)
             && !self.save_failed(change, &failure)
         {
@@ -216,7 +215,7 @@ impl Core {
     }
 
     /// The log has taken what a pass of this replica's process had found, or has refused it.
-    pub(super) fn find_committed(&mut self, applied: Applied) {
+    pub(in crate::core) fn find_committed(&mut self, applied: Applied) {
         match self.passes.committed(applied, &self.process) {
             Found::HasNewest => self.process.has_newest(&self.log),
             Found::IsVoid => self.kill_child(),
@@ -225,7 +224,7 @@ impl Core {
     }
 
     /// Finds that are not committed are void with the executor's role; a child that holds one must not go on as if they were the session's.
-    pub(super) fn drop_finds(&mut self) {
+    pub(in crate::core) fn drop_finds(&mut self) {
         let again = self.passes.drop_finds(&self.process, &mut self.step);
         if self.process_is_kept() {
             self.process.stand_by(again, &mut self.step);
@@ -262,7 +261,7 @@ impl Core {
     }
 
     /// Another replica is to become the executor: a full pass first, and no new cell meanwhile.
-    pub(super) fn pass_for(&mut self, ticket: Ticket) {
+    pub(in crate::core) fn pass_for(&mut self, ticket: Ticket) {
         if self.is_executor() && matches!(self.turn.phase(), Some(Phase::Starting | Phase::Ready { .. })) {
             // A pass would come before this cell, and miss what it changes. The other replica asks again.
             self.turn.yield_at_least_until(self.step.now + YIELD_US);
@@ -278,7 +277,7 @@ impl Core {
             return;
         }
         if self.is_executor() {
-            self.turn.yield_until(self.step.now + YIELD_US);
+            self.turn.promise_until(self.step.now + YIELD_US);
         }
         let version = self.log.state().version();
         let reply = ReplicaReply::Scrubbed { version };
@@ -286,20 +285,20 @@ impl Core {
     }
 
     /// Answers the replicas that wait for a pass.
-    pub(super) fn settle_passes(&mut self) {
+    pub(in crate::core) fn settle_passes(&mut self) {
         let cell = self.turn.arrival();
         if self.passes.settle(cell, &self.log, &mut self.step) {
-            self.turn.yield_until(self.step.now + YIELD_US);
+            self.turn.promise_until(self.step.now + YIELD_US);
         }
     }
 
     /// While a cell stands in line its process has time for a full pass.
-    pub(super) fn pass_early(&mut self) {
+    pub(in crate::core) fn pass_early(&mut self) {
         self.passes.pass_early(&self.process, &self.log, &mut self.step);
     }
 
     /// The running cell's process says what it could not take off its GPUs.
-    pub(super) fn left_behind(&mut self, left: &[LeftOnDevice]) {
+    pub(in crate::core) fn left_behind(&mut self, left: &[LeftOnDevice]) {
         let pins = self.process_is_kept();
         if let Some(words) = self.residue.remains(left, pins, &self.process) {
             self.tell(&words);
@@ -308,7 +307,7 @@ impl Core {
 
     /// Another session needs GPUs that this replica's process has used. Copies of the session's memory go at once; a process that has more
     /// there is suspended or replaced.
-    pub(super) fn gpus_wanted(&mut self) {
+    pub(in crate::core) fn gpus_wanted(&mut self) {
         let may_leave = match self.turn.phase() {
             None | Some(Phase::AwaitingGpus) => true,
             Some(Phase::Running { .. }) => self.gpus.lease().is_none(),
@@ -318,7 +317,7 @@ impl Core {
         match self.residue.is_wanted(&self.process, may_leave, self.step.now) {
             Wanted::Nothing => self.end_blocking_cell(),
             Wanted::Copies => self.step.push(Action::Child(ChildCommand::Vacate)),
-            Wanted::Process => self.step.push(Action::Child(ChildCommand::SetAside)),
+            Wanted::Process => self.step.push(Action::Child(ChildCommand::Suspend)),
         }
     }
 
@@ -335,26 +334,18 @@ impl Core {
         }
     }
 
-    /// What became of a process that was to leave its GPUs as it is, or to go back to them.
-    pub(super) fn set_aside(&mut self, aside: Aside) {
+    /// The driver has suspended or resumed the process, or could not.
+    pub(in crate::core) fn note_suspension(&mut self, result: Suspension) {
         let runs = self.turn.is_running();
-        if let Some(text) = self.residue.set_aside(aside, runs, &self.process) {
+        if let Some(text) = self.residue.note_suspension(result, runs, &self.process) {
             let message = self.clients.stderr(None, &text, self.step.now);
             Clients::publish(None, message, &mut self.step);
         }
     }
 
-    /// The session has been idle for long, or the host is short of memory: the process ends, and its state stays in the log.
-    pub(super) fn unload(&mut self) {
-        let is_awaited = self.members.is_joining() || self.handovers.are_waiting();
-        if self.turn.is_idle() && !self.beside.runs() && !is_awaited && !self.process_is_kept() {
-            self.residue.unload(&self.process);
-        }
-    }
-
     /// Replaces a process that keeps others from GPUs, or that CUDA keeps from those of the cell at hand. That happens while no code of a
     /// cell runs: a full pass first, which finds what captures missed.
-    pub(super) fn replace_child(&mut self) {
+    pub(in crate::core) fn replace_child(&mut self) {
         if !self.residue.replaces(&self.process) {
             self.residue.replaced();
             return;
@@ -389,7 +380,7 @@ impl Core {
     }
 
     /// The process runs no other cell.
-    pub(super) fn child_is_to_go(&self) -> bool {
+    pub(in crate::core) fn child_is_to_go(&self) -> bool {
         self.residue.replaces(&self.process) && (self.residue.goes_at_any_price() || !self.process_is_kept())
     }
 
@@ -407,14 +398,14 @@ impl Core {
         Clients::publish(None, message, &mut self.step);
     }
 
-    pub(super) fn pins_here(&self) -> bool {
+    pub(in crate::core) fn pins_here(&self) -> bool {
         let here = self.members.host().as_str();
         let mut pinned = self.log.state().pinned().iter();
         pinned.any(|pinned| pinned.keeps_process_on(here))
     }
 
     /// Brings the process groups that it has yet to get, when no request waits for it.
-    pub(super) fn advance_deferred(&mut self) {
+    pub(in crate::core) fn advance_deferred(&mut self) {
         let is_idle = self.turn.is_idle() && !self.passes.have_finds() && !self.handovers.are_waiting();
         let quiet_since = is_idle.then_some(self.asked_at);
         self.process.advance_deferred(quiet_since, &self.log, &mut self.step);

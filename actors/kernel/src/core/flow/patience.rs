@@ -7,14 +7,14 @@
 
 use nbos_protocol::{CellSeq, Code, Refusal, ReplicaReply};
 
-use super::gpus::Needs;
-use super::role::Acting;
-use super::turn::{Cell, Phase};
-use super::{Clients, Core, Micros, micros};
+use crate::core::gpus::Needs;
+use crate::core::role::Acting;
+use crate::core::turn::{Cell, Phase};
+use crate::core::{Clients, Core, Micros, micros};
 use crate::state::SavePoint;
 
 /// Shorter than the minute for which gateways wait, so that a cell is given up here before its gateway says so.
-pub(super) const PATIENCE_US: Micros = 55_000_000;
+pub(in crate::core) const PATIENCE_US: Micros = 55_000_000;
 
 /// A take-over takes a second or two; a take-over that is not in the log by then finds no majority.
 const TAKE_OVER_US: Micros = 5_000_000;
@@ -24,12 +24,12 @@ const UNREACHABLE: &str = "NB0511: most of this kernel's hosts do not answer; un
 
 impl Core {
     /// This replica would have to become the executor first, and cannot.
-    pub(super) fn cannot_take_over(&self) -> bool {
+    pub(in crate::core) fn cannot_take_over(&self) -> bool {
         self.log.silent_us(self.step.now) > TAKE_OVER_US && matches!(self.acting(), Acting::Vacant)
     }
 
     /// Ends what has waited too long for the log.
-    pub(super) fn check_patience(&mut self) {
+    pub(in crate::core) fn check_patience(&mut self) {
         self.give_up_restarts();
         if self.log.silent_us(self.step.now) < PATIENCE_US {
             return;
@@ -71,7 +71,7 @@ impl Core {
 
     /// The running cell has ended, and the log has yet to take its end. A cell that was cut has no other end than that, so its client is told
     /// now. Of any other cell it is open whether its change will be kept.
-    pub(super) fn tell_end_ahead(&mut self, seq: CellSeq) {
+    pub(in crate::core) fn tell_end_ahead(&mut self, seq: CellSeq) {
         // A successor lets a cell with `resume=True` go on, whatever this replica has proposed.
         let point = self.newest_record(|point: &SavePoint| &point.msg_id);
         let may_go_on = point.is_some_and(|point| point.resumes_unasked);

@@ -3,20 +3,20 @@
 use nbos_protocol::JupyterMessage;
 use nbos_protocol::time::iso8601;
 
-use super::Core;
-use super::resume::MOST_RESUMES;
+use crate::core::Core;
+use crate::core::resume::MOST_RESUMES;
 use crate::state::{Paths, SavePoint, Written};
 
 impl Core {
     /// The sentences about the running cell, which is being cut.
-    pub(super) fn aftermath(&self) -> String {
+    pub(in crate::core) fn aftermath(&self) -> String {
         let point = self.newest_record(|point: &SavePoint| &point.msg_id);
         let written = self.newest_record(|written: &Written| &written.msg_id);
         variables(point.as_ref()) + &written.as_ref().map(files).unwrap_or_default()
     }
 
     /// The log takes the end of a cut cell only if its reply names the cell's newest save point.
-    pub(super) fn name_save_point(&self, reply: &mut JupyterMessage) {
+    pub(in crate::core) fn name_save_point(&self, reply: &mut JupyterMessage) {
         if let Some(point) = self.newest_record(|point: &SavePoint| &point.msg_id) {
             point.name_in(reply);
         }

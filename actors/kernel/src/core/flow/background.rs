@@ -5,7 +5,7 @@ use nbos_mesh::NodeName;
 use nbos_protocol::time::iso8601;
 use nbos_protocol::{Code, Refusal, ReplicaReply, Work, WorkItem};
 
-use super::{Core, Liveness};
+use crate::core::{Core, Liveness};
 use crate::state::{Applied, Executor};
 
 /// More than so many are counted, not named.
@@ -13,17 +13,17 @@ const MOST_NAMED: usize = 5;
 
 impl Core {
     /// This replica's process has something that would end with it: variables that cannot leave it, or work in the background.
-    pub(super) fn process_is_kept(&self) -> bool {
+    pub(in crate::core) fn process_is_kept(&self) -> bool {
         self.pins_here() || self.is_at_work()
     }
 
     /// This replica's process has something at work beside the cells.
-    pub(super) fn is_at_work(&self) -> bool {
+    pub(in crate::core) fn is_at_work(&self) -> bool {
         self.log.state().work().is_some_and(|work| self.is_ours(&work))
     }
 
     /// Why the session stays where it is as long as only convenience asks for another place.
-    pub(super) fn refuse_to_disturb(&self) -> Option<ReplicaReply> {
+    pub(in crate::core) fn refuse_to_disturb(&self) -> Option<ReplicaReply> {
         let work = self.log.state().work()?;
         let executor = self.members.executor_host(self.log.state())?;
         let is_there = executor.as_str() == work.host && self.members.is_up(executor);
@@ -35,7 +35,7 @@ impl Core {
 
     /// When a cell begins, the core tells its client what was at work in a process other than the cell's own. The cell's change removes the
     /// record of that work, so that the client hears of it once.
-    pub(super) fn tell_work_left(&mut self) {
+    pub(in crate::core) fn tell_work_left(&mut self) {
         let Some(work) = self.log.state().work().filter(|work| !self.is_ours(work)) else {
             return;
         };
@@ -63,7 +63,7 @@ impl Core {
     }
 
     /// Another replica has become the executor by a command with this effect.
-    pub(super) fn note_predecessor(&mut self, before: Option<Executor>, applied: Applied) {
+    pub(in crate::core) fn note_predecessor(&mut self, before: Option<Executor>, applied: Applied) {
         let host = before.and_then(|before| self.members.host_of(before.replica));
         let works_there = |host: &NodeName| self.log.state().work().is_some_and(|work| work.host == host.as_str());
         if host.is_some_and(works_there) {

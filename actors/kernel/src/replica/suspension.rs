@@ -8,19 +8,18 @@ use nbos_gpu::checkpoint::Checkpointer;
 use nbos_gpu::{Gpus, LeaseId, Release};
 use nbos_protocol::{Code, Refusal};
 use nbos_python::{ChildHandle, ChildId, Order};
-use nbos_supervision::spawn;
 
 use super::actor::State;
 use super::cuda::Place;
 use super::message::Message;
-use crate::core::{Aside, Event};
+use crate::core::{Event, Suspension};
 
 /// The driver has this long for the way there, and for the way back: 64 GiB at 3.4 GB/s, a slow bus. A process that takes longer is replaced.
 const WITHIN: Duration = Duration::from_secs(20);
 
 impl State {
     /// Others need the process's GPUs, and it has more there than copies: it is asked whether it can leave as it is.
-    pub(super) fn set_aside(&mut self) {
+    pub(super) fn ask_to_suspend(&mut self) {
         let has_slice = |shown: &[String]| shown.iter().any(|uuid| uuid.starts_with("MIG-"));
         let against = match self.cuda().map(|cuda| has_slice(&cuda.shown)) {
             Some(false) => {
@@ -31,7 +30,7 @@ impl State {
             None => "a process that it has started uses them",
         };
         // The core is in the middle of a step.
-        let event = Event::Aside(Aside::Stays(against.to_owned()));
+        let event = Event::Suspension(Suspension::Stays(against.to_owned()));
         let _ = self.myself.cast(Message::Event(event));
     }
 
@@ -41,39 +40,41 @@ impl State {
             return;
         };
         if let Some(against) = against {
-            return self.suspended(process, Aside::Stays(against));
+            return self.suspended(process, Suspension::Stays(against));
         }
         let devices = self.cuda().map(|cuda| cuda.devices.clone()).unwrap_or_default();
-        let lent = self.offspring.as_ref().map(|it| it.devices.clone()).unwrap_or_default();
-        let (gpus, myself) = (self.services.gpus.clone(), self.myself.clone());
-        spawn(async move {
-            let aside = suspend(&checkpointer, &gpus, pid, &devices, &lent).await;
-            // A replica that has ended needs no answer.
-            let _ = myself.cast(Message::Aside(process, aside));
-        });
+        let lent = self
+            .child_gpus
+            .as_ref()
+            .map(|it| it.devices.clone())
+            .unwrap_or_default();
+        let gpus = self.services.gpus.clone();
+        self.pipe(
+            async move { Message::Suspension(process, suspend(&checkpointer, &gpus, pid, &devices, &lent).await) },
+        );
     }
 
     /// The driver has taken a process off its GPUs, or cannot.
-    pub(super) fn suspended(&mut self, process: ChildId, aside: Aside) {
+    pub(super) fn suspended(&mut self, process: ChildId, result: Suspension) {
         if self.child.as_ref().is_none_or(|child| child.id != process) {
             return;
         }
-        tracing::info!(?aside, "the process was to leave its gpus as it is");
-        match &aside {
-            Aside::Off { .. } => {
-                self.is_at(Place::Aside);
+        tracing::info!(?result, "the process was to leave its gpus as it is");
+        match &result {
+            Suspension::Off { .. } => {
+                self.is_at(Place::Suspended);
                 let left = self.cuda().map(|cuda| cuda.devices.iter().copied().collect());
                 self.services.gpus.vacated(left.unwrap_or_default());
             }
-            Aside::Stays(_) => {
+            Suspension::Stays(_) => {
                 self.is_at(Place::There);
                 let shown = self.preferred_gpus();
                 self.order(Order::Back { shown });
             }
             // The process is to be replaced. Until then it must not call CUDA.
-            Aside::Lost(_) | Aside::Back => self.is_at(Place::There),
+            Suspension::Lost(_) | Suspension::Back => self.is_at(Place::There),
         }
-        self.step(Event::Aside(aside));
+        self.step(Event::Suspension(result));
         self.bring_process();
     }
 
@@ -89,20 +90,18 @@ impl State {
         let lent = self.lent(lease).unwrap_or_default();
         match self.checkpointer() {
             Some(_) if place == Place::Between => self.leases.held_back = Some((msg_id, lease)),
-            Some((process, pid, checkpointer)) if place == Place::Aside && lent.len() == shown.len() => {
+            Some((process, pid, checkpointer)) if place == Place::Suspended && lent.len() == shown.len() => {
                 self.leases.held_back = Some((msg_id, lease));
                 self.is_at(Place::Between);
-                let myself = self.myself.clone();
-                spawn(async move {
+                self.pipe(async move {
                     let moves: BTreeMap<String, String> = shown.into_iter().zip(lent.iter().cloned()).collect();
                     let back = checkpointer.resume(pid, &moves, WITHIN).await;
-                    let back = back.map(|()| lent).map_err(|error| error.to_string());
-                    let _ = myself.cast(Message::Back(process, back));
+                    Message::Back(process, back.map(|()| lent).map_err(|error| error.to_string()))
                 });
             }
             _ => {
                 // CUDA cannot change what it shows to a process: the core knows what to do about others.
-                if place == Place::Aside || shown != lent {
+                if place == Place::Suspended || shown != lent {
                     self.step(Event::ForeignGpus);
                 }
                 self.grant(msg_id, lease);
@@ -115,19 +114,19 @@ impl State {
         if self.child.as_ref().is_none_or(|child| child.id != process) {
             return;
         }
-        let aside = match back {
+        let result = match back {
             Ok(shown) => {
                 self.order(Order::Back { shown: shown.clone() });
                 self.cuda_started(shown);
-                Aside::Back
+                Suspension::Back
             }
             Err(why) => {
                 tracing::warn!(why, "the process could not go back to its gpus");
                 self.is_at(Place::There);
-                Aside::Lost(why)
+                Suspension::Lost(why)
             }
         };
-        self.step(Event::Aside(aside));
+        self.step(Event::Suspension(result));
         if let Some((msg_id, lease)) = self.leases.held_back.take() {
             self.grant(msg_id, lease);
         }
@@ -136,7 +135,7 @@ impl State {
     /// The process is gone, with what it had on GPUs: no cell waits for it.
     pub(super) fn lose_process(&mut self) {
         self.cuda = None;
-        self.offspring = None;
+        self.child_gpus = None;
         if let Some((msg_id, lease)) = self.leases.held_back.take() {
             // The core may be in the middle of a step.
             let result = self.result_of(lease);
@@ -178,15 +177,15 @@ async fn suspend(
     pid: u32,
     devices: &BTreeSet<u32>,
     lent: &BTreeSet<u32>,
-) -> Aside {
+) -> Suspension {
     if let Some(other) = gpus.child_on(pid, &(devices | lent)).await {
-        return Aside::Stays(format!("process {other}, which it has started, uses them too"));
+        return Suspension::Stays(format!("process {other}, which it has started, uses them too"));
     }
     match checkpointer.suspend(pid, WITHIN).await {
-        Ok(()) => Aside::Off {
+        Ok(()) => Suspension::Off {
             gpus: u32::try_from(devices.len()).unwrap_or(u32::MAX),
         },
-        Err(error) if error.left_running() => Aside::Stays(error.to_string()),
-        Err(error) => Aside::Lost(error.to_string()),
+        Err(error) if error.left_running() => Suspension::Stays(error.to_string()),
+        Err(error) => Suspension::Lost(error.to_string()),
     }
 }

@@ -1,14 +1,14 @@
 //! What gateways ask of a replica.
 
 use nbos_protocol::{
-    Channel, Code, ExecutionState, HeaderFields, JupyterMessage, Origin, Refusal, ReplicaInfo, ReplicaReply,
-    ReplicaRequest, Role,
+    Channel, Code, ExecutionState, GpuKind, HeaderFields, JupyterMessage, Origin, Refusal, ReplicaInfo, ReplicaReply,
+    ReplicaRequest, RequestMeta, Role,
 };
 use serde_json::Value;
 
-use super::role::{Acting, Wanted};
-use super::turn::Phase;
-use super::{Action, ChildCommand, Core, Ticket};
+use crate::core::role::{Acting, Wanted};
+use crate::core::turn::Phase;
+use crate::core::{Action, ChildCommand, Core, Ticket};
 
 /// With this message a page asks for a cell that another page has sent, under the cell's `msg_id`: it gets what an `execute_request` brings.
 const FOLLOW: &str = "nbos_follow_request";
@@ -17,7 +17,7 @@ const FOLLOW: &str = "nbos_follow_request";
 const MAX_CELL_ID: usize = 512;
 
 impl Core {
-    pub(super) fn request(&mut self, ticket: Ticket, request: ReplicaRequest) {
+    pub(in crate::core) fn request(&mut self, ticket: Ticket, request: ReplicaRequest) {
         match request {
             ReplicaRequest::Info => {
                 let reply = ReplicaReply::Info(Box::new(self.info()));
@@ -33,7 +33,7 @@ impl Core {
                 None => self.hand_over(ticket, Wanted::Role),
             },
             ReplicaRequest::BecomeExecutorFor { msg_id, lent } => self.take_cell_over(ticket, msg_id, lent),
-            ReplicaRequest::ReserveGpus(room) => self.reserve(ticket, room),
+            ReplicaRequest::ReserveGpus(room) => self.reserve(ticket, room, GpuKind::default()),
             // The shell asks the ledger; nothing to decide.
             ReplicaRequest::Place => self.answer(ticket, ReplicaReply::Place(None)),
             ReplicaRequest::CancelReservation { election } => {
@@ -115,7 +115,7 @@ impl Core {
     pub(crate) fn execution_state(&self) -> ExecutionState {
         if self.restarts.are_waiting() {
             ExecutionState::Restarting
-        } else if self.log.state().running().is_some() || self.turn.cell().is_some() || self.beside.runs() {
+        } else if self.log.state().running().is_some() || self.turn.cell().is_some() || self.subshell_cells.runs() {
             ExecutionState::Busy
         } else if self.process.failure().is_some() {
             ExecutionState::Dead
@@ -155,12 +155,13 @@ impl Core {
         }
         let is_cell = channel == Channel::Shell && fields.msg_type == "execute_request";
         let is_taken = if is_cell {
-            !self.admit_cell(&fields.msg_id, &message)
+            let (meta, now) = (RequestMeta::of(&message), self.step.now);
+            !self.admit_cell(&fields.msg_id, &message, &meta)
                 || self
                     .turn
-                    .submit(fields.msg_id, with_cell_id(message), origin, self.step.now)
+                    .submit(fields.msg_id, with_cell_id(message, &meta), meta, origin, now)
         } else if channel == Channel::Shell && fields.msg_type == "kernel_info_request" && self.turn.is_running() {
-            self.clients.keep(self.beside.divert(fields.msg_id), message)
+            self.clients.keep(self.subshell_cells.divert(fields.msg_id), message)
         } else if channel == Channel::Stdin {
             self.clients.keep_answer(fields.msg_id, message)
         } else {
@@ -239,10 +240,8 @@ impl Core {
 
 /// Front ends say in a request's metadata which cell of the notebook it is. Everything about the cell has the request's header, in the log too,
 /// so the id goes there.
-fn with_cell_id(mut request: JupyterMessage) -> JupyterMessage {
-    let metadata = serde_json::from_slice::<Value>(&request.metadata).unwrap_or_default();
-    let id = metadata.get("cellId").and_then(Value::as_str);
-    if let Some(id) = id.filter(|id| id.len() <= MAX_CELL_ID)
+fn with_cell_id(mut request: JupyterMessage, meta: &RequestMeta) -> JupyterMessage {
+    if let Some(id) = meta.cell_id().filter(|id| id.len() <= MAX_CELL_ID)
         && let Ok(Value::Object(mut header)) = serde_json::from_slice(&request.header)
     {
         header.insert("cellId".to_owned(), Value::from(id));

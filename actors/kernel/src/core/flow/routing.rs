@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
-use nbos_protocol::{ElectionId, GpuReservation, LentCell, Pinned, Refusal, ReplicaReply};
+use nbos_protocol::{ElectionId, GpuKind, GpuReservation, LentCell, Pinned, Refusal, ReplicaReply, RequestMeta};
 use nbos_python::GpuUse;
 
-use super::gpus::{Lost, NOT_READY, Needs, Neighbour, Outcome, Preference, code_of, for_python};
-use super::turn::{Cell, Phase, Queued};
-use super::{Action, Core, Liveness, Micros, Ticket};
+use crate::core::gpus::{Lost, NOT_READY, Needs, Neighbour, Outcome, Preference, code_of, for_python};
+use crate::core::turn::{Cell, Phase, Queued};
+use crate::core::{Action, Core, Liveness, Micros, Ticket};
 
 /// A child answers at any time, even while it runs a cell. The cell does not wait longer for a child that does not.
 const TOUCH_DEADLINE_US: Micros = 2_000_000;
@@ -21,7 +21,7 @@ const MOVE_DEADLINE_US: Micros = 35_000_000;
 
 impl Core {
     /// The next cell came to the front: where it must run is asked first, if it can matter.
-    pub(super) fn place_cell(&mut self, mut cell: Cell) {
+    pub(in crate::core) fn place_cell(&mut self, mut cell: Cell) {
         let is_home = |pinned: &Pinned| pinned.home == self.members.host().as_str();
         let code_matters = match cell.needs().gpus() {
             0 => self.reaches_gpus_unleased(),
@@ -41,12 +41,12 @@ impl Core {
     }
 
     /// Code that runs in the process now could use GPUs that are not lent to it.
-    pub(super) fn reaches_gpus_unleased(&self) -> bool {
+    pub(in crate::core) fn reaches_gpus_unleased(&self) -> bool {
         self.gpus.lease().is_none() && self.residue.cuda_gpus(&self.process).is_some()
     }
 
     /// Moves on the question where the cell at hand runs.
-    pub(super) fn advance_placing(&mut self) {
+    pub(in crate::core) fn advance_placing(&mut self) {
         let Some(cell) = self.turn.cell() else {
             return;
         };
@@ -75,7 +75,7 @@ impl Core {
     }
 
     /// The process has said what the cell at hand touches.
-    pub(super) fn touched(&mut self, id: u64, names: &[String], gpu: GpuUse) {
+    pub(in crate::core) fn touched(&mut self, id: u64, names: &[String], gpu: GpuUse) {
         let is_asked = |cell: &&mut Cell| *cell.phase() == Phase::Asking { asked: Some(id) };
         let Some(cell) = self.turn.cell_mut().filter(is_asked) else {
             return;
@@ -100,7 +100,7 @@ impl Core {
     }
 
     /// The other replica has become the executor for the cell at hand, or will not.
-    pub(super) fn moved(&mut self, msg_id: &str, done: bool, ended: bool) {
+    pub(in crate::core) fn moved(&mut self, msg_id: &str, done: bool, ended: bool) {
         let cell = self.turn.cell().filter(|cell| cell.msg_id() == msg_id);
         let Some(Phase::Moving { to, .. }) = cell.map(Cell::phase) else {
             return;
@@ -113,7 +113,7 @@ impl Core {
     }
 
     /// Hosts that were to keep variables for the session, and whose processes are known to have ended.
-    pub(super) fn take_lost_homes(&mut self) -> Vec<String> {
+    pub(in crate::core) fn take_lost_homes(&mut self) -> Vec<String> {
         let lost = self.lost_home.take();
         let mut homes: Vec<&str> = self
             .log
@@ -135,14 +135,14 @@ impl Core {
     }
 
     /// The child that was asked is gone; the next one is not asked about the same cell.
-    pub(super) fn placing_lost_child(&mut self) {
+    pub(in crate::core) fn placing_lost_child(&mut self) {
         if matches!(self.turn.phase(), Some(Phase::Asking { asked: Some(_) })) {
             self.run_here();
         }
     }
 
     /// The cell waits here for a new executor, which it is sent to at once rather than when its gateway finds out.
-    pub(super) fn forward(&mut self, cell: &Cell) {
+    pub(in crate::core) fn forward(&mut self, cell: &Cell) {
         let Some(host) = self.members.executor_host(self.log.state()) else {
             return;
         };
@@ -212,7 +212,7 @@ impl Core {
     }
 
     /// The cell at hand moves on in its search for GPUs.
-    pub(super) fn advance_gpus(&mut self) {
+    pub(in crate::core) fn advance_gpus(&mut self) {
         if !self.gpus.is_searching() {
             return;
         }
@@ -229,13 +229,18 @@ impl Core {
     }
 
     /// This host's ledger has answered a request for GPUs.
-    pub(super) fn leased(&mut self, msg_id: &str, result: Result<LeaseId, Refusal>) {
+    pub(in crate::core) fn leased(&mut self, msg_id: &str, result: Result<LeaseId, Refusal>) {
         let outcome = self.gpus.leased(msg_id, result, &mut self.step);
         self.gpus_found(outcome);
     }
 
     /// Another host keeps GPUs for the cell at hand, or will not.
-    pub(super) fn reservation_answered(&mut self, election: ElectionId, host: NodeName, result: Result<(), Refusal>) {
+    pub(in crate::core) fn reservation_answered(
+        &mut self,
+        election: ElectionId,
+        host: NodeName,
+        result: Result<(), Refusal>,
+    ) {
         let outcome = self.gpus.answered(election, host, result, &mut self.step);
         self.gpus_found(outcome);
     }
@@ -269,7 +274,7 @@ impl Core {
     }
 
     /// The ledger has ended a lease: the cell that it was for does not go on.
-    pub(super) fn lease_lost(&mut self, lease: LeaseId, why: String) {
+    pub(in crate::core) fn lease_lost(&mut self, lease: LeaseId, why: String) {
         match self.gpus.lease_lost(lease, why) {
             Lost::Own => self.fence(),
             Lost::Claimed => self.forget_claimed(),
@@ -278,7 +283,7 @@ impl Core {
     }
 
     /// The executor's host has no room for a cell: this one may have.
-    pub(super) fn reserve(&mut self, ticket: Ticket, room: GpuReservation) {
+    pub(in crate::core) fn reserve(&mut self, ticket: Ticket, room: GpuReservation, kind: GpuKind) {
         let refusal = if self.is_executor() || self.turn.cell().is_some() || self.gpus.has_claimed() {
             Some("this replica is the executor, or about to be".to_owned())
         } else if self.gpus.is_cancelled(room.election) || room.election.epoch < self.log.state().epoch() {
@@ -298,11 +303,11 @@ impl Core {
         self.asked_at = self.step.now;
         // This replica may run the kernel's next cell, which needs a process.
         self.start_child();
-        self.gpus.reserve(ticket, room, &mut self.step);
+        self.gpus.reserve(ticket, room, kind, &mut self.step);
     }
 
     /// The executor that asked for GPUs here is gone.
-    pub(super) fn cancel_orphaned_reservation(&mut self) {
+    pub(in crate::core) fn cancel_orphaned_reservation(&mut self) {
         let executor = self.members.executor_host(self.log.state());
         if !executor.is_some_and(|host| self.members.is_up(host)) {
             self.gpus.cancel(&mut self.step);
@@ -310,7 +315,7 @@ impl Core {
     }
 
     /// A cell of this replica's own comes first: GPUs of a cell that was handed over go back, so that it may have them.
-    pub(super) fn return_claimed(&mut self) {
+    pub(in crate::core) fn return_claimed(&mut self) {
         self.gpus.release_claimed(&mut self.step);
         self.forget_claimed();
     }
@@ -321,9 +326,10 @@ impl Core {
     }
 
     /// Starts the cell that was handed to this replica, which makes it the executor.
-    pub(super) fn start_claimed(&mut self, msg_id: String, lent: LentCell) {
+    pub(in crate::core) fn start_claimed(&mut self, msg_id: String, lent: LentCell) {
         let mut queued = Queued {
             msg_id,
+            meta: RequestMeta::of(&lent.message),
             message: lent.message,
             origins: lent.origins,
             since: self.step.now,
@@ -332,7 +338,12 @@ impl Core {
         let _ = self.resume(&mut queued);
         // Its clients have heard that it is busy, from the executor in whose lines it stood.
         self.clients.heard_busy(&queued.msg_id);
-        let needs = Needs::lent(&queued.message, lent.gpus, Preference::of(self.log.state()));
+        let needs = Needs::lent(
+            &queued.message,
+            &queued.meta,
+            lent.gpus,
+            Preference::of(self.log.state()),
+        );
         self.turn.begin(Cell::new(queued, needs, self.step.now));
         self.gpus.start_claimed();
         self.propose_start();

@@ -3,10 +3,10 @@
 use nbos_protocol::{Code, LentCell, Refusal, ReplicaReply};
 
 use super::ending::Cut;
-use super::process::pass_takes_us;
-use super::role::{Acting, Obstacle, Predecessor, Take, Wanted};
-use super::turn::Cell;
-use super::{Action, Core, Liveness, Micros, Ticket};
+use crate::core::process::pass_takes_us;
+use crate::core::role::{Acting, Obstacle, Predecessor, Take, Wanted};
+use crate::core::turn::Cell;
+use crate::core::{Action, Core, Liveness, Micros, Ticket};
 use crate::state::{AbortReason, Command, Executor, ExecutorChanged, Restarted};
 
 /// A new executor has this long to start a suspended cell. Two replicas that cannot hear each other would else take the role from each other
@@ -14,17 +14,17 @@ use crate::state::{AbortReason, Command, Executor, ExecutorChanged, Restarted};
 const RESUME_AFTER_US: Micros = 3_000_000;
 
 impl Core {
-    pub(super) fn acting(&self) -> Acting {
+    pub(in crate::core) fn acting(&self) -> Acting {
         self.members.acting(self.log.state())
     }
 
     /// This replica answers for the kernel.
-    pub(super) fn acting_here(&self) -> bool {
+    pub(in crate::core) fn acting_here(&self) -> bool {
         self.acting() == Acting::Here
     }
 
     /// The executor is alive elsewhere, or this replica cannot become it: gateways send again what waits here, or give it up.
-    pub(super) fn drop_what_belongs_elsewhere(&mut self) {
+    pub(in crate::core) fn drop_what_belongs_elsewhere(&mut self) {
         if self.turn.cell().is_none() && (matches!(self.acting(), Acting::There(_)) || self.cannot_take_over()) {
             self.turn.take_queue();
             self.clients.drop_kept();
@@ -32,7 +32,7 @@ impl Core {
     }
 
     /// Steps in for a lost executor when a client waits for the kernel, or when it has left a cell behind.
-    pub(super) fn take_over_if_needed(&mut self) {
+    pub(in crate::core) fn take_over_if_needed(&mut self) {
         if self.log.is_proposing() {
             return;
         }
@@ -55,7 +55,7 @@ impl Core {
 
     /// An old executor that cannot reach the log's leader would keep its stopped cell and the cell's GPUs, so every replica tells it of the
     /// new epoch.
-    pub(super) fn tell_superseded(&mut self, before: Option<Executor>) {
+    pub(in crate::core) fn tell_superseded(&mut self, before: Option<Executor>) {
         let now = self.log.state().executor().map(|executor| executor.replica);
         let old = before
             .map(|executor| executor.replica)
@@ -68,7 +68,7 @@ impl Core {
     }
 
     /// This replica is asked to become the executor.
-    pub(super) fn hand_over(&mut self, ticket: Ticket, wanted: Wanted) {
+    pub(in crate::core) fn hand_over(&mut self, ticket: Ticket, wanted: Wanted) {
         if let Some(reply) = self.members.refuse_leaving().or_else(|| self.refuse_stopping()) {
             self.return_claimed();
             return self.step.push(Action::Answer { ticket, reply });
@@ -80,7 +80,7 @@ impl Core {
 
     /// The executor says that a cell's GPUs wait here; or that it touches what is pinned here, which lives in the Python process: a
     /// new one does not have it.
-    pub(super) fn take_cell_over(&mut self, ticket: Ticket, msg_id: String, lent: Option<Box<LentCell>>) {
+    pub(in crate::core) fn take_cell_over(&mut self, ticket: Ticket, msg_id: String, lent: Option<Box<LentCell>>) {
         let refused = |code: Code, message: &str| ReplicaReply::Refused(Refusal::new(code, message));
         let reply = match lent {
             Some(lent) if self.gpus.claim(&msg_id, &mut self.step) => {
@@ -98,7 +98,7 @@ impl Core {
     }
 
     /// Becomes the executor when the way is clear, and answers the replicas that asked for it.
-    pub(super) fn advance_handovers(&mut self) {
+    pub(in crate::core) fn advance_handovers(&mut self) {
         if !self.handovers.are_waiting() {
             return;
         }
@@ -182,7 +182,7 @@ impl Core {
     }
 
     /// Restarts the session if a client asks for that, and answers when its new process is there.
-    pub(super) fn advance_restarts(&mut self) {
+    pub(in crate::core) fn advance_restarts(&mut self) {
         if !self.restarts.are_waiting() {
             return;
         }

@@ -1,12 +1,12 @@
 //! A replica that was far behind gets a snapshot in place of the entries that it lacks. It has to do what each of them would have made
 //! it do.
 
-use super::turn::Phase;
-use super::{Action, Core};
+use crate::core::turn::Phase;
+use crate::core::{Action, Core};
 use crate::state::KernelState;
 
 impl Core {
-    pub(super) fn restored(&mut self, state: KernelState) {
+    pub(in crate::core) fn restored(&mut self, state: KernelState) {
         let old = self.log.state();
         let (generation, version, executor, epoch) = (old.generation(), old.version(), old.executor(), old.epoch());
         self.log.restore(state);

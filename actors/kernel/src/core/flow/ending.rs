@@ -4,23 +4,23 @@ use nbos_protocol::{CellSeq, Channel, ExecutionState, JupyterMessage, Refusal, S
 use nbos_python::Group;
 use serde_json::Value;
 
-use super::process::complete_pinned;
-use super::turn::{Cell, Finished, Phase};
-use super::{Action, Arrival, Clients, Core};
+use crate::core::process::complete_pinned;
+use crate::core::turn::{Cell, Finished, Phase};
+use crate::core::{Action, Arrival, Clients, Core};
 use crate::state::{AbortReason, CellAborted, CellFinished, Command, Delta, NumberedOutput};
 
 /// How a cell is cut.
-pub(super) struct Cut {
-    pub(super) reason: AbortReason,
+pub(in crate::core) struct Cut {
+    pub(in crate::core) reason: AbortReason,
     /// More about it, for people.
-    pub(super) cause: Option<String>,
+    pub(in crate::core) cause: Option<String>,
     /// Of its last output, 0 when that is not known.
-    pub(super) last_number: u64,
+    pub(in crate::core) last_number: u64,
 }
 
 impl Cut {
     /// The cell is not the one at hand.
-    pub(super) fn from_outside(reason: AbortReason) -> Self {
+    pub(in crate::core) fn from_outside(reason: AbortReason) -> Self {
         Self {
             reason,
             cause: None,
@@ -31,7 +31,7 @@ impl Cut {
 
 impl Core {
     /// The session was restarted under a cell: its clients learn that it has no effect.
-    pub(super) fn void_cell(&mut self, cell: &Cell) {
+    pub(in crate::core) fn void_cell(&mut self, cell: &Cell) {
         self.gpus.give_back(&mut self.step);
         let header = cell.header().clone();
         let reply = self.clients.aborted_reply(header.clone(), self.step.now);
@@ -41,7 +41,7 @@ impl Core {
     }
 
     /// The process that ran the cell is gone.
-    pub(super) fn cell_lost_child(&mut self) {
+    pub(in crate::core) fn cell_lost_child(&mut self) {
         let Some(cell) = self.turn.cell() else {
             return;
         };
@@ -75,7 +75,7 @@ impl Core {
     }
 
     /// The log has refused the change of the cell at hand, because its process held an older version.
-    pub(super) fn cell_outdated(&mut self, seq: CellSeq) {
+    pub(in crate::core) fn cell_outdated(&mut self, seq: CellSeq) {
         if self.turn.phase() == Some(&Phase::Committing { seq }) {
             self.end_child(&format!("{}: it ran a cell on an older state", Subcode::DeltaOutdated));
             self.cut_cell(seq, AbortReason::Outdated, None);
@@ -83,7 +83,7 @@ impl Core {
     }
 
     /// Ends the cell at hand with an error, and leaves the session as it was before the cell.
-    pub(super) fn cut_cell(&mut self, seq: CellSeq, reason: AbortReason, cause: Option<String>) {
+    pub(in crate::core) fn cut_cell(&mut self, seq: CellSeq, reason: AbortReason, cause: Option<String>) {
         let Some(cell) = self.turn.cell() else {
             return;
         };
@@ -106,7 +106,7 @@ impl Core {
         self.propose(command);
     }
 
-    pub(super) fn abort_command(
+    pub(in crate::core) fn abort_command(
         &mut self,
         seq: CellSeq,
         epoch: nbos_protocol::Epoch,
@@ -154,7 +154,7 @@ impl Core {
     }
 
     /// The cell has run: its change has to be on a quorum before the log may refer to it.
-    pub(super) fn finish(&mut self, seq: CellSeq) {
+    pub(in crate::core) fn finish(&mut self, seq: CellSeq) {
         let Some(cell) = self.turn.cell_mut() else {
             return;
         };
@@ -183,7 +183,7 @@ impl Core {
         }
     }
 
-    pub(super) fn propose_finish(&mut self, seq: CellSeq) {
+    pub(in crate::core) fn propose_finish(&mut self, seq: CellSeq) {
         let now = self.step.now;
         let Some(finished) = self.turn.cell_mut().and_then(|cell| cell.finish(seq, now)) else {
             return;
@@ -208,7 +208,7 @@ impl Core {
         })));
     }
 
-    pub(super) fn cell_finished(&mut self, finished: &CellFinished, seq: CellSeq) {
+    pub(in crate::core) fn cell_finished(&mut self, finished: &CellFinished, seq: CellSeq) {
         let Some(cell) = self.take_cell(seq) else {
             return;
         };
@@ -222,7 +222,7 @@ impl Core {
         }
     }
 
-    pub(super) fn cell_aborted(&mut self, aborted: &CellAborted, seq: CellSeq) {
+    pub(in crate::core) fn cell_aborted(&mut self, aborted: &CellAborted, seq: CellSeq) {
         let Some(cell) = self.take_cell(seq) else {
             return self.ended_left_cell(seq);
         };
@@ -239,7 +239,7 @@ impl Core {
     }
 
     /// Tells the clients of a cell why it was cut.
-    pub(super) fn announce_cut(&mut self, cell: &Cell, aborted: &CellAborted) {
+    pub(in crate::core) fn announce_cut(&mut self, cell: &Cell, aborted: &CellAborted) {
         let (idle, outputs) = match aborted.outputs.split_last() {
             Some((idle, outputs)) => (Some(idle), outputs),
             None => (None, &[][..]),
@@ -254,7 +254,7 @@ impl Core {
     }
 
     /// The cell at this position has its outcome. If it was still running here, what the child holds is not that outcome.
-    pub(super) fn take_cell(&mut self, seq: CellSeq) -> Option<Cell> {
+    pub(in crate::core) fn take_cell(&mut self, seq: CellSeq) -> Option<Cell> {
         let cell = self.turn.take_at(seq)?;
         if matches!(cell.phase(), Phase::Running { .. } | Phase::Storing { .. }) {
             self.kill_child();
@@ -264,7 +264,7 @@ impl Core {
         Some(cell)
     }
 
-    pub(super) fn answer_cell(&mut self, cell: &Cell, reply: &JupyterMessage, idle: Option<&NumberedOutput>) {
+    pub(in crate::core) fn answer_cell(&mut self, cell: &Cell, reply: &JupyterMessage, idle: Option<&NumberedOutput>) {
         for origin in cell.origins() {
             Clients::reply(origin, Channel::Shell, reply.clone(), &mut self.step);
         }
@@ -274,7 +274,7 @@ impl Core {
     }
 
     /// A cell failed: the cells that were sent with it are answered `aborted`, as a local kernel does.
-    pub(super) fn abort_queue(&mut self) {
+    pub(in crate::core) fn abort_queue(&mut self) {
         for queued in self.turn.take_queue() {
             let (clients, step) = (&mut self.clients, &mut self.step);
             let header = queued.message.header;
@@ -288,7 +288,7 @@ impl Core {
     }
 
     /// Ends the cell at hand, which never started, with an error.
-    pub(super) fn refuse_cell(&mut self, ename: &str, evalue: &str) {
+    pub(in crate::core) fn refuse_cell(&mut self, ename: &str, evalue: &str) {
         if let Some(cell) = self.turn.take() {
             self.gpus.give_back(&mut self.step);
             self.refuse(&cell, ename, evalue);
@@ -296,7 +296,7 @@ impl Core {
     }
 
     /// Ends a cell that never started, with an error.
-    pub(super) fn refuse(&mut self, cell: &Cell, ename: &str, evalue: &str) {
+    pub(in crate::core) fn refuse(&mut self, cell: &Cell, ename: &str, evalue: &str) {
         let header = cell.header().clone();
         let now = self.step.now;
         self.clients.tell_busy_at_end(cell.msg_id(), &header, &mut self.step);

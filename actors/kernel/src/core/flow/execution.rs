@@ -3,11 +3,11 @@
 use nbos_protocol::{CellSeq, Origin, Refusal};
 use nbos_python::{Captured, RawDelta, Released};
 
-use super::event::Arrival;
-use super::gpus::{Needs, Preference, for_python, with_lost_homes};
-use super::process::Subshells;
-use super::turn::{Cell, Missing, Phase};
-use super::{Action, ChildCommand, Clients, Core, Micros};
+use crate::core::event::Arrival;
+use crate::core::gpus::{Needs, Preference, for_python};
+use crate::core::process::Subshells;
+use crate::core::turn::{Cell, Missing, Phase};
+use crate::core::{Action, ChildCommand, Clients, Core, Micros};
 use crate::state::{AbortReason, Applied, CellStarted, Command};
 
 /// A session with something at work beside its cells waits this long for GPUs of its host, before another host may run the cell.
@@ -15,7 +15,7 @@ const STAYS_US: Micros = 5_000_000;
 
 impl Core {
     /// Moves the cell at hand on, or begins the next one.
-    pub(super) fn advance_cell(&mut self) {
+    pub(in crate::core) fn advance_cell(&mut self) {
         if self.turn.cell().is_none() {
             self.start_next_cell();
         }
@@ -47,7 +47,7 @@ impl Core {
         self.fail_queue_without_child();
     }
 
-    pub(super) fn delta_captured(&mut self, arrival: Arrival, mut delta: RawDelta) {
+    pub(in crate::core) fn delta_captured(&mut self, arrival: Arrival, mut delta: RawDelta) {
         let Captured::Cell { msg_id } = &delta.of else {
             return;
         };
@@ -64,7 +64,7 @@ impl Core {
 
     /// The cell's code has ended and its GPUs are free, but for what could not leave them: the lease ends here, before its change
     /// is even captured.
-    pub(super) fn released(&mut self, released: &Released) {
+    pub(in crate::core) fn released(&mut self, released: &Released) {
         let runs = |cell: &Cell| cell.msg_id() == released.msg_id && cell.is_running();
         if self.turn.cell().is_some_and(runs) {
             self.gpus.give_back(&mut self.step);
@@ -73,7 +73,7 @@ impl Core {
     }
 
     /// The chunks of a change are on a quorum, or could not be stored.
-    pub(super) fn stored(&mut self, change: Arrival, result: Result<(), Refusal>) {
+    pub(in crate::core) fn stored(&mut self, change: Arrival, result: Result<(), Refusal>) {
         let seq = match self.turn.phase() {
             Some(Phase::Storing { seq }) if self.turn.arrival() == Some(change) => *seq,
             _ => return self.find_stored(change, result),
@@ -91,7 +91,7 @@ impl Core {
     }
 
     /// Says once on the cell's stderr what its end waits for.
-    pub(super) fn tell_waiting(&mut self, failure: &Refusal) {
+    pub(in crate::core) fn tell_waiting(&mut self, failure: &Refusal) {
         if self.turn.cell_mut().is_some_and(Cell::tell_waiting) {
             self.tell(&format!(
                 "[{}] the cell has run; what it changed cannot be stored yet, trying again: {}\n",
@@ -102,7 +102,7 @@ impl Core {
 
     /// Says something on the cell's stderr. Before it starts, that is not one of its outputs: it may run on another host, which numbers them
     /// from the first, and clients are given each number once.
-    pub(super) fn tell(&mut self, text: &str) {
+    pub(in crate::core) fn tell(&mut self, text: &str) {
         if let Some(cell) = self.turn.cell_mut() {
             let header = cell.header().clone();
             let message = self.clients.stderr(Some(header), text, self.step.now);
@@ -112,7 +112,7 @@ impl Core {
     }
 
     /// Reacts to a committed command on behalf of the cell at hand.
-    pub(super) fn cell_applied(&mut self, command: &Command, applied: Applied) {
+    pub(in crate::core) fn cell_applied(&mut self, command: &Command, applied: Applied) {
         match (command, applied) {
             (Command::CellStarted(started), _) if started.executor != self.members.me() => {
                 self.gpus.cancel_for(&started.msg_id, &mut self.step);
@@ -142,7 +142,7 @@ impl Core {
     }
 
     /// Another replica is the executor now: what runs here is void, what waits here is sent again by its gateway.
-    pub(super) fn lost_executor_role(&mut self) {
+    pub(in crate::core) fn lost_executor_role(&mut self) {
         if let Some(cell) = self.turn.take() {
             if cell.has_begun() {
                 self.kill_child();
@@ -162,19 +162,19 @@ impl Core {
     }
 
     /// The running cell will get no permit any more, or has lost its GPUs.
-    pub(super) fn fence(&mut self) {
+    pub(in crate::core) fn fence(&mut self) {
         self.end_cell(AbortReason::CutOff, "the replica lost its right to run");
     }
 
     /// Cuts the running cell by ending its process.
-    pub(super) fn end_cell(&mut self, reason: AbortReason, why: &str) {
+    pub(in crate::core) fn end_cell(&mut self, reason: AbortReason, why: &str) {
         if self.turn.cell_mut().is_some_and(|cell| cell.end_for(reason)) {
             self.end_child(why);
         }
     }
 
     /// Ends the wait for a process that does not say all that it has to at the end of a cell.
-    pub(super) fn check_cell_deadline(&mut self) {
+    pub(in crate::core) fn check_cell_deadline(&mut self) {
         match self.turn.cell().and_then(|cell| cell.lacks(self.step.now)) {
             Some(Missing::Change) => self.end_child("the shim did not report the cell's change of state"),
             Some(Missing::Idle) => self.end_without_idle(),
@@ -215,8 +215,13 @@ impl Core {
             return self.start_next_cell();
         }
         let needs = self.resume(&mut queued).and_then(|()| {
-            Needs::of(&queued.message, self.spec.gpus, Preference::of(self.log.state()))
-                .map_err(|why| format!("NB0414: {why}"))
+            Needs::of(
+                &queued.message,
+                &queued.meta,
+                self.spec.gpus,
+                Preference::of(self.log.state()),
+            )
+            .map_err(|why| format!("NB0414: {why}"))
         });
         match needs {
             Ok(needs) => self.place_cell(Cell::new(queued, needs, self.step.now)),
@@ -229,7 +234,7 @@ impl Core {
     }
 
     /// The cell is this replica's to run: GPUs first, if it needs any.
-    pub(super) fn begin_cell(&mut self, mut cell: Cell) {
+    pub(in crate::core) fn begin_cell(&mut self, mut cell: Cell) {
         self.gpus.cancel(&mut self.step);
         self.return_claimed();
         if let Some(gpus) = self.residue.cuda_gpus(&self.process)
@@ -260,7 +265,12 @@ impl Core {
     }
 
     /// The cell at hand has all that it needs. Its start makes this replica the executor, if it is not.
-    pub(super) fn propose_start(&mut self) {
+    pub(in crate::core) fn propose_start(&mut self) {
+        if self.is_executor() && self.turn.is_promised(self.step.now) {
+            // The successor's command might reach the log after this cell, and no pass would find what the cell's capture has missed.
+            return self.requeue_cell();
+        }
+        self.passes.come_too_early(&mut self.step);
         let epoch = if self.is_executor() {
             self.log.state().epoch()
         } else {
@@ -294,14 +304,16 @@ impl Core {
             }
             // Only on the main thread a cell can be interrupted, and gets its tensors back on their GPUs.
             let message = Subshells::for_main_shell(for_python(cell.message()));
-            let message = with_lost_homes(message, &self.take_lost_homes());
+            let mut meta = Box::new(cell.meta().clone());
+            meta.ended = self.take_lost_homes();
             self.tell_work_left();
-            self.step.push(Action::Child(ChildCommand::Run { message, lease }));
+            self.step
+                .push(Action::Child(ChildCommand::Run { message, meta, lease }));
         }
     }
 
     /// The cell had its outcome already: the clients that sent it again get that.
-    pub(super) fn replay_to_all(&mut self, seq: CellSeq, msg_id: &str, origins: &[Origin]) {
+    pub(in crate::core) fn replay_to_all(&mut self, seq: CellSeq, msg_id: &str, origins: &[Origin]) {
         let outcome = self.log.state().outcomes().get(seq);
         for origin in origins {
             self.clients.replay(outcome, msg_id, origin, &mut self.step);
@@ -309,7 +321,7 @@ impl Core {
     }
 
     /// The cell at hand has not started, and is tried again when the way is clear: here or at another executor.
-    pub(super) fn requeue_cell(&mut self) {
+    pub(in crate::core) fn requeue_cell(&mut self) {
         if let Some(cell) = self.turn.take() {
             self.gpus.give_back(&mut self.step);
             self.turn.requeue(cell, self.step.now);
