@@ -369,13 +369,8 @@ impl State {
                 Ok(gpus) => gpus,
                 Err(error) => return responder.send(Err(Refusal::new(error.code(), error.to_string()))),
             };
-            let placed: BTreeMap<KernelId, u32> = view
-                .kernels
-                .values()
-                .filter(|kernel| kernel.placements().any(|placement| placement.host == name))
-                .map(|kernel| (kernel.id, kernel.spec.gpus))
-                .collect();
-            let wanted: u64 = placed.values().map(|gpus| u64::from(*gpus)).sum();
+            let placed: Vec<u64> = plan::placed(&view, &name).map(|it| it.spec.gpus.into()).collect();
+            let wanted: u64 = placed.iter().sum();
             let installed = (gpus.len() as u64).max(1);
             let info = HostInfo {
                 incarnation: services.mesh.incarnation().0,

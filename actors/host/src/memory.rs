@@ -11,10 +11,11 @@ use nbos_gpu::memory::Memory;
 use nbos_kernel::ReplicaHandle;
 use nbos_mesh::NodeName;
 use nbos_protocol::{KernelId, ReplicaInfo};
-use nbos_scheduler::{ControlHandle, KernelRecord};
+use nbos_scheduler::ControlHandle;
 use nbos_supervision::SupervisorHandle;
 
 use crate::contexts::{self, Idle};
+use crate::plan::placed;
 
 /// How often to look. A process that reads a large file takes some gigabytes in this time.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -57,11 +58,7 @@ pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: Supe
             continue;
         }
         let view = control.view();
-        let is_here = |kernel: &&KernelRecord| kernel.placements().any(|placement| placement.host == host);
-        let here: BTreeMap<KernelId, ReplicaHandle> = view
-            .kernels
-            .values()
-            .filter(is_here)
+        let here: BTreeMap<KernelId, ReplicaHandle> = placed(&view, &host)
             .filter_map(|kernel| Some((kernel.id, replicas.child(&kernel.id.to_string())?.into())))
             .collect();
         let asked = here.values().map(|replica| replica.info(INFO_WITHIN));

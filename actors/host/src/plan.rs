@@ -72,6 +72,12 @@ pub(crate) fn identity(record: &KernelRecord, replica: u64) -> Identity {
     }
 }
 
+/// The kernels with a replica on the host, foreign ones too.
+pub(crate) fn placed<'a>(state: &'a ControlState, host: &'a NodeName) -> impl Iterator<Item = &'a KernelRecord> {
+    let kernels = state.kernels.values();
+    kernels.filter(|record| placed_here(Some(record), host).is_some())
+}
+
 fn placed_here(record: Option<&KernelRecord>, host: &NodeName) -> Option<u64> {
     record?
         .placements()

@@ -7,8 +7,10 @@ use futures_util::future::join_all;
 use nbos_kernel::{PlannedStop, ReplicaHandle};
 use nbos_mesh::NodeName;
 use nbos_protocol::KernelId;
-use nbos_scheduler::{ControlHandle, ControlState, Duty, KernelRecord};
+use nbos_scheduler::{ControlHandle, Duty};
 use nbos_supervision::SupervisorHandle;
+
+use crate::plan::placed;
 
 /// Replicas are told again and again, because one may start or start again meanwhile.
 const DRAIN_EVERY: Duration = Duration::from_secs(1);
@@ -44,7 +46,7 @@ impl PlannedStops {
         let ask = async |replica: ReplicaHandle| replica.may_stop(plan.clone(), ANSWER_WITHIN).await;
         let all_may = async || {
             let state = self.control.view();
-            let replicas = self.placed(&state).filter_map(|record| self.replica(record.id));
+            let replicas = placed(&state, &self.host).filter_map(|record| self.replica(record.id));
             join_all(replicas.map(&ask)).await.into_iter().all(|may| may)
         };
         let waiting = async {
@@ -67,13 +69,15 @@ impl PlannedStops {
     pub async fn follow_drains(self, grace: Duration) {
         let mut states = self.control.watch();
         // An earlier run of this loop may have told any replica of a drain that is over.
-        let mut told: BTreeSet<_> = self.placed(&self.control.view()).map(|record| record.id).collect();
+        let mut told: BTreeSet<_> = placed(&self.control.view(), &self.host)
+            .map(|record| record.id)
+            .collect();
         loop {
             let state = states.borrow_and_update().clone();
             let is_drained = |host: &NodeName| state.hosts.get(host).is_some_and(|it| it.duty == Duty::Draining);
             let before = std::mem::take(&mut told);
             if is_drained(&self.host) && !state.scaled.hosts.contains_key(&self.host) {
-                for record in self.placed(&state) {
+                for record in placed(&state, &self.host) {
                     let hosts = record.placements().map(|placement| placement.host.clone());
                     let successors = hosts.filter(|host| !is_drained(host)).collect();
                     self.tell(record.id, Some(PlannedStop::drain(grace, successors)));
@@ -91,11 +95,6 @@ impl PlannedStops {
 
     fn tell(&self, kernel: KernelId, plan: Option<PlannedStop>) {
         self.replica(kernel).inspect(|replica| replica.plan_stop(plan));
-    }
-
-    fn placed<'a>(&self, state: &'a ControlState) -> impl Iterator<Item = &'a KernelRecord> {
-        let is_here = |record: &&KernelRecord| record.placements().any(|placement| placement.host == self.host);
-        state.kernels.values().filter(is_here)
     }
 
     /// None for a replica that hibernates: it has nothing to stop.

@@ -148,25 +148,15 @@ impl Outbox {
             return None;
         }
         let first = subscriber.kept.front().map_or(subscriber.last + 1, |kept| kept.number);
-        if first > next {
-            let upto = first - 1;
-            return Some((
-                Cursor {
-                    epoch: self.epoch,
-                    number: upto,
-                },
-                EventBody::Gap { upto },
-            ));
-        }
-        let index = usize::try_from(next - first).ok()?;
-        let body = subscriber.kept.get(index)?.body.clone();
-        Some((
-            Cursor {
-                epoch: self.epoch,
-                number: next,
-            },
-            body,
-        ))
+        let (number, body) = match first > next {
+            true => (first - 1, EventBody::Gap { upto: first - 1 }),
+            false => (
+                next,
+                subscriber.kept.get(usize::try_from(next - first).ok()?)?.body.clone(),
+            ),
+        };
+        let epoch = self.epoch;
+        Some((Cursor { epoch, number }, body))
     }
 
     pub fn sent(&mut self, gateway: &NodeName, cursor: Cursor) {

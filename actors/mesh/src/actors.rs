@@ -4,7 +4,6 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use hmac::Mac;
 use nbos_supervision::{ChildSpec, Options, Restart, Supervisor, Tree};
 use ractor::{Actor, ActorCell, SpawnErr};
 use ractor_cluster::node::NodeConnectionMode;
@@ -69,6 +68,6 @@ fn node_server(shared: Arc<Shared>) -> ChildSpec {
 /// Derives the cookie of `ractor_cluster` from the secret. `ractor_cluster` hashes its cookie with a 32-bit challenge, so it never sees the
 /// secret itself.
 fn cookie(shared: &Shared) -> String {
-    let digest = shared.secret.mac("nbos ractor cookie", &[]).finalize().into_bytes();
+    let digest = shared.secret.sign("nbos ractor cookie", &[]);
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }

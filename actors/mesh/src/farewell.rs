@@ -9,7 +9,6 @@ use std::net::{SocketAddr, TcpStream};
 use std::str::FromStr;
 use std::time::Duration;
 
-use hmac::Mac;
 use subtle::ConstantTimeEq;
 use tokio::io::AsyncReadExt;
 
@@ -64,7 +63,7 @@ pub(crate) async fn receive(secret: &Secret, stream: &mut tokio::net::TcpStream)
 
 fn message(secret: &Secret, incarnation: Incarnation) -> Vec<u8> {
     let number = incarnation.0.to_le_bytes();
-    let signature = secret.mac("nbos mesh farewell", &[&number]).finalize().into_bytes();
+    let signature = secret.sign("nbos mesh farewell", &[&number]);
     [&[MARK][..], &number, &signature].concat()
 }
 

@@ -61,45 +61,38 @@ impl Gate {
     }
 }
 
-struct GatedRead {
-    inner: BoxRead,
-    gate: Arc<Gate>,
-}
+/// One half of a connection.
+struct Gated<T>(T, Arc<Gate>);
 
-impl AsyncRead for GatedRead {
+impl AsyncRead for Gated<BoxRead> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if this.gate.poll_shut(Half::Reader, context) {
+        let Self(inner, gate) = self.get_mut();
+        if gate.poll_shut(Half::Reader, context) {
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut this.inner).poll_read(context, buffer)
+        Pin::new(inner).poll_read(context, buffer)
     }
 }
 
-struct GatedWrite {
-    inner: BoxWrite,
-    gate: Arc<Gate>,
-}
-
-impl AsyncWrite for GatedWrite {
+impl AsyncWrite for Gated<BoxWrite> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        if this.gate.poll_shut(Half::Writer, context) {
+        let Self(inner, gate) = self.get_mut();
+        if gate.poll_shut(Half::Writer, context) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        Pin::new(&mut this.inner).poll_write(context, bytes)
+        Pin::new(inner).poll_write(context, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        if this.gate.poll_shut(Half::Writer, context) {
+        let Self(inner, gate) = self.get_mut();
+        if gate.poll_shut(Half::Writer, context) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        Pin::new(&mut this.inner).poll_flush(context)
+        Pin::new(inner).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().inner).poll_shutdown(context)
+        Pin::new(&mut self.get_mut().0).poll_shutdown(context)
     }
 }
 
@@ -114,18 +107,8 @@ pub(crate) struct GatedStream {
 
 impl ClusterBidiStream for GatedStream {
     fn split(self: Box<Self>) -> (BoxRead, BoxWrite) {
-        let reader = GatedRead {
-            inner: self.reader,
-            gate: self.gate.clone(),
-        };
-        let writer = GatedWrite {
-            inner: self.writer,
-            gate: self.gate,
-        };
-        (
-            Box::new(BufReader::with_capacity(READ_BUFFER, reader)),
-            Box::new(writer),
-        )
+        let reader = BufReader::with_capacity(READ_BUFFER, Gated(self.reader, self.gate.clone()));
+        (Box::new(reader), Box::new(Gated(self.writer, self.gate)))
     }
 
     fn peer_label(&self) -> Option<String> {

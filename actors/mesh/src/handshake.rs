@@ -9,7 +9,6 @@
 use std::io;
 use std::time::Duration;
 
-use hmac::Mac;
 use nbos_protocol::Code;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
@@ -64,6 +63,18 @@ struct Outcome {
     epoch: u64,
     clock: PeerClock,
     timing: Timing,
+}
+
+impl Outcome {
+    fn on(self, socket: Socket) -> Proved {
+        Proved {
+            peer: self.peer,
+            epoch: self.epoch,
+            clock: self.clock,
+            timing: self.timing,
+            socket,
+        }
+    }
 }
 
 /// Why this node refused a connection, or the other side did.
@@ -146,18 +157,7 @@ pub(crate) async fn accept(shared: &Shared, stream: TcpStream, purpose: &str) ->
     let binding = bound(&socket, purpose)?;
     let result = tokio::time::timeout(shared.options.handshake(), accept_on(shared, socket.duplex(), &binding)).await;
     match result.unwrap_or(Err(Error::TooLate)) {
-        Ok(Outcome {
-            peer,
-            epoch,
-            clock,
-            timing,
-        }) => Ok(Proved {
-            peer,
-            epoch,
-            clock,
-            timing,
-            socket,
-        }),
+        Ok(outcome) => Ok(outcome.on(socket)),
         Err(error) => {
             refuse(socket.duplex(), &error).await;
             Err(error)
@@ -181,19 +181,8 @@ pub(crate) async fn dial(shared: &Shared, stream: TcpStream, to: &NodeName, purp
             }
         };
         let binding = bound(&socket, purpose)?;
-        let Outcome {
-            peer,
-            epoch,
-            clock,
-            timing,
-        } = dial_on(shared, socket.duplex(), to, &binding).await?;
-        Ok(Proved {
-            peer,
-            epoch,
-            clock,
-            timing,
-            socket,
-        })
+        let outcome = dial_on(shared, socket.duplex(), to, &binding).await?;
+        Ok(outcome.on(socket))
     };
     tokio::time::timeout(shared.options.handshake(), work)
         .await
@@ -229,15 +218,7 @@ async fn accept_on(shared: &Shared, stream: &mut dyn Duplex, binding: &[u8]) -> 
             theirs.from.node, shared.me.node
         )));
     }
-    write_frame(
-        stream,
-        &shared
-            .secret
-            .mac("nbos mesh acceptor", &transcript)
-            .finalize()
-            .into_bytes(),
-    )
-    .await?;
+    write_frame(stream, &shared.secret.sign("nbos mesh acceptor", &transcript)).await?;
     Ok(Outcome {
         peer: theirs.from,
         epoch: epoch(shared, &transcript),
@@ -253,15 +234,7 @@ async fn dial_on(shared: &Shared, stream: &mut dyn Duplex, to: &NodeName, bindin
     let theirs: Hello = codec::decode(&second).map_err(|_| Error::Garbage)?;
     let clock = PeerClock::seen(shared.micros(), theirs.clock);
     let transcript: [&[u8]; 3] = [&first, &second, binding];
-    write_frame(
-        stream,
-        &shared
-            .secret
-            .mac("nbos mesh dialer", &transcript)
-            .finalize()
-            .into_bytes(),
-    )
-    .await?;
+    write_frame(stream, &shared.secret.sign("nbos mesh dialer", &transcript)).await?;
     let proof = read_frame(stream).await?;
     check(shared, "nbos mesh acceptor", &transcript, &proof)?;
     if theirs.from.node != *to {
@@ -293,7 +266,7 @@ fn hello(shared: &Shared, to: &NodeName) -> Result<Vec<u8>, Error> {
 }
 
 fn check(shared: &Shared, role: &str, transcript: &[&[u8]], proof: &[u8]) -> Result<(), Error> {
-    let expected = shared.secret.mac(role, transcript).finalize().into_bytes();
+    let expected = shared.secret.sign(role, transcript);
     if bool::from(expected.ct_eq(proof)) {
         Ok(())
     } else {
@@ -302,11 +275,7 @@ fn check(shared: &Shared, role: &str, transcript: &[&[u8]], proof: &[u8]) -> Res
 }
 
 fn epoch(shared: &Shared, transcript: &[&[u8]]) -> u64 {
-    let digest = shared
-        .secret
-        .mac("nbos mesh session", transcript)
-        .finalize()
-        .into_bytes();
+    let digest = shared.secret.sign("nbos mesh session", transcript);
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&digest[..8]);
     u64::from_le_bytes(bytes)

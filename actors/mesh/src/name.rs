@@ -57,14 +57,14 @@ impl Secret {
     }
 
     /// A keyed digest of the parts. The label separates it from every other use of the secret.
-    pub(crate) fn mac(&self, label: &str, parts: &[&[u8]]) -> Hmac<Sha256> {
+    pub(crate) fn sign(&self, label: &str, parts: &[&[u8]]) -> [u8; 32] {
         let mut mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("invariant: hmac takes keys of any length");
         for part in std::iter::once(label.as_bytes()).chain(parts.iter().copied()) {
             // Lengths are part of the digest, so that bytes cannot be shifted from one part to the next.
             mac.update(&(part.len() as u64).to_be_bytes());
             mac.update(part);
         }
-        mac
+        mac.finalize().into_bytes().into()
     }
 }
 
@@ -82,7 +82,7 @@ mod tests {
     fn a_secret_does_not_show_and_parts_do_not_run_together() {
         let secret = Secret::new(*b"hush");
         assert_eq!(format!("{secret:?}"), "Secret(..)");
-        let digest = |parts: &[&[u8]]| secret.mac("x", parts).finalize().into_bytes();
+        let digest = |parts: &[&[u8]]| secret.sign("x", parts);
         assert_ne!(digest(&[b"ab", b"c"]), digest(&[b"a", b"bc"]));
     }
 }

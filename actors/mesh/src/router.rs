@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nbos_protocol::{Code, Refusal};
 use ractor::message::{BoxedDowncastErr, SerializedMessage};
-use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, pg};
+use ractor::{Actor, ActorProcessingErr, ActorRef, pg};
 
 use crate::delivery::{Responder, Route};
 use crate::link::Link;
@@ -63,15 +63,6 @@ impl Actor for Router {
 
     async fn handle(&self, _: ActorRef<Wire>, wire: Wire, shared: &mut Arc<Shared>) -> Result<(), ActorProcessingErr> {
         shared.receive(&Bytes::from(wire.0));
-        Ok(())
-    }
-
-    async fn handle_supervisor_evt(
-        &self,
-        _: ActorRef<Wire>,
-        _: SupervisionEvent,
-        _: &mut Arc<Shared>,
-    ) -> Result<(), ActorProcessingErr> {
         Ok(())
     }
 }

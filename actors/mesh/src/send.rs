@@ -104,12 +104,7 @@ impl Shared {
         deadline: Instant,
     ) -> Result<(), Refused> {
         let transfer = self.number();
-        let mut abort = AbortOnDrop {
-            shared: self,
-            link,
-            transfer,
-            armed: true,
-        };
+        let abort = AbortOnDrop(self, link, transfer);
         let open = Kind::Open {
             transfer,
             total: body.len() as u64,
@@ -120,7 +115,7 @@ impl Shared {
             self.post_when_room(link, Kind::Piece { transfer }, piece, LARGE_CEILING, deadline)
                 .await?;
         }
-        abort.armed = false;
+        std::mem::forget(abort);
         Ok(())
     }
 
@@ -134,12 +129,7 @@ impl Shared {
                 return Err(Refused::Busy);
             }
         }
-        let mut abort = AbortOnDrop {
-            shared: self,
-            link,
-            transfer,
-            armed: true,
-        };
+        let abort = AbortOnDrop(self, link, transfer);
         self.post(
             link,
             Kind::Open {
@@ -152,7 +142,7 @@ impl Shared {
         for piece in body.chunks(PIECE) {
             self.post(link, Kind::Piece { transfer }, piece)?;
         }
-        abort.armed = false;
+        std::mem::forget(abort);
         Ok(())
     }
 
@@ -205,25 +195,13 @@ impl Shared {
     }
 }
 
-/// Tells the peer that no more pieces will come, also when the sender's future is dropped.
-struct AbortOnDrop<'a> {
-    shared: &'a Shared,
-    link: &'a Link,
-    transfer: u64,
-    armed: bool,
-}
+/// Tells the peer that no more pieces of a transfer will come, also when the sender's future is dropped.
+struct AbortOnDrop<'a>(&'a Shared, &'a Link, u64);
 
 impl Drop for AbortOnDrop<'_> {
     fn drop(&mut self) {
-        if self.armed {
-            // The send fails when the link has ended. Then the peer has dropped the transfer too.
-            let _ = self.shared.post(
-                self.link,
-                Kind::Abort {
-                    transfer: self.transfer,
-                },
-                &[],
-            );
-        }
+        let Self(shared, link, transfer) = *self;
+        // The send fails when the link has ended. Then the peer has dropped the transfer too.
+        let _ = shared.post(link, Kind::Abort { transfer }, &[]);
     }
 }

@@ -101,12 +101,8 @@ impl Socket {
                 let (reader, writer) = stream.into_split();
                 (Box::new(reader), Box::new(writer))
             }
-            Self::Server(stream) => {
-                let (reader, writer) = tokio::io::split(stream);
-                (Box::new(reader), Box::new(writer))
-            }
-            Self::Client(stream) => {
-                let (reader, writer) = tokio::io::split(stream);
+            Self::Server(_) | Self::Client(_) => {
+                let (reader, writer) = tokio::io::split(self.boxed());
                 (Box::new(reader), Box::new(writer))
             }
         }

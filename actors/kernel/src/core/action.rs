@@ -6,8 +6,8 @@ use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
 use nbos_protocol::{
-    CellSeq, Channel, ElectionId, EventBody, GpuKind, GpuReservation, GpuWish, HeaderFields, JupyterMessage, LentCell,
-    Origin, ReplicaReply, RequestMeta,
+    CellSeq, Channel, ElectionId, EventBody, GpuKind, GpuReservation, GpuWish, JupyterMessage, LentCell, ReplicaReply,
+    ReplicaRequest, RequestMeta,
 };
 use nbos_python::Apply;
 
@@ -97,16 +97,10 @@ pub(crate) enum Action {
     AskHandover {
         host: NodeName,
     },
-    /// Sends a client's request on to the new executor.
+    /// Sends a client's cell or interrupt on to the executor. Should this fail, the gateway or the client sends it again.
     Forward {
         host: NodeName,
-        origin: Origin,
-        fields: HeaderFields,
-        message: JupyterMessage,
-    },
-    /// The client wants a cell that went there to stop.
-    ForwardInterrupt {
-        host: NodeName,
+        request: Box<ReplicaRequest>,
     },
     /// Tells the old executor's host that another replica has taken over.
     TellSuperseded {
@@ -120,8 +114,7 @@ pub(crate) enum Action {
     /// Asks this host for GPUs; answered with `Leased`.
     Lease {
         msg_id: String,
-        gpus: u32,
-        kind: GpuKind,
+        wish: GpuWish,
         /// Longest wait in the line.
         within: Micros,
         /// For two seconds, until it is confirmed.

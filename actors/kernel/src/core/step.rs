@@ -1,6 +1,8 @@
 //! One step of the state machine: when it happens, and what comes of it.
 
-use super::{Action, Micros};
+use nbos_protocol::ReplicaReply;
+
+use super::{Action, Micros, Ticket};
 
 /// Every owner of a part of the core gets it from its caller, so that none needs a clock.
 #[derive(Debug, Default)]
@@ -23,6 +25,10 @@ impl Step {
 
     pub(super) fn push(&mut self, action: Action) {
         self.actions.push(action);
+    }
+
+    pub(super) fn answer(&mut self, ticket: Ticket, reply: ReplicaReply) {
+        self.push(Action::Answer { ticket, reply });
     }
 
     pub(super) fn extend(&mut self, actions: impl IntoIterator<Item = Action>) {

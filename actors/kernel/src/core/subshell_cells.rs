@@ -171,9 +171,8 @@ impl Core {
             "{}: the session went on in another Python process before this cell had ended; it may have run, and is not run again",
             Code::SubshellCellCut
         );
-        let error = self.clients.error_output(header.clone(), ename, &evalue, now);
+        let [error, reply] = self.clients.failure(&header, ename, &evalue, now);
         Clients::publish(None, error, &mut self.step);
-        let reply = self.clients.error_reply(header.clone(), ename, &evalue, now);
         self.subshell_cells.hear(msg_id, &reply);
         self.clients.route(Channel::Shell, reply, &mut self.step);
         self.clients

@@ -3,7 +3,7 @@
 //! An executor that is known to have ended is replaced at once. Any other one may still run the cell until its permit is over, and is given
 //! the permit's patience to come back. The user can end that wait, but not the permit.
 
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::{Refusal, ReplicaRequest, Subcode};
 
 use super::role::Acting;
 use super::turn::Cell;
@@ -64,7 +64,8 @@ impl Core {
             // The executor is back in time.
             self.log.withdraw_revocation();
             if std::mem::take(&mut self.vigil.is_interrupted) {
-                self.step.push(Action::ForwardInterrupt { host });
+                let request = Box::new(ReplicaRequest::Interrupt);
+                self.step.push(Action::Forward { host, request });
             }
         }
     }

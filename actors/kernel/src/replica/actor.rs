@@ -8,7 +8,7 @@ use nbos_consensus::{Group, GroupId, GroupOptions, ReplicaId};
 use nbos_gpu::Release;
 use nbos_mesh::{Delivery, NodeName, PeerState, Responder, codec};
 use nbos_protocol::{Channel, Code, GpuKind, Member, Refusal, ReplicaReply, ReplicaRequest, Role, replica_path};
-use nbos_python::{ChildEvent, ChildHandle, Chunks, FetchPriority, Peers};
+use nbos_python::{ChildEvent, ChildHandle, ChildId, Chunks, FetchPriority, Peers};
 use nbos_supervision::{SpawnTask, StartFuture, Status, Tree};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::task::JoinHandle;
@@ -16,8 +16,7 @@ use tokio::task::JoinHandle;
 use super::cuda::{ChildProcessGpus, Cuda};
 use super::files::WorkingDirectory;
 use super::gpus::Leases;
-use super::log::{LogMachine, attend};
-use super::members::reshape;
+use super::log::{LogMachine, attend, by_replica};
 use super::message::Message;
 use super::progress::Progress;
 use super::span::CellSpan;
@@ -150,11 +149,7 @@ impl Actor for Replica {
             // An earlier life of this actor has left it, because a panic or a kill skips `post_stop`.
             services.groups.stop(&id).await?;
         }
-        let founders: BTreeMap<ReplicaId, NodeName> = identity
-            .founders
-            .iter()
-            .map(|Member { replica, host }| (ReplicaId(*replica), host.clone()))
-            .collect();
+        let founders: BTreeMap<_, _> = by_replica(&identity.founders);
         let (groups, machine) = (&services.groups, Box::new(machine));
         let group = if founders.contains_key(&replica) {
             // Users begin with the first of them.
@@ -172,9 +167,7 @@ impl Actor for Replica {
         watch_peers(&services, myself.clone());
         attend(&group, &tree, &path, myself.clone());
         if identity.membership.has(identity.replica) && services.groups.last_log(group.id(), replica).is_none() {
-            let members = identity.membership.members.iter();
-            let members = members.map(|member| (ReplicaId(member.replica), member.host.clone()));
-            myself.spawn_task(group.clone().call_for_leader(members.collect()));
+            myself.spawn_task(group.clone().call_for_leader(by_replica(&identity.membership.members)));
         }
         let mut state = State {
             storage: Storage::new(services.meter.storage_limit(&identity.spec.person())),
@@ -227,7 +220,7 @@ impl Actor for Replica {
             Message::Event(event) => state.step(event),
             Message::Delivery(delivery) => state.deliver(delivery),
             Message::Child(flow) => {
-                if state.child.as_ref().is_some_and(|child| child.id == flow.id) {
+                if state.is_process(flow.id) {
                     state.child_event(flow.event);
                 }
                 drop(flow.permit);
@@ -251,10 +244,12 @@ impl Actor for Replica {
                 let _ = port.send(state.summary());
             }
             Message::Leased { asked, msg_id, lease } => state.leased(asked, msg_id, lease),
-            Message::FilesHere(process, leftovers) => state.files_are_here(process, leftovers),
-            Message::GpusWanted(process) => state.gpus_wanted(process),
-            Message::Suspension(process, aside) => state.suspended(process, aside),
-            Message::Back(process, back) => state.resumed(process, back),
+            Message::FilesHere(of, _) | Message::GpusWanted(of) | Message::Suspension(of, _) | Message::Back(of, _)
+                if !state.is_process(of) => {}
+            Message::FilesHere(_, leftovers) => state.files_are_here(leftovers),
+            Message::GpusWanted(_) => state.step(Event::GpusWanted),
+            Message::Suspension(_, result) => state.suspended(result),
+            Message::Back(_, back) => state.resumed(back),
             Message::LeaseLost(lease, error) => state.lease_lost(lease, &error),
             Message::MayStop(plan, port) => {
                 state.step(Event::Stop(Some(plan)));
@@ -334,9 +329,7 @@ impl State {
                 known,
                 within_us,
             } => {
-                let (wanted, within) = ((voters, learners, known), Duration::from_micros(within_us));
-                self.myself
-                    .spawn_task(reshape(self.group.clone(), wanted, within, responder));
+                self.reshape(voters, learners, known, Duration::from_micros(within_us), responder);
             }
             ReplicaRequest::Place => {
                 let place = self.place();
@@ -370,6 +363,11 @@ impl State {
         self.myself.spawn_task(async move {
             let _ = myself.cast(task.await.into());
         })
+    }
+
+    /// News of an earlier process are void.
+    fn is_process(&self, id: ChildId) -> bool {
+        self.child.as_ref().is_some_and(|child| child.id == id)
     }
 
     fn child_event(&mut self, mut event: ChildEvent) {

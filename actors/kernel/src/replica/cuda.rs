@@ -11,7 +11,6 @@ use nbos_supervision::{ScopedTask, SpawnTask};
 
 use super::actor::State;
 use super::message::Message;
-use crate::core::Event;
 
 /// A process that was asked to leave a GPU has this long until it is asked again. Copies are gone in milliseconds.
 const LEAVES_WITHIN: Duration = Duration::from_secs(1);
@@ -117,12 +116,6 @@ impl State {
         });
         if let Some(child_gpus) = self.child_gpus.take() {
             self.watch_child_processes_on(child_gpus.devices.clone());
-        }
-    }
-
-    pub(super) fn gpus_wanted(&mut self, process: ChildId) {
-        if self.child.as_ref().is_some_and(|child| child.id == process) {
-            self.step(Event::GpusWanted);
         }
     }
 

@@ -122,10 +122,7 @@ impl State {
     }
 
     /// The directory is ready for the cell that waits for it.
-    pub(super) fn files_are_here(&mut self, child: ChildId, leftovers: Option<String>) {
-        if self.child.as_ref().is_none_or(|running| running.id != child) {
-            return;
-        }
+    pub(super) fn files_are_here(&mut self, leftovers: Option<String>) {
         let (Some(held), Some((files, folder))) = (self.directory.held.take(), self.files()) else {
             return;
         };

@@ -1,11 +1,14 @@
 //! The kernel's log: its state machine as consensus sees it, and what this replica wants of the group.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nbos_consensus::{Group, ReplicaId};
+use nbos_consensus::{Group, Newcomers, ReplicaId, Shape};
 use nbos_mesh::codec::to_bytes;
+use nbos_mesh::{NodeName, Responder};
+use nbos_protocol::{Known, Member, Refusal, ReplicaReply};
 use nbos_supervision::{SpawnTask, Tree};
 use ractor::ActorRef;
 
@@ -75,7 +78,37 @@ pub(super) fn attend(group: &Group, tree: &Tree, path: &str, replica: ActorRef<M
         .spawn_task(async move { replica.stop(Some(attending.await.to_string())) });
 }
 
+pub(super) fn by_replica<T: FromIterator<(ReplicaId, NodeName)>>(members: &[Member]) -> T {
+    members
+        .iter()
+        .map(|it| (ReplicaId(it.replica), it.host.clone()))
+        .collect()
+}
+
+type Hosts = BTreeMap<ReplicaNumber, NodeName>;
+
 impl State {
+    /// Brings the group's membership to what the control state wants. Any replica may be asked, and several at once do no harm: each change
+    /// of members is a compare-and-set.
+    pub(super) fn reshape(&self, voters: Hosts, learners: Hosts, known: Known, within: Duration, caller: Responder) {
+        let named = |hosts: Hosts| hosts.into_iter().map(|(id, host)| (ReplicaId(id), host)).collect();
+        let shape = Shape {
+            voters: named(voters),
+            learners: named(learners),
+            newcomers: match known {
+                Known::Nothing => Newcomers::CaughtUp,
+                Known::HasVoted => Newcomers::Known,
+            },
+        };
+        let group = self.group.clone();
+        self.myself.spawn_task(async move {
+            caller.answer(&match group.reshape(shape, within).await {
+                Ok(()) => ReplicaReply::Done,
+                Err(error) => ReplicaReply::Refused(Refusal::new(error.code(), error.to_string())),
+            });
+        });
+    }
+
     pub(super) fn propose(&self, id: ProposalId, command: &Arc<Command>) {
         let body = command.encode();
         // The other replicas have to act at once on a new executor, a cut cell or a restart.

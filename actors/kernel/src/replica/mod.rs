@@ -10,7 +10,6 @@ mod heap;
 mod holders;
 mod limits;
 mod log;
-mod members;
 mod message;
 mod peers;
 mod perform;

@@ -1,7 +1,7 @@
 //! Performs the core's actions, each with the part of the shell that belongs to its owner. Nothing here decides; whatever takes time runs
 //! beside the actor and comes back as an event.
 
-use nbos_protocol::{Channel, EventBody, GpuWish, ReplicaReply, ReplicaRequest};
+use nbos_protocol::{EventBody, ReplicaReply, ReplicaRequest};
 use nbos_python::ChildHandle;
 
 use super::actor::{State, now};
@@ -75,26 +75,7 @@ impl State {
             Action::AskScrub { asked, host, within } => self.ask_scrub(asked, host, within),
             Action::AskMove { host, msg_id, lent } => self.ask_move(host, msg_id, lent),
             Action::AskHandover { host } => self.ask_handover(host),
-            Action::Forward {
-                host,
-                origin,
-                fields,
-                message,
-            } => {
-                let channel = Channel::Shell;
-                // Should this fail, its gateway sends it again.
-                self.tell(
-                    host,
-                    &ReplicaRequest::Submit {
-                        origin,
-                        channel,
-                        fields,
-                        message,
-                    },
-                );
-            }
-            // Should this fail, its client interrupts again.
-            Action::ForwardInterrupt { host } => self.tell(host, &ReplicaRequest::Interrupt),
+            Action::Forward { host, request } => self.tell(host, &request),
             Action::TellSuperseded { host, epoch } => self.tell(host, &ReplicaRequest::Superseded { epoch }),
 
             Action::ReserveGpus { host, room, kind } => self.ask_gpus(host, room, kind),
@@ -106,11 +87,10 @@ impl State {
             Action::AskRelocation { wish, waited } => self.ask_relocation(&wish, waited),
             Action::Lease {
                 msg_id,
-                gpus,
-                kind,
+                wish,
                 within,
                 on_condition,
-            } => self.lease(msg_id, &GpuWish::new(gpus, kind), within, on_condition),
+            } => self.lease(msg_id, &wish, within, on_condition),
             Action::LeaveLine => self.leave_line(),
             Action::ConfirmLease(lease) => self.confirm_lease(lease),
             Action::ReleaseLease(lease) => self.release_lease(lease),

@@ -40,25 +40,19 @@ impl State {
             return;
         };
         if let Some(against) = against {
-            return self.suspended(process, Suspension::Stays(against));
+            return self.suspended(Suspension::Stays(against));
         }
         let devices = self.cuda().map(|cuda| cuda.devices.clone()).unwrap_or_default();
-        let lent = self
-            .child_gpus
-            .as_ref()
-            .map(|it| it.devices.clone())
-            .unwrap_or_default();
+        let lent = self.child_gpus.as_ref().map(|it| it.devices.clone());
         let gpus = self.services.gpus.clone();
-        self.pipe(
-            async move { Message::Suspension(process, suspend(&checkpointer, &gpus, pid, &devices, &lent).await) },
-        );
+        self.pipe(async move {
+            let result = suspend(&checkpointer, &gpus, pid, &devices, &lent.unwrap_or_default()).await;
+            Message::Suspension(process, result)
+        });
     }
 
     /// The driver has taken a process off its GPUs, or cannot.
-    pub(super) fn suspended(&mut self, process: ChildId, result: Suspension) {
-        if self.child.as_ref().is_none_or(|child| child.id != process) {
-            return;
-        }
+    pub(super) fn suspended(&mut self, result: Suspension) {
         tracing::info!(?result, "the process was to leave its gpus as it is");
         match &result {
             Suspension::Off { .. } => {
@@ -110,10 +104,7 @@ impl State {
     }
 
     /// The driver has put the process on these GPUs, or cannot.
-    pub(super) fn resumed(&mut self, process: ChildId, back: Result<Vec<String>, String>) {
-        if self.child.as_ref().is_none_or(|child| child.id != process) {
-            return;
-        }
+    pub(super) fn resumed(&mut self, back: Result<Vec<String>, String>) {
         let result = match back {
             Ok(shown) => {
                 self.order(Order::Back { shown: shown.clone() });

@@ -44,31 +44,22 @@ impl Clients {
         JupyterMessage::build(&self.header("clear_output", now), parent, &json!({ "wait": true }))
     }
 
-    /// The reply to a cell that has failed.
-    pub(in crate::core) fn error_reply(
+    /// The error that a failed cell shows below its code, and its reply.
+    pub(in crate::core) fn failure(
         &mut self,
-        parent: Bytes,
+        parent: &Bytes,
         ename: &str,
         evalue: &str,
         now: Micros,
-    ) -> JupyterMessage {
-        let content = json!({
-            "status": "error", "ename": ename, "evalue": evalue, "traceback": [format!("{ename}: {evalue}")],
+    ) -> [JupyterMessage; 2] {
+        let traceback = [format!("{ename}: {evalue}")];
+        let error = json!({"ename": ename, "evalue": evalue, "traceback": traceback});
+        let reply = json!({
+            "status": "error", "ename": ename, "evalue": evalue, "traceback": traceback,
             "execution_count": NO_NUMBER, "user_expressions": {}, "payload": [],
         });
-        JupyterMessage::build(&self.header("execute_reply", now), parent, &content)
-    }
-
-    /// What a cell that has failed shows below its code.
-    pub(in crate::core) fn error_output(
-        &mut self,
-        parent: Bytes,
-        ename: &str,
-        evalue: &str,
-        now: Micros,
-    ) -> JupyterMessage {
-        let content = json!({"ename": ename, "evalue": evalue, "traceback": [format!("{ename}: {evalue}")]});
-        JupyterMessage::build(&self.header("error", now), parent, &content)
+        [("error", error), ("execute_reply", reply)]
+            .map(|(kind, content)| JupyterMessage::build(&self.header(kind, now), parent.clone(), &content))
     }
 
     /// The reply to a cell that was not run, because one before it failed or the session was restarted.
@@ -80,12 +71,9 @@ impl Clients {
     /// The reply to a cell whose outcome the log no longer has.
     pub(super) fn forgotten(&mut self, msg_id: &str, now: Micros) -> JupyterMessage {
         let parent = json!({ "msg_id": msg_id, "msg_type": "execute_request" }).to_string();
-        self.error_reply(
-            parent.into(),
-            "OutcomeForgotten",
-            "NB0403: this cell was run long ago; its reply is no longer kept and it was not run again",
-            now,
-        )
+        let evalue = "NB0403: this cell was run long ago; its reply is no longer kept and it was not run again";
+        let [_, reply] = self.failure(&parent.into(), "OutcomeForgotten", evalue, now);
+        reply
     }
 
     /// The `session` in the headers of all messages that this kernel's clients get, made by its Python processes on any host or by

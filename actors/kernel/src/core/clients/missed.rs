@@ -1,9 +1,9 @@
 //! Tells one client again what a cell has shown.
 
 use bytes::Bytes;
-use nbos_protocol::{CellOutput, Channel, EventBody, Origin};
+use nbos_protocol::{CellOutput, Channel, EventBody, JupyterMessage, Origin};
 
-use super::Clients;
+use super::{Clients, place_of};
 use crate::core::turn::Cell;
 use crate::core::{Action, Recipients, Step};
 use crate::state::{NumberedOutput, Outcome};
@@ -56,21 +56,11 @@ impl Clients {
             }
             Has::Nothing | Has::Until(_) | Has::Unknown => (after_gap(outputs), false),
         };
-        let mut tell = |cell, message| {
-            step.push(Action::Publish {
-                to: Recipients::One(client.gateway.clone()),
-                body: EventBody::Missed {
-                    origin: client.clone(),
-                    cell,
-                    message,
-                },
-            });
-        };
         let first = match are_all {
             true => self.clear_output(header.clone(), now),
             false => self.stderr(Some(header.clone()), MAY_BE_MISSING, now),
         };
-        tell(None, first);
+        Self::tell_missed(client, None, first, step);
         for output in outputs {
             let mut message = output.message.clone();
             // The page has the widgets that it knows, and asks for the others itself.
@@ -83,12 +73,14 @@ impl Clients {
                 continue;
             }
             self.name_session(&mut message);
-            let place = CellOutput {
-                msg_id: msg_id.to_owned(),
-                number: output.number,
-            };
-            tell(Some(place), message);
+            Self::tell_missed(client, Some(place_of(msg_id, output)), message, step);
         }
+    }
+
+    pub(super) fn tell_missed(client: &Origin, cell: Option<CellOutput>, message: JupyterMessage, step: &mut Step) {
+        let (to, origin) = (Recipients::One(client.gateway.clone()), client.clone());
+        let body = EventBody::Missed { origin, cell, message };
+        step.push(Action::Publish { to, body });
     }
 }
 

@@ -8,6 +8,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use nbos_protocol::{CellOutput, CellSeq, Channel, EventBody, JupyterMessage, KernelId, Origin};
 
 use super::turn::follow;
@@ -213,13 +214,14 @@ impl Clients {
         });
     }
 
+    /// Tells all clients a line for the stderr of the cell with this header, or of none. The line is not among the cell's outputs.
+    pub(super) fn warn(&mut self, parent: Option<Bytes>, text: &str, step: &mut Step) {
+        Self::publish(None, self.stderr(parent, text, step.now), step);
+    }
+
     /// Tells all clients one of a cell's outputs.
     pub(super) fn publish_output(msg_id: &str, output: &NumberedOutput, step: &mut Step) {
-        let place = CellOutput {
-            msg_id: msg_id.to_owned(),
-            number: output.number,
-        };
-        Self::publish(Some(place), output.message.clone(), step);
+        Self::publish(Some(place_of(msg_id, output)), output.message.clone(), step);
     }
 
     /// Answers one client.
@@ -254,36 +256,27 @@ impl Clients {
                 return self.tell_outcome(origin, outcome, Has::Unknown, step);
             }
             let message = self.stderr(Some(outcome.reply.parent_header.clone()), MAY_BE_MISSING, step.now);
-            step.push(Action::Publish {
-                to: Recipients::One(origin.gateway.clone()),
-                body: EventBody::Missed {
-                    origin: origin.clone(),
-                    cell: None,
-                    message,
-                },
-            });
+            Self::tell_missed(origin, None, message, step);
         }
         for output in outcome
             .outputs
             .iter()
             .filter(|output| output.number != NumberedOutput::CONDENSED)
         {
-            let mut message = output.message.clone();
+            let (cell, mut message) = (Some(place_of(msg_id, output)), output.message.clone());
             self.name_session(&mut message);
-            let place = CellOutput {
-                msg_id: msg_id.to_owned(),
-                number: output.number,
-            };
             step.push(Action::Publish {
                 to: Recipients::One(origin.gateway.clone()),
-                body: EventBody::Iopub {
-                    cell: Some(place),
-                    message,
-                },
+                body: EventBody::Iopub { cell, message },
             });
         }
         let mut reply = outcome.reply.clone();
         self.name_session(&mut reply);
         Self::reply(origin, Channel::Shell, reply, step);
     }
+}
+
+fn place_of(msg_id: &str, output: &NumberedOutput) -> CellOutput {
+    let (msg_id, number) = (msg_id.to_owned(), output.number);
+    CellOutput { msg_id, number }
 }

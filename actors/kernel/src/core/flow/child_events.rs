@@ -8,7 +8,7 @@ use nbos_python::{Captured, ChildEvent, Group, LeftOnDevice, RawDelta};
 use crate::core::process::{After, Found, Pressure, Process, Wanted, delta_of, keys_of, pass_takes_us};
 use crate::core::role::YIELD_US;
 use crate::core::turn::{Cell, Phase};
-use crate::core::{Action, Arrival, ChildCommand, Clients, Core, Micros, Suspension, Ticket};
+use crate::core::{Action, Arrival, ChildCommand, Core, Micros, Suspension, Ticket};
 use crate::state::{Applied, Command};
 
 /// A cell that has waited this long for its process to load the session is told so. Large libraries take half of it on a busy machine.
@@ -238,8 +238,7 @@ impl Core {
         let text = format!(
             "[NB0410] a change that was found after the last cell could not be stored and is lost: {failure}\n"
         );
-        let message = self.clients.stderr(None, &text, self.step.now);
-        Clients::publish(None, message, &mut self.step);
+        self.clients.warn(None, &text, &mut self.step);
         self.passes.forget_finds();
         // A cell's own change came after the lost one.
         let process = self.process.number();
@@ -265,8 +264,7 @@ impl Core {
         if self.is_executor() && matches!(self.turn.phase(), Some(Phase::Starting | Phase::Ready { .. })) {
             // A pass would come before this cell, and miss what it changes. The other replica asks again.
             self.turn.yield_at_least_until(self.step.now + YIELD_US);
-            let reply = ReplicaReply::Busy;
-            return self.step.push(Action::Answer { ticket, reply });
+            return self.step.answer(ticket, ReplicaReply::Busy);
         }
         // A process that is still loading the session has run nothing since, so it holds nothing that the log does not have.
         let holds_more = self.is_executor() && self.process.holds_newest(&self.log);
@@ -280,8 +278,7 @@ impl Core {
             self.turn.promise_until(self.step.now + YIELD_US);
         }
         let version = self.log.state().version();
-        let reply = ReplicaReply::Scrubbed { version };
-        self.step.push(Action::Answer { ticket, reply });
+        self.step.answer(ticket, ReplicaReply::Scrubbed { version });
     }
 
     /// Answers the replicas that wait for a pass.
@@ -338,8 +335,7 @@ impl Core {
     pub(in crate::core) fn note_suspension(&mut self, result: Suspension) {
         let runs = self.turn.is_running();
         if let Some(text) = self.residue.note_suspension(result, runs, &self.process) {
-            let message = self.clients.stderr(None, &text, self.step.now);
-            Clients::publish(None, message, &mut self.step);
+            self.clients.warn(None, &text, &mut self.step);
         }
     }
 
@@ -394,8 +390,7 @@ impl Core {
             "[NB0420] others need GPUs that this session has kept from them: it goes on in another process, without {}\n",
             names.join(", ")
         );
-        let message = self.clients.stderr(None, &text, self.step.now);
-        Clients::publish(None, message, &mut self.step);
+        self.clients.warn(None, &text, &mut self.step);
     }
 
     pub(in crate::core) fn pins_here(&self) -> bool {

@@ -128,9 +128,8 @@ impl Core {
         }
         let evalue = format!("{evalue}; {}", self.aftermath());
         let now = self.step.now;
-        let mut reply = self.clients.error_reply(header.clone(), reason.ename(), &evalue, now);
+        let [error, mut reply] = self.clients.failure(&header, reason.ename(), &evalue, now);
         self.name_save_point(&mut reply);
-        let error = self.clients.error_output(header.clone(), reason.ename(), &evalue, now);
         let idle = self.clients.status(ExecutionState::Idle, header, now);
         // A successor does not know how far the lost executor's numbers went: these are beyond any.
         let first = if last_number > 0 { last_number + 1 } else { u64::MAX - 1 };
@@ -140,16 +139,9 @@ impl Core {
             executor: self.members.me(),
             reason,
             reply,
-            outputs: vec![
-                NumberedOutput {
-                    number: first,
-                    message: error,
-                },
-                NumberedOutput {
-                    number: first + 1,
-                    message: idle,
-                },
-            ],
+            outputs: [(first, error), (first + 1, idle)]
+                .map(|(number, message)| NumberedOutput { number, message })
+                .into(),
         })
     }
 
@@ -300,9 +292,8 @@ impl Core {
         let header = cell.header().clone();
         let now = self.step.now;
         self.clients.tell_busy_at_end(cell.msg_id(), &header, &mut self.step);
-        let error = self.clients.error_output(header.clone(), ename, evalue, now);
+        let [error, reply] = self.clients.failure(&header, ename, evalue, now);
         Clients::publish(None, error, &mut self.step);
-        let reply = self.clients.error_reply(header.clone(), ename, evalue, now);
         self.answer_cell(cell, &reply, None);
         self.clients
             .publish_status(ExecutionState::Idle, header, &mut self.step);

@@ -10,7 +10,7 @@ use nbos_protocol::{CellSeq, Code, Refusal, ReplicaReply};
 use crate::core::gpus::Needs;
 use crate::core::role::Acting;
 use crate::core::turn::{Cell, Phase};
-use crate::core::{Clients, Core, Micros, micros};
+use crate::core::{Core, Micros, micros};
 use crate::state::SavePoint;
 
 /// Shorter than the minute for which gateways wait, so that a cell is given up here before its gateway says so.
@@ -87,9 +87,8 @@ impl Core {
                 let text =
                     "[NB0511] the cell has run; its result waits until most of this kernel's hosts answer again\n";
                 let header = Some(cell.header().clone());
-                let message = self.clients.stderr(header, text, self.step.now);
                 // None of its outputs: their last number is given away already.
-                Clients::publish(None, message, &mut self.step);
+                self.clients.warn(header, text, &mut self.step);
             }
             Some(_) | None => {}
         }

@@ -19,33 +19,30 @@ const MAX_CELL_ID: usize = 512;
 impl Core {
     pub(in crate::core) fn request(&mut self, ticket: Ticket, request: ReplicaRequest) {
         match request {
-            ReplicaRequest::Info => {
-                let reply = ReplicaReply::Info(Box::new(self.info()));
-                self.step.push(Action::Answer { ticket, reply });
-            }
+            ReplicaRequest::Info => self.step.answer(ticket, ReplicaReply::Info(Box::new(self.info()))),
             ReplicaRequest::Unsubscribe { gateway } => {
                 self.step.push(Action::Unsubscribe { gateway });
-                self.answer(ticket, ReplicaReply::Done);
+                self.step.answer(ticket, ReplicaReply::Done);
             }
             ReplicaRequest::Handover => self.hand_over(ticket, Wanted::Role),
             ReplicaRequest::Seat => match self.refuse_to_disturb() {
-                Some(reply) => self.answer(ticket, reply),
+                Some(reply) => self.step.answer(ticket, reply),
                 None => self.hand_over(ticket, Wanted::Role),
             },
             ReplicaRequest::BecomeExecutorFor { msg_id, lent } => self.take_cell_over(ticket, msg_id, lent),
             ReplicaRequest::ReserveGpus(room) => self.reserve(ticket, room, GpuKind::default()),
             // The shell asks the ledger; nothing to decide.
-            ReplicaRequest::Place => self.answer(ticket, ReplicaReply::Place(None)),
+            ReplicaRequest::Place => self.step.answer(ticket, ReplicaReply::Place(None)),
             ReplicaRequest::CancelReservation { election } => {
                 self.gpus.cancel_upto(election, &mut self.step);
-                self.answer(ticket, ReplicaReply::Done);
+                self.step.answer(ticket, ReplicaReply::Done);
             }
             ReplicaRequest::Scrub => self.pass_for(ticket),
             ReplicaRequest::Superseded { epoch } => {
                 if self.log.state().epoch() < epoch {
                     self.fence();
                 }
-                self.answer(ticket, ReplicaReply::Done);
+                self.step.answer(ticket, ReplicaReply::Done);
             }
             // The shell's, which asks the group.
             ReplicaRequest::Reshape { .. } => {}
@@ -55,12 +52,12 @@ impl Core {
                 fields,
                 message,
             } => match self.acting() {
-                Acting::There(executor) => self.answer(ticket, ReplicaReply::Redirect { executor }),
-                Acting::Vacant if self.cannot_take_over() => self.answer(ticket, ReplicaReply::Busy),
+                Acting::There(executor) => self.step.answer(ticket, ReplicaReply::Redirect { executor }),
+                Acting::Vacant if self.cannot_take_over() => self.step.answer(ticket, ReplicaReply::Busy),
                 Acting::Here | Acting::Vacant => {
                     self.process.forgive();
                     let reply = self.submit(origin, channel, fields, message);
-                    self.answer(ticket, reply);
+                    self.step.answer(ticket, reply);
                 }
             },
             ReplicaRequest::Subscribe {
@@ -68,7 +65,7 @@ impl Core {
                 listeners,
                 seen,
             } => match self.acting() {
-                Acting::There(executor) => self.answer(ticket, ReplicaReply::Redirect { executor }),
+                Acting::There(executor) => self.step.answer(ticket, ReplicaReply::Redirect { executor }),
                 Acting::Here => {
                     self.step.push(Action::Subscribe {
                         ticket,
@@ -84,25 +81,25 @@ impl Core {
                     let refusal = self
                         .tell_vigil()
                         .unwrap_or_else(|| Refusal::new(Code::NoExecutorYet, why));
-                    self.answer(ticket, ReplicaReply::Refused(refusal));
+                    self.step.answer(ticket, ReplicaReply::Refused(refusal));
                 }
             },
             ReplicaRequest::Cells { since } => match self.acting() {
-                Acting::There(executor) => self.answer(ticket, ReplicaReply::Redirect { executor }),
+                Acting::There(executor) => self.step.answer(ticket, ReplicaReply::Redirect { executor }),
                 Acting::Here | Acting::Vacant => {
                     let cells = self.shown_cells(since.as_deref());
-                    self.answer(ticket, ReplicaReply::Cells(cells));
+                    self.step.answer(ticket, ReplicaReply::Cells(cells));
                 }
             },
             ReplicaRequest::Interrupt => match self.acting() {
-                Acting::There(executor) => self.answer(ticket, ReplicaReply::Redirect { executor }),
+                Acting::There(executor) => self.step.answer(ticket, ReplicaReply::Redirect { executor }),
                 Acting::Here | Acting::Vacant => {
                     self.interrupt();
-                    self.answer(ticket, ReplicaReply::Done);
+                    self.step.answer(ticket, ReplicaReply::Done);
                 }
             },
             ReplicaRequest::Restart => match self.acting() {
-                Acting::There(executor) => self.answer(ticket, ReplicaReply::Redirect { executor }),
+                Acting::There(executor) => self.step.answer(ticket, ReplicaReply::Redirect { executor }),
                 Acting::Here | Acting::Vacant => {
                     self.process.forgive();
                     self.restarts.ask(ticket, self.step.now);
@@ -124,10 +121,6 @@ impl Core {
         } else {
             ExecutionState::Starting
         }
-    }
-
-    fn answer(&mut self, ticket: Ticket, reply: ReplicaReply) {
-        self.step.push(Action::Answer { ticket, reply });
     }
 
     fn submit(

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
-use nbos_protocol::{ElectionId, GpuKind, GpuReservation, LentCell, Pinned, Refusal, ReplicaReply, RequestMeta};
+use nbos_protocol::{
+    Channel, ElectionId, GpuKind, GpuReservation, LentCell, Pinned, Refusal, ReplicaReply, ReplicaRequest, RequestMeta,
+};
 use nbos_python::GpuUse;
 
 use crate::core::gpus::{Lost, NOT_READY, Needs, Neighbour, Outcome, Preference, code_of, for_python};
@@ -146,17 +148,16 @@ impl Core {
         let Some(host) = self.members.executor_host(self.log.state()) else {
             return;
         };
-        if cell.is_interrupted() {
-            self.step.push(Action::ForwardInterrupt { host: host.clone() });
-        }
-        let fields = cell.message().header_fields().unwrap_or_default();
-        for origin in cell.origins() {
-            self.step.push(Action::Forward {
-                host: host.clone(),
-                origin: origin.clone(),
-                fields: fields.clone(),
-                message: cell.message().clone(),
-            });
+        let interrupt = cell.is_interrupted().then_some(ReplicaRequest::Interrupt);
+        let submits = cell.origins().iter().map(|origin| ReplicaRequest::Submit {
+            origin: origin.clone(),
+            channel: Channel::Shell,
+            fields: cell.message().header_fields().unwrap_or_default(),
+            message: cell.message().clone(),
+        });
+        for request in interrupt.into_iter().chain(submits).map(Box::new) {
+            let host = host.clone();
+            self.step.push(Action::Forward { host, request });
         }
     }
 
@@ -297,8 +298,9 @@ impl Core {
         };
         if let Some(message) = refusal {
             self.gpus.cancel(&mut self.step);
-            let reply = ReplicaReply::Refused(Refusal::new(NOT_READY, message));
-            return self.step.push(Action::Answer { ticket, reply });
+            return self
+                .step
+                .answer(ticket, ReplicaReply::Refused(Refusal::new(NOT_READY, message)));
         }
         self.asked_at = self.step.now;
         // This replica may run the kernel's next cell, which needs a process.

@@ -71,7 +71,7 @@ impl Core {
     pub(in crate::core) fn hand_over(&mut self, ticket: Ticket, wanted: Wanted) {
         if let Some(reply) = self.members.refuse_leaving().or_else(|| self.refuse_stopping()) {
             self.return_claimed();
-            return self.step.push(Action::Answer { ticket, reply });
+            return self.step.answer(ticket, reply);
         }
         self.process.forgive();
         self.handovers.ask(ticket, wanted, self.step.now);
@@ -94,7 +94,7 @@ impl Core {
                 "the Python process that held the pinned variables has ended",
             ),
         };
-        self.step.push(Action::Answer { ticket, reply });
+        self.step.answer(ticket, reply);
     }
 
     /// Becomes the executor when the way is clear, and answers the replicas that asked for it.

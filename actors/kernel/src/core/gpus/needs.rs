@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::Scope;
 use super::magics::{Magics, without_magics};
 use super::preference::Preference;
+use crate::state::Record;
 
 /// Which GPUs a cell gets, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]

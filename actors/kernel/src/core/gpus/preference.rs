@@ -2,10 +2,9 @@
 //! a restart. Python never sees it.
 
 use nbos_protocol::GpuWish;
-use nbos_python::Group;
 use serde::{Deserialize, Serialize};
 
-use crate::state::KernelState;
+use crate::state::{KernelState, Record};
 
 pub(crate) const KEY: &str = "@gpus";
 
@@ -21,18 +20,10 @@ pub(in crate::core) struct Preference {
 
 impl Preference {
     pub(in crate::core) fn of(state: &KernelState) -> Self {
-        let entry = state.manifest().get(KEY);
-        let read = entry.and_then(|entry| serde_json::from_slice(&entry.group.inline).ok());
-        read.unwrap_or_default()
+        Record::of(state).unwrap_or_default()
     }
+}
 
-    pub(super) fn group(&self) -> Group {
-        Group {
-            key: KEY.to_owned(),
-            names: Vec::new(),
-            rank: 0,
-            inline: serde_json::to_vec(self).expect("invariant: numbers and texts").into(),
-            buffers: Vec::new(),
-        }
-    }
+impl Record for Preference {
+    const KEY: &'static str = KEY;
 }

@@ -1,7 +1,7 @@
 //! GPUs of this host that are kept for a cell of another replica, for as long as it takes to hand the cell over.
 
 use nbos_gpu::LeaseId;
-use nbos_protocol::{ElectionId, GpuKind, GpuReservation, Refusal, ReplicaReply};
+use nbos_protocol::{ElectionId, GpuKind, GpuReservation, GpuWish, Refusal, ReplicaReply};
 
 use super::{Gpus, NOT_READY};
 use crate::core::{Action, Micros, Step, Ticket};
@@ -44,8 +44,7 @@ impl Gpus {
         });
         step.push(Action::Lease {
             msg_id: room.msg_id,
-            gpus: room.gpus,
-            kind,
+            wish: GpuWish::new(room.gpus, kind),
             within: room.within_us,
             on_condition: true,
         });
@@ -64,13 +63,11 @@ impl Gpus {
             (Some((ticket, stage)), Ok(lease)) => {
                 let until = step.now + HELD_US;
                 *stage = Stage::Held { lease, until };
-                let reply = ReplicaReply::Done;
-                step.push(Action::Answer { ticket, reply });
+                step.answer(ticket, ReplicaReply::Done);
             }
             (Some((ticket, _)), Err(refusal)) => {
                 self.reservation = None;
-                let reply = ReplicaReply::Refused(refusal);
-                step.push(Action::Answer { ticket, reply });
+                step.answer(ticket, ReplicaReply::Refused(refusal));
             }
             // The request was withdrawn while its answer was on the way.
             (None, Ok(lease)) => step.push(Action::ReleaseLease(lease)),
@@ -100,8 +97,10 @@ impl Gpus {
         match self.reservation.take().map(|reservation| reservation.stage) {
             Some(Stage::Waiting(ticket)) => {
                 step.push(Action::LeaveLine);
-                let reply = ReplicaReply::Refused(Refusal::new(NOT_READY, "the cell no longer waits here"));
-                step.push(Action::Answer { ticket, reply });
+                step.answer(
+                    ticket,
+                    ReplicaReply::Refused(Refusal::new(NOT_READY, "the cell no longer waits here")),
+                );
             }
             Some(Stage::Held { lease, .. }) => step.push(Action::ReleaseLease(lease)),
             None => {}

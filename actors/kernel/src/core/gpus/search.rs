@@ -362,8 +362,7 @@ impl Standing {
 fn request(msg_id: &str, wish: &GpuWish, within: Micros) -> Action {
     Action::Lease {
         msg_id: msg_id.to_owned(),
-        gpus: wish.count,
-        kind: wish.kind.clone(),
+        wish: wish.clone(),
         within,
         on_condition: false,
     }

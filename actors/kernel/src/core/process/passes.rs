@@ -313,8 +313,7 @@ impl Passes {
     pub(in crate::core) fn come_too_early(&mut self, step: &mut Step) {
         self.open_order = None;
         for Barrier { ticket, .. } in std::mem::take(&mut self.barriers) {
-            let reply = ReplicaReply::Busy;
-            step.push(Action::Answer { ticket, reply });
+            step.answer(ticket, ReplicaReply::Busy);
         }
     }
 
@@ -323,8 +322,7 @@ impl Passes {
         self.open_order = None;
         let version = log.state().version();
         for Barrier { ticket, .. } in std::mem::take(&mut self.barriers) {
-            let reply = ReplicaReply::Scrubbed { version };
-            step.push(Action::Answer { ticket, reply });
+            step.answer(ticket, ReplicaReply::Scrubbed { version });
         }
     }
 
@@ -375,11 +373,9 @@ impl Passes {
             if passed {
                 has_passed = true;
                 let version = log.state().version();
-                let reply = ReplicaReply::Scrubbed { version };
-                step.push(Action::Answer { ticket, reply });
+                step.answer(ticket, ReplicaReply::Scrubbed { version });
             } else if barrier.deadline <= step.now {
-                let reply = ReplicaReply::Busy;
-                step.push(Action::Answer { ticket, reply });
+                step.answer(ticket, ReplicaReply::Busy);
             } else {
                 self.barriers.push(barrier);
             }

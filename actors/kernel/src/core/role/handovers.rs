@@ -52,7 +52,6 @@ struct LastPass {
     /// The old executor's epoch. Another replica may take the role meanwhile, and its process holds something else.
     epoch: Epoch,
     asked: u64,
-
     /// Its answer: all up to this version is committed.
     version: Option<Version>,
     /// Earliest time to ask the old executor again.
@@ -63,7 +62,6 @@ struct LastPass {
 pub(in crate::core) struct Predecessor {
     pub(in crate::core) host: NodeName,
     pub(in crate::core) epoch: Epoch,
-
     /// The session's version here.
     pub(in crate::core) version: Version,
     /// How long a pass may take.
@@ -140,10 +138,8 @@ impl Handovers {
     /// Answers all requests alike.
     pub(in crate::core) fn settle_all(&mut self, reply: &ReplicaReply, step: &mut Step) {
         self.forget();
-        for handover in std::mem::take(&mut self.waiting) {
-            let reply = reply.clone();
-            let ticket = handover.ticket;
-            step.push(Action::Answer { ticket, reply });
+        for Handover { ticket, .. } in std::mem::take(&mut self.waiting) {
+            step.answer(ticket, reply.clone());
         }
     }
 
@@ -156,8 +152,7 @@ impl Handovers {
         };
         let late: Vec<Handover> = self.waiting.extract_if(.., is_late).collect();
         for Handover { ticket, .. } in late {
-            let reply = ReplicaReply::Refused(obstacle.refusal());
-            step.push(Action::Answer { ticket, reply });
+            step.answer(ticket, ReplicaReply::Refused(obstacle.refusal()));
         }
         if self.waiting.is_empty() {
             self.forget();

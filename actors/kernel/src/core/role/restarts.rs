@@ -2,7 +2,7 @@
 
 use nbos_protocol::ReplicaReply;
 
-use crate::core::{Action, Micros, Step, Ticket};
+use crate::core::{Micros, Step, Ticket};
 
 /// A restart is on its way, or a new process after it.
 #[derive(Default)]
@@ -44,8 +44,7 @@ impl Restarts {
     pub(in crate::core) fn settle(&mut self, reply: &ReplicaReply, step: &mut Step) {
         self.is_due = false;
         for ticket in std::mem::take(&mut self.waiting) {
-            let reply = reply.clone();
-            step.push(Action::Answer { ticket, reply });
+            step.answer(ticket, reply.clone());
         }
     }
 }

@@ -61,12 +61,8 @@ fn stderr(kernel: &mut Solo) -> String {
 /// A short memory makes the process end, if it has made its last pass.
 fn lacks_memory(kernel: &mut Solo) -> bool {
     kernel.step(Event::Unload);
-    let order = kernel.orders.iter().find_map(|order| match order {
-        ChildCommand::Scrub { id } => Some(*id),
-        _ => None,
-    });
-    if order.is_some() {
-        kernel.child(change(Captured::Scrub { order }, Vec::new(), &[]));
+    if kernel.orders.iter().any(|it| matches!(it, ChildCommand::Scrub { .. })) {
+        kernel.passes();
     }
     kernel.wait(1);
     ends(kernel)

@@ -19,16 +19,8 @@ const ELECTION: ElectionId = ElectionId { epoch: EPOCH, round: 1 };
 /// A standby of a kernel whose executor lives on another host and runs the cell `before`.
 fn standby() -> Solo {
     let mut kernel = Solo::new();
-    let executor = Executor {
-        replica: 2,
-        incarnation: 1,
-        life: 1,
-    };
-    kernel.proposed.push(Arc::new(Command::ExecutorChanged(ExecutorChanged {
-        epoch: EPOCH,
-        executor,
-        cell: None,
-    })));
+    kernel.role_goes_to(2);
+    let executor = kernel.core.state().executor().expect("the second replica");
     kernel.proposed.push(Arc::new(Command::CellStarted(CellStarted {
         msg_id: "before".to_owned(),
         header: Bytes::from_static(b"{}"),

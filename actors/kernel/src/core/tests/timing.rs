@@ -174,7 +174,9 @@ fn an_executor_that_is_back_in_time_gets_the_interrupt() {
     kernel.executor_is(Liveness::Suspected);
     kernel.ask(ReplicaRequest::Interrupt);
     kernel.executor_is(Liveness::Up { incarnation: 1 });
-    let is_passed_on = |it: &Action| matches!(it, Action::ForwardInterrupt { host } if host.as_str() == "h2");
+    let is_interrupt = |request: &ReplicaRequest| matches!(request, ReplicaRequest::Interrupt);
+    let is_passed_on =
+        |it: &Action| matches!(it, Action::Forward { host, request } if host.as_str() == "h2" && is_interrupt(request));
     assert!(kernel.others.iter().any(is_passed_on) && kernel.proposed.is_empty());
 }
 

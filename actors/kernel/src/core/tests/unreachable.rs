@@ -96,17 +96,7 @@ fn a_cell_whose_result_may_still_be_kept_is_not_reported_as_failed() {
 #[test]
 fn a_standby_that_cannot_take_over_takes_no_cells() {
     let mut kernel = Solo::new();
-    let other = Executor {
-        replica: 2,
-        incarnation: 1,
-        life: 1,
-    };
-    kernel.proposed.push(Arc::new(Command::ExecutorChanged(ExecutorChanged {
-        epoch: Epoch(1),
-        executor: other,
-        cell: None,
-    })));
-    kernel.commit();
+    kernel.role_goes_to(2);
     kernel.python_starts();
     assert!(matches!(kernel.submit("a", 0), Some(ReplicaReply::Redirect { .. })));
     kernel.peers(Liveness::Down);

@@ -325,13 +325,12 @@ impl World {
                 }
                 Action::Lease {
                     msg_id,
-                    gpus,
+                    wish,
                     within,
                     on_condition,
-                    ..
                 } => {
                     let now = self.now;
-                    self.nodes[node].gpus.ask(now, msg_id, gpus, within, on_condition);
+                    self.nodes[node].gpus.ask(now, msg_id, wish.count, within, on_condition);
                 }
                 Action::FellAsleep { since, cells } => self.nodes[node].slept = Some((since, cells)),
                 Action::Woke => self.nodes[node].slept = None,
@@ -359,8 +358,7 @@ impl World {
                 | Action::Subscribe { .. }
                 | Action::Unsubscribe { .. }
                 | Action::NewEpoch(_)
-                | Action::OfferLeadership { .. }
-                | Action::ForwardInterrupt { .. } => {}
+                | Action::OfferLeadership { .. } => {}
             }
         }
         for (ticket, reply) in &answers {
