@@ -44,13 +44,14 @@ impl Boot<'_> {
         let objects = self.objects(mesh, &object_supervisor).await?;
         let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
         let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
-        let usage = meter.clone();
-        host.add(ChildSpec::task("usage", move || usage.clone().keep_reporting()))
+        host.add(ChildSpec::task_with("usage", meter.clone(), Meter::keep_reporting))
             .await?;
         let stops = PlannedStops::new(mesh.local().clone(), control.clone(), replicas.clone());
-        let (drains, grace) = (stops.clone(), self.settings.cells.drain_grace());
-        host.add(ChildSpec::task("drains", move || drains.clone().follow_drains(grace)))
-            .await?;
+        let drains = (stops.clone(), self.settings.cells.drain_grace());
+        host.add(ChildSpec::task_with("drains", drains, |(stops, grace)| {
+            stops.follow_drains(grace)
+        }))
+        .await?;
         let services = HostServices {
             meter,
             kernel_limits: nbos_host::kernel_limits(control.clone(), self.config.users.clone()),
