@@ -16,7 +16,7 @@ use nbos_objects::SWEEP_GRACE;
 use nbos_protocol::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, Refusal};
 use nbos_scheduler::ControlHandle;
 use nbos_supervision::{BackOff, ChildSpec, Restart, SpawnTask, Status, SupervisorHandle, Tree};
-use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 
 use crate::garbage::{Collection, Source, collect};
 use crate::plan::{self, Change, Running, plan};
@@ -24,9 +24,6 @@ use crate::stand_in::Hibernating;
 
 /// A replica answers at once or is hung.
 const INFO_WITHIN: Duration = Duration::from_millis(400);
-
-/// Objects live ten minutes at least (the store's grace), so looking more often finds nothing.
-const COLLECT_EVERY: Duration = Duration::from_secs(600);
 
 /// The chunks of a kernel that is gone are swept when their grace is over, together with those of others that went in the same seconds.
 const SWEEP_TOGETHER: Duration = Duration::from_secs(3);
@@ -115,12 +112,6 @@ impl Actor for Host {
 
     async fn pre_start(&self, myself: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
         arguments.services.mesh.register(HOST_PATH, myself.get_derived());
-        // An actor that was restarted finds its replicas running: they live under a supervisor of their own. Which they are
-        // and with which members is told to them anew.
-        let running = Running::new();
-        myself.send_interval(COLLECT_EVERY, || {
-            Message::CollectGarbage(Collection::Old, COLLECT_AGAIN)
-        });
         myself.spawn_task(loops::register(arguments.clone()));
         loops::start(&arguments, &myself).await?;
         let (services, supervisor) = arguments.foreign.clone();
@@ -128,7 +119,7 @@ impl Actor for Host {
             foreign: Keeper::new(services, arguments.tree.clone(), supervisor),
             arguments,
             myself,
-            running,
+            running: Running::new(),
             hibernating: BTreeMap::new(),
             not_started: Vec::new(),
             sweep_ordered: None,
@@ -153,6 +144,28 @@ impl Actor for Host {
             Message::Delivery(delivery) => state.deliver(delivery),
         }
         Ok(())
+    }
+
+    /// The only child is the supervisor of the loops. When that gives up, the host fails with it.
+    async fn handle_supervisor_evt(
+        &self,
+        myself: ActorRef<Message>,
+        event: SupervisionEvent,
+        State { arguments, .. }: &mut State,
+    ) -> Result<(), ActorProcessingErr> {
+        match event {
+            SupervisionEvent::ActorFailed(_, error) => Err(error),
+            SupervisionEvent::ActorTerminated(_, _, why) => {
+                arguments.tree.note(
+                    &loops::path(arguments),
+                    "supervisor",
+                    Status::Restarting,
+                    why.as_deref(),
+                );
+                Ok(loops::start(arguments, &myself).await?)
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -237,8 +250,13 @@ impl State {
             WARNED.call_once(|| tracing::warn!("cells of named users run under this node's account and can read its secrets; set `[kernel] isolation`"));
         }
         let name = kernel.to_string();
-        if self.arguments.replicas.child(&name).is_some() {
-            // Left by an earlier life of this actor; it may be of an older placement.
+        if let Some(left) = self.replica(kernel) {
+            // An earlier life of this actor has left it. It goes on with its cell, unless it is of an older placement.
+            if left.info(INFO_WITHIN).await.is_some_and(|info| info.replica == replica) {
+                left.set_membership(membership.clone());
+                self.running.insert(kernel, (replica, membership));
+                return Ok(());
+            }
             let _ = self.arguments.replicas.remove(&name).await;
         }
         let services = self.arguments.services.clone();

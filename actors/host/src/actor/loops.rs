@@ -14,6 +14,9 @@ use crate::{load, memory, trespass};
 /// The control group may be electing; registration goes on until it succeeds.
 const REGISTER_WITHIN: Duration = Duration::from_secs(5);
 
+/// Objects live ten minutes at least (the store's grace), so looking more often finds nothing.
+const COLLECT_EVERY: Duration = Duration::from_secs(600);
+
 /// The host may be starting many replicas.
 const OFFER_WITHIN: Duration = Duration::from_secs(60);
 
@@ -21,15 +24,20 @@ const OFFER_WITHIN: Duration = Duration::from_secs(60);
 /// the grace of a sweep allows.
 const SWEEP_AFTER_BYTES: u64 = 256 << 20;
 
-/// Starts them as `loops`, beside the supervisor of the replicas.
-pub(super) async fn start(arguments: &Arguments, host: &ActorRef<Message>) -> Result<(), Error> {
+/// Their supervisor stands beside that of the replicas.
+pub(super) fn path(arguments: &Arguments) -> String {
     let above = arguments.replicas.path().rsplit_once('/');
-    let path = above.map_or("loops".to_owned(), |(above, _)| format!("{above}/loops"));
-    let supervisor = Supervisor::start(&arguments.tree, Some(host.get_cell()), &path, Options::one_for_one()).await?;
+    above.map_or_else(|| "loops".to_owned(), |(above, _)| format!("{above}/loops"))
+}
+
+pub(super) async fn start(arguments: &Arguments, host: &ActorRef<Message>) -> Result<(), Error> {
+    let (path, parent) = (path(arguments), Some(host.get_cell()));
+    let supervisor = Supervisor::start(&arguments.tree, parent, &path, Options::one_for_one()).await?;
     let with = (arguments, host);
     let mut loops = vec![
         task("placements", with, follow_placements),
         task("hibernation", with, pass_offers),
+        task("garbage", with, collect_old),
         task("sweeps", with, sweep_growth),
         task("heap", with, |it, _| it.services.sleepers.trim_heap()),
         task("load", with, |it, _| load::report(it.services.gpus, it.control)),
@@ -77,6 +85,13 @@ async fn pass_offers(arguments: Arguments, host: ActorRef<Message>) {
             Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return,
         }
+    }
+}
+
+async fn collect_old(_: Arguments, host: ActorRef<Message>) {
+    loop {
+        tokio::time::sleep(COLLECT_EVERY).await;
+        let _ = host.cast(Message::CollectGarbage(Collection::Old, COLLECT_AGAIN));
     }
 }
 

@@ -9,7 +9,7 @@ use nbos_gpu::Release;
 use nbos_mesh::{Delivery, NodeName, PeerState, Responder, codec};
 use nbos_protocol::{Channel, Code, GpuKind, Member, Refusal, ReplicaReply, ReplicaRequest, Role, replica_path};
 use nbos_python::{ChildEvent, ChildHandle, ChildId, Chunks, FetchPriority, Peers};
-use nbos_supervision::{SpawnTask, StartFuture, Status, Tree};
+use nbos_supervision::{ScopedTask, SpawnTask, StartFuture, Status, Tree};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::task::JoinHandle;
 
@@ -65,8 +65,8 @@ pub(super) struct State {
     pub(super) cuda: Option<Cuda>,
     pub(super) child_gpus: Option<ChildProcessGpus>,
     pub(super) usage: GpuUsage,
-    /// The time for which the core's alarm is set.
-    pub(super) alarm: Option<Micros>,
+    /// The time of the core's alarm, and its timer.
+    pub(super) alarm: Option<(Micros, ScopedTask)>,
     pub(super) progress: Progress,
     pub(super) storage: Storage,
     /// The owner's limit on memory was near before the last cell.
@@ -239,7 +239,7 @@ impl Actor for Replica {
                 state.step(Event::Peers(state.liveness()));
             }
             Message::Tick => state.tick(),
-            Message::Alarm(at) => state.ring(at),
+            Message::Alarm => state.ring(),
             Message::Summary(port) => {
                 let _ = port.send(state.summary());
             }
@@ -375,9 +375,10 @@ impl State {
             ChildEvent::Message {
                 channel: Channel::Shell,
                 message,
-            } if message.header_fields().is_some_and(|it| it.msg_type == "execute_reply") => {
-                let meta = self.usage.meta(self.services.mesh.local().as_str());
-                return self.step(Event::Reply(std::mem::take(message), Box::new(meta)));
+            } => {
+                if let Some(meta) = self.usage.meta(message, self.services.mesh.local().as_str()) {
+                    return self.step(Event::Reply(std::mem::take(message), Box::new(meta)));
+                }
             }
             ChildEvent::Exited { why } => {
                 tracing::info!(why, "python process ended");

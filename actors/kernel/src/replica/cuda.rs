@@ -115,7 +115,7 @@ impl State {
             _watch: ScopedTask::new(watch),
         });
         if let Some(child_gpus) = self.child_gpus.take() {
-            self.watch_child_processes_on(child_gpus.devices.clone());
+            self.watch_child_processes_on(child_gpus.devices);
         }
     }
 

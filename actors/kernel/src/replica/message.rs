@@ -8,7 +8,7 @@ use nbos_protocol::{Cursor, Membership, ReplicaInfo};
 use nbos_python::{ChildId, Flow};
 use ractor::RpcReplyPort;
 
-use crate::core::{Event, Micros, PlannedStop, Suspension};
+use crate::core::{Event, PlannedStop, Suspension};
 
 pub(super) enum Message {
     /// A request that came over the mesh.
@@ -22,8 +22,8 @@ pub(super) enum Message {
     /// The failure detector's view changed.
     PeersChanged,
     Tick,
-    /// The core's alarm for this time is due.
-    Alarm(Micros),
+    /// The core's alarm is due.
+    Alarm,
     /// The host wants to end this actor, and holds its requests.
     Summary(RpcReplyPort<Option<super::Summary>>),
     /// What a request for GPUs came to.

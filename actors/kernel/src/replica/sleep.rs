@@ -7,9 +7,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use nbos_consensus::{GroupId, Groups, LogIndex, ReplicaId};
 use nbos_objects::BlobId;
 use nbos_protocol::{CellSeq, KernelId, ReplicaInfo};
+use nbos_supervision::ScopedTask;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, broadcast};
 
@@ -145,18 +147,16 @@ impl State {
     /// Comes after each step.
     pub(super) fn set_alarm(&mut self) {
         let alarm = self.core.alarm(self.attendance());
-        if let Some(at) = alarm.filter(|at| self.alarm.is_none_or(|set| *at < set)) {
-            self.alarm = Some(at);
+        if let Some(at) = alarm.filter(|at| self.alarm.as_ref().is_none_or(|(set, _)| at < set)) {
             let pause = Duration::from_micros(at.saturating_sub(now()));
-            self.myself.send_after(pause, move || Message::Alarm(at));
+            let timer = self.pipe(tokio::time::sleep(pause).map(|()| Message::Alarm));
+            self.alarm = Some((at, ScopedTask::new(timer)));
         }
     }
 
-    /// An alarm is void when an earlier one was set after it.
-    pub(super) fn ring(&mut self, at: Micros) {
-        if self.alarm.take_if(|set| *set == at).is_some() {
-            self.step(Event::Alarm(self.attendance()));
-        }
+    pub(super) fn ring(&mut self) {
+        self.alarm = None;
+        self.step(Event::Alarm(self.attendance()));
     }
 
     /// None unless the replica may end now.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use nbos_protocol::ReplyMeta;
+use nbos_protocol::{JupyterMessage, ReplyMeta};
 
 /// The GPUs of the cell at hand.
 #[derive(Default)]
@@ -45,8 +45,9 @@ impl GpuUsage {
         self.lent = None;
     }
 
-    /// The host, and the GPUs if the cell had any.
-    pub(super) fn meta(&self, host: &str) -> ReplyMeta {
+    /// The host, and the GPUs if the cell had any. None for a message that is no cell's reply.
+    pub(super) fn meta(&self, reply: &JupyterMessage, host: &str) -> Option<ReplyMeta> {
+        reply.header_fields().filter(|it| it.msg_type == "execute_reply")?;
         let mut meta = ReplyMeta::default();
         meta.host = host.to_owned();
         if let Some(lent) = &self.lent {
@@ -55,13 +56,12 @@ impl GpuUsage {
             meta.waited_us = lent.waited.as_micros().try_into().ok();
             meta.held_us = held.as_micros().try_into().ok();
         }
-        meta
+        Some(meta)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use nbos_protocol::JupyterMessage;
     use serde_json::{Value, json};
 
     use super::*;
@@ -69,9 +69,10 @@ mod tests {
     fn noted(usage: &GpuUsage) -> Value {
         let mut reply = JupyterMessage {
             metadata: r#"{"status": "ok"}"#.into(),
+            header: r#"{"msg_type": "execute_reply"}"#.into(),
             ..JupyterMessage::default()
         };
-        usage.meta("h1").write(&mut reply);
+        usage.meta(&reply, "h1").unwrap().write(&mut reply);
         serde_json::from_slice(&reply.metadata).unwrap()
     }
 
@@ -82,6 +83,8 @@ mod tests {
             noted(&usage),
             json!({"status": "ok", "nbos": {"host": "h1", "gpus": 0}})
         );
+        let other = JupyterMessage::build(&json!({"msg_type": "kernel_info_reply"}), "{}".into(), &json!({}));
+        assert_eq!(usage.meta(&other, "h1"), None);
         usage.asked();
         usage.lent(2);
         usage.given_back();

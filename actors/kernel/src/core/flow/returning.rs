@@ -10,7 +10,7 @@ use nbos_protocol::{CellSeq, JupyterMessage, Listener, Origin, ShownCell};
 use crate::core::clients::Has;
 use crate::core::turn::Cell;
 use crate::core::{Core, Micros};
-use crate::state::{NumberedOutput, Outcome};
+use crate::state::NumberedOutput;
 
 /// We assume that a client has all output that was sent at least this long before its gateway last reported it connected. That is true
 /// for a slow network too, and where the hosts' clocks differ a little.

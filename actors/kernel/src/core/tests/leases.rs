@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::solo::Solo;
 use crate::core::{Event, Liveness};
-use crate::state::{CellStarted, Command, Executor, ExecutorChanged};
+use crate::state::{CellStarted, Command};
 
 const EPOCH: Epoch = Epoch(1);
 

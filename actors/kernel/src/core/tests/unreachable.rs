@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use nbos_protocol::{Code, Epoch, ReplicaReply, ReplicaRequest};
+use nbos_protocol::{Code, ReplicaReply, ReplicaRequest};
 use nbos_python::ChildEvent;
 
 use super::solo::Solo;
 use crate::core::Liveness;
-use crate::state::{Command, Executor, ExecutorChanged};
+use crate::state::Command;
 
 /// Gateways give up after a minute.
 const MINUTE: u64 = 60;
