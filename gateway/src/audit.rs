@@ -7,14 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpMessage, HttpRequest};
-use nbos_protocol::time::iso8601;
+use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{JupyterMessage, KernelId};
+use nbos_web::Caller;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::file::AuditFile;
-use crate::auth::Caller;
-use crate::clock::unix_micros;
 
 /// Bytes of a cell's code, and of a path, that a line takes.
 const MAX_CODE: usize = 64 * 1024;
@@ -68,7 +67,7 @@ impl Audit {
             101 | 404 if kernel.is_some() => true,
             _ => changes || path.starts_with("/files/") || path.starts_with("/terminals/"),
         };
-        let second = unix_micros() / 1_000_000;
+        let second = now_us() / 1_000_000;
         // Strangers get a line a second, so that they cannot push the others out of the log.
         if !is_noted || caller.is_none() && self.stranger_at.swap(second, Ordering::Relaxed) == second {
             return;
@@ -102,7 +101,7 @@ impl Audit {
 
 fn line(caller: Option<&Caller>, action: &str, kernel: Option<KernelId>) -> Value {
     json!({
-        "time": iso8601(unix_micros()),
+        "time": iso8601(now_us()),
         "user": caller.map(Caller::name),
         "token": caller.map(Caller::token_name),
         "address": caller.and_then(|caller| caller.address),

@@ -1,25 +1,27 @@
-//! Who is asking. This file and `browser` find the token of a request, `door` says whose it is, `need` what a route asks of that user.
+//! Who is asking. This file and `browser` find the token of a request, and `chain` asks one authenticator after the other whose it is.
 
+mod authenticator;
 mod browser;
-mod caller;
-mod door;
+mod chain;
 mod hub;
-mod need;
+mod named_tokens;
 
 use std::fmt;
+use std::future::ready;
 use std::sync::Arc;
 
 use actix_web::http::header::{AUTHORIZATION, HeaderMap};
 use actix_web::http::{Method, Uri};
 use actix_web::web;
+use nbos_protocol::KernelSpec;
+use nbos_web::{Error, Proof};
 use serde::Deserialize;
 use subtle::ConstantTimeEq;
 
+pub use self::authenticator::{Authentication, Authenticator, Credentials, Identity};
 pub(crate) use self::browser::{Entrance, LOGIN, local};
-pub(crate) use self::caller::Caller;
-pub(crate) use self::door::{Door, new_token, token_id};
-pub(crate) use self::need::Need;
-use crate::error::Error;
+pub(crate) use self::chain::Authenticators;
+pub(crate) use self::named_tokens::new_token;
 
 /// The cluster's own token, which is the admin's. Never printed.
 #[derive(Clone)]
@@ -47,7 +49,7 @@ impl Token {
         }
     }
 
-    /// The door of a cluster that has no other token.
+    /// The check of a cluster that has no other token.
     #[cfg(test)]
     fn check(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<(), Error> {
         self.matches(&self.shown(method, uri, headers)?)
@@ -58,6 +60,16 @@ impl Token {
     /// Takes the same time for every wrong token of the right length. An empty secret lets no request in.
     pub(crate) fn matches(&self, offered: &str) -> bool {
         !self.0.is_empty() && bool::from(self.0.as_bytes().ct_eq(offered.as_bytes()))
+    }
+}
+
+impl Authenticator for Token {
+    fn authenticate<'a>(&'a self, request: Credentials<'a>) -> Authentication<'a> {
+        let is_shown = request.token().is_some_and(|token| self.matches(token));
+        Box::pin(ready(Ok(is_shown.then(|| Identity {
+            is_admin: true,
+            ..Identity::by_token(KernelSpec::ADMIN, Proof::Cluster)
+        }))))
     }
 }
 

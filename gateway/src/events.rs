@@ -1,21 +1,19 @@
 //! `GET /api/cluster/events`: what changes in the cluster, as it is noticed here.
 
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_mesh::{Mesh, NodeName, PeerState};
-use nbos_protocol::time::iso8601;
+use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{DeviceState, GpuInfo, Health, KernelId, ReplicaInfo};
-use nbos_scheduler::{ControlHandle, ControlState, Duty, HostPhase, KernelRecord};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
+use nbos_scheduler::{ControlState, Duty, HostPhase, KernelRecord};
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
-use tokio::task::JoinHandle;
 
-use crate::clock::unix_micros;
 use crate::cluster::Cluster;
-use crate::rest::model;
+use crate::model;
 
 /// Events a slow listener may be behind before it misses some (and is told so).
 const BACKLOG: usize = 1_024;
@@ -53,7 +51,7 @@ impl ClusterEvent {
     pub(crate) fn missed(count: u64) -> Self {
         Self {
             name: "missed",
-            data: json!({"time": iso8601(unix_micros()), "count": count}),
+            data: json!({"time": iso8601(now_us()), "count": count}),
         }
     }
 }
@@ -200,107 +198,19 @@ fn executors(infos: &BTreeMap<KernelId, Vec<ReplicaInfo>>) -> Executors {
         .collect()
 }
 
-/// Watches the cluster and fills the [`Feed`].
-pub(crate) struct Watcher;
-
-#[derive(Clone)]
-pub(crate) struct WatcherArguments {
-    pub(crate) mesh: Mesh,
-    pub(crate) control: ControlHandle,
-    pub(crate) feed: Feed,
-}
-
-pub(crate) enum Message {
-    Control(Arc<ControlState>),
-    Peers(Peers),
-    Executors(Executors),
-    Gpus(Gpus),
-}
-
-impl ractor::Message for Message {}
-
-pub(crate) struct State {
-    feed: Feed,
-    control: Arc<ControlState>,
-    peers: Peers,
-    executors: Executors,
-    gpus: Gpus,
-    task: JoinHandle<()>,
-}
-
-impl Actor for Watcher {
-    type Msg = Message;
-    type State = State;
-    type Arguments = WatcherArguments;
-
-    async fn pre_start(
-        &self,
-        myself: ActorRef<Message>,
-        WatcherArguments { mesh, control, feed }: WatcherArguments,
-    ) -> Result<State, ActorProcessingErr> {
-        let peers = peers_of(&mesh);
-        let state = control.view();
-        let task = tokio::spawn(watch(mesh, control, feed.clone(), myself));
-        Ok(State {
-            feed,
-            control: state,
-            peers,
-            executors: Executors::new(),
-            gpus: Gpus::new(),
-            task,
-        })
-    }
-
-    async fn handle(
-        &self,
-        _: ActorRef<Message>,
-        message: Message,
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
-        let events = match message {
-            Message::Control(control) => {
-                let before = std::mem::replace(&mut state.control, control);
-                control_events(&before, &state.control)
-            }
-            Message::Peers(peers) => {
-                let before = std::mem::replace(&mut state.peers, peers);
-                peer_events(&before, &state.peers)
-            }
-            Message::Executors(executors) => {
-                let before = std::mem::replace(&mut state.executors, executors);
-                executor_events(&before, &state.executors)
-            }
-            Message::Gpus(gpus) => {
-                let events = gpu_events(&state.gpus, &gpus);
-                // A host that is silent for a moment keeps what was known of it.
-                state.gpus.extend(gpus);
-                state.gpus.retain(|host, _| state.control.hosts.contains_key(host));
-                events
-            }
-        };
-        for (name, mut data) in events {
-            data["time"] = json!(iso8601(unix_micros()));
-            // There may be no listener.
-            let _ = state.feed.0.send(Arc::new(ClusterEvent { name, data }));
-        }
-        Ok(())
-    }
-}
-
-impl Drop for State {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-async fn watch(mesh: Mesh, control: ControlHandle, feed: Feed, watcher: ActorRef<Message>) {
-    let (mut states, mut peers) = (control.watch(), mesh.subscribe());
-    let cluster = Cluster::new(mesh.clone(), control);
+/// Watches the cluster and fills the feed.
+pub(crate) async fn watch(mesh: Mesh, cluster: Arc<Cluster>, feed: Feed) {
+    let (mut states, mut links) = (cluster.watch(), mesh.subscribe());
+    let (mut control, mut peers) = (cluster.view(), peers_of(&mesh));
+    let (mut executing, mut devices) = (Executors::new(), Gpus::new());
     let mut check = tokio::time::Instant::now();
     loop {
-        let message = tokio::select! {
-            changed = states.changed() => changed.map(|()| Message::Control(Arc::clone(&states.borrow_and_update()))).ok(),
-            changed = peers.changed() => changed.map(|()| Message::Peers(peers_of(&mesh))).ok(),
+        let events = tokio::select! {
+            Ok(()) = states.changed() => {
+                let before = replace(&mut control, Arc::clone(&states.borrow_and_update()));
+                control_events(&before, &control)
+            }
+            Ok(()) = links.changed() => peer_events(&replace(&mut peers, peers_of(&mesh)), &peers),
             () = tokio::time::sleep_until(check) => {
                 check = tokio::time::Instant::now() + nbos_supervision::until_next(CHECK_EVERY);
                 if feed.0.receiver_count() == 0 {
@@ -308,15 +218,18 @@ async fn watch(mesh: Mesh, control: ControlHandle, feed: Feed, watcher: ActorRef
                 }
                 let view = cluster.view();
                 let (infos, gpus) = tokio::join!(cluster.infos(view.kernels.values()), cluster.gpus());
-                if watcher.cast(Message::Gpus(gpus)).is_err() {
-                    return;
-                }
-                Some(Message::Executors(executors(&infos)))
+                let mut events = gpu_events(&devices, &gpus);
+                // A host that is silent for a moment keeps what was known of it.
+                devices.extend(gpus);
+                devices.retain(|host, _| control.hosts.contains_key(host));
+                events.extend(executor_events(&replace(&mut executing, executors(&infos)), &executing));
+                events
             }
         };
-        match message.map(|message| watcher.cast(message)) {
-            Some(Ok(())) => {}
-            Some(Err(_)) | None => return,
+        for (name, mut data) in events {
+            data["time"] = json!(iso8601(now_us()));
+            // There may be no listener.
+            let _ = feed.0.send(Arc::new(ClusterEvent { name, data }));
         }
     }
 }

@@ -11,6 +11,7 @@ use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use nbos_protocol::{Channel, HeaderFields, JupyterMessage};
+use nbos_web::{FrameError as Error, MAX_DEPTH};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -22,10 +23,6 @@ pub(crate) const V1_PROTOCOL: &str = "v1.kernel.websocket.jupyter.org";
 
 /// Parts of a v1 frame before the buffers.
 const V1_FIXED_PARTS: usize = 5;
-
-/// Most levels of arrays and objects in a part of a message, as in the bodies of REST requests. Python cannot read about a thousand levels,
-/// and ipykernel never answers a request that it cannot read.
-const MAX_DEPTH: usize = 127;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Framing {
@@ -47,24 +44,6 @@ pub(crate) struct Inbound {
     pub(crate) channel: Channel,
     pub(crate) fields: HeaderFields,
     pub(crate) message: JupyterMessage,
-}
-
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    #[error("the frame is shorter than its offsets say")]
-    Truncated,
-    #[error("the frame's offsets are out of order")]
-    Offsets,
-    #[error("{0} is not a JSON object")]
-    NotAnObject(&'static str),
-    #[error("the message is not a JSON object with a header")]
-    NotAMessage,
-    #[error("the header has no msg_id or no msg_type")]
-    IncompleteHeader,
-    #[error("a text frame came where the v1 framing has binary ones")]
-    TextInV1,
-    #[error("{0} is nested more than {MAX_DEPTH} levels deep")]
-    TooDeep(&'static str),
 }
 
 impl Framing {

@@ -3,42 +3,38 @@
 //! It keeps nothing that another gateway lacks: kernels and sessions are in the control state, outputs with the kernel's
 //! replicas. What is here is the way between them. `framing` reads and writes both WebSocket framings, `socket` holds one
 //! client's connection, `bridge` carries one kernel's messages to its executor and follows it through fail-over, `rest` is the
-//! HTTP API with the admin API beside it, `cluster` asks the rest of the cluster, `contents` has the notebooks and files of one directory,
-//! `pages` JupyterLab's pages, and `keeper` puts into notebooks what their cells have shown while no page was open.
+//! HTTP API with the admin API beside it, `cluster` asks the rest of the cluster, `auth` finds out who is asking, and `output_saver` puts
+//! into notebooks what their cells have shown while no page was open. The crates `nbos-contents` and `nbos-lab` serve files and pages.
 
 mod app;
 mod audit;
 mod auth;
 mod bridge;
-mod clock;
 mod cluster;
-mod contents;
 mod defaults;
-mod error;
 mod events;
 mod framing;
 mod http;
-mod keeper;
 mod metrics;
+mod model;
 mod options;
-mod pages;
+mod output_saver;
 mod prices;
 mod rest;
-mod room;
 mod server;
 mod socket;
-mod terminals;
 #[cfg(test)]
 mod tests;
 mod tls;
 
 pub use audit::AuditOptions;
+pub use auth::{Authentication, Authenticator, Credentials, Identity};
 pub use defaults::KernelDefaults;
-pub use error::Error;
 pub use metrics::Metric;
+pub use nbos_lab::LabFiles;
+pub use nbos_web::Error;
 pub use options::Options;
-pub use pages::LabFiles;
 pub use prices::Prices;
 pub use rest::Endpoint;
-pub use server::{Gateway, GatewayHandle, GatewayOptions};
+pub use server::{Gateway, GatewayExtras, GatewayHandle, GatewayOptions};
 pub use tls::Tls;

@@ -1,26 +1,22 @@
 //! The HTTP API: Jupyter's, and the cluster's own beside it.
 
 mod admin;
-mod body;
-mod contents;
-mod disk;
 mod environments;
-mod guard;
 mod kernels;
 mod kernelspecs;
-pub(crate) mod model;
+mod login;
+mod middleware;
 mod notebook;
 mod owner;
+mod permission;
 mod routes;
 mod sessions;
 mod shares;
 mod status;
-mod terminals;
 mod tokens;
 mod usage;
 
-pub(crate) use body::text;
-pub(crate) use guard::{guard, unreadable};
+pub(crate) use middleware::{authenticate, unreadable};
 pub use routes::Endpoint;
 pub(crate) use routes::configure;
 #[cfg(test)]

@@ -6,33 +6,30 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use nbos_accounts::Accounts;
+use nbos_contents::Homes;
 use nbos_files::Files;
+use nbos_lab::{Lab, LabFiles};
 use nbos_mesh::Mesh;
 use nbos_protocol::Refusal;
+use nbos_protocol::time::now_us;
 use nbos_protocol::users::Users;
 use nbos_scheduler::ControlHandle;
 use nbos_supervision::{ChildSpec, Restart, Supervisor, SupervisorHandle, Tree};
+use nbos_web::Error;
 use parking_lot::Mutex;
-use ractor::Actor;
-use tokio::runtime::Handle;
 
 use crate::app::App;
 use crate::audit::{Audit, AuditOptions};
-use crate::auth::Door;
+use crate::auth::{Authenticator, Authenticators};
 use crate::bridge::{BridgeContext, Bridges, Endpoint, EndpointArguments, Registry};
-use crate::clock::unix_micros;
 use crate::cluster::Cluster;
-use crate::contents::Homes;
 use crate::defaults::KernelDefaults;
-use crate::error::Error;
-use crate::events::{Feed, Watcher, WatcherArguments};
-use crate::http::{Http, HttpArguments};
-use crate::keeper::Keeper;
+use crate::events::{self, Feed};
+use crate::http::{Http, HttpArguments, Threads};
 use crate::metrics::Metrics;
 use crate::options::Options;
-use crate::pages::{Lab, LabFiles};
+use crate::output_saver::OutputSaver;
 use crate::prices::Prices;
-use crate::room::Room;
 use crate::tls::Tls;
 
 /// Name of the gateway's supervisor under its node's.
@@ -67,6 +64,16 @@ pub struct GatewayOptions {
     pub audit_file: PathBuf,
 }
 
+/// The further settings of a gateway, which all have defaults.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct GatewayExtras {
+    /// The GPUs that new kernels have without asking.
+    pub kernel_defaults: KernelDefaults,
+    /// Ways to log in beside the gateway's own, in the order in which they are asked.
+    pub authenticators: Vec<Arc<dyn Authenticator>>,
+}
+
 /// Starts gateways.
 pub struct Gateway;
 
@@ -75,6 +82,7 @@ pub struct GatewayHandle {
     address: SocketAddr,
     registry: Arc<Registry>,
     metrics: Arc<Metrics>,
+    threads: Threads,
     parent: SupervisorHandle,
 }
 
@@ -90,10 +98,10 @@ impl Gateway {
         tree: &Tree,
         parent: &SupervisorHandle,
     ) -> Result<GatewayHandle, Error> {
-        Self::start_with(options, KernelDefaults::default(), mesh, control, tree, parent).await
+        Self::start_with(options, GatewayExtras::default(), mesh, control, tree, parent).await
     }
 
-    /// As [`Self::start`], for a gateway whose new kernels have GPUs without asking.
+    /// As [`Self::start`], with further settings.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -112,7 +120,7 @@ impl Gateway {
             audit,
             audit_file,
         }: GatewayOptions,
-        defaults: KernelDefaults,
+        extras: GatewayExtras,
         mesh: Mesh,
         control: ControlHandle,
         tree: &Tree,
@@ -130,60 +138,75 @@ impl Gateway {
         let (options, metrics, registry) = (Arc::new(options), Arc::<Metrics>::default(), Arc::<Registry>::default());
         let supervisor = Arc::new(OnceLock::new());
         let cluster = Arc::new(Cluster::new(mesh.clone(), control.clone()));
-        let homes = Arc::new(Homes::new(&options, &users, &token, &closed, disk_reserve));
-        let keeper = Keeper::new(Arc::clone(&cluster), Arc::clone(&homes), files.clone());
+        let homes = Arc::new(Homes::new(nbos_contents::Options {
+            root: options.notebooks.clone(),
+            homes: users.homes.clone(),
+            closed,
+            token: token.clone(),
+            max_bytes: options.max_contents_bytes,
+            trash: options.trash,
+            reserve: disk_reserve,
+            files,
+        }));
+        let lab = nbos_lab::Options {
+            files: if options.lab { lab } else { LabFiles::default() },
+            terminals: options.terminals,
+            ping_interval: options.ping_interval(),
+            pong_timeout: options.pong_timeout(),
+        };
+        let output_saver = Arc::new(OutputSaver {
+            cluster: Arc::clone(&cluster),
+            homes: Arc::clone(&homes),
+        });
         let context = BridgeContext {
             mesh: mesh.clone(),
-            control: control.clone(),
+            control,
             options: Arc::clone(&options),
             metrics: Arc::clone(&metrics),
             registry: Arc::clone(&registry),
-            keeper: keeper.clone(),
+            output_saver: Arc::clone(&output_saver),
         };
-        let feed = Feed::new();
+        let authenticators = Authenticators::new(
+            &token,
+            extras.authenticators,
+            &options,
+            Arc::clone(&users),
+            Arc::clone(&cluster),
+        );
         let app = Arc::new(App {
-            door: Door::new(&token, &options, Arc::clone(&users), Arc::clone(&cluster)),
+            authenticators,
             audit: Audit::open(audit_file, audit).map_err(|error| Error::Server(error.to_string()))?,
             users,
             accounts,
             prices,
-            lab: Lab::new(if options.lab { lab } else { LabFiles::default() }),
-            terminals: Default::default(),
+            lab: Arc::new(Lab::new(lab, cluster.control.clone())),
             homes,
-            keeper,
-            files,
-            room: Room::new(options.max_contents_bytes),
+            output_saver,
             options,
-            defaults,
+            defaults: extras.kernel_defaults,
             cluster,
-            bridges: Bridges::new(context, Arc::clone(&supervisor), Handle::current()),
-            feed: feed.clone(),
+            bridges: Bridges::new(context, Arc::clone(&supervisor)),
+            feed: Feed::new(),
             metrics: Arc::clone(&metrics),
-            started_us: unix_micros(),
+            started_us: now_us(),
         });
-        let endpoint = EndpointArguments {
-            mesh: mesh.clone(),
-            registry: Arc::clone(&registry),
-        };
-        let watcher = WatcherArguments { mesh, control, feed };
+        let threads = Threads::default();
         let http = HttpArguments {
             address,
             listener: Arc::new(Mutex::new(Some(listener))),
             tls,
             app,
+            threads: threads.clone(),
         };
-        let own = Own {
-            tree: tree.clone(),
-            path: join(parent.path(), NAME),
-            supervisor,
-        };
-        let spec = own.child(endpoint, watcher, http);
+        let children = children(mesh, Arc::clone(&registry), http);
+        let spec = supervised(tree.clone(), join(parent.path(), NAME), children, supervisor);
         parent.add(spec).await.map_err(|error| supervision(&error))?;
         tracing::info!(%address, "gateway listens");
         Ok(GatewayHandle {
             address,
             registry,
             metrics,
+            threads,
             parent: parent.clone(),
         })
     }
@@ -195,50 +218,50 @@ impl GatewayHandle {
         self.address
     }
 
-    /// Asks every client to connect again (close code 1012), then stops the server.
+    /// Asks every client to connect again (close code 1012), then stops the server and waits for its threads.
     pub async fn stop(&self) -> Result<(), Error> {
         self.registry.all().iter().for_each(crate::bridge::BridgeRef::shut_down);
         let deadline = Instant::now() + GOODBYE;
         while self.metrics.connections.get() > 0 && Instant::now() < deadline {
             tokio::time::sleep(GOODBYE_PAUSE).await;
         }
-        self.parent.remove(NAME).await.map_err(|error| supervision(&error))
+        let removed = self.parent.remove(NAME).await;
+        self.threads.end().await;
+        removed.map_err(|error| supervision(&error))
     }
 }
 
-/// The gateway's own supervisor, and where its handle is kept.
-#[derive(Clone)]
-struct Own {
-    tree: Tree,
-    path: String,
-    supervisor: Arc<OnceLock<SupervisorHandle>>,
+/// The children that a gateway always has, in the order of their start. Bridges come and go beside them.
+fn children(mesh: Mesh, registry: Arc<Registry>, http: HttpArguments) -> [ChildSpec; 3] {
+    let (cluster, feed) = (Arc::clone(&http.app.cluster), http.app.feed.clone());
+    let endpoint = EndpointArguments {
+        mesh: mesh.clone(),
+        registry,
+    };
+    [
+        ChildSpec::actor("endpoint", "endpoint", Restart::Permanent, || Endpoint, endpoint),
+        ChildSpec::task("events", move || {
+            events::watch(mesh.clone(), Arc::clone(&cluster), feed.clone())
+        }),
+        ChildSpec::actor("http", "http", Restart::Permanent, || Http, http),
+    ]
 }
 
-impl Own {
-    fn child(self, endpoint: EndpointArguments, watcher: WatcherArguments, http: HttpArguments) -> ChildSpec {
-        ChildSpec::new(NAME, "gateway", Restart::Permanent, move |parent| {
-            let (own, endpoint, watcher, http) = (self.clone(), endpoint.clone(), watcher.clone(), http.clone());
-            async move {
-                let options = nbos_supervision::Options::one_for_one();
-                let supervisor = Supervisor::start(&own.tree, Some(parent), &own.path, options).await?;
-                supervisor.add(permanent("endpoint", || Endpoint, endpoint)).await?;
-                supervisor.add(permanent("events", || Watcher, watcher)).await?;
-                supervisor.add(permanent("http", || Http, http)).await?;
-                // The handle finds the supervisor by its path, so the first one stays good.
-                let cell = supervisor.cell();
-                let _ = own.supervisor.set(supervisor);
-                Ok(cell)
+/// The gateway's own supervisor, whose handle goes into `own`.
+fn supervised(tree: Tree, path: String, children: [ChildSpec; 3], own: Arc<OnceLock<SupervisorHandle>>) -> ChildSpec {
+    ChildSpec::new(NAME, "gateway", Restart::Permanent, move |parent| {
+        let (tree, path, children, own) = (tree.clone(), path.clone(), children.clone(), Arc::clone(&own));
+        async move {
+            let options = nbos_supervision::Options::one_for_one();
+            let supervisor = Supervisor::start(&tree, Some(parent), &path, options).await?;
+            // The handle finds the supervisor by its path, so the first one stays good.
+            own.get_or_init(|| supervisor.clone());
+            for child in children {
+                supervisor.add(child).await?;
             }
-        })
-    }
-}
-
-fn permanent<A>(name: &'static str, actor: fn() -> A, arguments: A::Arguments) -> ChildSpec
-where
-    A: Actor,
-    A::Arguments: Clone + Sync,
-{
-    ChildSpec::actor(name, name, Restart::Permanent, actor, arguments)
+            Ok(supervisor.cell())
+        }
+    })
 }
 
 fn join(path: &str, name: &str) -> String {

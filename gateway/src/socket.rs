@@ -2,13 +2,9 @@
 
 mod address;
 mod connection;
-mod guard;
+mod frame_limit;
 mod guest;
-mod outbox;
-mod queue;
 mod reader;
 
 pub(crate) use address::reorder;
 pub(crate) use connection::channels;
-pub(crate) use outbox::{Importance, Pushed};
-pub(crate) use queue::{ClientQueue, End};

@@ -1,5 +1,6 @@
 //! The gateway as a whole: a real server on a mesh of one node, with a replica played by the test.
 
+mod authenticator;
 mod contents;
 mod fixture;
 mod http;

@@ -3,10 +3,14 @@
 //! What an earlier version, a service manager or a careless copy left open to other accounts is closed, and logged. Where the file system
 //! does not allow that (a volume of another owner, or one without modes), the node says so and goes on.
 
+mod rotating;
+
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+
+pub use rotating::RotatingFile;
 
 /// The rights of the group and of all other accounts.
 const OTHERS: u32 = 0o077;

@@ -68,6 +68,8 @@ subcodes! {
     GpusUnused = "NB0423" of GpuMemoryLeft,
     /// the gateway cannot check named tokens
     TokenNotCheckable = "NB0554" of NoControlNode,
+    /// an authenticator does not answer
+    AuthenticatorSilent = "NB0555" of HubSilent,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

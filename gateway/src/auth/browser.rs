@@ -7,11 +7,11 @@ use actix_web::http::header::{ACCEPT, COOKIE, HOST, HeaderMap, ORIGIN, UPGRADE};
 use actix_web::http::{Method, Uri};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use nbos_web::Error;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use subtle::ConstantTimeEq;
 
 use super::{Token, query_token};
-use crate::error::Error;
 
 pub(crate) const LOGIN: &str = "/login";
 
@@ -35,7 +35,7 @@ pub(crate) enum Entrance {
 }
 
 impl Entrance {
-    /// `proven` is what the door has said of the request.
+    /// `proven` is what the authenticators have said of the request.
     pub(crate) fn of<T>(proven: &Result<T, Error>, method: &Method, uri: &Uri, headers: &HeaderMap) -> Self {
         if method != Method::GET || !is_page(uri.path()) || !text(headers, ACCEPT.as_str()).contains("text/html") {
             return Entrance::Usual;
@@ -86,11 +86,8 @@ impl Token {
 
     /// The token that a browser's user has shown. All gateways of a cluster take the cookies of each other, their own first.
     pub(super) fn of_browser(&self, headers: &HeaderMap) -> Option<String> {
-        let mut cookies: Vec<(&str, &str)> = headers
-            .get_all(COOKIE)
-            .filter_map(|line| line.to_str().ok())
-            .flat_map(|line| line.split(';'))
-            .filter_map(|cookie| cookie.trim().strip_prefix(COOKIE_PREFIX)?.split_once('='))
+        let mut cookies: Vec<(&str, &str)> = cookies(headers)
+            .filter_map(|(name, value)| Some((name.strip_prefix(COOKIE_PREFIX)?, value)))
             .collect();
         cookies.sort_by_key(|(of, _)| *of != port(headers));
         let (admin, mark) = (self.cookie_value(), self.cookie_mark());
@@ -102,6 +99,13 @@ impl Token {
             });
         token.filter(|token| !token.is_empty())
     }
+}
+
+/// The names and values of a request's cookies.
+pub(super) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+    let lines = headers.get_all(COOKIE).filter_map(|line| line.to_str().ok());
+    let cookies = lines.flat_map(|line| line.split(';'));
+    cookies.filter_map(|cookie| cookie.trim().split_once('='))
 }
 
 fn port(headers: &HeaderMap) -> &str {

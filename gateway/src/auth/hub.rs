@@ -4,12 +4,13 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use nbos_client::Client;
-use nbos_protocol::users::{Person, is_user_name};
 use nbos_scheduler::TokenHash;
+use nbos_web::{Error, Proof};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::error::Error;
+use super::named_tokens::{PREFIX, hash};
+use super::{Authentication, Authenticator, Credentials, Identity};
 
 /// A token that the Hub has withdrawn counts this much longer.
 const KEPT_FOR: Duration = Duration::from_secs(60);
@@ -22,9 +23,15 @@ const AT_ONCE: usize = 8;
 
 pub(super) struct Hub {
     api: String,
-    /// Without a person where the Hub has said no.
-    answers: Mutex<HashMap<TokenHash, (Instant, Option<Person>)>>,
+    /// Without an identity where the Hub has said no.
+    answers: Mutex<HashMap<TokenHash, (Instant, Option<Identity>)>>,
     turns: Semaphore,
+}
+
+impl Authenticator for Hub {
+    fn authenticate<'a>(&'a self, request: Credentials<'a>) -> Authentication<'a> {
+        Box::pin(self.identity(request.token().unwrap_or_default()))
+    }
 }
 
 impl Hub {
@@ -36,31 +43,31 @@ impl Hub {
         }
     }
 
-    pub(super) async fn person(&self, token: &str) -> Result<Person, Error> {
-        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(Error::Unauthorized);
+    async fn identity(&self, token: &str) -> Result<Option<Identity>, Error> {
+        if token.is_empty() || token.starts_with(PREFIX) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Ok(None);
         }
-        let hash = super::door::hash(token);
+        let hash = hash(token);
         let kept = self.answers.lock().get(&hash).cloned();
-        if let Some((_, person)) = kept.filter(|(at, _)| at.elapsed() < KEPT_FOR) {
-            return person.ok_or(Error::Unauthorized);
+        if let Some((_, identity)) = kept.filter(|(at, _)| at.elapsed() < KEPT_FOR) {
+            return Ok(identity);
         }
         let asked = tokio::time::timeout(ANSWER_WITHIN, self.ask(token)).await;
-        let person = asked.unwrap_or_else(|late| Err(late.to_string())).map_err(|why| {
+        let identity = asked.unwrap_or_else(|late| Err(late.to_string())).map_err(|why| {
             tracing::warn!(why, "the hub does not say whose a token is");
             Error::HubSilent
         })?;
         let mut answers = self.answers.lock();
         if answers.len() >= MAX_KEPT {
-            answers.retain(|_, (at, person)| at.elapsed() < KEPT_FOR && person.is_some());
+            answers.retain(|_, (at, identity)| at.elapsed() < KEPT_FOR && identity.is_some());
         }
         if answers.len() < MAX_KEPT {
-            answers.insert(hash, (Instant::now(), person.clone()));
+            answers.insert(hash, (Instant::now(), identity.clone()));
         }
-        person.ok_or(Error::Unauthorized)
+        Ok(identity)
     }
 
-    async fn ask(&self, token: &str) -> Result<Option<Person>, String> {
+    async fn ask(&self, token: &str) -> Result<Option<Identity>, String> {
         let _turn = self.turns.acquire().await;
         let client = Client::at(&self.api, token).map_err(|error| error.to_string())?;
         let user = match client.get("/user", ANSWER_WITHIN).await {
@@ -88,13 +95,9 @@ impl Hub {
             }
             None => false,
         };
-        let groups = texts("groups")
-            .filter(|group| is_user_name(group))
-            .map(str::to_owned)
-            .collect();
-        Ok(texts("scopes").any(opens_own_server).then(|| Person {
-            name: name.to_owned(),
-            groups,
+        Ok(texts("scopes").any(opens_own_server).then(|| Identity {
+            groups: texts("groups").map(str::to_owned).collect(),
+            ..Identity::by_token(name, Proof::Hub)
         }))
     }
 }

@@ -9,30 +9,28 @@ use nbos_protocol::{
     Channel, HeaderFields, JupyterMessage, KernelEvent, KernelId, Refusal, ReplicaReply, ReplicaRequest, replica_path,
 };
 use nbos_scheduler::ControlHandle;
-use nbos_supervision::spawn;
+use nbos_supervision::SpawnTask;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinHandle;
 use tracing::Span;
 
 use super::bridges::{Attached, Registry};
 use super::core::{Core, Limits};
 use super::event::{Action, Answer, ClientId, Event, Health, Millis, SocketId};
+use super::outbox::{Importance, Pushed};
 use super::own;
+use super::queue::{ClientQueue, End};
 use crate::framing::Inbound;
-use crate::keeper::Keeper;
 use crate::metrics::Metrics;
 use crate::options::Options;
-use crate::socket::{ClientQueue, End, Importance, Pushed};
+use crate::output_saver::{OutputSaver, SaveTurns};
 
 /// A replica answers `Submit` from memory; a host that does not in this time is tried elsewhere.
 const SUBMIT_WITHIN: Duration = Duration::from_secs(2);
 
 /// The same for `Subscribe`, which waits for nothing.
 const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(1);
-
-/// Cells that end one soon after the other are saved together.
-const SAVE_AFTER: Duration = Duration::from_millis(200);
 
 /// How the rest of the gateway talks to a bridge.
 #[derive(Clone)]
@@ -46,7 +44,7 @@ pub(crate) struct BridgeContext {
     pub(crate) options: Arc<Options>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) registry: Arc<Registry>,
-    pub(crate) keeper: Keeper,
+    pub(crate) output_saver: Arc<OutputSaver>,
 }
 
 pub(crate) struct Bridge;
@@ -80,9 +78,7 @@ pub(crate) struct State {
     started: Instant,
     queues: BTreeMap<ClientId, Arc<ClientQueue>>,
     alarm: Option<(Millis, JoinHandle<()>)>,
-    /// Has the notebook saved; the bridge may be gone by then.
-    saves: mpsc::Sender<()>,
-    watcher: JoinHandle<()>,
+    saves: Arc<SaveTurns>,
 }
 
 impl BridgeRef {
@@ -132,20 +128,8 @@ impl Actor for Bridge {
             silence: millis(context.mesh.timing().patience()),
         };
         let (seed, _) = uuid::Uuid::new_v4().as_u64_pair();
-        let watcher = spawn(watch_world(
-            kernel,
-            context.mesh.clone(),
-            context.control.clone(),
-            myself.clone(),
-        ));
-        let (saves, mut wanted) = mpsc::channel(1);
-        let keeper = context.keeper.clone();
-        spawn(async move {
-            while wanted.recv().await.is_some() {
-                tokio::time::sleep(SAVE_AFTER).await;
-                keeper.save(kernel).await;
-            }
-        });
+        let (mesh, control) = (context.mesh.clone(), context.control.clone());
+        myself.spawn_task(watch_world(kernel, mesh, control, myself.clone()));
         context.registry.started(kernel, BridgeRef(myself));
         Ok(State {
             kernel,
@@ -156,8 +140,7 @@ impl Actor for Bridge {
             started: Instant::now(),
             queues: BTreeMap::new(),
             alarm: None,
-            saves,
-            watcher,
+            saves: Arc::default(),
         })
     }
 
@@ -279,8 +262,8 @@ impl State {
                 let gateway = self.context.mesh.local().clone();
                 let mesh = self.context.mesh.clone();
                 let path = replica_path(self.kernel);
-                // Its lease ends the subscription if this does not arrive.
-                spawn(async move {
+                // The bridge stops meanwhile. The subscription's lease ends it if this does not arrive.
+                nbos_supervision::spawn(async move {
                     let body = codec::to_bytes(&ReplicaRequest::Unsubscribe { gateway });
                     let _ = mesh.call(&host, &path, body, SUBSCRIBE_WITHIN).await;
                 });
@@ -307,10 +290,7 @@ impl State {
                     self.push(client, channel, message, Importance::Needed);
                 }
             }
-            // A save that waits already will take this along.
-            Action::Save => {
-                let _ = self.saves.try_send(());
-            }
+            Action::Save => self.context.output_saver.save_soon(self.kernel, &self.saves),
             Action::Forget { client } => drop(self.queues.remove(&client)),
             Action::CloseAll => self.queues.values().for_each(|queue| queue.end(End::Deleted)),
             Action::Stop => myself.stop(None),
@@ -326,11 +306,11 @@ impl State {
         within: Duration,
         event: impl FnOnce(Answer) -> Event + Send + 'static,
     ) {
-        let (mesh, kernel, myself) = (self.context.mesh.clone(), self.kernel, myself.clone());
-        spawn(async move {
+        let (mesh, kernel, bridge) = (self.context.mesh.clone(), self.kernel, myself.clone());
+        myself.spawn_task(async move {
             let result = mesh.ask(&host, &replica_path(kernel), &request, within).await;
             let answer = answer(&host, result);
-            let _ = myself.cast(Message::Tell(event(answer)));
+            let _ = bridge.cast(Message::Tell(event(answer)));
         });
     }
 
@@ -367,19 +347,17 @@ impl State {
     /// Keeps one timer for the next thing that time brings. One that rings early does no harm and is set anew.
     fn set_alarm(&mut self, myself: &ActorRef<Message>, now: Millis) {
         let next = self.core.next_wake(now);
-        match (&self.alarm, next) {
-            (Some((at, task)), Some(next)) if *at <= next && !task.is_finished() => return,
-            (_, None) => {
-                if let Some((_, task)) = self.alarm.take() {
-                    task.abort();
-                }
-                return;
-            }
-            (Some((_, task)), Some(_)) => task.abort(),
-            (None, Some(_)) => {}
+        if let (Some((at, task)), Some(next)) = (&self.alarm, next)
+            && *at <= next
+            && !task.is_finished()
+        {
+            return;
+        }
+        if let Some((_, task)) = self.alarm.take() {
+            task.abort();
         }
         let Some(at) = next else { return };
-        let (pause, myself) = (Duration::from_millis(at - now), myself.clone());
+        let (pause, bridge) = (Duration::from_millis(at - now), myself.clone());
         // The renewals of all open pages wake the node together.
         let pause = if pause == nbos_protocol::SUBSCRIPTION_RENEWAL {
             nbos_supervision::on_the_beat(pause)
@@ -387,9 +365,9 @@ impl State {
             pause
         };
         let at = now + millis(pause);
-        let task = spawn(async move {
+        let task = myself.spawn_task(async move {
             tokio::time::sleep(pause).await;
-            let _ = myself.cast(Message::Tell(Event::Wake));
+            let _ = bridge.cast(Message::Tell(Event::Wake));
         });
         self.alarm = Some((at, task));
     }
@@ -398,12 +376,7 @@ impl State {
 impl Drop for State {
     /// However the bridge ends, no socket is left waiting for it.
     fn drop(&mut self) {
-        self.watcher.abort();
-        if let Some((_, alarm)) = self.alarm.take() {
-            alarm.abort();
-        }
         self.queues.values().for_each(|queue| queue.end(End::Restarting));
-        self.context.registry.ended(self.kernel);
     }
 }
 

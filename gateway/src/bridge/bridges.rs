@@ -3,32 +3,27 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use nbos_protocol::time::now_us;
 use nbos_protocol::{Code, KernelId, Refusal};
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle};
+use nbos_web::Error;
 use parking_lot::Mutex;
 use ractor::ActorStatus;
-use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::actor::{Bridge, BridgeContext, BridgeRef, Message};
 use super::event::{ClientId, SocketId};
-use crate::clock::unix_micros;
-use crate::error::Error;
-use crate::socket::ClientQueue;
+use super::queue::ClientQueue;
 
 /// A bridge answers `Attach` from memory.
 const ATTACH_WITHIN: Duration = Duration::from_secs(2);
 
-/// The gateway's supervisor starts its children one after the other, the HTTP server last.
-const STARTS_WITHIN: Duration = Duration::from_secs(5);
-const STARTING_PAUSE: Duration = Duration::from_millis(10);
-
 /// A bridge may end between being found and being asked; a second one is started then.
 const ATTEMPTS: u32 = 3;
 
-/// What a new socket context.
+/// The connection of a new socket to its bridge.
 pub(crate) struct Attached {
     pub(crate) client: ClientId,
     pub(crate) socket: SocketId,
@@ -36,7 +31,7 @@ pub(crate) struct Attached {
     pub(crate) queue: Arc<ClientQueue>,
 }
 
-/// The bridges that run; each enters and leaves by itself.
+/// The bridges that run. Each enters by itself, and clears away those that have ended.
 #[derive(Default)]
 pub(crate) struct Registry {
     bridges: Mutex<BTreeMap<KernelId, BridgeRef>>,
@@ -44,49 +39,40 @@ pub(crate) struct Registry {
 
 pub(crate) struct Bridges {
     context: BridgeContext,
-    /// Set when the gateway's supervisor has started.
+    /// Set before the HTTP server starts.
     supervisor: Arc<OnceLock<SupervisorHandle>>,
-    /// Where actors run; the HTTP workers have runtimes of their own.
-    runtime: Handle,
     starting: tokio::sync::Mutex<()>,
     ids: AtomicU64,
 }
 
 impl Registry {
     pub(super) fn started(&self, kernel: KernelId, bridge: BridgeRef) {
-        self.bridges.lock().insert(kernel, bridge);
-    }
-
-    /// A bridge of this kernel has ended: what is registered and does not run goes.
-    pub(super) fn ended(&self, kernel: KernelId) {
         let mut bridges = self.bridges.lock();
-        if bridges
-            .get(&kernel)
-            .is_some_and(|bridge| bridge.0.get_status() >= ActorStatus::Stopping)
-        {
-            bridges.remove(&kernel);
-        }
+        bridges.retain(|_, bridge| is_running(bridge));
+        bridges.insert(kernel, bridge);
     }
 
     pub(crate) fn get(&self, kernel: KernelId) -> Option<BridgeRef> {
-        let bridge = self.bridges.lock().get(&kernel).cloned()?;
-        (bridge.0.get_status() < ActorStatus::Stopping).then_some(bridge)
+        self.bridges.lock().get(&kernel).cloned().filter(is_running)
     }
 
     pub(crate) fn all(&self) -> Vec<BridgeRef> {
-        self.bridges.lock().values().cloned().collect()
+        self.bridges.lock().values().cloned().filter(is_running).collect()
     }
 }
 
+fn is_running(bridge: &BridgeRef) -> bool {
+    bridge.0.get_status() < ActorStatus::Stopping
+}
+
 impl Bridges {
-    pub(crate) fn new(context: BridgeContext, supervisor: Arc<OnceLock<SupervisorHandle>>, runtime: Handle) -> Self {
+    pub(crate) fn new(context: BridgeContext, supervisor: Arc<OnceLock<SupervisorHandle>>) -> Self {
         // The id of a client without a session must differ from all that an earlier process of this node gave out: a late reply would reach a
         // stranger.
-        let ids = AtomicU64::new(unix_micros());
+        let ids = AtomicU64::new(now_us());
         Self {
             context,
             supervisor,
-            runtime,
             starting: tokio::sync::Mutex::default(),
             ids,
         }
@@ -130,37 +116,20 @@ impl Bridges {
             return Ok(bridge);
         }
         let failed = |message: String| Error::Refused(Refusal::new(Code::KernelUnreachable, message));
-        let (supervisor, context) = (self.supervisor().await.map_err(failed)?, self.context.clone());
-        let name = format!("bridge-{kernel}");
+        let supervisor = self.supervisor.get().expect("invariant: set before the server starts");
+        let (name, context) = (format!("bridge-{kernel}"), self.context.clone());
         // A bridge keeps what it has not delivered in memory: a fresh one could not go on where it ended, so clients connect
         // again instead.
         let spec = ChildSpec::actor(name.clone(), "bridge", Restart::Temporary, || Bridge, (kernel, context));
-        let start = self.runtime.spawn(async move {
-            supervisor.remove(&name).await?;
-            supervisor.add(spec).await
-        });
-        start
+        supervisor
+            .remove(&name)
             .await
-            .map_err(|error| failed(error.to_string()))?
             .map_err(|error| failed(error.to_string()))?;
+        supervisor.add(spec).await.map_err(|error| failed(error.to_string()))?;
         self.context
             .registry
             .get(kernel)
             .ok_or_else(|| failed("the bridge ended at once".to_owned()))
-    }
-
-    /// The first clients of a gateway may be there before it has started completely.
-    async fn supervisor(&self) -> Result<SupervisorHandle, String> {
-        let deadline = Instant::now() + STARTS_WITHIN;
-        loop {
-            if let Some(supervisor) = self.supervisor.get() {
-                return Ok(supervisor.clone());
-            }
-            if Instant::now() >= deadline {
-                return Err("the gateway is starting".to_owned());
-            }
-            tokio::time::sleep(STARTING_PAUSE).await;
-        }
     }
 
     fn next_id(&self) -> u64 {

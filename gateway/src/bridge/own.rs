@@ -4,14 +4,13 @@
 //! have not handled yet of the old one.
 
 use bytes::Bytes;
-use nbos_protocol::time::iso8601;
+use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{Channel, JupyterMessage, Refusal};
+use nbos_web::Error;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::event::{Failure, Notice};
-use crate::clock::unix_micros;
-use crate::error::Error;
 
 /// Version of the Jupyter messaging protocol that the messages below keep to.
 const PROTOCOL_VERSION: &str = "5.4";
@@ -33,15 +32,6 @@ pub(crate) fn failed_execute(
         (Channel::Shell, message("execute_reply", &reply)),
         (Channel::Iopub, message("status", &json!({"execution_state": "idle"}))),
     ]
-}
-
-/// The same for a request that does not get as far as the bridge.
-pub(crate) fn refused_execute(
-    session: &str,
-    request: &JupyterMessage,
-    refusal: nbos_protocol::Refusal,
-) -> [(Channel, JupyterMessage); 3] {
-    failed_execute(session, request, &Failure::Refused(refusal))
 }
 
 /// A line on stderr, shown with the output of `parent`.
@@ -95,7 +85,7 @@ fn child(session: &str, parent: &Bytes, msg_type: &str, content: &Value) -> Jupy
         "msg_type": msg_type,
         "session": session,
         "username": "nbos",
-        "date": iso8601(unix_micros()),
+        "date": iso8601(now_us()),
         "version": PROTOCOL_VERSION,
     });
     JupyterMessage::build(&header, parent.clone(), content)

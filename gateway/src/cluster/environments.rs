@@ -7,30 +7,23 @@ use nbos_protocol::{
     EnvironmentInfo, EnvironmentSpec, EnvironmentState, HostReply, HostRequest, KernelId, NodeName, admin,
 };
 use nbos_scheduler::ControlState;
+use nbos_web::Error;
 
-use super::{CONTROL_WITHIN, Cluster};
-use crate::error::Error;
+use super::Cluster;
 
 impl Cluster {
-    pub(crate) async fn add_environment(&self, name: &str, spec: &EnvironmentSpec) -> Result<(), Error> {
-        let added = self.control.add_environment(name.to_owned(), spec, CONTROL_WITHIN);
-        Ok(added.await?)
-    }
-
-    pub(crate) async fn remove_environment(&self, name: &str) -> Result<(), Error> {
-        Ok(self.control.remove_environment(name.to_owned(), CONTROL_WITHIN).await?)
-    }
-
     /// `GET /api/cluster/environments`. `configured` has what front ends show of those that the configuration names.
     pub(crate) async fn environments(
         &self,
         configured: &BTreeMap<String, String>,
     ) -> Result<Vec<admin::Environment>, Error> {
         let view = self.current_view().await?;
-        let asks = view.hosts.keys().map(async |host| {
-            let infos = self.environments_at(host).await?;
-            Some((host.clone(), infos))
-        });
+        let asks = view.hosts.keys().map(
+            async |host| match self.ask_host(host, &HostRequest::Environments).await {
+                Ok(HostReply::Environments(infos)) => Some((host.clone(), infos)),
+                _ => None,
+            },
+        );
         let hosts: Vec<(NodeName, Vec<EnvironmentInfo>)> = join_all(asks).await.into_iter().flatten().collect();
         let describe = |name: &str, display_name: String, spec: Option<EnvironmentSpec>| admin::Environment {
             name: name.to_owned(),
@@ -48,13 +41,6 @@ impl Cluster {
         let mut all: Vec<admin::Environment> = configured.chain(added).collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(all)
-    }
-
-    async fn environments_at(&self, host: &NodeName) -> Option<Vec<EnvironmentInfo>> {
-        match self.ask_host(host, &HostRequest::Environments).await {
-            Ok(HostReply::Environments(infos)) => Some(infos),
-            _ => None,
-        }
     }
 }
 

@@ -8,10 +8,10 @@ use nbos_protocol::{
     Code, GpuFault, GpuInfo, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, NodeName, Refusal, admin,
 };
 use nbos_scheduler::{Duty, HostPhase, JournalPage, JournalRequest, RemainingReplica};
+use nbos_web::Error;
 use serde_json::Value;
 
 use super::{ASK_HOST_WITHIN, CONTROL_WITHIN, Cluster, unexpected_answer};
-use crate::error::Error;
 
 impl Cluster {
     /// Takes a host out of service, or back into it, and tells what is still there.
@@ -120,17 +120,8 @@ impl Cluster {
         })
     }
 
-    /// `POST /api/cluster/journal`: the first page, which has no steps yet.
-    pub(crate) async fn begin_journal(&self) -> Result<JournalPage, Error> {
-        self.journal_page(JournalRequest::Begin, 0).await
-    }
-
-    /// `GET /api/cluster/journal`: the page after so many steps.
-    pub(crate) async fn journal(&self, after: u64) -> Result<JournalPage, Error> {
-        self.journal_page(JournalRequest::After(after), after).await
-    }
-
-    async fn journal_page(&self, request: JournalRequest, after: u64) -> Result<JournalPage, Error> {
+    /// `/api/cluster/journal`: the page after so many steps.
+    pub(crate) async fn journal(&self, request: JournalRequest, after: u64) -> Result<JournalPage, Error> {
         let page = self.control.journal(request, CONTROL_WITHIN).await?;
         match page.journal.is_some() && page.after == after {
             true => Ok(page),

@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nbos_protocol::{HOST_PATH, HostReply, HostRequest, InstalledKernel, KernelId, KernelSpec, NodeName};
-use nbos_scheduler::KernelRecord;
+use nbos_protocol::{HOST_PATH, HostReply, HostRequest, InstalledKernel, NodeName};
 
-use super::kernels::CREATE_WITHIN;
 use super::{ASK_HOST_WITHIN, Cluster};
-use crate::error::Error;
 
 /// Hosts are asked again with this patience before a kernelspec counts as unknown, since a busy host or a slow disk may have it too.
 const SLOW_HOST_WITHIN: Duration = Duration::from_secs(5);
@@ -51,10 +48,5 @@ impl Cluster {
             }
         }
         found
-    }
-
-    /// Creates a kernel of one of them.
-    pub(crate) async fn create_foreign(&self, id: KernelId, spec: KernelSpec) -> Result<KernelRecord, Error> {
-        Ok(self.control.create_foreign(id, spec, CREATE_WITHIN).await?)
     }
 }

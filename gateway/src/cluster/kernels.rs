@@ -4,20 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use nbos_protocol::time::now_us;
 use nbos_protocol::{
-    Code, HostReply, HostRequest, KernelId, KernelSpec, NodeName, ReplicaInfo, ReplicaReply, ReplicaRequest, Role,
+    Code, HostReply, HostRequest, KernelId, NodeName, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, ShownCell,
     replica_path,
 };
 use nbos_scheduler::KernelRecord;
+use nbos_web::Error;
 
 use super::{ASK_HOST_WITHIN, CONTROL_WITHIN, Cluster};
-use crate::error::Error;
 
 /// A kernel created through another gateway shows up here within a heartbeat of the control group.
 pub(super) const VIEW_WITHIN: Duration = Duration::from_millis(300);
 
-/// Clients give up on creating a kernel after 42 s (jupyter_server's gateway client): answer before.
-pub(super) const CREATE_WITHIN: Duration = Duration::from_secs(38);
+/// An executor sends up to 21 MiB of cells, and a client waits for the notebook.
+pub(crate) const CELLS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Pause between two rounds over the replicas of a kernel that is failing over.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
@@ -41,11 +42,6 @@ impl Cluster {
             .map_err(|_| missing())?
             .map_err(|_| missing())?;
         state.kernels.get(&kernel).cloned().ok_or_else(missing)
-    }
-
-    /// Creates a kernel; asking again with the same id creates it once.
-    pub(crate) async fn create_kernel(&self, id: KernelId, spec: KernelSpec) -> Result<KernelRecord, Error> {
-        Ok(self.control.create_kernel(id, spec, CREATE_WITHIN).await?)
     }
 
     /// On return this node's view does not hold it any more, or is late.
@@ -78,15 +74,17 @@ impl Cluster {
         infos
     }
 
+    /// The answers of one kernel's replicas, if any.
+    pub(crate) async fn known_infos(&self, record: &KernelRecord) -> Vec<ReplicaInfo> {
+        self.infos([record]).await.remove(&record.id).unwrap_or_default()
+    }
+
     /// What one kernel's replicas say; 503 when none answers though they should by now.
     pub(crate) async fn infos_of(&self, record: &KernelRecord) -> Result<Vec<ReplicaInfo>, Error> {
-        let infos = self.infos([record]).await.remove(&record.id).unwrap_or_default();
-        let age = crate::clock::unix_micros().saturating_sub(record.created_us);
+        let infos = self.known_infos(record).await;
+        let age = now_us().saturating_sub(record.created_us);
         if infos.is_empty() && age > STARTING_FOR_US {
-            return Err(Error::KernelUnreachable {
-                kernel: record.id.to_string(),
-                waited: ASK_HOST_WITHIN,
-            });
+            return Err(unreachable(record, ASK_HOST_WITHIN));
         }
         Ok(infos)
     }
@@ -106,10 +104,7 @@ impl Cluster {
             for host in hosts {
                 let left = deadline.saturating_duration_since(Instant::now());
                 if left.is_zero() {
-                    return Err(Error::KernelUnreachable {
-                        kernel: record.id.to_string(),
-                        waited: within,
-                    });
+                    return Err(unreachable(record, within));
                 }
                 if !self.is_up(host) {
                     continue;
@@ -125,6 +120,15 @@ impl Cluster {
                 }
             }
             tokio::time::sleep(ROUND_PAUSE).await;
+        }
+    }
+
+    /// The cells that run or wait at a kernel, and with `since` those that have ended after that time.
+    pub(crate) async fn cells(&self, kernel: &KernelRecord, since: Option<String>) -> Result<Vec<ShownCell>, Error> {
+        let request = ReplicaRequest::Cells { since };
+        match self.ask_executor(kernel, &request, CELLS_WITHIN).await? {
+            ReplicaReply::Cells(cells) => Ok(cells),
+            _ => Ok(Vec::new()),
         }
     }
 
@@ -150,25 +154,17 @@ impl Cluster {
                     record.id
                 )));
             }
-            None => match infos.iter().filter(is_standby).map(|info| &info.host).min() {
-                Some(host) => host.clone(),
-                None => {
-                    return Err(Error::KernelUnreachable {
-                        kernel: record.id.to_string(),
-                        waited: ASK_HOST_WITHIN,
-                    });
-                }
-            },
+            None => {
+                let first = infos.iter().filter(is_standby).map(|info| &info.host).min();
+                first.ok_or_else(|| unreachable(record, ASK_HOST_WITHIN))?.clone()
+            }
         };
         match self
             .ask_replica(record.id, &target, &ReplicaRequest::Handover, within)
             .await
         {
             Ok(ReplicaReply::Refused(refusal)) => Err(Error::Refused(refusal)),
-            Ok(ReplicaReply::Redirect { .. } | ReplicaReply::Busy) | Err(_) => Err(Error::KernelUnreachable {
-                kernel: record.id.to_string(),
-                waited: within,
-            }),
+            Ok(ReplicaReply::Redirect { .. } | ReplicaReply::Busy) | Err(_) => Err(unreachable(record, within)),
             Ok(_) => Ok(()),
         }
     }
@@ -194,15 +190,9 @@ impl Cluster {
             _ => None,
         }
     }
+}
 
-    /// Moves a replica to another host; returns when the kernel has the new one instead of the old one.
-    pub(crate) async fn migrate(
-        &self,
-        kernel: KernelId,
-        from: Option<NodeName>,
-        to: Option<NodeName>,
-        within: Duration,
-    ) -> Result<(), Error> {
-        Ok(self.control.migrate(kernel, from, to, within).await?)
-    }
+fn unreachable(record: &KernelRecord, waited: Duration) -> Error {
+    let kernel = record.id.to_string();
+    Error::KernelUnreachable { kernel, waited }
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use nbos_protocol::Subcode;
 use nbos_scheduler::{PeopleCommand, TokenHash, TokenRecord};
+use nbos_web::Error;
 
 use super::kernels::VIEW_WITHIN;
 use super::{CONTROL_WITHIN, Cluster};
-use crate::error::Error;
 
 /// A gateway without the control nodes honours named tokens this long: it would not hear that one is removed. The time hides the restart of
 /// a node and a short outage of the network.

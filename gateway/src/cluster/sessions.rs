@@ -2,9 +2,9 @@
 
 use nbos_protocol::Code;
 use nbos_scheduler::{SessionChange, SessionRecord};
+use nbos_web::Error;
 
 use super::{CONTROL_WITHIN, Cluster};
-use crate::error::Error;
 
 impl Cluster {
     pub(crate) async fn change_session(&self, id: &str, change: SessionChange) -> Result<SessionRecord, Error> {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_protocol::{Code, NODE_PATH, NodeName, NodeReply, NodeRequest, Refusal, Status, TreeNode};
+use nbos_web::Error;
 
 use super::{ANSWER_DOES_NOT_FIT, ASK_HOST_WITHIN, Cluster, unexpected_answer};
-use crate::error::Error;
 
 impl Cluster {
     /// `GET /api/cluster/tree`: every node's tree below one root.

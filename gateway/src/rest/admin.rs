@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use actix_web::{HttpResponse, web};
 use futures_util::stream;
-use nbos_mesh::{NodeName, PeerState};
+use nbos_mesh::NodeName;
 use nbos_protocol::{GpuFault, KernelId};
-use nbos_scheduler::Duty;
+use nbos_scheduler::{Duty, JournalRequest};
+use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::{body, model, notebook, usage};
+use super::{notebook, usage};
 use crate::app::App;
-use crate::auth::Caller;
-use crate::error::Error;
 use crate::events::ClusterEvent;
 use crate::metrics::{self, Exposition};
+use crate::model;
 
 /// A standby that is behind applies what it lacks first.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(60);
@@ -108,11 +108,12 @@ pub(super) async fn scaling(app: web::Data<App>) -> Result<HttpResponse, Error> 
 
 /// The scheduling policy starts anew, and what it hears and orders is kept from then on.
 pub(super) async fn begin_journal(app: web::Data<App>) -> Result<HttpResponse, Error> {
-    Ok(HttpResponse::Ok().json(app.cluster.begin_journal().await?))
+    Ok(HttpResponse::Ok().json(app.cluster.journal(JournalRequest::Begin, 0).await?))
 }
 
 pub(super) async fn journal(app: web::Data<App>, query: web::Query<After>) -> Result<HttpResponse, Error> {
-    Ok(HttpResponse::Ok().json(app.cluster.journal(query.after).await?))
+    let after = query.after;
+    Ok(HttpResponse::Ok().json(app.cluster.journal(JournalRequest::After(after), after).await?))
 }
 
 pub(super) async fn kernels(app: web::Data<App>, caller: Caller) -> Result<HttpResponse, Error> {
@@ -132,53 +133,36 @@ pub(super) async fn kernels(app: web::Data<App>, caller: Caller) -> Result<HttpR
 /// Unlike Jupyter's view of it, a kernel that is failing over can be looked at here.
 pub(super) async fn kernel(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let record = app.cluster.kernel(&path).await?;
-    let infos = app
-        .cluster
-        .infos([&record])
-        .await
-        .remove(&record.id)
-        .unwrap_or_default();
+    let infos = app.cluster.known_infos(&record).await;
     let notebook = notebook::of(&record, &app.cluster.view());
     Ok(HttpResponse::Ok().json(model::kernel_record(&record, notebook, &infos)))
 }
 
-pub(super) async fn handover(
-    path: web::Path<String>,
-    app: web::Data<App>,
-    payload: web::Payload,
-) -> Result<HttpResponse, Error> {
-    let Handover { to } = body::json(payload, &app).await?;
+pub(super) async fn handover(path: web::Path<String>, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
+    let Handover { to } = body.json().await?;
     let record = app.cluster.kernel(&path).await?;
     let to = to.map(NodeName::from);
     app.cluster.hand_over(&record, to.as_ref(), HANDOVER_WITHIN).await?;
     kernel(path, app).await
 }
 
-pub(super) async fn migrate(
-    path: web::Path<String>,
-    app: web::Data<App>,
-    payload: web::Payload,
-) -> Result<HttpResponse, Error> {
-    let Migrate { from, to } = body::json(payload, &app).await?;
+pub(super) async fn migrate(path: web::Path<String>, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
+    let Migrate { from, to } = body.json().await?;
     let record = app.cluster.kernel(&path).await?;
     let (from, to) = (from.map(NodeName::from), to.map(NodeName::from));
-    app.cluster.migrate(record.id, from, to, MIGRATE_WITHIN).await?;
+    app.cluster.control.migrate(record.id, from, to, MIGRATE_WITHIN).await?;
     kernel(path, app).await
 }
 
-pub(super) async fn drain(
-    path: web::Path<String>,
-    app: web::Data<App>,
-    payload: web::Payload,
-) -> Result<HttpResponse, Error> {
-    let Drain { undo } = body::json(payload, &app).await?;
+pub(super) async fn drain(path: web::Path<String>, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
+    let Drain { undo } = body.json().await?;
     let duty = if undo { Duty::Serving } else { Duty::Draining };
     let left = app.cluster.drain(&path, duty).await?;
     Ok(HttpResponse::Ok().json(model::drained(&path, duty, &left)))
 }
 
-pub(super) async fn restart(app: web::Data<App>, payload: web::Payload) -> Result<HttpResponse, Error> {
-    let Restart { path } = body::json(payload, &app).await?;
+pub(super) async fn restart(app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
+    let Restart { path } = body.json().await?;
     app.cluster.restart(&path, RESTART_WITHIN).await?;
     Ok(HttpResponse::Ok().json(json!({"restarted": path})))
 }
@@ -187,10 +171,10 @@ pub(super) async fn restart(app: web::Data<App>, payload: web::Payload) -> Resul
 pub(super) async fn fault(
     path: web::Path<(String, u32)>,
     app: web::Data<App>,
-    payload: web::Payload,
+    body: Body,
 ) -> Result<HttpResponse, Error> {
     let (host, gpu) = path.into_inner();
-    let Fault { fault } = body::json(payload, &app).await?;
+    let Fault { fault } = body.json().await?;
     app.cluster.fault(&host, gpu, fault).await?;
     Ok(HttpResponse::Ok().json(json!({"host": host, "gpu": gpu, "fault": fault})))
 }
@@ -219,11 +203,11 @@ pub(super) async fn metrics(app: web::Data<App>) -> HttpResponse {
     text.single(metrics::HOSTS, view.hosts.len());
     text.single(metrics::BRIDGES, app.bridges.registry().all().len());
     text.series(metrics::REPLICAS, view.replicas_by_host());
-    let nodes = app.cluster.nodes().into_iter().map(|node| {
-        let up = matches!(app.cluster.state_of(&node), PeerState::Up { .. });
-        (node, u8::from(up))
-    });
-    text.series(metrics::NODE_UP, nodes);
+    let nodes = app.cluster.nodes();
+    text.series(
+        metrics::NODE_UP,
+        nodes.iter().map(|node| (node, u8::from(app.cluster.is_up(node)))),
+    );
     usage::expose(&app, &mut text).await;
     HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")

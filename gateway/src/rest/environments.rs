@@ -2,10 +2,10 @@
 
 use actix_web::{HttpResponse, web};
 use nbos_protocol::{Code, EnvironmentSpec, Refusal, is_name};
+use nbos_web::{Body, CONTROL_WITHIN, Error};
 
-use super::{body, kernelspecs};
+use super::kernelspecs;
 use crate::app::App;
-use crate::error::Error;
 
 pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
     let environments = app.cluster.environments(&app.options.kernelspecs).await?;
@@ -13,12 +13,8 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
 }
 
 /// `PUT`: the hosts make it from then on, and tell in the list how far they are.
-pub(super) async fn add(
-    name: web::Path<String>,
-    app: web::Data<App>,
-    payload: web::Payload,
-) -> Result<HttpResponse, Error> {
-    let spec: EnvironmentSpec = body::json(payload, &app).await?;
+pub(super) async fn add(name: web::Path<String>, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
+    let spec: EnvironmentSpec = body.json().await?;
     if !is_name(&name) {
         let why = format!("`{name}` is not a name for an environment: use letters, digits, `-` and `_`");
         return Err(Error::BadRequest(why));
@@ -32,7 +28,8 @@ pub(super) async fn add(
         return Err(Error::Refused(Refusal::new(Code::EnvironmentTaken, why)));
     }
     let is_new = view.environment(&name).is_none();
-    app.cluster.add_environment(&name, &spec).await?;
+    let control = &app.cluster.control;
+    control.add_environment(name.clone(), &spec, CONTROL_WITHIN).await?;
     tracing::info!(environment = %name, "environment added");
     let mut answer = if is_new {
         HttpResponse::Created()
@@ -43,7 +40,8 @@ pub(super) async fn add(
 }
 
 pub(super) async fn remove(name: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
-    app.cluster.remove_environment(&name).await?;
+    let control = &app.cluster.control;
+    control.remove_environment(name.clone(), CONTROL_WITHIN).await?;
     tracing::info!(environment = %name, "environment removed");
     Ok(HttpResponse::NoContent().finish())
 }

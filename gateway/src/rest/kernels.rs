@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_contents::{ApiPath, Disk};
 use nbos_protocol::users::Person;
 use nbos_protocol::{KernelId, KernelSpec, ReplicaRequest};
+use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::disk::{Disk, on_disk};
-use super::{body, kernelspecs, model, notebook, owner};
+use super::{kernelspecs, notebook, owner};
 use crate::app::App;
-use crate::audit;
-use crate::auth::Caller;
-use crate::contents::ApiPath;
-use crate::error::Error;
+use crate::{audit, model};
+
+/// Clients give up on creating a kernel after 42 s (jupyter_server's gateway client): answer before.
+const CREATE_WITHIN: Duration = Duration::from_secs(38);
 
 /// An interrupt that has not arrived by then is of no use to the client any more.
 const INTERRUPT_WITHIN: Duration = Duration::from_secs(10);
@@ -76,9 +77,9 @@ pub(super) async fn create(
     app: web::Data<App>,
     caller: Caller,
     disk: Disk,
-    payload: web::Payload,
+    body: Body,
 ) -> Result<HttpResponse, Error> {
-    let create: Create = body::json(payload, &app).await?;
+    let create: Create = body.json().await?;
     if let Some(name) = &create.name {
         kernelspecs::find(&app, name).await?;
     }
@@ -105,9 +106,7 @@ async fn working_directory(disk: &Disk, path: String) -> String {
         return path;
     }
     let asked = path.clone();
-    let found = on_disk(disk, move |contents| {
-        Ok(contents.working_directory(&ApiPath::parse(&asked)?))
-    });
+    let found = disk.run(move |contents| Ok(contents.working_directory(&ApiPath::parse(&asked)?)));
     let found = found
         .await
         .ok()
@@ -128,11 +127,11 @@ pub(super) async fn start(
     if limit > 0 && view.kernels.len() >= limit && !view.kernels.contains_key(&id) {
         return Err(Error::TooManyKernels { limit });
     }
-    let disk = Disk::of(app, &person.name);
-    owner::assign(&mut spec, person, disk.contents.root(), &app.users);
+    let disk = app.homes.of(&person.name);
+    owner::assign(&mut spec, person, disk.root(), &app.users);
     if spec.home().is_some() {
         // The first work in a home makes it.
-        on_disk(&disk, |_| Ok(())).await?;
+        disk.run(|_| Ok(())).await?;
     }
     let own = kernelspecs::find_own(app, &view, &spec.name);
     // A kernel in another language holds its GPUs for as long as it lives, so it gets none without asking.
@@ -143,9 +142,9 @@ pub(super) async fn start(
                 let chosen = std::mem::replace(&mut spec.name, own.environment);
                 spec.env.insert(KernelSpec::KERNELSPEC.to_owned(), chosen);
             }
-            app.cluster.create_kernel(id, spec).await?
+            app.cluster.control.create_kernel(id, spec, CREATE_WITHIN).await?
         }
-        None => app.cluster.create_foreign(id, spec).await?,
+        None => app.cluster.control.create_foreign(id, spec, CREATE_WITHIN).await?,
     };
     if record.spec.owner() != person.name {
         return Err(Error::BadRequest(format!("kernel_id {id} is taken")));
@@ -170,15 +169,17 @@ pub(super) async fn delete(path: web::Path<String>, app: web::Data<App>) -> Resu
 /// The cells of notebooks that run or wait, for pages that have not sent them.
 pub(super) async fn cells(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let record = app.cluster.kernel(&path).await?;
-    Ok(HttpResponse::Ok().json(app.keeper.running(&record).await?))
+    let cells = app.cluster.cells(&record, None).await?;
+    let named = cells.iter().filter_map(|cell| {
+        let header: Value = serde_json::from_slice(&cell.header).ok()?;
+        let id = header["cellId"].as_str()?;
+        Some(json!({"cell": id, "msg_id": header["msg_id"], "session": header["session"]}))
+    });
+    Ok(HttpResponse::Ok().json(named.collect::<Value>()))
 }
 
-pub(super) async fn interrupt(
-    path: web::Path<String>,
-    app: web::Data<App>,
-    payload: web::Payload,
-) -> Result<HttpResponse, Error> {
-    body::ignore(payload, &app).await?;
+pub(super) async fn interrupt(path: web::Path<String>, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
+    body.ignore().await?;
     let record = app.cluster.kernel(&path).await?;
     app.cluster
         .ask_executor(&record, &ReplicaRequest::Interrupt, INTERRUPT_WITHIN)
@@ -186,12 +187,8 @@ pub(super) async fn interrupt(
     Ok(HttpResponse::NoContent().finish())
 }
 
-pub(super) async fn restart(
-    path: web::Path<String>,
-    app: web::Data<App>,
-    payload: web::Payload,
-) -> Result<HttpResponse, Error> {
-    body::ignore(payload, &app).await?;
+pub(super) async fn restart(path: web::Path<String>, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
+    body.ignore().await?;
     let record = app.cluster.kernel(&path).await?;
     if let Some(bridge) = app.bridges.registry().get(record.id) {
         bridge.restarted();
@@ -265,8 +262,6 @@ fn bad(name: &str, why: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn parse(body: Value) -> Result<KernelSpec, Error> {

@@ -8,11 +8,11 @@ use std::time::Duration;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use actix_web::{HttpResponse, web};
 use nbos_scheduler::ControlState;
+use nbos_web::Error;
 use serde_json::{Value, json};
 
 use crate::app::App;
 use crate::cluster::Installed;
-use crate::error::Error;
 
 pub(super) const DEFAULT: &str = "python3";
 

@@ -7,16 +7,13 @@ use actix_web::middleware::from_fn;
 use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
-use super::{
-    admin, contents, environments, guard, kernels, kernelspecs, sessions, shares, status, terminals, tokens, usage,
-};
-use crate::auth::Need::{self, Admin, Kernel, Nothing, Session, User};
-use crate::pages::handlers as pages;
+use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
+use super::{admin, environments, kernels, kernelspecs, login, middleware, sessions, shares, status, tokens, usage};
 use crate::socket;
 
 /// One row of the table; tests walk it.
 pub(crate) struct Route {
-    pub(crate) need: Need,
+    pub(crate) permission: Permission,
     pub(crate) method: Method,
     pub(crate) path: &'static str,
     handler: actix_web::Route,
@@ -40,8 +37,8 @@ impl Endpoint {
         let describe = |route: Route| Self {
             method: route.method.to_string(),
             pattern: route.path,
-            callers: match route.need {
-                Nothing => "anyone",
+            callers: match route.permission {
+                Public => "anyone",
                 User => "any user",
                 Admin => "admins",
                 Kernel(Read) => "users who may read the kernel",
@@ -49,7 +46,7 @@ impl Endpoint {
                 Kernel(Own) => "the kernel's owner and admins",
                 Session => "the session's owner and admins",
             },
-            needs_token: route.need != Nothing,
+            needs_token: route.permission != Public,
         };
         routes().into_iter().map(describe).collect()
     }
@@ -78,20 +75,20 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Session,      Method::GET,    "/api/sessions/{id}",                   web::to(sessions::get)),
         row(Session,      Method::PATCH,  "/api/sessions/{id}",                   web::to(sessions::patch)),
         row(Session,      Method::DELETE, "/api/sessions/{id}",                   web::to(sessions::delete)),
-        row(User,         Method::GET,    "/api/contents",                        web::to(contents::get)),
-        row(User,         Method::POST,   "/api/contents",                        web::to(contents::create)),
-        row(User,         Method::GET,    "/api/contents/{path:.*}",              web::to(contents::get)),
-        row(User,         Method::POST,   "/api/contents/{path:.*}",              web::to(contents::create)),
-        row(User,         Method::PUT,    "/api/contents/{path:.*}",              web::to(contents::put)),
-        row(User,         Method::PATCH,  "/api/contents/{path:.*}",              web::to(contents::patch)),
-        row(User,         Method::DELETE, "/api/contents/{path:.*}",              web::to(contents::delete)),
-        row(User,         Method::GET,    "/api/contents/{path:.*}/checkpoints",  web::to(contents::checkpoints)),
-        row(User,         Method::POST,   "/api/contents/{path:.*}/checkpoints",  web::to(contents::create_checkpoint)),
-        row(User,         Method::POST,   "/api/contents/{path:.*}/checkpoints/{id}", web::to(contents::restore_checkpoint)),
-        row(User,         Method::DELETE, "/api/contents/{path:.*}/checkpoints/{id}", web::to(contents::delete_checkpoint)),
-        row(User,         Method::POST,   "/api/contents/{path:.*}/trust",        web::to(contents::trust)),
-        row(User,         Method::GET,    "/files/{path:.*}",                     web::to(contents::download)),
-        row(User,         Method::HEAD,   "/files/{path:.*}",                     web::to(contents::download)),
+        row(User,         Method::GET,    "/api/contents",                        nbos_contents::get()),
+        row(User,         Method::POST,   "/api/contents",                        nbos_contents::create()),
+        row(User,         Method::GET,    "/api/contents/{path:.*}",              nbos_contents::get()),
+        row(User,         Method::POST,   "/api/contents/{path:.*}",              nbos_contents::create()),
+        row(User,         Method::PUT,    "/api/contents/{path:.*}",              nbos_contents::put()),
+        row(User,         Method::PATCH,  "/api/contents/{path:.*}",              nbos_contents::patch()),
+        row(User,         Method::DELETE, "/api/contents/{path:.*}",              nbos_contents::delete()),
+        row(User,         Method::GET,    "/api/contents/{path:.*}/checkpoints",  nbos_contents::checkpoints()),
+        row(User,         Method::POST,   "/api/contents/{path:.*}/checkpoints",  nbos_contents::create_checkpoint()),
+        row(User,         Method::POST,   "/api/contents/{path:.*}/checkpoints/{id}", nbos_contents::restore_checkpoint()),
+        row(User,         Method::DELETE, "/api/contents/{path:.*}/checkpoints/{id}", nbos_contents::delete_checkpoint()),
+        row(User,         Method::POST,   "/api/contents/{path:.*}/trust",        nbos_contents::trust()),
+        row(User,         Method::GET,    "/files/{path:.*}",                     nbos_contents::download()),
+        row(User,         Method::HEAD,   "/files/{path:.*}",                     nbos_contents::download()),
         row(Admin,        Method::GET,    "/api/cluster/tree",                    web::to(admin::tree)),
         row(User,         Method::GET,    "/api/cluster/hosts",                   web::to(admin::hosts)),
         row(User,         Method::GET,    "/api/cluster/kernels",                 web::to(admin::kernels)),
@@ -118,45 +115,45 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/api/cluster/usage/records",           web::to(usage::records)),
         row(User,         Method::GET,    "/api/cluster/limits",                  web::to(usage::limits)),
         row(Admin,        Method::GET,    "/metrics",                             web::to(admin::metrics)),
-        row(User,         Method::GET,    "/",                                    web::to(pages::first)),
-        row(Nothing,      Method::GET,    "/login",                               web::to(pages::login)),
-        row(Nothing,      Method::POST,   "/login",                               web::to(pages::log_in)),
-        row(User,         Method::GET,    "/logout",                              web::to(pages::log_out)),
-        row(User,         Method::GET,    "/{page:lab|doc}{slash:/?}",           web::to(pages::document)),
-        row(User,         Method::GET,    "/{page:lab|doc}/tree{path:.*}",        web::to(pages::document)),
-        row(User,         Method::GET,    "/{page:lab|doc}/workspaces/{workspace}", web::to(pages::document)),
-        row(User,         Method::GET,    "/{page:lab|doc}/workspaces/{workspace}/tree{path:.*}", web::to(pages::document)),
-        row(User,         Method::GET,    "/static/lab/{path:.*}",                web::to(pages::of_lab)),
-        row(User,         Method::GET,    "/{page:tree}",                         web::to(pages::document)),
-        row(User,         Method::GET,    "/{page:tree|notebooks|edit|consoles}/{path:.*}", web::to(pages::document)),
-        row(User,         Method::GET,    "/static/notebook/{path:.*}",           web::to(pages::of_notebook)),
-        row(User,         Method::GET,    "/lab/extensions/{path:.*}",            web::to(pages::extension)),
-        row(User,         Method::GET,    "/lab/api/themes/{path:.*}",            web::to(pages::theme)),
-        row(User,         Method::GET,    "/lab/api/settings",                    web::to(pages::settings::list)),
-        row(User,         Method::GET,    "/lab/api/settings/{id:.+}",            web::to(pages::settings::get)),
-        row(User,         Method::PUT,    "/lab/api/settings/{id:.+}",            web::to(pages::settings::put)),
-        row(User,         Method::GET,    "/lab/api/workspaces",                  web::to(pages::workspaces::list)),
-        row(User,         Method::GET,    "/lab/api/workspaces/{name:.+}",        web::to(pages::workspaces::get)),
-        row(User,         Method::PUT,    "/lab/api/workspaces/{name:.+}",        web::to(pages::workspaces::put)),
-        row(User,         Method::DELETE, "/lab/api/workspaces/{name:.+}",        web::to(pages::workspaces::delete)),
-        row(User,         Method::GET,    "/lab/api/translations",                web::to(pages::languages::list)),
-        row(User,         Method::GET,    "/lab/api/translations/{locale}",       web::to(pages::languages::get)),
-        row(User,         Method::GET,    "/lab/api/listings/{path:.*}",          web::to(pages::listings)),
-        row(User,         Method::GET,    "/lsp/status",                          web::to(pages::language_servers)),
-        row(User,         Method::GET,    "/api/nbconvert",                       web::to(pages::nbconvert)),
-        row(User,         Method::GET,    "/api/terminals",                       web::to(terminals::list)),
-        row(Admin,        Method::POST,   "/api/terminals",                       web::to(terminals::create)),
-        row(Admin,        Method::GET,    "/api/terminals/{name}",                web::to(terminals::get)),
-        row(Admin,        Method::DELETE, "/api/terminals/{name}",                web::to(terminals::delete)),
-        row(Admin,        Method::GET,    "/terminals/websocket/{name}",          web::to(terminals::connect)),
-        row(User,         Method::GET,    "/{page:terminals}/{path}",             web::to(pages::document)),
-        row(User,         Method::GET,    "/api/events/subscribe",                web::to(pages::subscribe)),
+        row(User,         Method::GET,    "/",                                    nbos_lab::first()),
+        row(Public,       Method::GET,    "/login",                               web::to(login::login)),
+        row(Public,       Method::POST,   "/login",                               web::to(login::log_in)),
+        row(User,         Method::GET,    "/logout",                              web::to(login::log_out)),
+        row(User,         Method::GET,    "/{page:lab|doc}{slash:/?}",           nbos_lab::document()),
+        row(User,         Method::GET,    "/{page:lab|doc}/tree{path:.*}",        nbos_lab::document()),
+        row(User,         Method::GET,    "/{page:lab|doc}/workspaces/{workspace}", nbos_lab::document()),
+        row(User,         Method::GET,    "/{page:lab|doc}/workspaces/{workspace}/tree{path:.*}", nbos_lab::document()),
+        row(User,         Method::GET,    "/static/lab/{path:.*}",                nbos_lab::lab_file()),
+        row(User,         Method::GET,    "/{page:tree}",                         nbos_lab::document()),
+        row(User,         Method::GET,    "/{page:tree|notebooks|edit|consoles}/{path:.*}", nbos_lab::document()),
+        row(User,         Method::GET,    "/static/notebook/{path:.*}",           nbos_lab::notebook_file()),
+        row(User,         Method::GET,    "/lab/extensions/{path:.*}",            nbos_lab::extension()),
+        row(User,         Method::GET,    "/lab/api/themes/{path:.*}",            nbos_lab::theme()),
+        row(User,         Method::GET,    "/lab/api/settings",                    nbos_lab::list_settings()),
+        row(User,         Method::GET,    "/lab/api/settings/{id:.+}",            nbos_lab::get_settings()),
+        row(User,         Method::PUT,    "/lab/api/settings/{id:.+}",            nbos_lab::put_settings()),
+        row(User,         Method::GET,    "/lab/api/workspaces",                  nbos_lab::list_workspaces()),
+        row(User,         Method::GET,    "/lab/api/workspaces/{name:.+}",        nbos_lab::get_workspace()),
+        row(User,         Method::PUT,    "/lab/api/workspaces/{name:.+}",        nbos_lab::put_workspace()),
+        row(User,         Method::DELETE, "/lab/api/workspaces/{name:.+}",        nbos_lab::delete_workspace()),
+        row(User,         Method::GET,    "/lab/api/translations",                nbos_lab::list_languages()),
+        row(User,         Method::GET,    "/lab/api/translations/{locale}",       nbos_lab::get_language()),
+        row(User,         Method::GET,    "/lab/api/listings/{path:.*}",          nbos_lab::listings()),
+        row(User,         Method::GET,    "/lsp/status",                          nbos_lab::language_servers()),
+        row(User,         Method::GET,    "/api/nbconvert",                       nbos_lab::nbconvert()),
+        row(User,         Method::GET,    "/api/terminals",                       nbos_lab::list_terminals()),
+        row(Admin,        Method::POST,   "/api/terminals",                       nbos_lab::create_terminal()),
+        row(Admin,        Method::GET,    "/api/terminals/{name}",                nbos_lab::get_terminal()),
+        row(Admin,        Method::DELETE, "/api/terminals/{name}",                nbos_lab::delete_terminal()),
+        row(Admin,        Method::GET,    "/terminals/websocket/{name}",          nbos_lab::connect_terminal()),
+        row(User,         Method::GET,    "/{page:terminals}/{path}",             nbos_lab::document()),
+        row(User,         Method::GET,    "/api/events/subscribe",                nbos_lab::subscribe()),
     ]
 }
 
-fn row(need: Need, method: Method, path: &'static str, handler: actix_web::Route) -> Route {
+fn row(permission: Permission, method: Method, path: &'static str, handler: actix_web::Route) -> Route {
     Route {
-        need,
+        permission,
         method,
         path,
         handler,
@@ -165,18 +162,13 @@ fn row(need: Need, method: Method, path: &'static str, handler: actix_web::Route
 
 pub(crate) fn configure(config: &mut ServiceConfig) {
     let mut resources: BTreeMap<&'static str, actix_web::Resource> = BTreeMap::new();
-    for Route {
-        need,
-        method,
-        path,
-        handler,
-    } in routes()
-    {
+    for route in routes() {
+        let (permission, path) = (route.permission, route.path);
         let resource = resources
             .remove(path)
             .unwrap_or_else(|| web::resource(path).default_service(web::to(status::method_not_allowed)));
-        let handler = handler.wrap(from_fn(move |request, next| guard::permit(need, request, next)));
-        resources.insert(path, resource.route(handler.method(method)));
+        let check = from_fn(move |request, next| middleware::authorize(permission, request, next));
+        resources.insert(path, resource.route(route.handler.wrap(check).method(route.method)));
     }
     // The longer of two paths that begin alike comes first, for the shorter one would take its requests.
     for resource in resources.into_values().rev() {

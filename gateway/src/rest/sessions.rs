@@ -4,20 +4,18 @@ use std::collections::BTreeMap;
 
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_contents::{ApiPath, Disk};
 use nbos_protocol::users::{Access, Person};
 use nbos_protocol::{KernelId, KernelSpec};
 use nbos_scheduler::{KernelRecord, PeopleCommand, SessionChange, SessionRecord};
+use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::disk::{Disk, on_disk};
-use super::{body, kernels, kernelspecs, model, notebook};
+use super::{kernels, kernelspecs, notebook};
 use crate::app::App;
-use crate::audit;
-use crate::auth::Caller;
-use crate::contents::ApiPath;
-use crate::error::Error;
+use crate::{audit, model};
 
 /// Bytes of a session's path, name or type: every node keeps them.
 const MAX_TEXT: usize = 4_096;
@@ -57,8 +55,8 @@ struct WantedNotebook {
 }
 
 impl Wanted {
-    async fn read(payload: web::Payload, app: &App) -> Result<Self, Error> {
-        let wanted: Self = body::json(payload, app).await?;
+    async fn read(body: Body) -> Result<Self, Error> {
+        let wanted: Self = body.json().await?;
         let texts = [
             &wanted.path,
             &wanted.name,
@@ -94,9 +92,9 @@ pub(super) async fn create(
     request: HttpRequest,
     app: web::Data<App>,
     caller: Caller,
-    payload: web::Payload,
+    body: Body,
 ) -> Result<HttpResponse, Error> {
-    let wanted = Wanted::read(payload, &app).await?;
+    let wanted = Wanted::read(body).await?;
     let Some(path) = wanted.path.or(wanted.notebook.path) else {
         return Err(Error::BadRequest("a session needs a path".to_owned()));
     };
@@ -146,9 +144,9 @@ pub(super) async fn patch(
     path: web::Path<String>,
     app: web::Data<App>,
     mut caller: Caller,
-    payload: web::Payload,
+    body: Body,
 ) -> Result<HttpResponse, Error> {
-    let wanted = Wanted::read(payload, &app).await?;
+    let wanted = Wanted::read(body).await?;
     let before = find(&app, &path).await?;
     let owner = app.cluster.view().owner_of(&before).to_owned();
     if owner != caller.name() {
@@ -243,7 +241,7 @@ async fn kernel_for(
     if kernelspecs::find(app, &name).await.is_err() {
         return Ok(None);
     }
-    let (path, env) = beside(&Disk::of(app, caller.name()), notebook).await;
+    let (path, env) = beside(&app.homes.of(caller.name()), notebook).await;
     let spec = KernelSpec {
         name,
         path,
@@ -258,7 +256,7 @@ async fn kernel_for(
 /// The directory of a notebook, and the variable by which jupyter_server tells a kernel its file.
 async fn beside(disk: &Disk, notebook: &str) -> (Option<String>, BTreeMap<String, String>) {
     let notebook = notebook.to_owned();
-    let found = on_disk(disk, move |contents| {
+    let found = disk.run(move |contents| {
         let path = ApiPath::parse(&notebook)?;
         let directory = contents.working_directory(&path);
         Ok(directory.map(|directory| (directory.join(path.name()), directory)))
@@ -291,12 +289,7 @@ async fn session_model(app: &App, session: &SessionRecord) -> Result<Value, Erro
         .kernel(&session.kernel.to_string())
         .await
         .map_err(|_| gone())?;
-    let infos = app
-        .cluster
-        .infos([&record])
-        .await
-        .remove(&record.id)
-        .unwrap_or_default();
+    let infos = app.cluster.known_infos(&record).await;
     Ok(describe(session, model::kernel(&record, &infos)))
 }
 

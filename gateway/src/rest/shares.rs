@@ -3,13 +3,13 @@
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_protocol::users::Access;
 use nbos_scheduler::PeopleCommand;
+use nbos_web::{Body, Error};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{body, tokens};
+use super::tokens;
 use crate::app::App;
 use crate::audit;
-use crate::error::Error;
 
 #[derive(Deserialize)]
 struct Share {
@@ -19,24 +19,17 @@ struct Share {
 
 pub(super) async fn list(id: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let kernel = app.cluster.kernel(&id).await?;
-    Ok(HttpResponse::Ok().json(
-        app.cluster
-            .view()
-            .people
-            .shares
-            .get(&kernel.id)
-            .cloned()
-            .unwrap_or_default(),
-    ))
+    let shares = app.cluster.view().people.shares.get(&kernel.id).cloned();
+    Ok(HttpResponse::Ok().json(shares.unwrap_or_default()))
 }
 
 pub(super) async fn put(
     request: HttpRequest,
     path: web::Path<(String, String)>,
     app: web::Data<App>,
-    payload: web::Payload,
+    body: Body,
 ) -> Result<HttpResponse, Error> {
-    let Share { access } = body::json(payload, &app).await?;
+    let Share { access } = body.json().await?;
     if access == Access::Own {
         return Err(Error::BadRequest("`access` must be `read` or `run`".to_owned()));
     }

@@ -3,12 +3,11 @@
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_protocol::KernelSpec;
 use nbos_protocol::time::iso8601;
+use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::auth::Caller;
-use crate::error::Error;
 
 pub(super) async fn api() -> HttpResponse {
     let version = env!("CARGO_PKG_VERSION");
@@ -16,8 +15,8 @@ pub(super) async fn api() -> HttpResponse {
 }
 
 /// A browser has kept an answer of the API from loading something. Its report has addresses, perhaps with tokens, and is not logged.
-pub(super) async fn policy_report(app: web::Data<App>, payload: web::Payload) -> Result<HttpResponse, Error> {
-    super::body::ignore(payload, &app).await?;
+pub(super) async fn policy_report(body: Body) -> Result<HttpResponse, Error> {
+    body.ignore().await?;
     tracing::debug!("a browser reports a violation of the content security policy");
     Ok(HttpResponse::NoContent().finish())
 }

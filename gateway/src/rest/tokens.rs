@@ -2,20 +2,18 @@
 
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpRequest, HttpResponse, web};
-use nbos_protocol::time::iso8601;
+use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::usage::NamedToken;
 use nbos_protocol::users::{NAME_RULE, UserRole, is_user_name};
 use nbos_protocol::{Code, KernelSpec, Refusal};
 use nbos_scheduler::{PeopleCommand, TokenHash, TokenRecord};
+use nbos_web::{Body, Error, token_id};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::body;
 use crate::app::App;
 use crate::audit;
-use crate::auth::{new_token, token_id};
-use crate::clock::unix_micros;
-use crate::error::Error;
+use crate::auth::new_token;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -34,12 +32,8 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
     Ok(HttpResponse::Ok().json(tokens))
 }
 
-pub(super) async fn add(
-    request: HttpRequest,
-    app: web::Data<App>,
-    payload: web::Payload,
-) -> Result<HttpResponse, Error> {
-    let Wanted { user, role } = body::json(payload, &app).await?;
+pub(super) async fn add(request: HttpRequest, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
+    let Wanted { user, role } = body.json().await?;
     check_name(&user)?;
     if user == KernelSpec::ADMIN && role != UserRole::Admin {
         return Err(Error::BadRequest(
@@ -50,7 +44,7 @@ pub(super) async fn add(
     let record = TokenRecord {
         user,
         role,
-        created_us: unix_micros(),
+        created_us: now_us(),
     };
     let described = describe((&hash, &record));
     audit::detail(&request, json!(described));

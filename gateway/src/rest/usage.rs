@@ -5,15 +5,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use actix_web::{HttpResponse, web};
 use nbos_accounts::{Detail, Selection};
-use nbos_protocol::time::iso8601;
+use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::usage::{LimitInUse, MeasuredRow, MeasuredUsage};
 use nbos_protocol::users::{Person, Resource};
+use nbos_web::{Caller, Error};
 use serde::Deserialize;
 
 use crate::app::App;
-use crate::auth::Caller;
-use crate::clock::unix_micros;
-use crate::error::Error;
 use crate::metrics::{self, Exposition};
 
 /// The other series matter most when the control nodes are away.
@@ -60,7 +58,7 @@ impl Asked {
     }
 
     fn selection(&self, caller: &Caller) -> Result<Selection, Error> {
-        let now_us = unix_micros();
+        let now_us = now_us();
         let read =
             |text: &Option<String>, otherwise| text.as_deref().map_or(Ok(otherwise), |text| moment(text, now_us));
         let (since_us, until_us) = (read(&self.since, 0)?, read(&self.until, now_us)?);

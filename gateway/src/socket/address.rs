@@ -9,7 +9,7 @@ use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::Uri;
 use actix_web::middleware::Next;
 
-/// Stands before the guard of all routes.
+/// Stands before the authentication of all requests.
 pub(crate) async fn reorder(
     mut request: ServiceRequest,
     next: Next<impl MessageBody>,

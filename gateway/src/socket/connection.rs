@@ -12,17 +12,15 @@ use actix_web::{FromRequest, HttpRequest, HttpResponse, dev, web};
 use actix_ws::{AggregatedMessage, CloseCode, CloseReason, ProtocolError, Session};
 use nbos_protocol::users::Access;
 use nbos_protocol::{KernelId, Subcode};
+use nbos_web::{Caller, Error};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
-use super::guard::Guarded;
+use super::frame_limit::Limited;
 use super::guest;
-use super::queue::{ClientQueue, End, Next};
 use super::reader::Reader;
 use crate::app::App;
-use crate::auth::Caller;
-use crate::bridge::{Attached, BridgeRef, ClientId, SocketId};
-use crate::error::Error;
+use crate::bridge::{Attached, BridgeRef, ClientId, ClientQueue, End, Next, SocketId};
 use crate::framing::{Framing, Inbound, Payload, V1_PROTOCOL};
 
 /// Bytes of one connection's messages on their way into its bridge; above it the socket is not read. In KiB.
@@ -53,12 +51,12 @@ pub(crate) async fn channels(
         return Err(Error::NotWebSocket(request.path().to_owned()));
     }
     let limit = app.options.max_message_bytes;
-    let guarded = Guarded::new(payload.into_inner(), limit);
-    let mut guarded: dev::Payload = dev::Payload::Stream {
-        payload: Box::pin(guarded),
+    let limited = Limited::new(payload.into_inner(), limit);
+    let mut limited: dev::Payload = dev::Payload::Stream {
+        payload: Box::pin(limited),
     };
     let not_websocket = |error: actix_web::Error| Error::NotWebSocket(error.to_string());
-    let body = web::Payload::from_request(&request, &mut guarded)
+    let body = web::Payload::from_request(&request, &mut limited)
         .await
         .map_err(not_websocket)?;
     let (response, session, stream) =
@@ -78,11 +76,14 @@ pub(crate) async fn channels(
         .attach(record.id, &guest::session(&caller, &record, &query.session_id))
         .await?;
     let withdrawn = guest::withdrawn(app.cluster.watch(), caller.clone(), record.id, access);
-    let (cluster, has_named_token) = (Arc::clone(&app.cluster), caller.has_named_token());
+    let (shared, user) = (app.clone(), caller.clone());
     let withdrawn = async move {
         tokio::select! {
             error = withdrawn => reason(CloseCode::Policy, &error),
-            error = cluster.cut_off(), if has_named_token => reason(CloseCode::Again, &error),
+            error = shared.authenticators.lapsed(&user, &request) => match error {
+                Error::Refused(_) => reason(CloseCode::Again, &error),
+                _ => reason(CloseCode::Policy, &error),
+            },
         }
     };
     let stream = stream

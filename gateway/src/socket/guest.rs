@@ -5,12 +5,10 @@ use std::sync::Arc;
 use nbos_protocol::users::Access;
 use nbos_protocol::{Channel, Code, KernelId, Refusal};
 use nbos_scheduler::{ControlState, KernelRecord};
+use nbos_web::{Caller, Error};
 use tokio::sync::watch;
 
-use super::{ClientQueue, Importance};
-use crate::auth::Caller;
-use crate::bridge::refused_execute;
-use crate::error::Error;
+use crate::bridge::{ClientQueue, Failure, Importance, own};
 use crate::framing::Inbound;
 
 /// A connection replaces an earlier one of its session, and guests can read the owner's session id in outputs. So theirs are kept apart.
@@ -34,7 +32,8 @@ pub(super) fn only_reads(inbound: &Inbound) -> bool {
 pub(super) fn refuse(inbound: &Inbound, kernel: KernelId, queue: &ClientQueue) {
     if inbound.fields.msg_type == "execute_request" {
         let refusal = Refusal::new(Code::Forbidden, "this kernel is shared with you to read only");
-        for (channel, message) in refused_execute(&kernel.to_string(), &inbound.message, refusal) {
+        for (channel, message) in own::failed_execute(&kernel.to_string(), &inbound.message, &Failure::Refused(refusal))
+        {
             queue.push(channel, message, Importance::Needed);
         }
     }

@@ -22,7 +22,8 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::{Gateway, GatewayHandle, GatewayOptions, LabFiles, Options};
+use super::authenticator::Badges;
+use crate::{Gateway, GatewayExtras, GatewayHandle, GatewayOptions, LabFiles, Options};
 
 pub(super) const TOKEN: &str = "0123456789abcdef";
 pub(super) const MAX_MESSAGE: usize = 1024 * 1024;
@@ -99,7 +100,9 @@ impl Fixture {
                 audit: crate::AuditOptions::default(),
                 audit_file: lab.path().join("audit.log"),
             };
-            let gateway = Gateway::start(options, mesh.clone(), handle, &tree, &root)
+            let mut extras = GatewayExtras::default();
+            extras.authenticators.push(Arc::new(Badges));
+            let gateway = Gateway::start_with(options, extras, mesh.clone(), handle, &tree, &root)
                 .await
                 .unwrap();
             (mesh, control, gateway, root)

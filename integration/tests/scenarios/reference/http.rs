@@ -52,7 +52,7 @@ impl Api {
                 .as_deref()
                 .map(|it| it.split_once(' ').expect("a file and a type"));
             named.map_or_else(Vec::new, |(file, name)| {
-                sources.fields(&format!("gateway/src/{file}"), name)
+                sources.fields(&format!("gateway/{file}"), name)
             })
         };
         let operations = Endpoint::all().into_iter().map(|endpoint| {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use nbos_files::Files;
-use nbos_gateway::{Gateway, GatewayOptions};
+use nbos_gateway::{Gateway, GatewayExtras, GatewayOptions};
 use nbos_mesh::Mesh;
 use nbos_scheduler::ControlHandle;
 
@@ -52,8 +52,10 @@ impl Boot<'_> {
             closed: state_of(self.paths),
             files,
         };
-        let defaults = self.settings.kernel_defaults(self.config);
-        Ok(Gateway::start_with(options, defaults, mesh.clone(), control.clone(), self.tree, self.root).await?)
+        let mut extras = GatewayExtras::default();
+        extras.kernel_defaults = self.settings.kernel_defaults(self.config);
+        extras.authenticators.clone_from(&self.plugins.authenticators);
+        Ok(Gateway::start_with(options, extras, mesh.clone(), control.clone(), self.tree, self.root).await?)
     }
 }
 

@@ -6,6 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_private::RotatingFile;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::back_off::BackOff;
-use super::log_file::{LogFile, tail};
+use super::log_file::{open_log, tail};
 use crate::stop::Stop;
 
 /// How long nodes may take to end after SIGTERM before they are killed; docker and systemd give the same or more.
@@ -38,7 +39,7 @@ pub(super) struct NodeProcess {
 
 /// Keeps a node running until `stop` fires; `started` hears of each new process id.
 pub(super) async fn keep_running(node: NodeProcess, started: impl Fn(&str, u32), stop: Stop) {
-    let log = match LogFile::open(&node.log) {
+    let log = match open_log(&node.log) {
         Ok(log) => Arc::new(Mutex::new(log)),
         Err(error) => {
             error!(node = node.name, path = %node.log.display(), %error, "cannot open the node's log");
@@ -80,7 +81,7 @@ fn last_words(log: &Path, status: ExitStatus) -> Option<String> {
 }
 
 /// The process, and the task that copies its standard error.
-fn spawn(node: &NodeProcess, log: &Arc<Mutex<LogFile>>) -> io::Result<(Child, Pid, JoinHandle<()>)> {
+fn spawn(node: &NodeProcess, log: &Arc<Mutex<RotatingFile>>) -> io::Result<(Child, Pid, JoinHandle<()>)> {
     let mut child = Command::new(&node.program)
         // What process listings show; the path may be a link of the kernel's.
         .arg0("nbos")
@@ -135,7 +136,7 @@ async fn until_death(mut child: Child, pid: Pid, stop: &Stop) -> Option<ExitStat
 }
 
 /// Ends when the last holder of the pipe's other end is gone, which may be a child of a node that is already dead.
-async fn copy(mut from: impl AsyncRead + Unpin, log: Arc<Mutex<LogFile>>) {
+async fn copy(mut from: impl AsyncRead + Unpin, log: Arc<Mutex<RotatingFile>>) {
     let mut buffer = vec![0; 16 * 1024];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
         // A full disk must not stop the node by filling its pipe: what cannot be written is dropped.

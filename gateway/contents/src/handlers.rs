@@ -1,0 +1,322 @@
+//! `/api/contents` and `/files`: the notebooks and files of one directory, as jupyter_server has them.
+
+use actix_files::NamedFile;
+use actix_web::http::StatusCode;
+use actix_web::http::header::{
+    CACHE_CONTROL, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, ContentDisposition, DispositionType, HeaderValue, LOCATION,
+    X_CONTENT_TYPE_OPTIONS,
+};
+use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_web::{Body, Caller, Error};
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::model::{Format, Kind, Model};
+use crate::read::{ReadOptions, media_type};
+use crate::save::{Saved, Upload};
+use crate::{ApiPath, Contents, Disk, Homes, OutputSource};
+
+/// A page among the files gets an origin of its own: its scripts cannot ask this gateway for anything in its reader's name.
+const CONFINED: &str = "frame-ancestors 'self'; sandbox allow-scripts";
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct GetQuery {
+    /// The expected type: `file`, `notebook` or `directory`.
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    /// The format of a file's content: `text` or `base64`.
+    format: Option<String>,
+    /// `0` leaves the content out.
+    content: Option<String>,
+    /// `1` adds a hash of the content.
+    hash: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct CreateBody {
+    /// The path of a file or directory to copy.
+    copy_from: Option<String>,
+    /// The type to create: `file`, `notebook` or `directory`.
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    /// The extension of the new file's name.
+    ext: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct RenameBody {
+    /// The new path.
+    path: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct DownloadQuery {
+    /// Any value makes browsers save the file instead of showing it.
+    download: Option<String>,
+}
+
+pub(crate) async fn get(
+    request: HttpRequest,
+    shown: web::Query<GetQuery>,
+    homes: web::Data<Homes>,
+    outputs: web::Data<dyn OutputSource>,
+    caller: Caller,
+    disk: Disk,
+) -> Result<HttpResponse, Error> {
+    let path = path_of(&request)?;
+    let format = shown
+        .format
+        .as_deref()
+        .map(|format| Format::named(format).ok_or_else(|| Error::BadRequest(format!("Format '{format}' is invalid"))));
+    let asked = ReadOptions {
+        kind: shown.kind.as_deref().map(Kind::named),
+        format: format.transpose()?,
+        content: flag("Content", shown.content.as_deref(), true)?,
+        hash: flag("Hash", shown.hash.as_deref(), false)?,
+    };
+    if asked.content && path.is_notebook() {
+        outputs.update(caller.name(), &path).await;
+    }
+    let shown = path.clone();
+    let size = match asked.content {
+        true => disk.run(move |contents| Ok(contents.size(&shown))).await?,
+        false => 0,
+    };
+    let _memory = homes.memory.take(size).await?;
+    let shown = path.clone();
+    let model = disk.run(move |contents| json(&contents.get(&path, asked)?)).await?;
+    if asked.content && shown.is_notebook() {
+        disk.share_first(shown);
+    }
+    Ok(HttpResponse::Ok().content_type("application/json").body(model))
+}
+
+/// Something new whose name the gateway chooses: empty, or a copy.
+pub(crate) async fn create(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
+    let path = path_of(&request)?;
+    let wanted: CreateBody = body.json().await?;
+    let made = disk.run(move |contents| {
+        if contents.is_file(&path) {
+            return Err(Error::BadRequest("Cannot POST to files, use PUT instead.".to_owned()));
+        }
+        match wanted.copy_from.filter(|from| !from.is_empty()) {
+            Some(from) => contents.copy(&ApiPath::parse(&from)?, &path),
+            None => {
+                let kind = wanted.kind.filter(|kind| !kind.is_empty());
+                let kind = kind.as_deref().map_or(Kind::File, Kind::named);
+                contents.new_untitled(&path, kind, wanted.ext.as_deref().unwrap_or_default())
+            }
+        }
+    });
+    let made = made.await?;
+    disk.share(&[&made.path]).await;
+    described(StatusCode::CREATED, &made)
+}
+
+pub(crate) async fn put(
+    request: HttpRequest,
+    homes: web::Data<Homes>,
+    disk: Disk,
+    body: Body,
+) -> Result<HttpResponse, Error> {
+    let path = path_of(&request)?;
+    let length = request
+        .headers()
+        .get(CONTENT_LENGTH)
+        .and_then(|length| length.to_str().ok()?.parse().ok());
+    let _memory = homes.memory.take(length.unwrap_or(u64::MAX)).await?;
+    let body = body.bytes(homes.options.max_bytes).await?;
+    let saved = disk.run(move |contents| {
+        let body = match body.trim_ascii() {
+            b"" => Value::Null,
+            // As Python reads it: notebooks have numbers that are none.
+            text => nbos_notebook::parse(text).map_err(|error| Error::BadRequest(format!("not JSON: {error}")))?,
+        };
+        match upload(body)? {
+            Some(upload) => contents.put(&path, upload),
+            None => Ok((contents.new_untitled(&path, Kind::File, "")?, Saved::New)),
+        }
+    });
+    let (model, saved) = saved.await?;
+    disk.share(&[&model.path]).await;
+    let status = match saved {
+        Saved::New => StatusCode::CREATED,
+        Saved::Changed => StatusCode::OK,
+    };
+    described(status, &model)
+}
+
+/// Renames.
+pub(crate) async fn patch(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
+    let path = path_of(&request)?;
+    let renamed: RenameBody = body.json().await?;
+    let to = match renamed.path {
+        Some(to) => ApiPath::parse(&to)?,
+        None => path.clone(),
+    };
+    let before = path.clone();
+    let model = disk.run(move |contents| contents.rename(&path, &to)).await?;
+    disk.share(&[&before, &model.path]).await;
+    described(StatusCode::OK, &model)
+}
+
+pub(crate) async fn delete(request: HttpRequest, disk: Disk) -> Result<HttpResponse, Error> {
+    disk.change(&path_of(&request)?, Contents::delete).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+pub(crate) async fn checkpoints(request: HttpRequest, disk: Disk) -> Result<HttpResponse, Error> {
+    let path = path_of(&request)?;
+    let checkpoints = disk.run(move |contents| contents.checkpoints(&path)).await?;
+    Ok(HttpResponse::Ok().json(checkpoints))
+}
+
+pub(crate) async fn create_checkpoint(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
+    body.ignore().await?;
+    let path = path_of(&request)?;
+    let location = format!("{}/checkpoints/", location(&path));
+    let made = disk.change(&path, Contents::create_checkpoint).await?;
+    Ok(HttpResponse::Created()
+        .insert_header((LOCATION, location + made.id))
+        .json(made))
+}
+
+pub(crate) async fn restore_checkpoint(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
+    body.ignore().await?;
+    let (path, id) = (path_of(&request)?, checkpoint_of(&request));
+    disk.change(&path, move |contents, path| contents.restore_checkpoint(path, &id))
+        .await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+pub(crate) async fn delete_checkpoint(request: HttpRequest, disk: Disk) -> Result<HttpResponse, Error> {
+    let (path, id) = (path_of(&request)?, checkpoint_of(&request));
+    disk.change(&path, move |contents, path| contents.delete_checkpoint(path, &id))
+        .await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+pub(crate) async fn trust(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
+    body.ignore().await?;
+    disk.change(&path_of(&request)?, Contents::trust).await?;
+    Ok(HttpResponse::Created().finish())
+}
+
+/// A file as it is, of any size, whole or in parts.
+pub(crate) async fn download(
+    request: HttpRequest,
+    query: web::Query<DownloadQuery>,
+    outputs: web::Data<dyn OutputSource>,
+    caller: Caller,
+    disk: Disk,
+) -> Result<HttpResponse, Error> {
+    let path = path_of(&request)?;
+    if path.is_notebook() {
+        outputs.update(caller.name(), &path).await;
+    }
+    let known = media_type(&path).map(|kind| kind.parse().expect("invariant: a media type"));
+    let file = disk.run(move |contents| {
+        let file = contents.open(&path)?;
+        NamedFile::from_file(file, path.as_str()).map_err(|source| Error::FileFailed {
+            path: path.to_string(),
+            source,
+        })
+    });
+    let mut file = file.await?;
+    if let Some(known) = known {
+        file = file.set_content_type(known);
+    }
+    let is_wanted = query.download.as_deref().is_some_and(|download| !download.is_empty());
+    file = match is_wanted {
+        true => {
+            let name = file.content_disposition().parameters.clone();
+            file.set_content_disposition(ContentDisposition {
+                disposition: DispositionType::Attachment,
+                parameters: name,
+            })
+        }
+        false => file.disable_content_disposition(),
+    };
+    let mut response = file.into_response(&request);
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(CONFINED));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    Ok(response)
+}
+
+/// The path that a request is about. Its bytes must be UTF-8: the file of another name would be meant otherwise.
+fn path_of(request: &HttpRequest) -> Result<ApiPath, Error> {
+    let asked = || Error::NoSuchFile(request.path().to_owned());
+    percent_decode_str(request.uri().path())
+        .decode_utf8()
+        .map_err(|_| asked())?;
+    // The router has decoded all but `%`, `/` and `+`.
+    let path = request.match_info().get("path").unwrap_or_default();
+    let path = percent_decode_str(path).decode_utf8().map_err(|_| asked())?;
+    ApiPath::parse(&path)
+}
+
+fn checkpoint_of(request: &HttpRequest) -> String {
+    request.match_info().get("id").unwrap_or_default().to_owned()
+}
+
+fn flag(name: &str, value: Option<&str>, otherwise: bool) -> Result<bool, Error> {
+    match value {
+        None => Ok(otherwise),
+        Some("0") => Ok(false),
+        Some("1") => Ok(true),
+        Some(value) => Err(Error::BadRequest(format!(
+            "{name} '{value}' is invalid: it must be 0 or 1"
+        ))),
+    }
+}
+
+/// What a `PUT` brings; `None` for an empty body.
+fn upload(body: Value) -> Result<Option<Upload>, Error> {
+    let mut body = match body {
+        Value::Null => return Ok(None),
+        Value::Object(body) if body.is_empty() => return Ok(None),
+        Value::Object(body) => body,
+        _ => return Err(Error::BadRequest("the body must be a JSON object".to_owned())),
+    };
+    let text = |value: Option<&Value>| {
+        value
+            .and_then(Value::as_str)
+            .filter(|text| !text.is_empty())
+            .map(str::to_owned)
+    };
+    if text(body.get("copy_from")).is_some() {
+        return Err(Error::BadRequest("Cannot copy with PUT, only POST".to_owned()));
+    }
+    if let Some(path) = text(body.get("path"))
+        && ApiPath::parse(&path)?.is_hidden()
+    {
+        return Err(Error::BadRequest(format!("Cannot create file or directory '{path}'")));
+    }
+    Ok(Some(Upload {
+        kind: text(body.get("type")).as_deref().map(Kind::named),
+        format: text(body.get("format")),
+        chunk: body.get("chunk").and_then(Value::as_i64),
+        content: body.remove("content").filter(|content| !content.is_null()),
+    }))
+}
+
+fn location(path: &ApiPath) -> String {
+    format!("/api/contents/{}", path.quoted())
+}
+
+fn json(model: &Model) -> Result<Vec<u8>, Error> {
+    serde_json::to_vec(model).map_err(|error| Error::Server(error.to_string()))
+}
+
+fn described(status: StatusCode, model: &Model) -> Result<HttpResponse, Error> {
+    let answer = HttpResponse::build(status)
+        .insert_header((LOCATION, location(&model.path)))
+        .content_type("application/json")
+        .body(json(model)?);
+    Ok(answer)
+}

@@ -1,0 +1,182 @@
+//! The directory that each user sees. The user `admin` sees all notebooks; every other user sees a directory of their own and nothing else.
+
+use std::collections::HashMap;
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use nbos_files::Files;
+use nbos_protocol::KernelSpec;
+use nbos_web::Error;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::memory_budget::MemoryBudget;
+use crate::reserve::Reserve;
+use crate::resolve::real;
+use crate::trust::Signer;
+use crate::{Contents, Disk};
+
+/// Works of one user at once. A pipe in the place of a file holds a thread for ever, and the threads are all users'.
+const AT_ONCE: usize = 48;
+
+/// The directory that a gateway serves, and its limits.
+#[derive(Default)]
+pub struct Options {
+    /// Default: the working directory.
+    pub root: Option<PathBuf>,
+    /// The directory of the homes, counted from the root. Default: `users`.
+    pub homes: Option<PathBuf>,
+    /// Paths without links that are never served.
+    pub closed: Vec<PathBuf>,
+    /// The cluster's token, from which the keys come that sign trusted notebooks.
+    pub token: String,
+    /// The largest file that is shown or taken in one piece.
+    pub max_bytes: usize,
+    pub trash: bool,
+    /// The last bytes on the disk, of which no user's uploads get all; 0 keeps none.
+    pub reserve: u64,
+    /// The way of changed files to other hosts, where these have disks of their own.
+    pub files: Option<Files>,
+}
+
+/// The files of all users.
+pub struct Homes {
+    pub(crate) options: Options,
+    /// For the files that are shown and saved at this moment.
+    pub(crate) memory: MemoryBudget,
+    /// The homes in which work goes on.
+    entered: Mutex<HashMap<String, Weak<Contents>>>,
+    all: Arc<Contents>,
+    below: PathBuf,
+    reserve: Option<Arc<Reserve>>,
+}
+
+impl Homes {
+    pub fn new(options: Options) -> Self {
+        let all = Arc::new(Contents::new(&options));
+        let below = options.homes.as_deref().unwrap_or_else(|| Path::new("users"));
+        Self {
+            memory: MemoryBudget::new(options.max_bytes),
+            entered: Mutex::default(),
+            below: real(&all.root.join(below)),
+            all,
+            reserve: (options.reserve > 0).then(|| Arc::new(Reserve::new(options.reserve))),
+            options,
+        }
+    }
+
+    pub fn of(&self, user: &str) -> Disk {
+        Disk {
+            contents: self.contents(user),
+            files: self.options.files.clone(),
+        }
+    }
+
+    fn contents(&self, user: &str) -> Arc<Contents> {
+        if user == KernelSpec::ADMIN {
+            return Arc::clone(&self.all);
+        }
+        let mut entered = self.entered.lock();
+        if let Some(home) = entered.get(user).and_then(Weak::upgrade) {
+            return home;
+        }
+        let home = Arc::new(Contents {
+            root: self.below.join(user),
+            home: Some(Semaphore::new(AT_ONCE)),
+            reserve: self.reserve.clone(),
+            closed: self.all.closed.clone(),
+            // Scripts in a notebook that one user trusts must not run in another user's page.
+            signer: Signer::new(&format!("{user}/{}", self.options.token)),
+            ..*self.all
+        });
+        entered.retain(|_, home| home.strong_count() > 0);
+        entered.insert(user.to_owned(), Arc::downgrade(&home));
+        home
+    }
+}
+
+impl Contents {
+    /// Does work on these files; it waits for the disk.
+    ///
+    /// A user's cell can replace a directory by a link between the look at a path and its use. So work in a home has a thread of its own,
+    /// which the system keeps inside that home.
+    pub(crate) fn enter<T: Send>(&self, work: impl FnOnce(&Self) -> Result<T, Error> + Send) -> Result<T, Error> {
+        let Some(turns) = &self.home else { return work(self) };
+        let _turn = turns.try_acquire().map_err(|_| Error::NoRoom)?;
+        let unusable = |error: io::Error| Error::NoNotebooks(format!("{}: {error}", self.root.display()));
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.root)
+            .map_err(unusable)?;
+        std::thread::scope(|scope| {
+            let confined = || confine(&self.root).map_err(unusable).and_then(|()| work(self));
+            let thread = std::thread::Builder::new()
+                .spawn_scoped(scope, confined)
+                .map_err(unusable)?;
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+}
+
+/// Landlock, from Linux 5.19 on; its first version would forbid moving files between directories. Without it the look at each path remains.
+#[cfg(target_os = "linux")]
+fn confine(home: &Path) -> io::Result<()> {
+    use landlock::{
+        ABI, Access, AccessFs, CompatLevel, Compatible, PathBeneath, Ruleset, RulesetAttr, RulesetCreatedAttr,
+    };
+
+    let all = AccessFs::from_all(ABI::V2);
+    let Ok(rules) = Ruleset::default()
+        .set_compatibility(CompatLevel::HardRequirement)
+        .handle_access(all)
+    else {
+        return Ok(());
+    };
+    let home = PathBeneath::new(std::fs::File::open(home)?, all);
+    let confined = rules.create().and_then(|rules| rules.add_rule(home)?.restrict_self());
+    confined.map(drop).map_err(io::Error::other)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn confine(_: &Path) -> io::Result<()> {
+    Ok(())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::fs;
+
+    use landlock::{AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr};
+
+    use super::*;
+
+    #[test]
+    fn a_link_that_appears_after_the_look_at_a_path_leads_nowhere() {
+        if Ruleset::default()
+            .set_compatibility(CompatLevel::HardRequirement)
+            .handle_access(AccessFs::Refer)
+            .is_err()
+        {
+            return eprintln!("skipped: this system has no Landlock");
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let secret = dir.path().join("secret");
+        fs::write(&secret, "x").unwrap();
+        let options = Options {
+            root: Some(dir.path().to_owned()),
+            ..Options::default()
+        };
+        let home = Homes::new(options).contents("ada");
+        let read = home.enter(|home| {
+            let place = home.place(&crate::ApiPath::parse("a")?)?;
+            std::os::unix::fs::symlink(&secret, &place).unwrap();
+            Ok(fs::read(place).map_err(|error| error.kind()))
+        });
+        assert_eq!(read.unwrap(), Err(io::ErrorKind::PermissionDenied));
+        assert!(fs::read(secret).is_ok(), "the caller's thread is as before");
+    }
+}

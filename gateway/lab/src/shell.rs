@@ -1,0 +1,167 @@
+//! Shells on the gateway's machine, for JupyterLab's terminals. They outlive pages, and end with the HTTP server.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nbos_protocol::time::now_us;
+use nbos_web::Error;
+use parking_lot::{Mutex, MutexGuard};
+use pty_process::{Command, Pty, Size};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::Child;
+use tokio::sync::{Notify, broadcast, mpsc};
+
+const MOST: usize = 64;
+
+/// Bytes of one read, and reads that are kept for a new page or wait for a slow one.
+const READ_BYTES: usize = 4_096;
+const KEPT_READS: usize = 1_024;
+
+/// Inputs that wait for a program that does not read.
+const WAITING_INPUTS: usize = 16;
+
+/// A shell that outlives its terminal by this long is killed.
+const ENDS_WITHIN: Duration = Duration::from_secs(2);
+
+/// All that a shell inherits: the node's environment has secrets.
+const INHERITED: [&str; 8] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "SHELL", "TZ", "USER"];
+
+#[derive(Default)]
+pub(crate) struct Terminals(Mutex<BTreeMap<String, Arc<Terminal>>>);
+
+pub(crate) struct Terminal {
+    pub(crate) name: String,
+    /// Closed when the shell has ended.
+    pub(crate) input: mpsc::Sender<Input>,
+    output: broadcast::Sender<Arc<str>>,
+    /// The last outputs, each with its time.
+    kept: Mutex<VecDeque<(u64, Arc<str>)>>,
+    hang_up: Notify,
+}
+
+pub(crate) enum Input {
+    Text(String),
+    Size { rows: u16, columns: u16 },
+}
+
+impl Terminals {
+    pub(crate) fn all(&self) -> Vec<Arc<Terminal>> {
+        self.running().values().cloned().collect()
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Result<Arc<Terminal>, Error> {
+        let found = self.running().get(name).cloned();
+        found.ok_or_else(|| Error::NoSuchPage(format!("terminal {name}")))
+    }
+
+    /// The terminal of this name, which is started if need be; without a name a new one.
+    pub(crate) fn open(&self, name: Option<String>, dir: &Path) -> Result<Arc<Terminal>, Error> {
+        let mut all = self.running();
+        if let Some(open) = name.as_ref().and_then(|name| all.get(name)) {
+            return Ok(Arc::clone(open));
+        }
+        let free = || {
+            (1..=MOST)
+                .map(|number| number.to_string())
+                .find(|name| !all.contains_key(name))
+        };
+        let name = name.or_else(free).filter(|_| all.len() < MOST);
+        let name = name.ok_or_else(|| Error::BadRequest(format!("{MOST} terminals are open already")))?;
+        let (pty, shell) = start(dir).map_err(|error| Error::FileFailed {
+            path: "a terminal's shell".to_owned(),
+            source: std::io::Error::other(error),
+        })?;
+        let (input, mut inputs) = mpsc::channel(WAITING_INPUTS);
+        let terminal = Arc::new(Terminal {
+            name: name.clone(),
+            input,
+            output: broadcast::Sender::new(KEPT_READS),
+            kept: Mutex::default(),
+            hang_up: Notify::new(),
+        });
+        all.insert(name, Arc::clone(&terminal));
+        let served = Arc::clone(&terminal);
+        actix_web::rt::spawn(async move { served.serve(pty, shell, &mut inputs).await });
+        Ok(terminal)
+    }
+
+    fn running(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Terminal>>> {
+        let mut all = self.0.lock();
+        all.retain(|_, terminal| !terminal.input.is_closed());
+        all
+    }
+}
+
+fn start(dir: &Path) -> pty_process::Result<(Pty, Child)> {
+    let (pty, pts) = pty_process::open()?;
+    pty.resize(Size::new(24, 80))?;
+    let shell = Command::new(std::env::var_os("SHELL").unwrap_or_else(|| "sh".into()))
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|kept| name == kept)))
+        .env("TERM", "xterm-256color")
+        .current_dir(dir)
+        .kill_on_drop(true);
+    Ok((pty, shell.spawn(pts)?))
+}
+
+impl Terminal {
+    /// What the terminal has shown lately, and all that follows.
+    pub(crate) fn watch(&self) -> (String, broadcast::Receiver<Arc<str>>) {
+        let kept = self.kept.lock();
+        (kept.iter().map(|(_, text)| &**text).collect(), self.output.subscribe())
+    }
+
+    pub(crate) fn active_us(&self) -> u64 {
+        self.kept.lock().back().map_or_else(now_us, |(at, _)| *at)
+    }
+
+    pub(crate) async fn close(&self) {
+        self.hang_up.notify_one();
+        self.input.closed().await;
+    }
+
+    async fn serve(&self, mut pty: Pty, mut shell: Child, inputs: &mut mpsc::Receiver<Input>) {
+        let (mut reader, mut writer) = pty.split();
+        let reads = async {
+            let (mut bytes, mut decoder) = (
+                vec![0; READ_BYTES],
+                encoding_rs::UTF_8.new_decoder_without_bom_handling(),
+            );
+            while let Ok(count @ 1..) = reader.read(&mut bytes).await {
+                let mut text = String::with_capacity(decoder.max_utf8_buffer_length(count).unwrap_or_default());
+                let _ = decoder.decode_to_string(&bytes[..count], &mut text, false);
+                self.show(text.into());
+            }
+        };
+        let writes = async {
+            // A write fails only when the shell has gone, which ends the reads.
+            while let Some(input) = inputs.recv().await {
+                match input {
+                    Input::Text(text) => drop(writer.write_all(text.as_bytes()).await),
+                    Input::Size { rows, columns } => drop(writer.resize(Size::new(rows, columns))),
+                }
+            }
+        };
+        tokio::select! {
+            () = reads => {}
+            () = writes => {}
+            () = self.hang_up.notified() => {}
+            _ = shell.wait() => {}
+        }
+        // This sends SIGHUP to the shell, which passes it on to its jobs.
+        drop(pty);
+        let _ = tokio::time::timeout(ENDS_WITHIN, shell.wait()).await;
+    }
+
+    fn show(&self, text: Arc<str>) {
+        let mut kept = self.kept.lock();
+        if kept.len() == KEPT_READS {
+            kept.pop_front();
+        }
+        kept.push_back((now_us(), Arc::clone(&text)));
+        // There may be no page.
+        let _ = self.output.send(text);
+    }
+}

@@ -1,0 +1,148 @@
+//! Asks a gateway's authenticators in turn, and applies the rules that hold for all their answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::HttpRequest;
+use actix_web::http::header::ORIGIN;
+use nbos_protocol::users::{NAME_RULE, Person, Users, is_user_name};
+use nbos_protocol::{KernelSpec, Subcode};
+use nbos_web::{Caller, Error, Proof};
+
+use super::hub::Hub;
+use super::named_tokens::NamedTokens;
+use super::{Authenticator, Credentials, Identity, Token, browser};
+use crate::cluster::Cluster;
+use crate::options::Options;
+
+/// Our own authenticators give up earlier, with reasons of their own.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+/// The shortest pause between two questions about one open connection.
+const RECHECK_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) struct Authenticators {
+    pub(crate) token: Token,
+    chain: Vec<Arc<dyn Authenticator>>,
+    users: Arc<Users>,
+    cluster: Arc<Cluster>,
+    /// There is TLS, or the operator has said that none is needed.
+    is_protected: bool,
+}
+
+impl Authenticators {
+    pub(crate) fn new(
+        token: &str,
+        plugins: Vec<Arc<dyn Authenticator>>,
+        options: &Options,
+        users: Arc<Users>,
+        cluster: Arc<Cluster>,
+    ) -> Self {
+        let token = Token::new(token);
+        let named = NamedTokens {
+            users: Arc::clone(&users),
+            cluster: Arc::clone(&cluster),
+        };
+        let mut chain: Vec<Arc<dyn Authenticator>> = vec![Arc::new(token.clone()), Arc::new(named)];
+        chain.extend(plugins);
+        // The Hub is last, so that it does not get the tokens of the others.
+        if let Some(api) = &users.hub {
+            chain.push(Arc::new(Hub::new(api.clone())));
+        }
+        Self {
+            token,
+            chain,
+            users,
+            cluster,
+            is_protected: options.is_protected(),
+        }
+    }
+
+    /// The user who sends a request.
+    pub(crate) async fn caller(&self, request: &HttpRequest) -> Result<Caller, Error> {
+        let token = self.token.shown(request.method(), request.uri(), request.headers());
+        let caller = self.holder(token.as_deref().ok(), request).await?;
+        caller.ok_or_else(|| token.err().unwrap_or(Error::Unauthorized))
+    }
+
+    /// The user who sends a request with this token, if an authenticator knows them.
+    pub(crate) async fn holder(&self, token: Option<&str>, request: &HttpRequest) -> Result<Option<Caller>, Error> {
+        let peer = request.peer_addr().map(|peer| peer.ip().to_canonical());
+        let is_exposed = !self.is_protected && !peer.is_some_and(|peer| peer.is_loopback());
+        let credentials = Credentials {
+            headers: request.headers(),
+            token,
+            peer,
+            exposed_at: is_exposed.then(|| request.app_config().local_addr()),
+        };
+        for authenticator in &self.chain {
+            let answer = tokio::time::timeout(ANSWER_WITHIN, authenticator.authenticate(credentials)).await;
+            if let Some(identity) = answer.map_err(|_| silent())?? {
+                return self.admit(identity, credentials, request).map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns when the proof with which a connection was opened is withdrawn or cannot be checked any more. The removal of a named token
+    /// shows in the control state instead.
+    pub(crate) async fn lapsed(&self, caller: &Caller, request: &HttpRequest) -> Error {
+        match caller.proof {
+            Proof::Cluster | Proof::Hub => std::future::pending().await,
+            Proof::Named(_) | Proof::Proxy(_) => self.cluster.cut_off().await,
+            Proof::Plugin(pause) => loop {
+                tokio::time::sleep(pause.max(RECHECK_PAUSE)).await;
+                match self.caller(request).await {
+                    Ok(now) if now.name() == caller.name() && now.is_admin == caller.is_admin => {}
+                    // A close frame has no room for an authenticator's own words.
+                    Err(Error::Refused(_)) => break silent(),
+                    Ok(_) | Err(_) => break Error::Forbidden("your login has ended".to_owned()),
+                }
+            },
+        }
+    }
+
+    fn admit(&self, identity: Identity, credentials: Credentials<'_>, request: &HttpRequest) -> Result<Caller, Error> {
+        let Identity {
+            name,
+            mut groups,
+            mut is_admin,
+            ..
+        } = identity;
+        let (proof, headers) = (
+            identity.proof.unwrap_or(Proof::Plugin(identity.recheck_after)),
+            request.headers(),
+        );
+        if matches!(proof, Proof::Plugin(_)) {
+            credentials.require_protection()?;
+        }
+        if !identity.any_origin && (headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site")) {
+            browser::from_own_page(request.method(), headers)?;
+        }
+        // The names and roles of the cluster's own tokens were checked when these were made.
+        if !matches!(proof, Proof::Cluster | Proof::Named(_)) {
+            is_admin |= self.users.admins.contains(&name);
+            groups.retain(|group| is_user_name(group));
+            if !is_user_name(&name) {
+                return Err(Error::Forbidden(format!(
+                    "{name:?} cannot be a user's name here: {NAME_RULE}"
+                )));
+            }
+            if name == KernelSpec::ADMIN && !is_admin {
+                return Err(Error::Forbidden(
+                    "a user called admin must be listed in [users] admins".to_owned(),
+                ));
+            }
+        }
+        Ok(Caller {
+            person: Person { name, groups },
+            is_admin,
+            proof,
+            address: identity.forwarded_for.or(credentials.peer),
+        })
+    }
+}
+
+fn silent() -> Error {
+    Error::Refused(Subcode::AuthenticatorSilent.refusal("an authenticator did not say who you are; try again"))
+}
