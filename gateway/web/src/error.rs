@@ -120,88 +120,51 @@ pub enum FrameError {
 impl Error {
     /// The stable code of this error.
     pub fn code(&self) -> Code {
-        match self {
-            Self::Bind { .. } => Code::GatewayAddressUnusable,
-            Self::Unauthorized => Code::Unauthorized,
-            Self::Forbidden(_) => Code::Forbidden,
-            Self::HubSilent => Code::HubSilent,
-            Self::PlainHttp(_) => Code::PlainHttp,
-            Self::Tls { .. } => Code::GatewayTls,
-            Self::ForeignOrigin(_) => Code::ForeignOrigin,
-            Self::BadRequest(_) => Code::BadRequest,
-            Self::BodyTooLarge { .. } => Code::BodyTooLarge,
-            Self::NoSuchKernel(_) => Code::NoSuchKernel,
-            Self::NoSuchKernelSpec(_) => Code::NoSuchKernelSpec,
-            Self::NoSuchSession(_) => Code::NoSuchSession,
-            Self::NoSuchPage(_) => Code::NoSuchPage,
-            Self::NoLab => Code::NoLab,
-            Self::MethodNotAllowed { .. } => Code::MethodNotAllowed,
-            Self::KernelUnreachable { .. } => Code::KernelUnreachable,
-            Self::TooManyPending => Code::TooManyPending,
-            Self::Malformed(_) => Code::WebSocketMessageMalformed,
-            Self::MessageTooLarge { .. } => Code::WebSocketMessageTooLarge,
-            Self::BadEnvironment { .. } => Code::BadEnvironment,
-            Self::TooManyKernels { .. } => Code::TooManyKernels,
-            Self::NoSuchHost(_) => Code::NoSuchNode,
-            Self::SlowClient => Code::SlowClient,
-            Self::NotWebSocket(_) => Code::NotWebSocket,
-            Self::KernelGone(_) => Code::KernelGone,
-            Self::Server(_) => Code::HttpServerEnded,
-            Self::NoJournal { .. } => Code::NoJournal,
-            Self::NoSuchFile(_) => Code::NoSuchFile,
-            Self::FileExists(_) => Code::FileExists,
-            Self::FileDenied(_) => Code::FileDenied,
-            Self::FileFailed { .. } => Code::FileFailed,
-            Self::FileTooLarge { .. } => Code::FileTooLarge,
-            Self::NotebookUnreadable { .. } => Code::NotebookUnreadable,
-            Self::NoNotebooks(_) => Code::NoNotebooks,
-            Self::NotDiscarded { .. } => Code::FileNotDiscarded,
-            Self::DiskSilent(_) => Code::DiskSilent,
-            Self::NoRoom => Code::NoRoomForFile,
-            Self::Refused(refusal) => refusal.code,
-        }
+        self.code_and_status().0
     }
 
-    /// Status of the HTTP answer. What a retry can cure is 503: JupyterLab then asks again instead of giving the kernel up.
-    fn status(&self) -> StatusCode {
+    /// An error that a retry can cure has the HTTP status 503: JupyterLab then asks again instead of giving the kernel up.
+    fn code_and_status(&self) -> (Code, StatusCode) {
         match self {
-            Self::Unauthorized => StatusCode::UNAUTHORIZED,
-            Self::ForeignOrigin(_)
-            | Self::Forbidden(_)
-            | Self::PlainHttp(_)
-            | Self::TooManyKernels { .. }
-            | Self::FileDenied(_) => StatusCode::FORBIDDEN,
-            Self::BadRequest(_)
-            | Self::Malformed(_)
-            | Self::BadEnvironment { .. }
-            | Self::NotWebSocket(_)
-            | Self::NotebookUnreadable { .. }
-            | Self::NotDiscarded { .. } => StatusCode::BAD_REQUEST,
-            Self::BodyTooLarge { .. } | Self::MessageTooLarge { .. } | Self::FileTooLarge { .. } => {
-                StatusCode::PAYLOAD_TOO_LARGE
-            }
-            Self::FileExists(_) => StatusCode::CONFLICT,
-            Self::FileFailed { source, .. } if is_full(source) => StatusCode::INSUFFICIENT_STORAGE,
-            Self::NoSuchKernel(_)
-            | Self::NoSuchKernelSpec(_)
-            | Self::NoSuchSession(_)
-            | Self::NoSuchPage(_)
-            | Self::NoSuchHost(_)
-            | Self::NoSuchFile(_) => StatusCode::NOT_FOUND,
-            Self::MethodNotAllowed { .. } => StatusCode::METHOD_NOT_ALLOWED,
-            Self::KernelGone(_) | Self::NoJournal { .. } => StatusCode::GONE,
-            Self::KernelUnreachable { .. }
-            | Self::TooManyPending
-            | Self::SlowClient
-            | Self::NoNotebooks(_)
-            | Self::NoLab
-            | Self::HubSilent
-            | Self::NoRoom
-            | Self::DiskSilent(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Bind { .. } | Self::Tls { .. } | Self::Server(_) | Self::FileFailed { .. } => {
-                StatusCode::INTERNAL_SERVER_ERROR
-            }
-            Self::Refused(refusal) => status_of_code(refusal.code),
+            Self::Bind { .. } => (Code::GatewayAddressUnusable, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::Unauthorized => (Code::Unauthorized, StatusCode::UNAUTHORIZED),
+            Self::Forbidden(_) => (Code::Forbidden, StatusCode::FORBIDDEN),
+            Self::HubSilent => (Code::HubSilent, StatusCode::SERVICE_UNAVAILABLE),
+            Self::PlainHttp(_) => (Code::PlainHttp, StatusCode::FORBIDDEN),
+            Self::Tls { .. } => (Code::GatewayTls, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::ForeignOrigin(_) => (Code::ForeignOrigin, StatusCode::FORBIDDEN),
+            Self::BadRequest(_) => (Code::BadRequest, StatusCode::BAD_REQUEST),
+            Self::BodyTooLarge { .. } => (Code::BodyTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
+            Self::NoSuchKernel(_) => (Code::NoSuchKernel, StatusCode::NOT_FOUND),
+            Self::NoSuchKernelSpec(_) => (Code::NoSuchKernelSpec, StatusCode::NOT_FOUND),
+            Self::NoSuchSession(_) => (Code::NoSuchSession, StatusCode::NOT_FOUND),
+            Self::NoSuchPage(_) => (Code::NoSuchPage, StatusCode::NOT_FOUND),
+            Self::NoLab => (Code::NoLab, StatusCode::SERVICE_UNAVAILABLE),
+            Self::MethodNotAllowed { .. } => (Code::MethodNotAllowed, StatusCode::METHOD_NOT_ALLOWED),
+            Self::KernelUnreachable { .. } => (Code::KernelUnreachable, StatusCode::SERVICE_UNAVAILABLE),
+            Self::TooManyPending => (Code::TooManyPending, StatusCode::SERVICE_UNAVAILABLE),
+            Self::Malformed(_) => (Code::WebSocketMessageMalformed, StatusCode::BAD_REQUEST),
+            Self::MessageTooLarge { .. } => (Code::WebSocketMessageTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
+            Self::BadEnvironment { .. } => (Code::BadEnvironment, StatusCode::BAD_REQUEST),
+            Self::TooManyKernels { .. } => (Code::TooManyKernels, StatusCode::FORBIDDEN),
+            Self::NoSuchHost(_) => (Code::NoSuchNode, StatusCode::NOT_FOUND),
+            Self::SlowClient => (Code::SlowClient, StatusCode::SERVICE_UNAVAILABLE),
+            Self::NotWebSocket(_) => (Code::NotWebSocket, StatusCode::BAD_REQUEST),
+            Self::KernelGone(_) => (Code::KernelGone, StatusCode::GONE),
+            Self::Server(_) => (Code::HttpServerEnded, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::NoJournal { .. } => (Code::NoJournal, StatusCode::GONE),
+            Self::NoSuchFile(_) => (Code::NoSuchFile, StatusCode::NOT_FOUND),
+            Self::FileExists(_) => (Code::FileExists, StatusCode::CONFLICT),
+            Self::FileDenied(_) => (Code::FileDenied, StatusCode::FORBIDDEN),
+            Self::FileFailed { source, .. } if is_full(source) => (Code::FileFailed, StatusCode::INSUFFICIENT_STORAGE),
+            Self::FileFailed { .. } => (Code::FileFailed, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::FileTooLarge { .. } => (Code::FileTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
+            Self::NotebookUnreadable { .. } => (Code::NotebookUnreadable, StatusCode::BAD_REQUEST),
+            Self::NoNotebooks(_) => (Code::NoNotebooks, StatusCode::SERVICE_UNAVAILABLE),
+            Self::NotDiscarded { .. } => (Code::FileNotDiscarded, StatusCode::BAD_REQUEST),
+            Self::DiskSilent(_) => (Code::DiskSilent, StatusCode::SERVICE_UNAVAILABLE),
+            Self::NoRoom => (Code::NoRoomForFile, StatusCode::SERVICE_UNAVAILABLE),
+            Self::Refused(refusal) => (refusal.code, status_of_code(refusal.code)),
         }
     }
 }
@@ -244,12 +207,12 @@ impl From<nbos_scheduler::Error> for Error {
 
 impl ResponseError for Error {
     fn status_code(&self) -> StatusCode {
-        self.status()
+        self.code_and_status().1
     }
 
     /// The shape that jupyter_server's gateway client shows: `message` and `reason`.
     fn error_response(&self) -> HttpResponse {
-        let status = self.status();
+        let status = self.status_code();
         let reason = status.canonical_reason().unwrap_or("Error");
         HttpResponse::build(status).json(json!({
             "message": self.to_string(),
