@@ -199,7 +199,7 @@ fn executors(infos: &BTreeMap<KernelId, Vec<ReplicaInfo>>) -> Executors {
 }
 
 /// Watches the cluster and fills the feed.
-pub(crate) async fn watch(mesh: Mesh, cluster: Arc<Cluster>, feed: Feed) {
+pub(crate) async fn watch((mesh, cluster, feed): (Mesh, Arc<Cluster>, Feed)) {
     let (mut states, mut links) = (cluster.watch(), mesh.subscribe());
     let (mut control, mut peers) = (cluster.view(), peers_of(&mesh));
     let (mut executing, mut devices) = (Executors::new(), Gpus::new());

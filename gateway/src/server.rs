@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbos_accounts::Accounts;
@@ -14,7 +14,7 @@ use nbos_protocol::Refusal;
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::Users;
 use nbos_scheduler::ControlHandle;
-use nbos_supervision::{ChildSpec, Restart, Supervisor, SupervisorHandle, Tree};
+use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
 use nbos_web::Error;
 use parking_lot::Mutex;
 
@@ -95,10 +95,10 @@ impl Gateway {
         options: GatewayOptions,
         mesh: Mesh,
         control: ControlHandle,
-        tree: &Tree,
+        _tree: &Tree,
         parent: &SupervisorHandle,
     ) -> Result<GatewayHandle, Error> {
-        Self::start_with(options, GatewayExtras::default(), mesh, control, tree, parent).await
+        Self::start_with(options, GatewayExtras::default(), mesh, control, parent).await
     }
 
     /// As [`Self::start`], with further settings.
@@ -123,7 +123,6 @@ impl Gateway {
         extras: GatewayExtras,
         mesh: Mesh,
         control: ControlHandle,
-        tree: &Tree,
         parent: &SupervisorHandle,
     ) -> Result<GatewayHandle, Error> {
         let tls = options.tls.as_ref().map(Tls::server).transpose()?;
@@ -131,12 +130,13 @@ impl Gateway {
             let error = Error::PlainHttp(listen);
             tracing::warn!(code = %error.code(), %error, "the token and all code cross the network unencrypted");
         }
-        let listener = TcpListener::bind(listen).map_err(|source| Error::Bind { addr: listen, source })?;
-        let address = listener
-            .local_addr()
-            .map_err(|source| Error::Bind { addr: listen, source })?;
+        let unusable = |source| Error::Bind { addr: listen, source };
+        let listener = TcpListener::bind(listen).map_err(unusable)?;
+        let address = listener.local_addr().map_err(unusable)?;
         let (options, metrics, registry) = (Arc::new(options), Arc::<Metrics>::default(), Arc::<Registry>::default());
-        let supervisor = Arc::new(OnceLock::new());
+        let audit = Audit::open(audit_file, audit).map_err(|error| Error::Server(error.to_string()))?;
+        let supervisor = parent.nest(NAME, nbos_supervision::Options::one_for_one()).await;
+        let supervisor = supervisor.map_err(|error| supervision(&error))?;
         let cluster = Arc::new(Cluster::new(mesh.clone(), control.clone()));
         let homes = Arc::new(Homes::new(nbos_contents::Options {
             root: options.notebooks.clone(),
@@ -175,7 +175,7 @@ impl Gateway {
         );
         let app = Arc::new(App {
             authenticators,
-            audit: Audit::open(audit_file, audit).map_err(|error| Error::Server(error.to_string()))?,
+            audit,
             users,
             accounts,
             prices,
@@ -185,7 +185,7 @@ impl Gateway {
             options,
             defaults: extras.kernel_defaults,
             cluster,
-            bridges: Bridges::new(context, Arc::clone(&supervisor)),
+            bridges: Bridges::new(context, supervisor.clone()),
             feed: Feed::new(),
             metrics: Arc::clone(&metrics),
             started_us: now_us(),
@@ -198,9 +198,12 @@ impl Gateway {
             app,
             threads: threads.clone(),
         };
-        let children = children(mesh, Arc::clone(&registry), http);
-        let spec = supervised(tree.clone(), join(parent.path(), NAME), children, supervisor);
-        parent.add(spec).await.map_err(|error| supervision(&error))?;
+        for child in children(mesh, http) {
+            if let Err(error) = supervisor.add(child).await {
+                let _ = parent.remove(NAME).await;
+                return Err(supervision(&error));
+            }
+        }
         tracing::info!(%address, "gateway listens");
         Ok(GatewayHandle {
             address,
@@ -232,44 +235,15 @@ impl GatewayHandle {
 }
 
 /// The children that a gateway always has, in the order of their start. Bridges come and go beside them.
-fn children(mesh: Mesh, registry: Arc<Registry>, http: HttpArguments) -> [ChildSpec; 3] {
-    let (cluster, feed) = (Arc::clone(&http.app.cluster), http.app.feed.clone());
-    let endpoint = EndpointArguments {
-        mesh: mesh.clone(),
-        registry,
-    };
+fn children(mesh: Mesh, http: HttpArguments) -> [ChildSpec; 3] {
+    let watched = (mesh.clone(), Arc::clone(&http.app.cluster), http.app.feed.clone());
+    let registry = Arc::clone(http.app.bridges.registry());
+    let endpoint = EndpointArguments { mesh, registry };
     [
         ChildSpec::actor("endpoint", "endpoint", Restart::Permanent, || Endpoint, endpoint),
-        ChildSpec::task("events", move || {
-            events::watch(mesh.clone(), Arc::clone(&cluster), feed.clone())
-        }),
+        ChildSpec::task_with("events", watched, events::watch),
         ChildSpec::actor("http", "http", Restart::Permanent, || Http, http),
     ]
-}
-
-/// The gateway's own supervisor, whose handle goes into `own`.
-fn supervised(tree: Tree, path: String, children: [ChildSpec; 3], own: Arc<OnceLock<SupervisorHandle>>) -> ChildSpec {
-    ChildSpec::new(NAME, "gateway", Restart::Permanent, move |parent| {
-        let (tree, path, children, own) = (tree.clone(), path.clone(), children.clone(), Arc::clone(&own));
-        async move {
-            let options = nbos_supervision::Options::one_for_one();
-            let supervisor = Supervisor::start(&tree, Some(parent), &path, options).await?;
-            // The handle finds the supervisor by its path, so the first one stays good.
-            own.get_or_init(|| supervisor.clone());
-            for child in children {
-                supervisor.add(child).await?;
-            }
-            Ok(supervisor.cell())
-        }
-    })
-}
-
-fn join(path: &str, name: &str) -> String {
-    if path.is_empty() {
-        name.to_owned()
-    } else {
-        format!("{path}/{name}")
-    }
 }
 
 fn supervision(error: &nbos_supervision::Error) -> Error {

@@ -1,8 +1,8 @@
 //! The bridges of this gateway, by kernel.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nbos_protocol::time::now_us;
@@ -39,8 +39,7 @@ pub(crate) struct Registry {
 
 pub(crate) struct Bridges {
     context: BridgeContext,
-    /// Set before the HTTP server starts.
-    supervisor: Arc<OnceLock<SupervisorHandle>>,
+    supervisor: SupervisorHandle,
     starting: tokio::sync::Mutex<()>,
     ids: AtomicU64,
 }
@@ -66,7 +65,7 @@ fn is_running(bridge: &BridgeRef) -> bool {
 }
 
 impl Bridges {
-    pub(crate) fn new(context: BridgeContext, supervisor: Arc<OnceLock<SupervisorHandle>>) -> Self {
+    pub(crate) fn new(context: BridgeContext, supervisor: SupervisorHandle) -> Self {
         // The id of a client without a session must differ from all that an earlier process of this node gave out: a late reply would reach a
         // stranger.
         let ids = AtomicU64::new(now_us());
@@ -78,7 +77,7 @@ impl Bridges {
         }
     }
 
-    pub(crate) fn registry(&self) -> &Registry {
+    pub(crate) fn registry(&self) -> &Arc<Registry> {
         &self.context.registry
     }
 
@@ -115,21 +114,15 @@ impl Bridges {
         if let Some(bridge) = self.context.registry.get(kernel) {
             return Ok(bridge);
         }
-        let failed = |message: String| Error::Refused(Refusal::new(Code::KernelUnreachable, message));
-        let supervisor = self.supervisor.get().expect("invariant: set before the server starts");
+        let failed = |why: &dyn ToString| Error::Refused(Refusal::new(Code::KernelUnreachable, why.to_string()));
         let (name, context) = (format!("bridge-{kernel}"), self.context.clone());
         // A bridge keeps what it has not delivered in memory: a fresh one could not go on where it ended, so clients connect
         // again instead.
         let spec = ChildSpec::actor(name.clone(), "bridge", Restart::Temporary, || Bridge, (kernel, context));
-        supervisor
-            .remove(&name)
-            .await
-            .map_err(|error| failed(error.to_string()))?;
-        supervisor.add(spec).await.map_err(|error| failed(error.to_string()))?;
-        self.context
-            .registry
-            .get(kernel)
-            .ok_or_else(|| failed("the bridge ended at once".to_owned()))
+        self.supervisor.remove(&name).await.map_err(|error| failed(&error))?;
+        self.supervisor.add(spec).await.map_err(|error| failed(&error))?;
+        let started = self.context.registry.get(kernel);
+        started.ok_or_else(|| failed(&"the bridge ended at once"))
     }
 
     fn next_id(&self) -> u64 {

@@ -102,7 +102,7 @@ impl Fixture {
             };
             let mut extras = GatewayExtras::default();
             extras.authenticators.push(Arc::new(Badges));
-            let gateway = Gateway::start_with(options, extras, mesh.clone(), handle, &tree, &root)
+            let gateway = Gateway::start_with(options, extras, mesh.clone(), handle, &root)
                 .await
                 .unwrap();
             (mesh, control, gateway, root)

@@ -1,5 +1,8 @@
 //! The parts of a node that an embedder adds or replaces.
 
+use std::sync::Arc;
+
+use nbos_gateway::Authenticator;
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle};
 
 use super::Context;
@@ -11,6 +14,7 @@ pub(super) type MakeChild = Box<dyn Fn(&Context) -> ChildSpec + Send + Sync>;
 #[derive(Default)]
 pub(super) struct Plugins {
     pub(super) actors: Vec<MakeChild>,
+    pub(super) authenticators: Vec<Arc<dyn Authenticator>>,
 }
 
 impl Plugins {
