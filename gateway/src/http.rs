@@ -148,7 +148,7 @@ async fn serve(
             .app_data(web::Data::from(Arc::clone(&app.homes)))
             .app_data(web::Data::from(Arc::clone(&app.lab)))
             .app_data(web::Data::from(outputs))
-            .app_data(BodyLimit(app.options.max_body_bytes))
+            .app_data(BodyLimit::new(app.options.max_body_bytes))
             .app_data(web::QueryConfig::default().error_handler(|error, _| rest::unreadable(error)))
             .app_data(web::FormConfig::default().error_handler(|error, _| rest::unreadable(error)))
             .app_data(web::PathConfig::default().error_handler(|error, _| rest::unreadable(error)))

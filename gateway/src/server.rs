@@ -138,22 +138,16 @@ impl Gateway {
         let supervisor = parent.nest(NAME, nbos_supervision::Options::one_for_one()).await;
         let supervisor = supervisor.map_err(|error| supervision(&error))?;
         let cluster = Arc::new(Cluster::new(mesh.clone(), control.clone()));
-        let homes = Arc::new(Homes::new(nbos_contents::Options {
-            root: options.notebooks.clone(),
-            homes: users.homes.clone(),
-            closed,
-            token: token.clone(),
-            max_bytes: options.max_contents_bytes,
-            trash: options.trash,
-            reserve: disk_reserve,
-            files,
-        }));
-        let lab = nbos_lab::Options {
-            files: if options.lab { lab } else { LabFiles::default() },
-            terminals: options.terminals,
-            ping_interval: options.ping_interval(),
-            pong_timeout: options.pong_timeout(),
-        };
+        let mut contents = nbos_contents::Options::default();
+        (contents.root, contents.homes) = (options.notebooks.clone(), users.homes.clone());
+        (contents.max_bytes, contents.trash) = (options.max_contents_bytes, options.trash);
+        (contents.closed, contents.reserve, contents.files) = (closed, disk_reserve, files);
+        contents.token.clone_from(&token);
+        let homes = Arc::new(Homes::new(contents));
+        let mut pages = nbos_lab::Options::default();
+        pages.files = if options.lab { lab } else { LabFiles::default() };
+        pages.terminals = options.terminals;
+        (pages.ping_interval, pages.pong_timeout) = (options.ping_interval(), options.pong_timeout());
         let output_saver = Arc::new(OutputSaver {
             cluster: Arc::clone(&cluster),
             homes: Arc::clone(&homes),
@@ -179,7 +173,7 @@ impl Gateway {
             users,
             accounts,
             prices,
-            lab: Arc::new(Lab::new(lab, cluster.control.clone())),
+            lab: Arc::new(Lab::new(pages, cluster.control.clone())),
             homes,
             output_saver,
             options,

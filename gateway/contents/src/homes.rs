@@ -24,6 +24,7 @@ const AT_ONCE: usize = 48;
 
 /// The directory that a gateway serves, and its limits.
 #[derive(Default)]
+#[non_exhaustive]
 pub struct Options {
     /// Default: the working directory.
     pub root: Option<PathBuf>,

@@ -9,6 +9,8 @@ use crate::LabFiles;
 use crate::installed::Installed;
 use crate::shell::Terminals;
 
+#[derive(Default)]
+#[non_exhaustive]
 pub struct Options {
     /// Without places, no pages are served.
     pub files: LabFiles,

@@ -88,7 +88,6 @@ impl Authenticators {
     /// shows in the control state instead.
     pub(crate) async fn lapsed(&self, caller: &Caller, request: &HttpRequest) -> Error {
         match caller.proof {
-            Proof::Cluster | Proof::Hub => std::future::pending().await,
             Proof::Named(_) | Proof::Proxy(_) => self.cluster.cut_off().await,
             Proof::Plugin(pause) => loop {
                 tokio::time::sleep(pause.max(RECHECK_PAUSE)).await;
@@ -99,6 +98,7 @@ impl Authenticators {
                     Ok(_) | Err(_) => break Error::Forbidden("your login has ended".to_owned()),
                 }
             },
+            _ => std::future::pending().await,
         }
     }
 
@@ -134,12 +134,8 @@ impl Authenticators {
                 ));
             }
         }
-        Ok(Caller {
-            person: Person { name, groups },
-            is_admin,
-            proof,
-            address: identity.forwarded_for.or(credentials.peer),
-        })
+        let address = identity.forwarded_for.or(credentials.peer);
+        Ok(Caller::new(Person { name, groups }, is_admin, proof, address))
     }
 }
 

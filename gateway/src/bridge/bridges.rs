@@ -56,7 +56,8 @@ impl Registry {
     }
 
     pub(crate) fn all(&self) -> Vec<BridgeRef> {
-        self.bridges.lock().values().cloned().filter(is_running).collect()
+        let bridges = self.bridges.lock();
+        bridges.values().filter(|bridge| is_running(bridge)).cloned().collect()
     }
 }
 

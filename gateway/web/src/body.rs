@@ -9,7 +9,13 @@ use serde::de::DeserializeOwned;
 use crate::Error;
 
 /// Among a server's app data: the most bytes of a body for which the handler names no limit.
-pub struct BodyLimit(pub usize);
+pub struct BodyLimit(usize);
+
+impl BodyLimit {
+    pub fn new(bytes: usize) -> Self {
+        Self(bytes)
+    }
+}
 
 /// A request's body before it is read. Handlers take it as an argument.
 pub struct Body {

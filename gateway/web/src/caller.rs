@@ -11,6 +11,7 @@ use nbos_scheduler::{ControlState, KernelRecord, TokenHash};
 use crate::Error;
 
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Caller {
     pub person: Person,
     pub is_admin: bool,
@@ -20,6 +21,7 @@ pub struct Caller {
 
 /// The way in which the caller came in.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub enum Proof {
     Cluster,
     Named(TokenHash),
@@ -30,6 +32,15 @@ pub enum Proof {
 }
 
 impl Caller {
+    pub fn new(person: Person, is_admin: bool, proof: Proof, address: Option<IpAddr>) -> Self {
+        Self {
+            person,
+            is_admin,
+            proof,
+            address,
+        }
+    }
+
     pub fn name(&self) -> &str {
         &self.person.name
     }

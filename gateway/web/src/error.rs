@@ -100,6 +100,7 @@ pub enum Error {
 
 /// The reason why a WebSocket frame is not a Jupyter message.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum FrameError {
     #[error("the frame is shorter than its offsets say")]
     Truncated,
