@@ -1,18 +1,15 @@
 //! The replica actor: performs what [`crate::core::Core`] decides.
 
 mod actor;
-mod aside;
 mod clients;
 mod cuda;
 mod files;
 mod gpus;
 mod handle;
 mod heap;
-mod hibernation;
 mod holders;
 mod limits;
 mod log;
-mod members;
 mod message;
 mod peers;
 mod perform;
@@ -23,6 +20,7 @@ mod span;
 mod spill;
 mod storage;
 mod supply;
+mod suspension;
 mod usage;
 mod waste;
 
@@ -39,10 +37,9 @@ use crate::state::ReplicaNumber;
 
 pub use actor::spawn;
 pub use handle::ReplicaHandle;
-pub use hibernation::Summary;
 pub use holders::{Holder, Holders};
 pub use limits::KernelLimits;
-pub use sleep::Sleepers;
+pub use sleep::{Sleepers, Summary};
 
 /// What every replica of a host shares.
 #[derive(Clone)]

@@ -1,8 +1,7 @@
 //! Performs the core's actions, each with the part of the shell that belongs to its owner. Nothing here decides; whatever takes time runs
 //! beside the actor and comes back as an event.
 
-use nbos_mesh::codec::to_bytes;
-use nbos_protocol::{Channel, EventBody, GpuWish, ReplicaReply, ReplicaRequest};
+use nbos_protocol::{EventBody, ReplicaReply, ReplicaRequest};
 use nbos_python::ChildHandle;
 
 use super::actor::{State, now};
@@ -76,29 +75,10 @@ impl State {
             Action::AskScrub { asked, host, within } => self.ask_scrub(asked, host, within),
             Action::AskMove { host, msg_id, lent } => self.ask_move(host, msg_id, lent),
             Action::AskHandover { host } => self.ask_handover(host),
-            Action::Forward {
-                host,
-                origin,
-                fields,
-                message,
-            } => {
-                let channel = Channel::Shell;
-                // Should this fail, its gateway sends it again.
-                self.tell(
-                    host,
-                    &ReplicaRequest::Submit {
-                        origin,
-                        channel,
-                        fields,
-                        message,
-                    },
-                );
-            }
-            // Should this fail, its client interrupts again.
-            Action::ForwardInterrupt { host } => self.tell(host, &ReplicaRequest::Interrupt),
+            Action::Forward { host, request } => self.tell(host, &request),
             Action::TellSuperseded { host, epoch } => self.tell(host, &ReplicaRequest::Superseded { epoch }),
 
-            Action::ReserveGpus { host, room } => self.ask_gpus(host, room),
+            Action::ReserveGpus { host, room, kind } => self.ask_gpus(host, room, kind),
             // Should this fail, what is held there ends by itself.
             Action::CancelReservation { host, election } => {
                 self.tell(host, &ReplicaRequest::CancelReservation { election })
@@ -107,20 +87,23 @@ impl State {
             Action::AskRelocation { wish, waited } => self.ask_relocation(&wish, waited),
             Action::Lease {
                 msg_id,
-                gpus,
-                kind,
+                wish,
                 within,
                 on_condition,
-            } => self.lease(msg_id, &GpuWish::new(gpus, kind), within, on_condition),
+            } => self.lease(msg_id, &wish, within, on_condition),
             Action::LeaveLine => self.leave_line(),
             Action::ConfirmLease(lease) => self.confirm_lease(lease),
             Action::ReleaseLease(lease) => self.release_lease(lease),
+
+            Action::FellAsleep { since, cells } => self.fall_asleep(since, cells),
+            Action::Woke => self.wake(),
+            Action::OfferHibernation => self.services.sleepers.offer(self.identity.kernel),
         }
     }
 
     fn answer(&mut self, ticket: u64, reply: &ReplicaReply) {
         if let Some(responder) = self.tickets.remove(&ticket) {
-            responder.send(Ok(to_bytes(reply)));
+            responder.answer(reply);
         }
     }
 }

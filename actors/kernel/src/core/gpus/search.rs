@@ -206,10 +206,10 @@ impl Search {
                     election,
                     msg_id: self.msg_id.clone(),
                     gpus,
-                    kind: wish.kind.clone(),
                     within_us: left,
                 };
-                step.push(Action::ReserveGpus { host, room });
+                let kind = wish.kind.clone();
+                step.push(Action::ReserveGpus { host, room, kind });
             }
         }
         if lines.relocate_at <= now && self.scope == Scope::AnyHost {
@@ -362,8 +362,7 @@ impl Standing {
 fn request(msg_id: &str, wish: &GpuWish, within: Micros) -> Action {
     Action::Lease {
         msg_id: msg_id.to_owned(),
-        gpus: wish.count,
-        kind: wish.kind.clone(),
+        wish: wish.clone(),
         within,
         on_condition: false,
     }
