@@ -156,12 +156,8 @@ impl Actor for Host {
         match event {
             SupervisionEvent::ActorFailed(_, error) => Err(error),
             SupervisionEvent::ActorTerminated(_, _, why) => {
-                arguments.tree.note(
-                    &loops::path(arguments),
-                    "supervisor",
-                    Status::Restarting,
-                    why.as_deref(),
-                );
+                let (tree, path) = (&arguments.tree, loops::path(arguments));
+                tree.note(&path, "supervisor", Status::Restarting, why.as_deref());
                 Ok(loops::start(arguments, &myself).await?)
             }
             _ => Ok(()),

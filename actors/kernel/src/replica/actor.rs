@@ -37,13 +37,6 @@ const IDLE_TICK: Duration = Duration::from_millis(1_000);
 /// The replica actor. Its path in the tree and on the mesh is that of its kernel.
 pub(super) struct Replica;
 
-pub(super) struct Arguments {
-    identity: Identity,
-    services: HostServices,
-    tree: Tree,
-    path: String,
-}
-
 pub(super) struct State {
     pub(super) core: Core,
     pub(super) identity: Identity,
@@ -91,12 +84,7 @@ pub fn spawn(
     path: String,
     supervisor: ActorCell,
 ) -> StartFuture {
-    let arguments = Arguments {
-        identity,
-        services,
-        tree,
-        path,
-    };
+    let arguments = (identity, services, tree, path);
     Box::pin(async move {
         let (replica, _) = Actor::spawn_linked(None, Replica, arguments, supervisor).await?;
         Ok(replica.get_cell())
@@ -106,15 +94,10 @@ pub fn spawn(
 impl Actor for Replica {
     type Msg = Message;
     type State = State;
-    type Arguments = Arguments;
+    type Arguments = (Identity, HostServices, Tree, String);
 
-    async fn pre_start(&self, myself: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
-        let Arguments {
-            identity,
-            services,
-            tree,
-            path,
-        } = arguments;
+    async fn pre_start(&self, myself: ActorRef<Message>, start: Self::Arguments) -> Result<State, ActorProcessingErr> {
+        let (identity, services, tree, path) = start;
         let core = Core::new(
             identity.kernel,
             Executor {
