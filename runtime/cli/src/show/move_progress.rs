@@ -1,9 +1,10 @@
 //! Replicas on their way.
 
-use std::io::IsTerminal;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
+
+use super::bar::bar;
 
 /// A spinner on a terminal, a line a change elsewhere; both on standard error.
 #[derive(Debug, Default)]
@@ -14,15 +15,8 @@ pub(crate) struct MoveProgress {
 
 impl MoveProgress {
     pub(crate) fn new() -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| {
-            let style = ProgressStyle::with_template("{spinner} {msg}  {elapsed}");
-            let bar = ProgressBar::new_spinner();
-            bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
-            bar.enable_steady_tick(Duration::from_millis(120));
-            bar
-        });
         Self {
-            bar,
+            bar: bar(0, "{spinner} {msg}  {elapsed}"),
             last: String::new(),
         }
     }
@@ -36,6 +30,22 @@ impl MoveProgress {
             None => eprintln!("{text}"),
         }
         self.last = text;
+    }
+
+    /// Waits for `work`, and meanwhile says every so often what `look` finds. A look that fails is made up for by the next.
+    pub(crate) async fn during<T>(
+        work: impl Future<Output = T>,
+        every: Duration,
+        look: impl AsyncFn() -> Option<String>,
+    ) -> T {
+        let (mut work, mut progress) = (std::pin::pin!(work), Self::new());
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(every, &mut work).await {
+                progress.finish();
+                return outcome;
+            }
+            look().await.into_iter().for_each(|text| progress.say(text));
+        }
     }
 
     /// Leaves the screen to what follows.

@@ -1,0 +1,362 @@
+//! On which host a cell runs. A cell that touches what is pinned elsewhere goes there: the replica at home becomes the executor and runs
+//! it. The same question to the Python process says whether a cell can use a GPU at all: a cell that cannot gets none, unless it asks for
+//! some itself. A cell goes to another host as well when that host has its GPUs.
+
+use std::collections::BTreeMap;
+
+use nbos_gpu::LeaseId;
+use nbos_mesh::NodeName;
+use nbos_protocol::{
+    Channel, ElectionId, GpuKind, GpuReservation, LentCell, Pinned, Refusal, ReplicaReply, ReplicaRequest, RequestMeta,
+};
+use nbos_python::GpuUse;
+
+use crate::core::gpus::{Lost, NOT_READY, Needs, Neighbour, Outcome, Preference, code_of, for_python};
+use crate::core::turn::{Cell, Phase, Queued};
+use crate::core::{Action, Core, Liveness, Micros, Ticket};
+
+/// A child answers at any time, even while it runs a cell. The cell does not wait longer for a child that does not.
+const TOUCH_DEADLINE_US: Micros = 2_000_000;
+
+/// Above what a hand-over itself may take.
+const MOVE_DEADLINE_US: Micros = 35_000_000;
+
+impl Core {
+    /// The next cell came to the front: where it must run is asked first, if it can matter.
+    pub(in crate::core) fn place_cell(&mut self, mut cell: Cell) {
+        let is_home = |pinned: &Pinned| pinned.home == self.members.host().as_str();
+        let code_matters = match cell.needs().gpus() {
+            0 => self.reaches_gpus_unleased(),
+            _ => cell.needs().are_in_doubt() || self.log.state().pinned().iter().any(is_home),
+        };
+        if code_matters || self.may_belong_elsewhere(&cell) {
+            cell.enter(Phase::Asking { asked: None }, self.step.now);
+            self.turn.begin(cell);
+        } else {
+            self.begin_cell(cell);
+        }
+    }
+
+    /// The session or the cell at hand would lose something if the process were replaced.
+    pub(crate) fn needs_its_process(&self) -> bool {
+        self.process_is_kept() || self.turn.cell().is_some_and(|cell| cell.needs().stays_here())
+    }
+
+    /// Code that runs in the process now could use GPUs that are not lent to it.
+    pub(in crate::core) fn reaches_gpus_unleased(&self) -> bool {
+        self.gpus.lease().is_none() && self.residue.cuda_gpus(&self.process).is_some()
+    }
+
+    /// Moves on the question where the cell at hand runs.
+    pub(in crate::core) fn advance_placing(&mut self) {
+        let Some(cell) = self.turn.cell() else {
+            return;
+        };
+        let waited = self.step.now.saturating_sub(cell.phase_since());
+        match cell.phase() {
+            Phase::Asking { asked: None } if self.child_is_current() => {
+                let code = code_of(&for_python(cell.message())).unwrap_or_default();
+                let pinned = self.log.state().pinned().iter();
+                let of = pinned.map(|pinned| pinned.name.clone()).collect();
+                let asked = Some(self.process.ask_touches(code, of, &mut self.step));
+                self.enter(Phase::Asking { asked });
+            }
+            Phase::Asking { asked: None } if self.process.failure().is_some() => self.run_here(),
+            Phase::Asking { asked: Some(_) } if waited > TOUCH_DEADLINE_US => self.run_here(),
+            // Should it have started there, the log does not take a second start.
+            Phase::Moving { to, .. } if !self.members.is_up(to) || waited > MOVE_DEADLINE_US => self.run_here(),
+            Phase::Asking { .. }
+            | Phase::Moving { .. }
+            | Phase::AwaitingGpus
+            | Phase::Starting
+            | Phase::Ready { .. }
+            | Phase::Running { .. }
+            | Phase::Storing { .. }
+            | Phase::Committing { .. } => {}
+        }
+    }
+
+    /// The process has said what the cell at hand touches.
+    pub(in crate::core) fn touched(&mut self, id: u64, names: &[String], gpu: GpuUse) {
+        let is_asked = |cell: &&mut Cell| *cell.phase() == Phase::Asking { asked: Some(id) };
+        let Some(cell) = self.turn.cell_mut().filter(is_asked) else {
+            return;
+        };
+        cell.needs_mut().learn(gpu);
+        let (here, mut pinned) = (self.members.host().as_str(), self.log.state().pinned().iter());
+        if pinned.any(|pinned| pinned.home == here && names.contains(&pinned.name)) {
+            cell.needs_mut().stay_here();
+        }
+        let msg_id = cell.msg_id().to_owned();
+        match self.may_be_sent_on(&msg_id).then(|| self.home_of(names)).flatten() {
+            Some(to) => {
+                self.step.push(Action::AskMove {
+                    host: to.clone(),
+                    msg_id,
+                    lent: None,
+                });
+                self.enter(Phase::Moving { to, lent: false });
+            }
+            None => self.run_here(),
+        }
+    }
+
+    /// The other replica has become the executor for the cell at hand, or will not.
+    pub(in crate::core) fn moved(&mut self, msg_id: &str, done: bool, ended: bool) {
+        let cell = self.turn.cell().filter(|cell| cell.msg_id() == msg_id);
+        let Some(Phase::Moving { to, .. }) = cell.map(Cell::phase) else {
+            return;
+        };
+        // Done means that the log has another executor, which this replica is about to read; it sends the cell there then.
+        if !done {
+            self.lost_home = ended.then(|| to.clone());
+            self.run_here();
+        }
+    }
+
+    /// Hosts that were to keep variables for the session, and whose processes are known to have ended.
+    pub(in crate::core) fn take_lost_homes(&mut self) -> Vec<String> {
+        let lost = self.lost_home.take();
+        let mut homes: Vec<&str> = self
+            .log
+            .state()
+            .pinned()
+            .iter()
+            .map(|pinned| pinned.home.as_str())
+            .collect();
+        homes.sort_unstable();
+        homes.dedup();
+        let is_lost = |home: &&str| {
+            let host = NodeName::from(*home);
+            let is_member = host == *self.members.host() || self.members.others().any(|other| *other == host);
+            let is_down = matches!(self.members.liveness(&host), Liveness::Down | Liveness::Ended { .. });
+            !is_member || is_down || lost.as_ref() == Some(&host)
+        };
+        let named = homes.into_iter().filter(|home| !home.is_empty());
+        named.filter(is_lost).map(str::to_owned).collect()
+    }
+
+    /// The child that was asked is gone; the next one is not asked about the same cell.
+    pub(in crate::core) fn placing_lost_child(&mut self) {
+        if matches!(self.turn.phase(), Some(Phase::Asking { asked: Some(_) })) {
+            self.run_here();
+        }
+    }
+
+    /// The cell waits here for a new executor, which it is sent to at once rather than when its gateway finds out.
+    pub(in crate::core) fn forward(&mut self, cell: &Cell) {
+        let Some(host) = self.members.executor_host(self.log.state()) else {
+            return;
+        };
+        let interrupt = cell.is_interrupted().then_some(ReplicaRequest::Interrupt);
+        let submits = cell.origins().iter().map(|origin| ReplicaRequest::Submit {
+            origin: origin.clone(),
+            channel: Channel::Shell,
+            fields: cell.message().header_fields().unwrap_or_default(),
+            message: cell.message().clone(),
+        });
+        for request in interrupt.into_iter().chain(submits).map(Box::new) {
+            let host = host.clone();
+            self.step.push(Action::Forward { host, request });
+        }
+    }
+
+    /// The cell has no home elsewhere that lives and takes it: it runs here, and a placeholder that it touches says what to do.
+    fn run_here(&mut self) {
+        if self.turn.cell().is_some_and(Cell::is_interrupted) {
+            return self.refuse_cell("KeyboardInterrupt", "interrupted before the code ran");
+        }
+        if let Some(cell) = self.turn.take() {
+            self.begin_cell(cell);
+        }
+    }
+
+    fn enter(&mut self, phase: Phase) {
+        if let Some(cell) = self.turn.cell_mut() {
+            cell.enter(phase, self.step.now);
+        }
+    }
+
+    /// A cell is sent on once: the executor that was made for it keeps it, whatever its child says.
+    fn may_be_sent_on(&self, msg_id: &str) -> bool {
+        self.is_executor() && self.log.state().routed() != Some(msg_id)
+    }
+
+    fn may_belong_elsewhere(&self, cell: &Cell) -> bool {
+        let mut pinned = self.log.state().pinned().iter();
+        self.may_be_sent_on(cell.msg_id()) && pinned.any(|pinned| self.live_home(&pinned.home).is_some())
+    }
+
+    /// The host where most of these names live. None when one of them lives here, or when none of their hosts answers.
+    fn home_of(&self, names: &[String]) -> Option<NodeName> {
+        let mut homes: BTreeMap<&NodeName, usize> = BTreeMap::new();
+        let pinned = self.log.state().pinned().iter();
+        for pinned in pinned.filter(|pinned| names.contains(&pinned.name)) {
+            if pinned.home == self.members.host().as_str() {
+                return None;
+            }
+            if let Some(host) = self.live_home(&pinned.home) {
+                *homes.entry(host).or_default() += 1;
+            }
+        }
+        // Ties by name: the first in order.
+        let most = homes.values().max().copied()?;
+        homes
+            .into_iter()
+            .find(|(_, names)| *names == most)
+            .map(|(host, _)| host.clone())
+    }
+
+    fn live_home(&self, home: &str) -> Option<&NodeName> {
+        let mut others = self.members.others();
+        others.find(|host| host.as_str() == home && self.members.is_up(host))
+    }
+
+    /// The cell at hand moves on in its search for GPUs.
+    pub(in crate::core) fn advance_gpus(&mut self) {
+        if !self.gpus.is_searching() {
+            return;
+        }
+        let neighbours = self.neighbours();
+        let outcome = self.gpus.advance(&neighbours, &mut self.step);
+        self.gpus_found(outcome);
+        if self.gpus.is_in_line() {
+            self.tell_busy();
+            self.pass_early();
+        }
+        if let Some(words) = self.gpus.words(self.step.now) {
+            self.tell(&words);
+        }
+    }
+
+    /// This host's ledger has answered a request for GPUs.
+    pub(in crate::core) fn leased(&mut self, msg_id: &str, result: Result<LeaseId, Refusal>) {
+        let outcome = self.gpus.leased(msg_id, result, &mut self.step);
+        self.gpus_found(outcome);
+    }
+
+    /// Another host keeps GPUs for the cell at hand, or will not.
+    pub(in crate::core) fn reservation_answered(
+        &mut self,
+        election: ElectionId,
+        host: NodeName,
+        result: Result<(), Refusal>,
+    ) {
+        let outcome = self.gpus.answered(election, host, result, &mut self.step);
+        self.gpus_found(outcome);
+    }
+
+    /// The search for the cell's GPUs came to something.
+    fn gpus_found(&mut self, outcome: Option<Outcome>) {
+        match outcome {
+            None => {}
+            Some(Outcome::Granted) => self.propose_start(),
+            Some(Outcome::RunAt(host)) => self.hand_to(host),
+            Some(Outcome::Refused(why)) => self.refuse_cell("NoGpus", &why),
+        }
+    }
+
+    /// Asks the replica on the host that has the cell's GPUs to become the executor, and gives it the cell.
+    fn hand_to(&mut self, host: NodeName) {
+        let Some(cell) = self.turn.cell_mut() else {
+            return;
+        };
+        let lent = LentCell {
+            message: cell.message().clone(),
+            origins: cell.origins().to_vec(),
+            gpus: cell.needs().gpus(),
+        };
+        self.step.push(Action::AskMove {
+            host: host.clone(),
+            msg_id: cell.msg_id().to_owned(),
+            lent: Some(Box::new(lent)),
+        });
+        cell.enter(Phase::Moving { to: host, lent: true }, self.step.now);
+    }
+
+    /// The ledger has ended a lease: the cell that it was for does not go on.
+    pub(in crate::core) fn lease_lost(&mut self, lease: LeaseId, why: String) {
+        match self.gpus.lease_lost(lease, why) {
+            Lost::Own => self.fence(),
+            Lost::Claimed => self.forget_claimed(),
+            Lost::Neither => {}
+        }
+    }
+
+    /// The executor's host has no room for a cell: this one may have.
+    pub(in crate::core) fn reserve(&mut self, ticket: Ticket, room: GpuReservation, kind: GpuKind) {
+        let refusal = if self.is_executor() || self.turn.cell().is_some() || self.gpus.has_claimed() {
+            Some("this replica is the executor, or about to be".to_owned())
+        } else if self.gpus.is_cancelled(room.election) || room.election.epoch < self.log.state().epoch() {
+            Some("that is over".to_owned())
+        } else if self.members.is_leaving() || self.members.is_joining() || self.stopping.is_some() {
+            Some("this replica is on its way to or from its host".to_owned())
+        } else {
+            self.process
+                .failure()
+                .map(|why| format!("the Python process cannot be started: {why}"))
+        };
+        if let Some(message) = refusal {
+            self.gpus.cancel(&mut self.step);
+            return self
+                .step
+                .answer(ticket, ReplicaReply::Refused(Refusal::new(NOT_READY, message)));
+        }
+        self.asked_at = self.step.now;
+        // This replica may run the kernel's next cell, which needs a process.
+        self.start_child();
+        self.gpus.reserve(ticket, room, kind, &mut self.step);
+    }
+
+    /// The executor that asked for GPUs here is gone.
+    pub(in crate::core) fn cancel_orphaned_reservation(&mut self) {
+        let executor = self.members.executor_host(self.log.state());
+        if !executor.is_some_and(|host| self.members.is_up(host)) {
+            self.gpus.cancel(&mut self.step);
+        }
+    }
+
+    /// A cell of this replica's own comes first: GPUs of a cell that was handed over go back, so that it may have them.
+    pub(in crate::core) fn return_claimed(&mut self) {
+        self.gpus.release_claimed(&mut self.step);
+        self.forget_claimed();
+    }
+
+    /// The cell that was handed over has no GPUs here any more: it does not start here.
+    fn forget_claimed(&mut self) {
+        self.handovers.drop_cell();
+    }
+
+    /// Starts the cell that was handed to this replica, which makes it the executor.
+    pub(in crate::core) fn start_claimed(&mut self, msg_id: String, lent: LentCell) {
+        let mut queued = Queued {
+            msg_id,
+            meta: RequestMeta::of(&lent.message),
+            message: lent.message,
+            origins: lent.origins,
+            since: self.step.now,
+        };
+        // The cell may have run and been suspended since it was handed over. Only a cell that can go on is suspended.
+        let _ = self.resume(&mut queued);
+        // Its clients have heard that it is busy, from the executor in whose lines it stood.
+        self.clients.heard_busy(&queued.msg_id);
+        let needs = Needs::lent(
+            &queued.message,
+            &queued.meta,
+            lent.gpus,
+            Preference::of(self.log.state()),
+        );
+        self.turn.begin(Cell::new(queued, needs, self.step.now));
+        self.gpus.start_claimed();
+        self.propose_start();
+    }
+
+    /// The hosts of the other replicas, unless they are about to leave.
+    fn neighbours(&self) -> Vec<Neighbour> {
+        let neighbour = |host: &NodeName| Neighbour {
+            host: host.clone(),
+            is_up: self.members.is_up(host),
+        };
+        self.members.others().map(neighbour).collect()
+    }
+}
