@@ -23,7 +23,7 @@ use crate::{NodeName, Peer, Timing, codec, socket};
 
 const MAGIC: &[u8; 4] = b"NBOS";
 /// Raised when nodes of different versions no longer understand each other.
-const VERSION: u16 = 4;
+const VERSION: u16 = 5;
 /// A hello with two names of the largest size is under 250 bytes.
 const MAX_FRAME: usize = 512;
 /// Longest refusal line. After a refusal, so much of a stranger's input is read before the connection is closed, so that the stranger can

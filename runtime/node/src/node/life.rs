@@ -65,7 +65,8 @@ impl Plan {
             if !guard.close(PROCESSES_END_WITHIN).await {
                 tracing::warn!("python processes have not ended in time");
             }
-            outcome.and(stopped.map_err(Into::into))
+            outcome?;
+            Ok(stopped?)
         })
     }
 }
