@@ -67,6 +67,6 @@ impl Held {
 impl Drop for Held {
     fn drop(&mut self) {
         let (gpus, lease) = (self.gpus.clone(), self.lease.id);
-        tokio::spawn(async move { gpus.release(lease).await });
+        nbos_supervision::spawn(async move { gpus.release(lease).await });
     }
 }

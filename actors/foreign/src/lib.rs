@@ -2,15 +2,14 @@
 //!
 //! Such a kernel is one process on one host, and nothing of it is replicated. To gateways it is a replica like any other, which answers at the same
 //! path of the mesh: `actor`. When the process ends, or its host is lost, the kernel begins anew, and the next cell says so. `specs` finds the
-//! kernelspecs, `process` runs one process, `cells` knows what clients have asked, and [`Keeper`] has the host run what the control state places there.
+//! kernelspecs, `process` starts one process, `cells` knows what clients have asked, and [`Reconciler`] has the host run what the control state places there.
 
 mod actor;
 mod cells;
 mod gpus;
-mod keeper;
-mod place;
 mod process;
+mod reconciler;
 mod specs;
 
-pub use keeper::{Keeper, Services};
+pub use reconciler::{Reconciler, Reconciler as Keeper, Services};
 pub use specs::installed;

@@ -1,48 +1,25 @@
-//! One process of a foreign kernel: its GPUs leased, started, connected, fed and ended.
+//! The start of a foreign kernel's process: its GPUs, its command line and its variables. The driver of `nbos-python` does the rest.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use nbos_protocol::{Channel, InstalledKernel, JupyterMessage};
-use nbos_python::{Enclosure, Guard, Options, Owner, Process, Program, Remote, Signer};
-use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
-use zeromq::{DealerSocket, Socket, SocketOptions, SocketRecv, SocketSend, SubSocket, ZmqMessage};
+use nbos_protocol::InstalledKernel;
+use nbos_python::{ConnectionFile, Driver, Enclosure, Guard, Options, Owner, Process, ProcessDir, Program, Sockets, Transport};
+use nbos_supervision::BackOff;
 
 use crate::gpus::{Held, Wanted};
-use crate::place::Place;
 
 /// Julia compiles for half a minute before it answers, on a machine with other work.
 const START_WITHIN: Duration = Duration::from_secs(90);
 
-/// Pause before a kernel that has not been heard on iopub is asked again, doubled each time.
-const FIRST_NUDGE: Duration = Duration::from_millis(20);
-const LONGEST_NUDGE: Duration = Duration::from_millis(1_000);
+/// Such a kernel may listen long before it answers, and then has to answer every question.
+const NUDGES: BackOff = BackOff::from_millis(20, 1_000);
 
-/// `msg_id`s of our own questions begin with this; their answers are not for clients.
-const NUDGE_PREFIX: &str = "nbos-nudge-";
-
-/// Bytes of messages on their way from the process to its clients; beyond this its sockets are not read.
-const FLOW_BYTES: usize = 32 << 20;
-
-/// Messages waiting to be written to one socket of the process.
-const MAX_WAITING: usize = 1_024;
-
-/// From the end of a process's sockets to its own.
-const END_WITHIN: Duration = Duration::from_secs(2);
-
-const ENDED_ON_PURPOSE: &str = "it was ended on purpose";
-
-/// What a process is started with.
+/// The arguments of one process.
 pub(crate) struct Start {
-    /// Tells its events from those of the process before.
-    pub(crate) number: u64,
     pub(crate) name: String,
     pub(crate) kernel: InstalledKernel,
     /// They have the variables of all kernels; those of the kernelspec come on top.
@@ -58,171 +35,37 @@ pub(crate) struct Start {
     pub(crate) owner: Owner,
 }
 
-pub(crate) struct Flow {
-    pub(crate) number: u64,
-    pub(crate) event: Event,
-    /// Gives its bytes back when the event has been handled.
-    pub(crate) permit: Option<OwnedSemaphorePermit>,
-}
-
-pub(crate) enum Event {
-    Ready {
-        gpus: u32,
-    },
-    Message {
-        channel: Channel,
-        message: JupyterMessage,
-    },
-    /// Always the last one.
-    Ended {
-        why: String,
-    },
-}
-
-pub(crate) type Sink = Arc<dyn Fn(Flow) + Send + Sync>;
-
-/// Orders to a process. Dropping it ends the process.
-pub(crate) struct Handle {
-    pub(crate) number: u64,
-    shell: mpsc::Sender<JupyterMessage>,
-    control: mpsc::Sender<JupyterMessage>,
-    stdin: mpsc::Sender<JupyterMessage>,
-    remote: Arc<OnceLock<Remote>>,
-    killed: CancellationToken,
-}
-
-impl Handle {
-    /// Whether it was taken: not when the queue is full or the process gone.
-    #[must_use]
-    pub(crate) fn send(&self, channel: Channel, message: JupyterMessage) -> bool {
-        let sender = match channel {
-            Channel::Shell => &self.shell,
-            Channel::Control => &self.control,
-            Channel::Stdin => &self.stdin,
-            // Clients do not write to iopub.
-            Channel::Iopub => return true,
-        };
-        if let Some(remote) = self.remote.get() {
-            remote.gets_work();
-        }
-        sender.try_send(message).is_ok()
-    }
-
-    /// `SIGINT` to the process and what it has started, as Jupyter sends it.
-    pub(crate) fn interrupt(&self) {
-        if let Some(remote) = self.remote.get() {
-            remote.interrupt();
-        }
-    }
-
-    pub(crate) fn pid(&self) -> Option<u32> {
-        self.remote.get().map(Remote::pid)
-    }
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.killed.cancel();
-    }
-}
-
-/// Starts a process in the background.
-pub(crate) fn spawn(start: Start, sink: Sink) -> Handle {
-    let (shell, shell_inbox) = mpsc::channel(MAX_WAITING);
-    let (control, control_inbox) = mpsc::channel(MAX_WAITING);
-    let (stdin, stdin_inbox) = mpsc::channel(MAX_WAITING);
-    let (remote, killed) = (Arc::new(OnceLock::new()), CancellationToken::new());
-    let handle = Handle {
-        number: start.number,
-        shell,
-        control,
-        stdin,
-        remote: Arc::clone(&remote),
-        killed: killed.clone(),
-    };
-    let outlet = Outlet {
-        number: start.number,
-        flow: Arc::new(Semaphore::new(FLOW_BYTES)),
-        sink,
-    };
-    let inboxes = [shell_inbox, control_inbox, stdin_inbox];
-    nbos_supervision::spawn(async move {
-        let why = live(start, inboxes, &outlet, &remote, &killed).await;
-        outlet.tell(Event::Ended { why });
-    });
-    handle
-}
-
-#[derive(Clone)]
-struct Outlet {
-    number: u64,
-    flow: Arc<Semaphore>,
-    sink: Sink,
-}
-
-impl Outlet {
-    fn tell(&self, event: Event) {
-        let (number, permit) = (self.number, None);
-        (self.sink)(Flow { number, event, permit });
-    }
-
-    /// Waits while too much is on its way: what the process sends meanwhile stays in its own memory.
-    async fn pass(&self, channel: Channel, message: JupyterMessage) {
-        let share = u32::try_from(message.size().clamp(256, FLOW_BYTES)).unwrap_or(u32::MAX);
-        let permit = Arc::clone(&self.flow).acquire_many_owned(share).await.ok();
-        let (number, event) = (self.number, Event::Message { channel, message });
-        (self.sink)(Flow { number, event, permit });
-    }
-}
-
-/// Runs the process to its end; says why it ended.
-async fn live(
-    start: Start,
-    inboxes: [mpsc::Receiver<JupyterMessage>; 3],
-    outlet: &Outlet,
-    remote: &OnceLock<Remote>,
-    killed: &CancellationToken,
-) -> String {
+/// Runs the process to its end; both results say why it ended.
+pub(crate) async fn live(driver: Driver, start: Start) -> Result<String, String> {
     let held = match &start.gpus {
+        Some(wanted) => {
+            let leased = driver.unless_killed(wanted.lease()).await?;
+            Some(leased.map_err(|refusal| format!("it got no GPUs: {refusal}"))?)
+        }
         None => None,
-        Some(wanted) => tokio::select! {
-            held = wanted.lease() => match held {
-                Ok(held) => Some(held),
-                Err(refusal) => return format!("it got no GPUs: {refusal}"),
-            },
-            () = killed.cancelled() => return ENDED_ON_PURPOSE.to_owned(),
-        },
     };
-    let (place, mut child) = match launch(&start, held.as_ref()).await {
-        Ok(launched) => launched,
-        Err(why) => return why,
+    let (file, process) = launch(&start, held.as_ref()).await?;
+    start.guard.watch_process(&process).await;
+    let connecting = async {
+        let connected = tokio::time::timeout(START_WITHIN, Sockets::connect(&file, NUDGES)).await;
+        connected.map_err(|_| format!("it did not answer within {} s", START_WITHIN.as_secs()))?
     };
-    let id = child.id();
-    let _ = remote.set(child.remote());
-    start.guard.watch_process(&child).await;
-    // From now on: a slow start takes longer than the lease.
-    let lease = async {
+    // The lease is renewed from now on, because a slow start takes longer than its term.
+    let revoked = async {
         match &held {
             Some(held) => held.renew().await,
-            None => std::future::pending().await,
+            None => pending().await,
         }
     };
-    let why = tokio::select! {
-        why = lease => why,
-        // The sockets of a process that died may close before its end is seen, which says more.
-        why = serve(&place, inboxes, outlet, held.as_ref()) => tokio::time::timeout(END_WITHIN, child.wait()).await.unwrap_or(why),
-        status = child.wait() => status,
-        () = killed.cancelled() => ENDED_ON_PURPOSE.to_owned(),
-    };
-    child.end().await;
-    start.guard.forget(id).await;
-    drop(held);
-    place.dir.above_log(why)
+    Ok(driver.run(process, &start.guard, &file.dir, connecting, pending(), revoked).await)
 }
 
-async fn launch(start: &Start, held: Option<&Held>) -> Result<(Place, Process), String> {
+async fn launch(start: &Start, held: Option<&Held>) -> Result<(ConnectionFile, Process), String> {
     let enclosure = start.options.is_isolated().then(|| enclosure(start)).transpose()?;
-    let place = Place::make(&start.below, &start.name, enclosure.as_ref())
+    // Not every kernel can use sockets in files, but an isolated one has to.
+    let transport = enclosure.as_ref().map_or(Transport::Tcp, |_| Transport::Ipc);
+    let file = ProcessDir::create(&start.below, enclosure.as_ref())
+        .and_then(|dir| ConnectionFile::create(dir, &start.name, transport))
         .map_err(|error| format!("its connection file cannot be made: {error}"))?;
     let mut env = start.options.env.clone();
     env.extend(
@@ -238,7 +81,7 @@ async fn launch(start: &Start, held: Option<&Held>) -> Result<(Place, Process), 
         env.extend(["CUDA_VISIBLE_DEVICES", "NBOS_GPUS"].map(|name| (name.to_owned(), uuids.join(","))));
     }
     let program = Program {
-        argv: arguments(&start.kernel, &place.file)
+        argv: arguments(&start.kernel, &file.path)
             .into_iter()
             .map(Into::into)
             .collect(),
@@ -249,8 +92,8 @@ async fn launch(start: &Start, held: Option<&Held>) -> Result<(Place, Process), 
         cwd: start.cwd.clone().filter(|cwd| cwd.is_dir()),
         store_has_credentials: start.options.store_has_credentials,
     };
-    let process = Process::start(program, &place.dir, enclosure.as_ref()).await?;
-    Ok((place, process))
+    let process = Process::start(program, &file.dir, enclosure.as_ref()).await?;
+    Ok((file, process))
 }
 
 /// The owner's enclosure, which shows the kernelspec and its program.
@@ -304,140 +147,6 @@ fn expanded(value: &str) -> String {
         rest = after;
     }
     text + rest
-}
-
-struct Sockets {
-    shell: DealerSocket,
-    control: DealerSocket,
-    stdin: DealerSocket,
-    iopub: SubSocket,
-}
-
-/// Connects, and moves messages both ways until something breaks; says what.
-async fn serve(
-    place: &Place,
-    [shell, control, stdin]: [mpsc::Receiver<JupyterMessage>; 3],
-    outlet: &Outlet,
-    held: Option<&Held>,
-) -> String {
-    let signer = Signer::new(&place.key);
-    let sockets = match tokio::time::timeout(START_WITHIN, connect(place, &signer)).await {
-        Ok(Ok(sockets)) => sockets,
-        Ok(Err(why)) => return format!("its sockets cannot be used: {why}"),
-        Err(_) => return format!("it did not answer within {} s", START_WITHIN.as_secs()),
-    };
-    let gpus = held.map_or(0, |held| held.lease.devices.len());
-    outlet.tell(Event::Ready {
-        gpus: u32::try_from(gpus).unwrap_or(u32::MAX),
-    });
-    tokio::select! {
-        why = both_ways(Channel::Shell, sockets.shell, &signer, outlet, shell) => why,
-        why = both_ways(Channel::Control, sockets.control, &signer, outlet, control) => why,
-        why = both_ways(Channel::Stdin, sockets.stdin, &signer, outlet, stdin) => why,
-        why = outputs(sockets.iopub, place, &signer, outlet) => why,
-    }
-}
-
-async fn connect(place: &Place, signer: &Signer) -> Result<Sockets, String> {
-    let ports = place.ports;
-    let identity = Uuid::new_v4().simple().to_string();
-    let mut sockets = Sockets {
-        shell: dealer(&place.endpoint(ports.shell).await, &identity).await?,
-        control: dealer(&place.endpoint(ports.control).await, &identity).await?,
-        // Kernels ask for input at the identity that sent the cell.
-        stdin: dealer(&place.endpoint(ports.stdin).await, &identity).await?,
-        iopub: SubSocket::new(),
-    };
-    let broken = |error: zeromq::ZmqError| error.to_string();
-    let iopub = place.endpoint(ports.iopub).await;
-    sockets.iopub.connect(&iopub).await.map_err(broken)?;
-    sockets.iopub.subscribe("").await.map_err(broken)?;
-    // From the first output that is heard on, none is lost.
-    let (mut answered, mut heard, mut asked) = (false, false, 0_u32);
-    while !heard || !answered {
-        asked += 1;
-        sockets.shell.send(signer.encode(&nudge(asked))).await.map_err(broken)?;
-        let until = Instant::now() + FIRST_NUDGE.saturating_mul(1 << asked.min(8)).min(LONGEST_NUDGE);
-        while !heard || !answered {
-            tokio::select! {
-                reply = sockets.shell.recv() => {
-                    reply.map_err(broken)?;
-                    answered = true;
-                }
-                output = sockets.iopub.recv() => {
-                    output.map_err(broken)?;
-                    heard = true;
-                }
-                () = tokio::time::sleep_until(until) => break,
-            }
-        }
-    }
-    Ok(sockets)
-}
-
-async fn dealer(endpoint: &str, identity: &str) -> Result<DealerSocket, String> {
-    let mut options = SocketOptions::default();
-    let identity = identity
-        .parse()
-        .map_err(|error| format!("a socket's identity is not valid: {error}"))?;
-    options.peer_identity(identity);
-    let mut socket = DealerSocket::with_options(options);
-    socket.connect(endpoint).await.map_err(|error| error.to_string())?;
-    Ok(socket)
-}
-
-fn nudge(number: u32) -> JupyterMessage {
-    let header = json!({
-        "msg_id": format!("{NUDGE_PREFIX}{number}"), "msg_type": "kernel_info_request",
-        "session": "nbos", "username": "nbos", "date": nbos_protocol::time::iso8601(0), "version": "5.4",
-    });
-    JupyterMessage::build(&header, Bytes::from_static(b"{}"), &json!({}))
-}
-
-async fn both_ways(
-    channel: Channel,
-    socket: DealerSocket,
-    signer: &Signer,
-    outlet: &Outlet,
-    mut inbox: mpsc::Receiver<JupyterMessage>,
-) -> String {
-    let (mut send, mut recv) = socket.split();
-    let reader = async {
-        loop {
-            match recv.recv().await {
-                Ok(zmq) => pass(channel, zmq, signer, outlet).await,
-                Err(error) => return format!("its {} socket broke: {error}", channel.name()),
-            }
-        }
-    };
-    let writer = async {
-        while let Some(message) = inbox.recv().await {
-            if let Err(error) = send.send(signer.encode(&message)).await {
-                return format!("its {} socket broke: {error}", channel.name());
-            }
-        }
-        // The handle is gone, and the process with it soon.
-        std::future::pending().await
-    };
-    tokio::select! { why = reader => why, why = writer => why }
-}
-
-async fn outputs(mut socket: SubSocket, place: &Place, signer: &Signer, outlet: &Outlet) -> String {
-    loop {
-        place.dir.trim_log();
-        match socket.recv().await {
-            Ok(zmq) => pass(Channel::Iopub, zmq, signer, outlet).await,
-            Err(error) => return format!("its iopub socket broke: {error}"),
-        }
-    }
-}
-
-async fn pass(channel: Channel, zmq: ZmqMessage, signer: &Signer, outlet: &Outlet) {
-    match signer.decode(zmq) {
-        Ok(message) if message.parent_fields().msg_id.starts_with(NUDGE_PREFIX) => {}
-        Ok(message) => outlet.pass(channel, message).await,
-        Err(error) => tracing::warn!(%error, channel = channel.name(), "kernel message dropped"),
-    }
 }
 
 #[cfg(test)]

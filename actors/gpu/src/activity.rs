@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::hardware::Look;
+use crate::hardware::Reading;
 
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
@@ -13,7 +13,7 @@ pub(crate) struct Activity {
 
 impl Activity {
     /// A device that does not measure its work, such as a slice of a GPU, counts as at work while anything is on it.
-    pub(crate) fn note(&mut self, look: &Look, now: Instant) {
+    pub(crate) fn note(&mut self, look: &Reading, now: Instant) {
         let is_occupied = look.memory_used > 0 || !look.processes.is_empty();
         self.looked = Some(now);
         if look.utilisation.map_or(is_occupied, |percent| percent > 0) {
@@ -38,7 +38,7 @@ mod tests {
     fn a_device_has_rested_only_when_looks_show_it() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let look = |utilisation, memory_used| Look {
+        let look = |utilisation, memory_used| Reading {
             memory_used,
             utilisation,
             processes: Vec::new(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use nbos_supervision::SupervisorHandle;
 use ractor::{Actor, ActorProcessingErr, ActorRef, MessagingErr, RpcReplyPort};
@@ -249,12 +249,9 @@ impl State {
     }
 
     fn view(&self) -> Vec<LedgerView> {
-        let wall_ms = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |it| it.as_millis());
-        let now = now();
+        let (wall, now) = (nbos_protocol::time::now(), now());
         let since_ms = |since: Instant| {
-            let ms = wall_ms.saturating_sub(now.saturating_duration_since(since).as_millis());
+            let ms = wall.as_millis().saturating_sub(now.saturating_duration_since(since).as_millis());
             u64::try_from(ms).unwrap_or(u64::MAX)
         };
         let views = self.ledger.view().into_iter();

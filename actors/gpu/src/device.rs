@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::activity::Activity;
 use crate::actor::LEDGER;
-use crate::hardware::{Hardware, Look, Occupancy};
+use crate::hardware::{GpuDevice, Reading, Occupancy};
 use crate::{Error, Health, message};
 
 /// Longest wait for the driver. It answers in microseconds to milliseconds; a call that takes seconds hangs on a
@@ -21,25 +21,25 @@ const LOOK_DEADLINE: Duration = Duration::from_secs(2);
 /// its lease would run out (10 s); a look costs a driver about a millisecond.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-pub(crate) struct GpuDevice;
+pub(crate) struct DeviceActor;
 
 #[derive(Clone)]
 pub(crate) struct Arguments {
-    pub(crate) hardware: Arc<Hardware>,
+    pub(crate) hardware: Arc<dyn GpuDevice>,
     pub(crate) activity: Arc<Mutex<Activity>>,
     /// Finds the ledger, which may restart on its own.
     pub(crate) supervisor: SupervisorHandle,
 }
 
 pub(crate) struct State {
-    hardware: Arc<Hardware>,
+    hardware: Arc<dyn GpuDevice>,
     activity: Arc<Mutex<Activity>>,
     supervisor: SupervisorHandle,
     /// A look the driver has not answered; no second one is started behind it, so a dead card costs one thread.
-    stuck: Option<JoinHandle<Result<Look, Error>>>,
+    stuck: Option<JoinHandle<Result<Reading, Error>>>,
 }
 
-impl Actor for GpuDevice {
+impl Actor for DeviceActor {
     type Msg = message::Device;
     type State = State;
     type Arguments = Arguments;
@@ -68,13 +68,13 @@ impl Actor for GpuDevice {
         match message {
             message::Device::Clear { lease } => {
                 state.hardware.released(lease);
-                let device = state.hardware.about().device.index;
+                let device = state.hardware.description().device.index;
                 match state.look().await {
-                    Ok(Look {
+                    Ok(Reading {
                         occupancy: Occupancy::Clear,
                         ..
                     }) => state.report(message::Ledger::Cleared { device, lease }),
-                    Ok(Look {
+                    Ok(Reading {
                         occupancy: Occupancy::Occupied,
                         memory_used,
                         ..
@@ -100,7 +100,7 @@ impl Actor for GpuDevice {
 
 impl State {
     /// Looks at the device, and tells the ledger whether it works.
-    async fn look(&mut self) -> Result<Look, Error> {
+    async fn look(&mut self) -> Result<Reading, Error> {
         let look = self.ask_driver().await;
         let health = match &look {
             Ok(look) => {
@@ -114,7 +114,7 @@ impl State {
                 },
             },
         };
-        let device = self.hardware.about().device.index;
+        let device = self.hardware.description().device.index;
         self.report(message::Ledger::Health { device, health });
         look
     }
@@ -126,8 +126,8 @@ impl State {
         }
     }
 
-    async fn ask_driver(&mut self) -> Result<Look, Error> {
-        let index = self.hardware.about().device.index;
+    async fn ask_driver(&mut self) -> Result<Reading, Error> {
+        let index = self.hardware.description().device.index;
         let failed = |reason: &str| Error::Device {
             index,
             reason: reason.to_owned(),
@@ -136,7 +136,7 @@ impl State {
             return Err(failed("the driver has not answered an earlier question"));
         }
         let hardware = Arc::clone(&self.hardware);
-        let mut look = tokio::task::spawn_blocking(move || hardware.look());
+        let mut look = tokio::task::spawn_blocking(move || hardware.read());
         match tokio::time::timeout(LOOK_DEADLINE, &mut look).await {
             Ok(Ok(look)) => look,
             Ok(Err(panicked)) => Err(failed(&panicked.to_string())),

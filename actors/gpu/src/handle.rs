@@ -16,12 +16,12 @@ use tokio::sync::watch;
 use crate::activity::Activity;
 use crate::actor::{Arguments, LEDGER, LedgerActor, device_name};
 use crate::awaited::Awaited;
-use crate::device::{self, GpuDevice};
-use crate::hardware::{self, Hardware, Look};
+use crate::device::{self, DeviceActor};
+use crate::hardware::{GpuDevice, Reading};
 use crate::ledger::{Bounds, Installed, Wanted};
 use crate::{
     Device, Error, Fault, GpuInfo, GpuOptions, Lease, LeaseId, LeaseInfo, LeaseRequest, Line, Options, Place, Release,
-    message, nvml, process,
+    message, nvml, process, simulated,
 };
 
 /// Longest wait for the ledger itself. It answers in microseconds; a restart with back-off takes about this long.
@@ -34,7 +34,7 @@ const LOOK_DEADLINE: Duration = Duration::from_millis(300);
 #[derive(Debug, Clone)]
 pub struct Gpus {
     supervisor: SupervisorHandle,
-    hardware: Arc<[Arc<Hardware>]>,
+    hardware: Arc<[Arc<dyn GpuDevice>]>,
     activity: Arc<BTreeMap<u32, Arc<Mutex<Activity>>>>,
     release: Release,
     /// Bytes that a session's process may keep on a device for as long as it lives.
@@ -44,7 +44,7 @@ pub struct Gpus {
 }
 
 fn device(name: String, arguments: device::Arguments) -> ChildSpec {
-    ChildSpec::actor(name, "gpu-device", Restart::Permanent, || GpuDevice, arguments)
+    ChildSpec::actor(name, "gpu-device", Restart::Permanent, || DeviceActor, arguments)
 }
 
 fn ledger(
@@ -83,24 +83,52 @@ impl Gpus {
         tree: &Tree,
         supervisor: &SupervisorHandle,
     ) -> Result<Self, Error> {
-        let bounds = Bounds {
-            total: options.max_waiting,
-            per_user: options.max_waiting_per_user,
-        };
-        let context = options.context;
-        let (node, options, dir) = (tree.node().to_owned(), options.clone(), dir.to_owned());
+        let (node, own, dir) = (tree.node().to_owned(), options.clone(), dir.to_owned());
         let find = move || {
-            let release = Release::choose(&options)?;
-            let residue = release.residue(options.context);
-            Ok::<_, Error>((hardware::discover(gpus, &node, &dir, residue)?, release))
+            let release = Release::choose(&own)?;
+            let (count, real) = match gpus {
+                GpuOptions::Simulated(count) => (count, Vec::new()),
+                GpuOptions::Nvml => (0, nvml::discover(release.residue(own.context))?),
+            };
+            let simulated = (0..count).map(|index| simulated::Gpu::new(&node, index, &dir));
+            Ok::<_, Error>((release, simulated.collect::<Result<Vec<_>, _>>()?, real))
         };
         let found = tokio::task::spawn_blocking(find).await;
-        let (found, release) = found.expect("invariant: discovery does not panic")?;
-        let hardware: Arc<[Arc<Hardware>]> = found.into_iter().map(Arc::new).collect();
+        let (release, simulated, real) = found.expect("invariant: discovery does not panic")?;
+        let real: Vec<Arc<nvml::Gpu>> = real.into_iter().map(Arc::new).collect();
+        let mut devices: Vec<Arc<dyn GpuDevice>> = real.iter().map(|gpu| Arc::clone(gpu) as _).collect();
+        devices.extend(simulated.into_iter().map(|gpu| Arc::new(gpu) as _));
+        let gpus = Self::lend(devices, release, options, supervisor).await?;
+        let siblings = supervisor.clone();
+        nvml::watch(&real, move |index| check(&siblings, index));
+        Ok(gpus)
+    }
 
+    /// As [`Self::start`], with devices of one's own. Each needs an index of its own.
+    ///
+    /// # Errors
+    /// [`Error::Checkpoint`]; [`Error::Supervision`], also when two devices have one index.
+    pub async fn start_with(
+        devices: Vec<Arc<dyn GpuDevice>>,
+        options: &Options,
+        supervisor: &SupervisorHandle,
+    ) -> Result<Self, Error> {
+        let own = options.clone();
+        let chosen = tokio::task::spawn_blocking(move || Release::choose(&own)).await;
+        let release = chosen.expect("invariant: the choice does not panic")?;
+        Self::lend(devices, release, options, supervisor).await
+    }
+
+    async fn lend(
+        mut hardware: Vec<Arc<dyn GpuDevice>>,
+        release: Release,
+        options: &Options,
+        supervisor: &SupervisorHandle,
+    ) -> Result<Self, Error> {
+        hardware.sort_by_key(|it| it.description().device.index);
         let mut activity = BTreeMap::new();
         for hardware in hardware.iter().map(Arc::clone) {
-            let index = hardware.about().device.index;
+            let index = hardware.description().device.index;
             let arguments = device::Arguments {
                 hardware,
                 activity: Arc::clone(activity.entry(index).or_default()),
@@ -109,25 +137,26 @@ impl Gpus {
             supervisor.add(device(device_name(index), arguments)).await?;
         }
 
-        let installed = |it: &Arc<Hardware>| Installed {
-            device: it.about().device.clone(),
-            memory: it.about().memory_total,
+        let installed = |it: &Arc<dyn GpuDevice>| Installed {
+            device: it.description().device.clone(),
+            memory: it.description().memory_total,
         };
         let devices: Vec<Installed> = hardware.iter().map(installed).collect();
         let wanted = Arc::new(watch::Sender::default());
+        let bounds = Bounds {
+            total: options.max_waiting,
+            per_user: options.max_waiting_per_user,
+        };
         let ledger = ledger(devices, bounds, supervisor.clone(), wanted.clone());
         supervisor.add(ledger).await?;
-        let gpus = Self {
+        Ok(Self {
             supervisor: supervisor.clone(),
-            hardware,
+            hardware: hardware.into(),
             activity: Arc::new(activity),
             release,
-            context,
+            context: options.context,
             wanted,
-        };
-        let siblings = supervisor.clone();
-        nvml::watch(&gpus.hardware, move |index| check(&siblings, index));
-        Ok(gpus)
+        })
     }
 
     /// How sessions of this host give their GPU memory back between cells.
@@ -155,8 +184,8 @@ impl Gpus {
 
     /// The devices of a kind, by index.
     pub fn of_kind(&self, kind: &GpuKind) -> BTreeSet<u32> {
-        let about = self.hardware.iter().map(|it| it.about());
-        let admitted = about.filter(|it| kind.admits(&it.name, it.memory_total));
+        let description = self.hardware.iter().map(|it| it.description());
+        let admitted = description.filter(|it| kind.admits(&it.name, it.memory_total));
         admitted.map(|it| it.device.index).collect()
     }
 
@@ -168,7 +197,7 @@ impl Gpus {
 
     /// The uuids of the devices that are not simulated.
     pub fn real_uuids(&self) -> impl Iterator<Item = &str> {
-        let devices = self.hardware.iter().map(|it| &it.about().device);
+        let devices = self.hardware.iter().map(|it| &it.description().device);
         devices.filter(|it| it.path.is_none()).map(|it| it.uuid.as_str())
     }
 
@@ -237,7 +266,7 @@ impl Gpus {
     /// # Errors
     /// [`Error::NotSimulated`], [`Error::NoDevice`].
     pub fn inject(&self, index: u32, fault: Fault) -> Result<(), Error> {
-        self.device(index)?.inject(fault)?;
+        self.device(index)?.simulate(Some(fault))?;
         check(&self.supervisor, index);
         Ok(())
     }
@@ -247,7 +276,7 @@ impl Gpus {
     /// # Errors
     /// [`Error::NotSimulated`], [`Error::NoDevice`].
     pub fn repair(&self, index: u32) -> Result<(), Error> {
-        self.device(index)?.repair()?;
+        self.device(index)?.simulate(None)?;
         check(&self.supervisor, index);
         Ok(())
     }
@@ -266,7 +295,7 @@ impl Gpus {
 
     /// The devices of these uuids that the host has.
     pub fn of_uuids(&self, uuids: &[String]) -> BTreeSet<u32> {
-        let devices = self.hardware.iter().map(|it| &it.about().device);
+        let devices = self.hardware.iter().map(|it| &it.description().device);
         let named = devices.filter(|device| uuids.contains(&device.uuid));
         named.map(|device| device.index).collect()
     }
@@ -293,7 +322,7 @@ impl Gpus {
             let within = until.saturating_duration_since(Instant::now());
             // Whether it works is the ledger's to say. A device that only takes its time, on a busy machine, is as good as before: a driver
             // that hangs is reported after two seconds.
-            looks.push(self.look(hardware.about().device.index, within).await.ok());
+            looks.push(self.look(hardware.description().device.index, within).await.ok());
         }
         self.inventory_with(looks).await
     }
@@ -306,19 +335,19 @@ impl Gpus {
         self.inventory_with(self.hardware.iter().map(|_| None).collect()).await
     }
 
-    async fn inventory_with(&self, looks: Vec<Option<Look>>) -> Result<Vec<GpuInfo>, Error> {
+    async fn inventory_with(&self, looks: Vec<Option<Reading>>) -> Result<Vec<GpuInfo>, Error> {
         let views = self.ask(ASK_DEADLINE, |reply| message::Ledger::View { reply }).await?;
         let mut inventory = Vec::with_capacity(views.len());
         for ((seen, look), hardware) in views.into_iter().zip(looks).zip(self.hardware.iter()) {
-            let about = hardware.about();
+            let description = hardware.description();
             let is_used = seen.view.lease.is_some() || seen.view.kept_by.is_some();
             let processes = look.as_ref().map_or(&[][..], |it| &it.processes);
             let strangers = process::strangers(processes, is_used, self.context);
             inventory.push(GpuInfo {
-                index: about.device.index,
-                uuid: about.device.uuid.clone(),
-                name: about.name.clone(),
-                memory_total: about.memory_total,
+                index: description.device.index,
+                uuid: description.device.uuid.clone(),
+                name: description.name.clone(),
+                memory_total: description.memory_total,
                 memory_used: look.as_ref().map_or(0, |it| it.memory_used),
                 utilisation: look.as_ref().and_then(|it| it.utilisation),
                 processes: look.map_or_else(Vec::new, |it| it.processes),
@@ -362,15 +391,15 @@ impl Gpus {
         self.ask(ASK_DEADLINE, |reply| message::Ledger::Line { reply }).await
     }
 
-    fn device(&self, index: u32) -> Result<&Hardware, Error> {
-        let found = self.hardware.iter().find(|it| it.about().device.index == index);
+    fn device(&self, index: u32) -> Result<&dyn GpuDevice, Error> {
+        let found = self.hardware.iter().find(|it| it.description().device.index == index);
         found.map(|it| &**it).ok_or_else(|| Error::NoDevice {
             index,
             installed: self.installed(),
         })
     }
 
-    async fn look(&self, index: u32, within: Duration) -> Result<Look, Error> {
+    async fn look(&self, index: u32, within: Duration) -> Result<Reading, Error> {
         let device = self.child::<message::Device>(&device_name(index))?;
         ask(&device, within, |reply| message::Device::Look { reply }).await?
     }

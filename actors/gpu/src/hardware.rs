@@ -1,115 +1,114 @@
 //! A device, real or simulated, behind the few things the ledger needs of it.
 //!
-//! What is here outlives the actor that drives it, as a card outlives its driver.
+//! A device outlives the actor that drives it, as a card outlives its driver.
 
-use std::path::Path;
-use std::time::Duration;
+use std::fmt::Debug;
 
-use crate::fault::Fault;
-use crate::{Device, Error, GpuOptions, GpuProcess, LeaseId, nvml, simulated};
+use crate::{Device, Error, Fault, GpuProcess, LeaseId};
 
-/// What does not change about a device.
+/// One GPU that a host lends. NVIDIA's and the simulated ones implement it, and [`Gpus::start_with`](crate::Gpus::start_with) takes others.
+///
+/// A cell finds the uuids of its lease in `CUDA_VISIBLE_DEVICES` and `NBOS_GPUS`.
+///
+/// ```
+/// use nbos_gpu::{Description, Device, Error, GpuDevice, Occupancy, Reading};
+///
+/// #[derive(Debug)]
+/// struct Card(Description);
+///
+/// impl GpuDevice for Card {
+///     fn description(&self) -> &Description {
+///         &self.0
+///     }
+///
+///     fn read(&self) -> Result<Reading, Error> {
+///         Ok(Reading::new(Occupancy::Clear))
+///     }
+/// }
+///
+/// let device = Device { index: 0, uuid: "GPU-card-0".into(), path: None };
+/// let card = Card(Description::new(device, "Our card", 24 << 30));
+/// assert_eq!(card.read()?.occupancy, Occupancy::Clear);
+/// # Ok::<(), Error>(())
+/// ```
+pub trait GpuDevice: Debug + Send + Sync + 'static {
+    /// The same at every call.
+    fn description(&self) -> &Description;
+
+    /// Called every two seconds and after each lease, on a thread that may block. An error, a panic or two seconds without an answer end the
+    /// device's lease, and it is not lent until a call succeeds.
+    ///
+    /// # Errors
+    /// [`Error::Device`], whose reason admins are shown.
+    fn read(&self) -> Result<Reading, Error>;
+
+    /// This lease has ended. Called before each reading that is to find the device clear of it, so possibly several times. Must not block.
+    fn released(&self, _lease: LeaseId) {}
+
+    /// Adds a fault to a simulated device, or with none ends all its faults.
+    ///
+    /// # Errors
+    /// [`Error::NotSimulated`], unless the device overrides this.
+    fn simulate(&self, _fault: Option<Fault>) -> Result<(), Error> {
+        Err(Error::NotSimulated(self.description().device.index))
+    }
+}
+
+/// The facts about a device that do not change.
 #[derive(Debug, Clone)]
-pub(crate) struct About {
-    pub(crate) device: Device,
-    pub(crate) name: String,
+#[non_exhaustive]
+pub struct Description {
+    /// Its index and uuid.
+    pub device: Device,
+    /// The product's name, by which cells can ask for a kind of GPU.
+    pub name: String,
     /// Bytes.
-    pub(crate) memory_total: u64,
+    pub memory_total: u64,
 }
 
-/// One look at a device that works.
+/// The state of a device that works.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Look {
+#[non_exhaustive]
+pub struct Reading {
     /// Bytes.
-    pub(crate) memory_used: u64,
-    /// Percent.
-    pub(crate) utilisation: Option<u32>,
+    pub memory_used: u64,
+    /// Percent; none where it is not measured.
+    pub utilisation: Option<u32>,
     /// Ordered by pid.
-    pub(crate) processes: Vec<GpuProcess>,
-    pub(crate) occupancy: Occupancy,
+    pub processes: Vec<GpuProcess>,
+    /// After a lease, the device is lent again only when it is clear.
+    pub occupancy: Occupancy,
 }
 
+/// Whether a device can go to the next holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Occupancy {
+#[non_exhaustive]
+pub enum Occupancy {
     /// Nothing of any holder is on it.
     Clear,
+    /// Memory of a holder is on it.
     Occupied,
 }
 
-#[derive(Debug)]
-pub(crate) enum Hardware {
-    Simulated(simulated::Gpu),
-    Nvml(nvml::Gpu),
-}
-
-/// Finds the host's devices. `residue` is what sessions may leave on a real one.
-/// Blocks while the driver starts, which can take seconds on a machine with many GPUs.
-pub(crate) fn discover(
-    gpus: GpuOptions,
-    node: &str,
-    dir: &Path,
-    residue: nvml::Residue,
-) -> Result<Vec<Hardware>, Error> {
-    match gpus {
-        GpuOptions::Simulated(count) => {
-            let gpu = |index| simulated::Gpu::new(node, index, dir).map(Hardware::Simulated);
-            (0..count).map(gpu).collect()
+impl Description {
+    /// `memory_total` is in bytes.
+    pub fn new(device: Device, name: impl Into<String>, memory_total: u64) -> Self {
+        Self {
+            device,
+            name: name.into(),
+            memory_total,
         }
-        GpuOptions::Nvml => Ok(nvml::discover(residue)?.into_iter().map(Hardware::Nvml).collect()),
     }
 }
 
-/// The product name of each NVIDIA GPU that a node of this machine could lend; none without a driver. Blocks while the driver starts.
-pub fn models_of_machine() -> Vec<String> {
-    let residue = nvml::Residue {
-        context: 0,
-        ends_within: Duration::ZERO,
-    };
-    let found = nvml::discover(residue).unwrap_or_default();
-    found.iter().map(|gpu| gpu.about().name.clone()).collect()
-}
-
-impl Hardware {
-    pub(crate) fn about(&self) -> &About {
-        match self {
-            Self::Simulated(gpu) => gpu.about(),
-            Self::Nvml(gpu) => gpu.about(),
-        }
-    }
-
-    /// This lease has ended; said before each look that is to find the device clear of it.
-    pub(crate) fn released(&self, lease: LeaseId) {
-        match self {
-            Self::Simulated(gpu) => gpu.released(lease),
-            Self::Nvml(gpu) => gpu.released(lease),
-        }
-    }
-
-    /// Reads the device. Blocks on the driver.
-    pub(crate) fn look(&self) -> Result<Look, Error> {
-        match self {
-            Self::Simulated(gpu) => gpu.look(),
-            Self::Nvml(gpu) => gpu.look(),
-        }
-    }
-
-    pub(crate) fn inject(&self, fault: Fault) -> Result<(), Error> {
-        match self {
-            Self::Simulated(gpu) => {
-                gpu.inject(fault);
-                Ok(())
-            }
-            Self::Nvml(gpu) => Err(Error::NotSimulated(gpu.about().device.index)),
-        }
-    }
-
-    pub(crate) fn repair(&self) -> Result<(), Error> {
-        match self {
-            Self::Simulated(gpu) => {
-                gpu.repair();
-                Ok(())
-            }
-            Self::Nvml(gpu) => Err(Error::NotSimulated(gpu.about().device.index)),
+impl Reading {
+    /// A reading without memory, utilisation and processes. A device sets those that it can measure.
+    pub fn new(occupancy: Occupancy) -> Self {
+        Self {
+            memory_used: 0,
+            utilisation: None,
+            processes: Vec::new(),
+            occupancy,
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Sessions are many and GPUs are few, so a cell holds its GPUs by a lease that ends with the cell. This crate
 //! decides who holds which device: the ledger is a pure state machine that grants all-or-nothing leases with an
 //! epoch and a deadline, users taking turns; an actor performs its decisions, and one actor a device makes sure
-//! that the memory of the last holder is gone before a device is lent again. Devices are simulated or found through
-//! NVML, which is loaded at run time. [`Gpus`] is the handle everyone else uses.
+//! that the memory of the last holder is gone before a device is lent again. Devices are simulated, found through
+//! NVML, which is loaded at run time, or an embedder's own [`GpuDevice`]. [`Gpus`] is the handle everyone else uses.
 
 pub mod checkpoint;
 
@@ -34,10 +34,11 @@ pub use claim::{Claim, lent_twice};
 pub use error::{Error, Refusal};
 pub use fault::Fault;
 pub use handle::Gpus;
-pub use hardware::models_of_machine;
+pub use hardware::{Description, GpuDevice, Occupancy, Reading};
 pub use lease::{Device, Lease, LeaseId, LeaseRequest, Terms};
 pub use line_info::{Line, Place};
 pub use nbos_protocol::{DeviceState, GpuInfo, GpuOptions, GpuProcess, Health, LeaseInfo, Vacated};
+pub use nvml::models_of_machine;
 pub use options::{Options, ReleaseOption};
 pub use process::has_children;
 pub use release::Release;

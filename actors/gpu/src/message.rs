@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ractor::RpcReplyPort;
 
-use crate::hardware::Look;
+use crate::hardware::Reading;
 use crate::ledger::View;
 use crate::{Error, Health, Lease, LeaseId, LeaseRequest, Line, Place, Refusal};
 
@@ -72,7 +72,7 @@ pub(crate) enum Device {
     /// Report whether the device works.
     Check,
     Look {
-        reply: RpcReplyPort<Result<Look, Error>>,
+        reply: RpcReplyPort<Result<Reading, Error>>,
     },
 }
 

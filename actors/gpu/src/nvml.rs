@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use nvml_wrapper::Nvml;
 use nvml_wrapper::enum_wrappers::device::ComputeMode;
@@ -11,7 +11,7 @@ use nvml_wrapper::enums::device::UsedGpuMemory;
 use nvml_wrapper::error::NvmlError;
 use parking_lot::Mutex;
 
-use crate::hardware::{About, Look};
+use crate::hardware::{Description, GpuDevice, Reading};
 use crate::{Error, GpuProcess, LeaseId, xid};
 
 mod discovery;
@@ -26,11 +26,11 @@ pub(crate) use residue::Residue;
 /// What NVML lends under one uuid: a whole GPU, or a slice of a GPU that is divided into instances (MIG).
 pub(crate) struct Gpu {
     nvml: Arc<Nvml>,
-    about: About,
+    description: Description,
     place: Place,
     /// The uuid of the GPU that it is or belongs to.
     board: String,
-    /// It has its memory together with other slices: compute instances of one GPU instance. What is in use there is not only its own.
+    /// This MIG slice shares memory with other slices, as compute instances of one GPU instance do. The used memory is not only its own.
     shares_memory: bool,
     /// Bytes in use when the node started, the driver's own share above all.
     memory_idle: u64,
@@ -65,28 +65,28 @@ impl Place {
 impl std::fmt::Debug for Gpu {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Gpu")
-            .field("about", &self.about)
+            .field("description", &self.description)
             .field("memory_idle", &self.memory_idle)
             .field("xid", &self.xid)
             .finish_non_exhaustive()
     }
 }
 
-impl Gpu {
-    pub(crate) fn about(&self) -> &About {
-        &self.about
+impl GpuDevice for Gpu {
+    fn description(&self) -> &Description {
+        &self.description
     }
 
-    /// The holder's own process gives the memory back; `look` tells when.
-    pub(crate) fn released(&self, lease: LeaseId) {
+    /// The holder's own process gives the memory back; `read` tells when.
+    fn released(&self, lease: LeaseId) {
         let mut released = self.released.lock();
         if released.is_none_or(|(last, _)| last != lease) {
             *released = Some((lease, Instant::now()));
         }
     }
 
-    pub(crate) fn look(&self) -> Result<Look, Error> {
-        let index = self.about.device.index;
+    fn read(&self) -> Result<Reading, Error> {
+        let index = self.description.device.index;
         let failed = |reason| Error::Device { index, reason };
         match self.xid.load(Ordering::Relaxed) {
             0 => {}
@@ -115,16 +115,18 @@ impl Gpu {
                 "its compute mode is PROHIBITED: `nvidia-smi -c DEFAULT` lets CUDA use it".to_owned(),
             ));
         }
-        self.read(&device, mode).map_err(|error| failed(error.to_string()))
+        self.measure(&device, mode).map_err(|error| failed(error.to_string()))
     }
+}
 
+impl Gpu {
     /// The device as the library knows it now.
     fn find(&self) -> Result<nvml_wrapper::Device<'_>, NvmlError> {
         let board = self.find_board(&self.nvml)?;
         match self.place.slice {
             None => Ok(board),
             Some(slice) => search(
-                &self.about.device.uuid,
+                &self.description.device.uuid,
                 slice,
                 || board.mig_device_count(),
                 |it| board.mig_device_by_index(it),
@@ -142,7 +144,7 @@ impl Gpu {
         )
     }
 
-    fn read(&self, device: &nvml_wrapper::Device<'_>, mode: ComputeMode) -> Result<Look, NvmlError> {
+    fn measure(&self, device: &nvml_wrapper::Device<'_>, mode: ComputeMode) -> Result<Reading, NvmlError> {
         let used = where_supported(device.memory_info())?.map(|it| it.used);
         let listed = where_supported(device.running_compute_processes())?.unwrap_or_default();
         let mut processes: Vec<GpuProcess> = listed
@@ -165,7 +167,7 @@ impl Gpu {
             context,
             ..self.residue
         };
-        Ok(Look {
+        Ok(Reading {
             memory_used: used.unwrap_or_else(|| processes.iter().filter_map(|it| it.memory).sum()),
             // Not every product measures it, and none does for slices.
             utilisation: device.utilization_rates().ok().map(|it| it.gpu),
@@ -173,6 +175,16 @@ impl Gpu {
             processes,
         })
     }
+}
+
+/// The product name of each NVIDIA GPU that a node of this machine could lend; none without a driver. Blocks while the driver starts.
+pub fn models_of_machine() -> Vec<String> {
+    let residue = Residue {
+        context: 0,
+        ends_within: Duration::ZERO,
+    };
+    let found = discover(residue).unwrap_or_default();
+    found.into_iter().map(|gpu| gpu.description.name).collect()
 }
 
 /// The device with this uuid where it was, or wherever it is now: numbers may move when another card falls off the bus. Not by its uuid:

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 use crate::fault::Fault;
-use crate::hardware::{About, Look, Occupancy};
+use crate::hardware::{Description, GpuDevice, Reading, Occupancy};
 use crate::{Device, Error, GpuProcess, LeaseId, process};
 
 /// What the simulated card has: that of an 80 GB card.
@@ -18,7 +18,7 @@ const SLOW_LOOKS: u32 = 4;
 
 #[derive(Debug)]
 pub(crate) struct Gpu {
-    about: About,
+    description: Description,
     dir: PathBuf,
     faults: Mutex<Faults>,
 }
@@ -64,69 +64,9 @@ impl Gpu {
             uuid: format!("GPU-sim-{node}-{index}"),
             path: Some(dir.clone()),
         };
-        let about = About {
-            device,
-            name: "Simulated GPU".to_owned(),
-            memory_total: MEMORY_TOTAL,
-        };
+        let description = Description::new(device, "Simulated GPU", MEMORY_TOTAL);
         let faults = Mutex::default();
-        Ok(Self { about, dir, faults })
-    }
-
-    pub(crate) fn about(&self) -> &About {
-        &self.about
-    }
-
-    pub(crate) fn look(&self) -> Result<Look, Error> {
-        let faults = self.faults.lock();
-        let index = self.about.device.index;
-        if faults.bus == Bus::Off {
-            let reason = "it has fallen off the bus (injected)".to_owned();
-            return Err(Error::Device { index, reason });
-        }
-        let leaked = faults.leak == Leak::Leaked;
-        let slow = matches!(faults.released, Some((_, 1..)));
-        drop(faults);
-
-        let processes = self.processes().map_err(|error| unreadable(index, &error))?;
-        let owned: u64 = processes.iter().filter_map(|it| it.memory).sum();
-        let left = u64::from(leaked) + u64::from(slow);
-        let occupancy = match processes.is_empty() && left == 0 {
-            true => Occupancy::Clear,
-            false => Occupancy::Occupied,
-        };
-        Ok(Look {
-            memory_used: owned + left * LEFT_BEHIND,
-            utilisation: None,
-            processes,
-            occupancy,
-        })
-    }
-
-    pub(crate) fn released(&self, lease: LeaseId) {
-        let mut faults = self.faults.lock();
-        if faults.leak == Leak::Soon {
-            faults.leak = Leak::Leaked;
-        }
-        let looks = match faults.released {
-            Some((last, looks)) if last == lease => looks.saturating_sub(1),
-            Some(_) | None if faults.clearing == Clearing::Slowly => SLOW_LOOKS,
-            Some(_) | None => 0,
-        };
-        faults.released = Some((lease, looks));
-    }
-
-    pub(crate) fn inject(&self, fault: Fault) {
-        let mut faults = self.faults.lock();
-        match fault {
-            Fault::FallOff => faults.bus = Bus::Off,
-            Fault::Leak => faults.leak = Leak::Soon,
-            Fault::SlowClear => faults.clearing = Clearing::Slowly,
-        }
-    }
-
-    pub(crate) fn repair(&self) {
-        *self.faults.lock() = Faults::default();
+        Ok(Self { description, dir, faults })
     }
 
     /// The processes that have a file here and live. What dead ones left is removed: their memory went with them.
@@ -152,6 +92,62 @@ impl Gpu {
         }
         processes.sort_unstable();
         Ok(processes)
+    }
+}
+
+impl GpuDevice for Gpu {
+    fn description(&self) -> &Description {
+        &self.description
+    }
+
+    fn read(&self) -> Result<Reading, Error> {
+        let faults = self.faults.lock();
+        let index = self.description.device.index;
+        if faults.bus == Bus::Off {
+            let reason = "it has fallen off the bus (injected)".to_owned();
+            return Err(Error::Device { index, reason });
+        }
+        let leaked = faults.leak == Leak::Leaked;
+        let slow = matches!(faults.released, Some((_, 1..)));
+        drop(faults);
+
+        let processes = self.processes().map_err(|error| unreadable(index, &error))?;
+        let owned: u64 = processes.iter().filter_map(|it| it.memory).sum();
+        let left = u64::from(leaked) + u64::from(slow);
+        let occupancy = match processes.is_empty() && left == 0 {
+            true => Occupancy::Clear,
+            false => Occupancy::Occupied,
+        };
+        Ok(Reading {
+            memory_used: owned + left * LEFT_BEHIND,
+            utilisation: None,
+            processes,
+            occupancy,
+        })
+    }
+
+    fn released(&self, lease: LeaseId) {
+        let mut faults = self.faults.lock();
+        if faults.leak == Leak::Soon {
+            faults.leak = Leak::Leaked;
+        }
+        let looks = match faults.released {
+            Some((last, looks)) if last == lease => looks.saturating_sub(1),
+            Some(_) | None if faults.clearing == Clearing::Slowly => SLOW_LOOKS,
+            Some(_) | None => 0,
+        };
+        faults.released = Some((lease, looks));
+    }
+
+    fn simulate(&self, fault: Option<Fault>) -> Result<(), Error> {
+        let mut faults = self.faults.lock();
+        match fault {
+            Some(Fault::FallOff) => faults.bus = Bus::Off,
+            Some(Fault::Leak) => faults.leak = Leak::Soon,
+            Some(Fault::SlowClear) => faults.clearing = Clearing::Slowly,
+            None => *faults = Faults::default(),
+        }
+        Ok(())
     }
 }
 

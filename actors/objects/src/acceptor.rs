@@ -28,12 +28,11 @@ pub(crate) struct Acceptor {
     store: Arc<Store>,
     strangers: Arc<Semaphore>,
     connections: Arc<Semaphore>,
-    ended: CancellationToken,
 }
 
 impl Acceptor {
     /// Binds the port on the address of the mesh. With port 0 the system chooses one.
-    pub(crate) async fn open(mesh: &Mesh, port: u16, store: Arc<Store>, ended: CancellationToken) -> io::Result<Self> {
+    pub(crate) async fn open(mesh: &Mesh, port: u16, store: Arc<Store>) -> io::Result<Self> {
         let address = SocketAddr::new(mesh.address()?.ip(), port);
         Ok(Self {
             listener: TcpListener::bind(address).await?,
@@ -41,7 +40,6 @@ impl Acceptor {
             store,
             strangers: Arc::new(Semaphore::new(MAX_STRANGERS)),
             connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-            ended,
         })
     }
 
@@ -49,23 +47,22 @@ impl Acceptor {
         Ok(self.listener.local_addr()?.port())
     }
 
-    /// Accepts connections until the token ends it.
+    /// Accepts connections for ever. They end when this future is dropped, and their peers make them again.
     pub(crate) async fn run(self: Arc<Self>) {
-        let accepting = async {
-            loop {
-                match self.listener.accept().await {
-                    Ok((stream, from)) => self.accept(stream, from),
-                    Err(error) => {
-                        tracing::warn!(%error, "bulk port cannot accept");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
-                    }
+        let ended = CancellationToken::new();
+        let _ends = ended.clone().drop_guard();
+        loop {
+            match self.listener.accept().await {
+                Ok((stream, from)) => self.accept(stream, from, ended.clone()),
+                Err(error) => {
+                    tracing::warn!(%error, "bulk port cannot accept");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
-        };
-        self.ended.run_until_cancelled(accepting).await;
+        }
     }
 
-    fn accept(self: &Arc<Self>, stream: TcpStream, from: SocketAddr) {
+    fn accept(self: &Arc<Self>, stream: TcpStream, from: SocketAddr, ended: CancellationToken) {
         // Beyond the limits the connection is dropped at once, and the peer tries again.
         let Ok(stranger) = Arc::clone(&self.strangers).try_acquire_owned() else {
             return;
@@ -75,18 +72,18 @@ impl Acceptor {
             return;
         };
         let acceptor = Arc::clone(self);
-        tokio::spawn(async move {
+        nbos_supervision::spawn(ended.clone().run_until_cancelled_owned(async move {
             let accepted = acceptor.mesh.accept_channel(stream, PURPOSE).await;
             drop(stranger);
             match accepted {
-                Ok(channel) => acceptor.serve(channel, connection),
+                Ok(channel) => acceptor.serve(channel, connection, ended),
                 Err(error) => tracing::debug!(%from, code = %error.code, %error, "bulk connection refused"),
             }
-        });
+        }));
     }
 
-    fn serve(&self, channel: Channel, permit: OwnedSemaphorePermit) {
-        let (store, ended, runtime) = (Arc::clone(&self.store), self.ended.clone(), Handle::current());
+    fn serve(&self, channel: Channel, permit: OwnedSemaphorePermit, ended: CancellationToken) {
+        let (store, runtime) = (Arc::clone(&self.store), Handle::current());
         let Channel { peer, stream } = channel;
         let serving = move || {
             let broken = runtime.block_on(ended.run_until_cancelled(serve::connection(store, stream)));

@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::io;
+use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, mpsc};
 use std::thread;
 
@@ -16,6 +17,9 @@ use tokio::sync::oneshot;
 const NICE: i32 = 10;
 /// On each of two processors, one thread compresses or hashes a chunk while another waits for the disk.
 const WORKERS: usize = 4;
+
+/// Is closed when its thread has ended.
+pub(crate) type ThreadEnd = oneshot::Receiver<()>;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -35,7 +39,8 @@ impl BackgroundPool {
                     // One thread waits for the next job; the others wait for the lock.
                     let next = queue.lock().recv();
                     let Ok(job) = next else { return };
-                    job();
+                    // The caller learns of a panic from the missing answer, and the pool keeps its thread.
+                    let _ = panic::catch_unwind(AssertUnwindSafe(job));
                 }
             })?;
         }
@@ -56,12 +61,14 @@ impl BackgroundPool {
 }
 
 /// Starts a thread with a low priority.
-pub(crate) fn thread(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+pub(crate) fn thread(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<ThreadEnd> {
+    let (alive, end) = oneshot::channel();
     let work = move || {
+        let _alive = alive;
         make_way();
         work();
     };
-    thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+    thread::Builder::new().name(name.to_owned()).spawn(work).map(|_| end)
 }
 
 /// Gives the calling thread a low priority, for good. Called when its connection turns out to carry bulk bytes.
@@ -73,7 +80,7 @@ pub(crate) fn make_way() {
 }
 
 /// Runs a future to its end on a thread of its own with a low priority. The thread also waits for the future's connections.
-pub(crate) fn run(name: &str, future: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
+pub(crate) fn run(name: &str, future: impl Future<Output = ()> + Send + 'static) -> io::Result<ThreadEnd> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     thread(name, move || runtime.block_on(future))
 }
@@ -106,7 +113,7 @@ mod tests {
         let all = Arc::new(std::sync::Barrier::new(WORKERS));
         let jobs = (0..WORKERS).map(|_| {
             let (pool, all) = (pool.clone(), Arc::clone(&all));
-            tokio::spawn(async move { pool.run(move || all.wait().is_leader()).await })
+            nbos_supervision::spawn(async move { pool.run(move || all.wait().is_leader()).await })
         });
         for job in jobs.collect::<Vec<_>>() {
             job.await.expect("ends");

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use nbos_mesh::NodeName;
 use nbos_protocol::users::Limit;
 use nbos_protocol::{Code, Refusal, Replicating};
-use nbos_supervision::spawn;
+use nbos_supervision::{BackOff, spawn};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
@@ -301,11 +301,11 @@ impl Chunks {
     /// Makes one attempt to bring chunks here, when there is time: the later, the more attempts have failed before. Returns those that are
     /// still missing, except for chunks that no host has.
     pub async fn pull_once(&self, ids: &[BlobId], failures: u32) -> Vec<BlobId> {
-        let pause = match self.peers.read().priority {
+        let first = match self.peers.read().priority {
             FetchPriority::Background => PULL_AFTER,
             FetchPriority::Awaited => PULL_SOON,
         };
-        tokio::time::sleep(pause.saturating_mul(2_u32.saturating_pow(failures)).min(PULL_LATEST)).await;
+        tokio::time::sleep(BackOff { first, max: PULL_LATEST }.pause(failures)).await;
         let mut nowhere = BTreeSet::new();
         for batch in self.objects.missing(ids).chunks(BATCH) {
             let mut batch = batch.to_vec();

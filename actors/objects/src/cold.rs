@@ -10,7 +10,6 @@ use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStoreExt, RetryConfig};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
 use crate::encoding::{Encoded, Encoding};
 use crate::handle::{MAX_CHUNK, blocking};
@@ -31,12 +30,13 @@ pub(crate) struct Cold {
     remote: AmazonS3,
     prefix: String,
     queue: mpsc::Sender<BlobId>,
+    /// Outlives a restart of the loop that copies.
+    waiting: tokio::sync::Mutex<mpsc::Receiver<BlobId>>,
     known: Mutex<BTreeSet<BlobId>>,
 }
 
 impl Cold {
-    /// Copies chunks of the local store until the token ends it.
-    pub(crate) fn start(options: &S3, store: &Arc<Store>, ended: &CancellationToken) -> Result<Arc<Self>, Error> {
+    pub(crate) fn new(options: &S3) -> Result<Arc<Self>, Error> {
         let client = ClientOptions::new().with_timeout(REQUEST).with_allow_http(true);
         let retry = RetryConfig {
             retry_timeout: RETRY,
@@ -51,16 +51,25 @@ impl Cold {
             builder = builder.with_endpoint(endpoint);
         }
         let (queue, waiting) = mpsc::channel(QUEUE);
-        let cold = Arc::new(Self {
+        Ok(Arc::new(Self {
             remote: builder.build().map_err(|error| Error::Cold(error.to_string()))?,
             prefix: options.prefix.clone(),
             queue,
+            waiting: waiting.into(),
             known: Mutex::default(),
-        });
-        let putting = put_all(Arc::clone(&cold), Arc::clone(store), waiting);
-        let ended = ended.clone();
-        tokio::spawn(async move { ended.run_until_cancelled(putting).await });
-        Ok(cold)
+        }))
+    }
+
+    /// Copies the queued chunks of the local store, for ever.
+    pub(crate) async fn copy_all(self: Arc<Self>, store: Arc<Store>) {
+        let mut waiting = self.waiting.lock().await;
+        while let Some(id) = waiting.recv().await {
+            match self.put(id, &store).await {
+                // The chunk was deleted meanwhile, because no session refers to it any more.
+                Ok(()) | Err(Error::NotFound(_)) => {}
+                Err(error) => tracing::warn!(%id, %error, "no cold copy, it is tried again later"),
+            }
+        }
     }
 
     /// Queues a chunk of this node to be copied.
@@ -142,14 +151,4 @@ fn keep(store: &Store, id: BlobId, bytes: &Bytes) -> Result<u64, Error> {
         }
     }
     Err(Error::Corrupt(id))
-}
-
-async fn put_all(cold: Arc<Cold>, store: Arc<Store>, mut waiting: mpsc::Receiver<BlobId>) {
-    while let Some(id) = waiting.recv().await {
-        match cold.put(id, &store).await {
-            // The chunk was deleted meanwhile, because no session refers to it any more.
-            Ok(()) | Err(Error::NotFound(_)) => {}
-            Err(error) => tracing::warn!(%id, %error, "no cold copy, it is tried again later"),
-        }
-    }
 }

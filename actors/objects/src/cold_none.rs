@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use tokio_util::sync::CancellationToken;
-
 use crate::options::S3;
 use crate::store::Store;
 use crate::{BlobId, Error};
@@ -12,10 +10,14 @@ use crate::{BlobId, Error};
 pub(crate) enum Cold {}
 
 impl Cold {
-    pub(crate) fn start(_: &S3, _: &Arc<Store>, _: &CancellationToken) -> Result<Arc<Self>, Error> {
+    pub(crate) fn new(_: &S3) -> Result<Arc<Self>, Error> {
         Err(Error::Cold(
             "this program was built without the feature `s3`".to_owned(),
         ))
+    }
+
+    pub(crate) async fn copy_all(self: Arc<Self>, _: Arc<Store>) {
+        match *self {}
     }
 
     pub(crate) fn want(&self, _: BlobId) {

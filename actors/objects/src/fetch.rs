@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cold::Cold;
 use crate::dial::Dialer;
 use crate::fetch_plan::{FetchPlan, Source};
+use crate::push_connection::REDIALS;
 use crate::store::{Bringer, Store, Turn};
 use crate::wire::{self, Answer, Broken, Request};
 use crate::{BlobId, Error, background_pool, receive};
@@ -25,9 +26,6 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// A chunk that another connection or call brings here is fetched after all when nothing of the kind has arrived for this long. That is
 /// longer than a peer takes to answer a hint, and longer than a busy disk stalls.
 const ELSEWHERE: Duration = Duration::from_secs(3);
-/// First pause after a failure, and the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state that the tasks of one `fetch` call share.
 pub(crate) struct Fetching {
@@ -68,7 +66,7 @@ impl Fetching {
     /// Fetches from the store of cold copies what no peer has.
     pub(crate) async fn work_cold(self: Arc<Self>, cold: Arc<Cold>) {
         let mut arrived = self.arrived.subscribe();
-        let mut pause = FIRST_PAUSE;
+        let mut failures = 0;
         while let Some(id) = self.next(Source::Reserve, &mut arrived).await {
             match cold.get(id, &self.store).await {
                 Ok(bytes) => {
@@ -87,8 +85,8 @@ impl Fetching {
                         .lock()
                         .insert(NodeName::from("cold copies"), error.to_string());
                     self.plan.lock().lost(Source::Reserve);
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    tokio::time::sleep(REDIALS.pause(failures)).await;
+                    failures += 1;
                 }
             }
         }
@@ -168,7 +166,7 @@ impl Fetching {
 
     /// Asks one peer for chunks for as long as the call lasts.
     async fn work(&self, source: Source, name: &NodeName) {
-        let mut pause = FIRST_PAUSE;
+        let mut failures = 0;
         let mut arrived = self.arrived.subscribe();
         loop {
             let Some(first) = self.next(source, &mut arrived).await else {
@@ -188,11 +186,11 @@ impl Fetching {
             self.reasons.lock().insert(name.clone(), reason);
             self.plan.lock().lost(source);
             self.tell(0);
-            if before.elapsed() > LONGEST_PAUSE {
-                pause = FIRST_PAUSE;
+            if before.elapsed() > REDIALS.max {
+                failures = 0;
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(REDIALS.pause(failures)).await;
+            failures += 1;
         }
     }
 

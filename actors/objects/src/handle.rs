@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use nbos_mesh::{Mesh, NodeName};
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle};
-use tokio_util::sync::CancellationToken;
 
 use crate::acceptor::Acceptor;
 use crate::actor::{Arguments, ObjectsActor};
@@ -33,8 +32,13 @@ pub struct Objects {
 /// Nodes answer from memory.
 const HELD_WITHIN: Duration = Duration::from_secs(2);
 
-fn child(arguments: Arguments) -> ChildSpec {
-    ChildSpec::actor("objects", "objects", Restart::Permanent, || ObjectsActor, arguments)
+fn children(arguments: Arguments, node: &Node, acceptor: Arc<Acceptor>) -> Vec<ChildSpec> {
+    let mut children = node.loops();
+    children.extend([
+        ChildSpec::task("objects-port", move || Arc::clone(&acceptor).run()),
+        ChildSpec::actor("objects", "objects", Restart::Permanent, || ObjectsActor, arguments),
+    ]);
+    children
 }
 
 impl Objects {
@@ -46,8 +50,8 @@ impl Objects {
         Self::open_with(dir, &Options::default(), mesh, supervisor).await
     }
 
-    /// Opens the store in a directory of its own. From now on it answers peers, through an actor under the supervisor and a port for bulk
-    /// bytes.
+    /// Opens the store in a directory of its own. For as long as the supervisor runs, the store answers peers, pushes chunks to them
+    /// and flushes its files.
     ///
     /// # Errors
     /// [`Error::Storage`], [`Error::Supervision`].
@@ -60,22 +64,22 @@ impl Objects {
         let path = dir.to_owned();
         let store = Arc::new(blocking(move || Store::open(&path, Instant::now())).await?);
         let found_chunks_at = (store.totals().0 > 0).then(Instant::now);
-        let ended = CancellationToken::new();
         let port = |source| Error::Storage {
             what: "open its port",
             source: Arc::new(source),
         };
-        let acceptor = Acceptor::open(mesh, options.port, Arc::clone(&store), ended.clone()).await;
+        let acceptor = Acceptor::open(mesh, options.port, Arc::clone(&store)).await;
         let acceptor = Arc::new(acceptor.map_err(port)?);
-        let node = Arc::new(Node::new(store, Arc::new(mesh.clone()), options, ended)?);
+        let node = Arc::new(Node::new(store, Arc::new(mesh.clone()), options)?);
         let args = Arguments {
             node: Arc::downgrade(&node),
             mesh: mesh.clone(),
             port: acceptor.port().map_err(port)?,
         };
-        tokio::spawn(acceptor.run());
-        let added = supervisor.add(child(args)).await;
-        added.map_err(|error| Error::Supervision(Arc::new(error)))?;
+        for child in children(args, &node, acceptor) {
+            let added = supervisor.add(child).await;
+            added.map_err(|error| Error::Supervision(Arc::new(error)))?;
+        }
         Ok(Self { node, found_chunks_at })
     }
 

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
+use nbos_supervision::{ChildSpec, spawn_scoped};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 use crate::background_pool::BackgroundPool;
 use crate::cold::Cold;
@@ -40,40 +41,39 @@ pub(crate) struct Node {
     cold: Option<Arc<Cold>>,
     fetches: Semaphore,
     fetched_bytes: Arc<AtomicU64>,
-    _flusher: Flusher,
-    /// Ends all connections when the node is dropped.
-    _ended: DropGuard,
 }
 
 impl Node {
-    pub(crate) fn new(
-        store: Arc<Store>,
-        dialer: Dialer,
-        options: &Options,
-        ended: CancellationToken,
-    ) -> Result<Self, Error> {
-        let cold = options
-            .s3
-            .as_ref()
-            .map(|s3| Cold::start(s3, &store, &ended))
-            .transpose()?;
+    pub(crate) fn new(store: Arc<Store>, dialer: Dialer, options: &Options) -> Result<Self, Error> {
         let no_thread = |source| Error::Storage {
             what: "start a thread",
             source: Arc::new(source),
         };
         Ok(Self {
-            cold,
+            cold: options.s3.as_ref().map(Cold::new).transpose()?,
             holds: Arc::default(),
             pool: BackgroundPool::start().map_err(no_thread)?,
-            pushes: Pushes::new(Arc::clone(&store), Arc::clone(&dialer), ended.clone()),
-            _flusher: Flusher::start(Arc::clone(&store))?,
+            pushes: Pushes::new(Arc::clone(&store), Arc::clone(&dialer)),
             store,
             dialer,
             sync: options.sync,
             fetches: Semaphore::new(MAX_FETCHES),
             fetched_bytes: Arc::default(),
-            _ended: ended.drop_guard(),
         })
+    }
+
+    /// The loops without which no chunk reaches a peer, the disk or the cold store.
+    pub(crate) fn loops(&self) -> Vec<ChildSpec> {
+        let (pushes, store) = (Arc::clone(&self.pushes), Arc::clone(&self.store));
+        let mut loops = vec![
+            ChildSpec::task("objects-flush", move || Flusher::run(Arc::clone(&store))),
+            ChildSpec::task("objects-push", move || Arc::clone(&pushes).run()),
+        ];
+        if let Some(cold) = self.cold.clone() {
+            let store = Arc::clone(&self.store);
+            loops.push(ChildSpec::task("objects-cold", move || Arc::clone(&cold).copy_all(Arc::clone(&store))));
+        }
+        loops
     }
 
     pub(crate) async fn ingest(&self, id: BlobId, raw: Bytes, peers: &[NodeName]) -> Result<(), Error> {
@@ -189,10 +189,8 @@ impl Node {
         let _ended = ended.clone().drop_guard();
         let work = async {
             let _turn = self.fetches.acquire().await.map_err(|_| Error::NotFound(first))?;
-            if let Some(cold) = self.cold.clone() {
-                let asking = Arc::clone(&fetching).work_cold(cold);
-                tokio::spawn(ended.clone().run_until_cancelled_owned(asking));
-            }
+            let ask_cold = |cold| spawn_scoped(Arc::clone(&fetching).work_cold(cold));
+            let _asking = self.cold.clone().map(ask_cold);
             fetching.run(peers, &ended, progress).await
         };
         let fetched = tokio::time::timeout(within, work).await;

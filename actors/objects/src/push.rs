@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use nbos_mesh::NodeName;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::dial::Dialer;
@@ -33,7 +35,7 @@ pub(crate) struct Pushes {
     pub(crate) pushed_bytes: AtomicU64,
     peers: Mutex<BTreeMap<NodeName, Arc<Peer>>>,
     pace: Mutex<Pace>,
-    ended: CancellationToken,
+    new_peer: Notify,
 }
 
 #[derive(Debug)]
@@ -57,10 +59,12 @@ pub(crate) struct PushConnection {
     queue: Mutex<PushQueue>,
     /// Wakes the connection when there may be a chunk to push.
     pub(crate) work: Notify,
+    /// Held by the loop that serves the connection, so that a restarted one waits for the one before.
+    pub(crate) turn: tokio::sync::Mutex<()>,
 }
 
 impl Pushes {
-    pub(crate) fn new(store: Arc<Store>, dialer: Dialer, ended: CancellationToken) -> Arc<Self> {
+    pub(crate) fn new(store: Arc<Store>, dialer: Dialer) -> Arc<Self> {
         let now = Instant::now();
         Arc::new(Self {
             store,
@@ -73,12 +77,12 @@ impl Pushes {
                 last_urgent: now,
                 last_follower: now,
             }),
-            ended,
+            new_peer: Notify::new(),
         })
     }
 
     /// A peer's state. The connections to the peer are made when there is a chunk to push.
-    pub(crate) fn peer(self: &Arc<Self>, name: &NodeName) -> Arc<Peer> {
+    pub(crate) fn peer(&self, name: &NodeName) -> Arc<Peer> {
         let mut peers = self.peers.lock();
         if let Some(peer) = peers.get(name) {
             return Arc::clone(peer);
@@ -91,19 +95,38 @@ impl Pushes {
             failure: Mutex::default(),
         });
         peers.insert(name.clone(), Arc::clone(&peer));
-        let run = |connection: &Arc<PushConnection>| {
-            let running = push_connection::run(Arc::clone(self), Arc::clone(&peer), Arc::clone(connection));
-            let ended = self.ended.clone();
-            async move {
-                ended.run_until_cancelled(running).await;
-            }
-        };
-        tokio::spawn(run(&peer.express));
-        if let Err(error) = background_pool::run("objects-push", run(&peer.bulk)) {
-            tracing::warn!(peer = %peer.name, %error, "chunks are pushed without a thread of their own");
-            tokio::spawn(run(&peer.bulk));
-        }
+        self.new_peer.notify_one();
         peer
+    }
+
+    /// Serves the connections to all peers until this future is dropped. A panic in one of them is a panic of this future.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (mut connections, mut served) = (JoinSet::new(), BTreeSet::new());
+        loop {
+            for peer in self.peers.lock().values().filter(|peer| served.insert(peer.name.clone())) {
+                connections.spawn(push_connection::run(Arc::clone(&self), Arc::clone(peer), Arc::clone(&peer.express)));
+                connections.spawn(Arc::clone(&self).run_bulk(Arc::clone(peer)));
+            }
+            tokio::select! {
+                () = self.new_peer.notified() => {}
+                Some(Err(failure)) = connections.join_next() => if let Ok(panic) = failure.try_into_panic() {
+                    std::panic::resume_unwind(panic);
+                }
+            }
+        }
+    }
+
+    async fn run_bulk(self: Arc<Self>, peer: Arc<Peer>) {
+        let pushing = || push_connection::run(Arc::clone(&self), Arc::clone(&peer), Arc::clone(&peer.bulk));
+        let ended = CancellationToken::new();
+        let _ends = ended.clone().drop_guard();
+        match background_pool::run("objects-push", ended.run_until_cancelled_owned(pushing()).map(drop)) {
+            Ok(end) => end.await.expect("the thread that pushes chunks lives"),
+            Err(error) => {
+                tracing::warn!(peer = %peer.name, %error, "chunks are pushed without a thread of their own");
+                pushing().await;
+            }
+        }
     }
 
     /// Forgets the acknowledgements that a sweep of this peer may make untrue.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use nbos_mesh::Duplex;
+use nbos_supervision::BackOff;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -23,14 +24,15 @@ const IDLE: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_secs(1);
 /// How often a connection that holds back background chunks looks whether they may go.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// First pause after a failure: longer than a restart of the peer's actor takes.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// Longest pause, and so the longest time until a peer that is back gets chunks again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The first pause is longer than a restart of the peer's actor takes. The longest is the time until a peer that is back gets chunks again.
+pub(crate) const REDIALS: BackOff = BackOff::from_millis(50, 1_000);
 
 /// Serves one connection for ever.
 pub(crate) async fn run(pushes: Arc<Pushes>, peer: Arc<Peer>, connection: Arc<PushConnection>) {
-    let mut pause = FIRST_PAUSE;
+    let _turn = connection.turn.lock().await;
+    // An earlier loop may have left questions without answers.
+    pushes.with(&connection, |queue| queue.lost());
+    let mut failures = 0;
     loop {
         while pushes.with(&connection, |queue| queue.is_empty()) {
             connection.work.notified().await;
@@ -60,11 +62,11 @@ pub(crate) async fn run(pushes: Arc<Pushes>, peer: Arc<Peer>, connection: Arc<Pu
         pushes.news(&peer, late);
         pushes.changed.send_modify(|count| *count += 1);
         // The connection held for a while, so the next one is likely to hold too.
-        if before.elapsed() > LONGEST_PAUSE {
-            pause = FIRST_PAUSE;
+        if before.elapsed() > REDIALS.max {
+            failures = 0;
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        tokio::time::sleep(REDIALS.pause(failures)).await;
+        failures += 1;
     }
 }
 

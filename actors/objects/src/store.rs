@@ -68,7 +68,8 @@ struct Index {
     bytes: u64,
     /// Chunks to be flushed, in the order of arrival. An arrival that has been replaced meanwhile is skipped.
     unflushed: VecDeque<(BlobId, u64)>,
-    closed: bool,
+    /// The number of the thread that may flush in the background.
+    flusher: u64,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use crate::PythonOptions;
-use crate::connection::{ConnectionFile, SIDE};
+use crate::connection::ConnectionFile;
 use crate::enclosure::{Enclosure, Owner};
-use crate::guard::Guard;
+use crate::guard_handle::Guard;
 use crate::process::{Process, Program};
+use crate::side::SIDE;
 use crate::start_stage::StartStage;
 use crate::zygote::Zygote;
 

@@ -2,23 +2,23 @@
 //!
 //! A kernel's process runs the package in `shim/` inside an ipykernel. [`spawn`] starts one for a replica and brings its events; [`WarmPool`]
 //! keeps some started ahead, forked by the zygote; the [`Guard`] ends them when the node cannot. Sockets are made new for every process: a
-//! ZMQ client that outlives its peer loses messages silently.
+//! ZMQ client that outlives its peer loses messages silently. Kernels in other languages use the same [`Driver`].
 
 mod boot;
 mod buffers;
 mod change;
 mod child;
 mod connection;
+mod driver;
 mod enclosure;
 mod environment;
 mod event;
 mod flood;
-mod guard;
-mod guard_entry;
-mod keeper;
+mod guard_handle;
 mod launch;
 mod leftovers;
 mod options;
+mod pool_refill;
 mod process;
 mod process_dir;
 mod pythons;
@@ -26,31 +26,39 @@ mod question;
 mod secrets;
 mod side;
 mod sizing;
+mod sockets;
 mod start_stage;
 mod sys;
 mod tenants;
 mod warm;
+mod watchdog;
+mod watchdog_entry;
+mod watched;
 mod wire;
 mod zygote;
 
 pub use change::{Apply, Captured, RawDelta, RawPinned};
-pub use child::{ChildHandle, ChildId, Flow, Sink, Start, spawn};
+pub use child::{Start, spawn};
+pub use connection::{ConnectionFile, Transport};
+pub use driver::{ChildHandle, ChildId, Driver, Flow, Sink};
 pub use enclosure::{Enclosure, Owner};
 pub use environment::Environments;
 pub use event::{ChildEvent, GpuUse, LeftOnDevice, Released};
-pub use guard::{Guard, interrupt_group, kill_group, run_guard};
-pub use guard_entry::guard_standard_input;
-pub use keeper::PoolKeeper;
+pub use guard_handle::Guard;
 pub use launch::KernelEnv;
 pub use leftovers::{Leftovers, note_use};
 pub use nbos_objects::{Buffer, CHUNK_BYTES, Chunks, FIRST_DEFERRABLE_RANK, FetchFailure, FetchPriority, Group, Peers};
 pub use nbos_protocol::Package;
 pub use options::{Options, PoolPolicy, PythonOptions};
-pub use process::{Process, Program, Remote};
+pub use pool_refill::{PoolRefill, PoolRefill as PoolKeeper};
+pub use process::{Process, Program, Remote, interrupt_group, kill_group};
 pub use process_dir::ProcessDir;
 pub use pythons::{MakePython, Pythons, Recipe, Recipes};
 pub use question::{Answer, Question};
 pub use secrets::withhold;
 pub use side::Order;
+pub use sockets::Sockets;
 pub use warm::WarmPool;
+pub use watchdog::run_guard;
+pub use watchdog_entry::guard_standard_input;
 pub use wire::{Error as WireError, Signer};

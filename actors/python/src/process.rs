@@ -12,11 +12,12 @@ use std::time::Duration;
 use nbos_isolation::{Cgroup, Job, JobHandle, Offence, OutOfMemory, lineage};
 use nbos_protocol::Code;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use tokio::io::unix::AsyncFd;
 use tokio::process::{Child, Command};
 
 use crate::enclosure::Enclosure;
-use crate::guard::{interrupt_group, kill_group};
 use crate::process_dir::ProcessDir;
 use crate::secrets::withhold;
 use crate::sys::{peak_of_ended, watched};
@@ -28,7 +29,7 @@ const GONE_WITHIN: Duration = Duration::from_secs(15);
 /// Processes that are not isolated share the node's cgroup.
 static CGROUP: LazyLock<Option<Cgroup>> = LazyLock::new(|| Cgroup::own().ok());
 
-/// What a process is started with.
+/// The command, variables and directory of a new process.
 pub struct Program {
     pub argv: Vec<OsString>,
     /// On top of what it inherits; of two with one name the later counts.
@@ -154,10 +155,7 @@ impl Process {
     pub(crate) fn has_ended(&mut self) -> bool {
         match &mut self.hold {
             Hold::Child(child) => !matches!(child.try_wait(), Ok(None)),
-            Hold::Forked(process) => {
-                let process = PollFd::new(process.get_ref().as_fd(), PollFlags::POLLIN);
-                !matches!(poll(&mut [process], PollTimeout::ZERO), Ok(0))
-            }
+            Hold::Forked(process) => has_exited(process.get_ref()),
             Hold::Isolated(job, _) => job.has_ended(),
         }
     }
@@ -260,6 +258,25 @@ impl Remote {
     fn shortage(&self) -> Option<OutOfMemory> {
         (kills() > self.kills_before.load(Ordering::Relaxed)).then(OutOfMemory::default)
     }
+}
+
+/// The group has no other member than the Python process that leads it and what that started: nodes, guards, zygotes and other kernels
+/// have groups of their own.
+pub fn interrupt_group(pid: i32) {
+    // It may have ended a moment ago.
+    let _ = killpg(Pid::from_raw(pid), Signal::SIGINT);
+}
+
+/// Each Python process leads a group of its own; its subprocesses are in it.
+pub fn kill_group(pid: i32) {
+    // It may have ended a moment ago.
+    let _ = killpg(Pid::from_raw(pid), Signal::SIGKILL);
+}
+
+/// The descriptor of a process becomes readable when the process ends.
+pub(crate) fn has_exited(process: &OwnedFd) -> bool {
+    let process = PollFd::new(process.as_fd(), PollFlags::POLLIN);
+    matches!(poll(&mut [process], PollTimeout::ZERO), Ok(1))
 }
 
 fn kills() -> u64 {

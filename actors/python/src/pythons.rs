@@ -9,7 +9,7 @@ use nbos_supervision::Tree;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use crate::guard::Guard;
+use crate::guard_handle::Guard;
 use crate::options::Options;
 use crate::warm::WarmPool;
 use crate::{PoolPolicy, PythonOptions};

@@ -15,8 +15,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::buffers::Buffers;
 use crate::change::{Apply, Captured, RawDelta, RawPinned};
-use crate::event::{GpuUse, Released};
+use crate::event::{ChildEvent, GpuUse, Released};
 use crate::question::{Answer, Question};
+
+/// The name of the side channel's socket.
+pub(crate) const SIDE: &str = "side";
 
 /// A header names variables and chunks, not their values: 67 bytes a chunk of 4 MiB.
 const MAX_HEADER: u32 = 64 << 20;
@@ -102,7 +105,6 @@ enum Header {
     Aside {
         against: Option<String>,
     },
-    Pong {},
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -250,39 +252,9 @@ pub(crate) enum Frame {
         delta: RawDelta,
         save: Option<u64>,
     },
-    Applied {
-        id: u64,
-        failed: Vec<String>,
-    },
-    Need {
-        id: u64,
-        keys: Vec<String>,
-    },
-    Touched {
-        id: u64,
-        names: Vec<String>,
-        gpu: GpuUse,
-    },
-    Files {
-        id: u64,
-        paths: Vec<PathBuf>,
-    },
-    Released(Released),
-    Cuda {
-        shown: Vec<String>,
-    },
-    Vacated {
-        indices: Vec<u32>,
-    },
-    Aside {
-        against: Option<String>,
-    },
-    Ask {
-        id: u64,
-        question: Question,
-    },
     Begun,
-    Pong,
+    /// Goes to the replica as it is.
+    Event(ChildEvent),
 }
 
 pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) -> Result<Frame, Error> {
@@ -351,22 +323,21 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
                 .into_iter()
                 .map(|failed| format!("{}: {}", failed.key, failed.why))
                 .collect();
-            Ok(Frame::Applied { id, failed })
+            Ok(Frame::Event(ChildEvent::Applied { id, failed }))
         }
-        Header::Need { id, keys } => Ok(Frame::Need { id, keys }),
-        Header::Touched { id, names, gpu } => Ok(Frame::Touched { id, names, gpu }),
+        Header::Need { id, keys } => Ok(Frame::Event(ChildEvent::Need { id, keys })),
+        Header::Touched { id, names, gpu } => Ok(Frame::Event(ChildEvent::Touched { id, names, gpu })),
         Header::Files { id, paths } => {
             let path = |quoted: &String| OsString::from_vec(percent_decode_str(quoted).collect());
             let paths = paths.iter().map(|quoted| path(quoted).into()).collect();
-            Ok(Frame::Files { id, paths })
+            Ok(Frame::Event(ChildEvent::Files { id, paths }))
         }
-        Header::Released(released) => Ok(Frame::Released(released)),
-        Header::Cuda { shown } => Ok(Frame::Cuda { shown }),
-        Header::Vacated { indices } => Ok(Frame::Vacated { indices }),
-        Header::Aside { against } => Ok(Frame::Aside { against }),
-        Header::Ask { id, question } => Ok(Frame::Ask { id, question }),
+        Header::Released(released) => Ok(Frame::Event(ChildEvent::Released(released))),
+        Header::Cuda { shown } => Ok(Frame::Event(ChildEvent::Cuda { shown })),
+        Header::Vacated { indices } => Ok(Frame::Event(ChildEvent::Vacated { indices })),
+        Header::Aside { against } => Ok(Frame::Event(ChildEvent::Aside { against })),
+        Header::Ask { id, question } => Ok(Frame::Event(ChildEvent::Ask { id, question })),
         Header::Begun {} => Ok(Frame::Begun),
-        Header::Pong {} => Ok(Frame::Pong),
     }
 }
 

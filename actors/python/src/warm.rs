@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::PythonOptions;
 use crate::boot::{Booted, boot};
 use crate::enclosure::{Enclosure, Owner};
-use crate::guard::Guard;
+use crate::guard_handle::Guard;
 use crate::launch::{KernelEnv, Launcher};
 use crate::options::Options;
 use crate::start_stage::StartStage;

@@ -1,19 +1,20 @@
 //! The zygote: a Python process that has imported what kernels need and forks one in milliseconds.
 //!
-//! A keeper task owns it: it starts it again when it ended, asks it in turns, and tells through a watch whether asking is of
+//! A task supervises it: it starts it again when it ended, asks it in turns, and tells through a watch whether asking is of
 //! any use. Kernels outlive a zygote that crashed; those that start meanwhile start the ordinary way.
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nbos_supervision::{Status, Tree};
+use futures_util::FutureExt as _;
+use nbos_supervision::{BackOff, ScopedTask, Status, Tree, spawn_scoped};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::launch::Launcher;
 use crate::process::Process;
@@ -29,9 +30,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// before Python has compiled its modules, that takes seconds.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Pause before it is started again, doubled after each failure in a row.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// Pauses before it is started again.
+const RESTARTS: BackOff = BackOff::from_millis(100, 30_000);
 
 /// One that lived so long did not fail at its start.
 const LIVED: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ pub(crate) struct Zygote {
     asks: mpsc::Sender<Ask>,
     condition: watch::Receiver<Condition>,
     patience: Duration,
-    ends: Arc<DropGuard>,
+    task: Arc<ScopedTask>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ enum Ask {
     },
 }
 
-/// What the zygote is asked; the contract is in `nbos_kernel/zygote.py`.
+/// An order to the zygote; the contract is in `nbos_kernel/zygote.py`.
 #[derive(Serialize)]
 #[serde(tag = "t", rename_all = "lowercase")]
 enum Order<'a> {
@@ -114,28 +114,25 @@ impl Zygote {
     pub(crate) fn start(launcher: Launcher, tree: Tree, path: String) -> Self {
         let (asks, inbox) = mpsc::channel(MAX_ASKS);
         let (told, condition) = watch::channel(Condition::Starting);
-        let ended = CancellationToken::new();
         // A user's kernels share the temporary directories of their zygote, and the first always starts together with it.
         let patience = if launcher.enclosure.is_some() {
             START_WITHIN
         } else {
             PATIENCE
         };
-        let keeper = Keeper {
+        let supervision = Supervision {
             launcher,
             tree,
             path,
             inbox,
             told,
-            ended: ended.clone(),
             generation: 0,
         };
-        tokio::spawn(keeper.keep());
         Self {
             asks,
             condition,
             patience,
-            ends: Arc::new(ended.drop_guard()),
+            task: Arc::new(spawn_scoped(supervision.run())),
         }
     }
 
@@ -174,7 +171,7 @@ impl Zygote {
 
     /// Whether a process that it has forked is still held: each has a clone.
     pub(crate) fn has_forks(&self) -> bool {
-        Arc::strong_count(&self.ends) > 1
+        Arc::strong_count(&self.task) > 1
     }
 
     async fn ready(&self) -> Option<u64> {
@@ -205,13 +202,13 @@ impl Origin {
     }
 }
 
-struct Keeper {
+/// The task has no [`nbos_supervision::Supervisor`] above it: a zygote that cannot start must not end the node, whose kernels can do without.
+struct Supervision {
     launcher: Launcher,
     tree: Tree,
     path: String,
     inbox: mpsc::Receiver<Ask>,
     told: watch::Sender<Condition>,
-    ended: CancellationToken,
     generation: u64,
 }
 
@@ -222,31 +219,33 @@ struct Running {
     answers: BufReader<OwnedReadHalf>,
 }
 
-impl Keeper {
-    async fn keep(mut self) {
+impl Supervision {
+    /// Lasts as long as the guard: no process may run without one.
+    async fn run(mut self) {
+        let guard = self.launcher.guard.clone();
+        tokio::select! {
+            biased;
+            () = guard.lost() => {}
+            () = self.restart_for_ever() => {}
+        }
+    }
+
+    async fn restart_for_ever(&mut self) {
         let mut failures = 0_u32;
-        while !self.ended.is_cancelled() {
+        loop {
             self.told.send_replace(Condition::Starting);
             self.note(Status::Starting, None);
             let began = Instant::now();
-            let ended = self.ended.clone();
-            let why = tokio::select! {
-                why = self.live() => why,
-                () = ended.cancelled() => break,
-            };
+            let life = AssertUnwindSafe(self.live()).catch_unwind().await;
+            let why = life.unwrap_or_else(|_| "the node's task for it panicked".to_owned());
             tracing::warn!(why, "zygote ended");
             self.told.send_replace(Condition::Down);
             self.note(Status::Restarting, Some(&why));
             failures = if began.elapsed() > LIVED { 0 } else { failures + 1 };
             // The launcher that asked starts the process the ordinary way.
             while self.inbox.try_recv().is_ok() {}
-            let pause = FIRST_PAUSE.saturating_mul(1 << failures.min(16)).min(LONGEST_PAUSE);
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                () = self.ended.cancelled() => break,
-            }
+            tokio::time::sleep(RESTARTS.pause(failures)).await;
         }
-        self.tree.forget(&self.path);
     }
 
     /// One life of the zygote; says why it ended.
@@ -256,7 +255,6 @@ impl Keeper {
             Ok(Err(why)) => return why,
             Err(_) => return format!("it did not come up within {} s", START_WITHIN.as_secs()),
         };
-        self.launcher.guard.watch_process(&running.process).await;
         self.generation += 1;
         self.note(Status::Running, None);
         self.told.send_replace(Condition::Ready(self.generation));
@@ -285,6 +283,7 @@ impl Keeper {
             .launcher
             .program("nbos_kernel.zygote", &[&dir.path(SOCKET)], &BTreeMap::new(), cwd);
         let mut process = Process::start(program, &dir, enclosure).await?;
+        self.launcher.guard.watch_process(&process).await;
         let (stream, _) = tokio::select! {
             stream = listener.accept() => stream.map_err(broken)?,
             status = process.wait() => return Err(dir.with_log(format!("it ended while starting ({status})"))),
@@ -305,6 +304,12 @@ impl Keeper {
 
     fn note(&self, status: Status, error: Option<&str>) {
         self.tree.note(&self.path, "zygote", status, error);
+    }
+}
+
+impl Drop for Supervision {
+    fn drop(&mut self) {
+        self.tree.forget(&self.path);
     }
 }
 

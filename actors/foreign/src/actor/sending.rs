@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_mesh::codec::to_bytes;
+use nbos_protocol::time::now_us;
 use nbos_protocol::{Channel, Cursor, EventBody, GATEWAY_PATH, JupyterMessage, KernelEvent, NodeName, Origin};
-use nbos_supervision::spawn;
+use nbos_supervision::SpawnTask;
 use serde_json::json;
 
-use super::{Message, State, now};
+use super::{Message, State};
 
 /// Pause before events are tried again that a busy link did not take.
 const RETRY: Duration = Duration::from_millis(20);
@@ -32,19 +33,19 @@ impl State {
             self.reply(Channel::Shell, reply);
             let cell = None;
             let idle = EventBody::Missed { origin, cell, message };
-            self.outbox.publish_to(now(), gateway, idle);
+            self.outbox.publish_to(now_us(), gateway, idle);
         }
     }
 
     /// Hands numbered events to the mesh, in order; what it will not take now is tried again.
     pub(super) fn flush(&mut self) {
-        let mesh = self.about.services.host.mesh.clone();
+        let mesh = self.arguments.services.host.mesh.clone();
         for gateway in self.outbox.gateways() {
             while !self.large.contains(&gateway)
                 && let Some((cursor, body)) = self.outbox.pending(&gateway)
             {
                 let event = to_bytes(&KernelEvent {
-                    kernel: self.about.identity.kernel,
+                    kernel: self.arguments.identity.kernel,
                     host: mesh.local().clone(),
                     cursor,
                     body,
@@ -64,8 +65,8 @@ impl State {
     /// A large event goes as a call, which the mesh cuts in pieces; what follows waits for it.
     fn send_large(&mut self, gateway: NodeName, cursor: Cursor, event: Bytes) {
         self.large.insert(gateway.clone());
-        let (mesh, myself) = (self.about.services.host.mesh.clone(), self.myself.clone());
-        spawn(async move {
+        let (mesh, myself) = (self.arguments.services.host.mesh.clone(), self.myself.clone());
+        self.myself.spawn_task(async move {
             let sent = mesh.call(&gateway, GATEWAY_PATH, event, LARGE_WITHIN).await.map(drop);
             let _ = myself.cast(Message::LargeSent { gateway, cursor, sent });
         });
@@ -79,7 +80,7 @@ impl State {
             Err(nbos_mesh::Error::TooLarge { .. }) => {
                 self.outbox.sent(gateway, cursor);
                 let gap = EventBody::Gap { upto: cursor.number };
-                self.outbox.publish_to(now(), gateway, gap);
+                self.outbox.publish_to(now_us(), gateway, gap);
             }
             Err(_) => {}
         }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::visible::{self, Named};
 use super::{Gpu, Place, Residue, is_divided, where_supported};
 use crate::Error;
-use crate::hardware::About;
+use crate::hardware::Description;
 use crate::memory::Memory;
 
 /// Longest wait for the library. It wakes every device, which takes seconds for each on a machine without persistence mode.
@@ -75,7 +75,7 @@ pub(crate) fn discover(residue: Residue) -> Result<Vec<Gpu>, Error> {
             }
         }
     }
-    found.sort_unstable_by_key(|gpu| gpu.about.device.index);
+    found.sort_unstable_by_key(|gpu| gpu.description.device.index);
     match left_out.into_iter().next() {
         Some(error) if found.is_empty() => Err(error),
         Some(_) | None => Ok(found),
@@ -194,12 +194,12 @@ fn describe(
     board: &str,
     residue: Residue,
 ) -> Result<Gpu, NvmlError> {
-    let (about, memory_idle) = identify(device, place.index())?;
+    let (description, memory_idle) = identify(device, place.index())?;
     // Only slices have these attributes.
     let attributes = device.attributes().ok().filter(|_| place.slice.is_some());
     Ok(Gpu {
         nvml: Arc::clone(nvml),
-        about,
+        description,
         place,
         board: board.to_owned(),
         shares_memory: attributes.is_some_and(|it| it.compute_instance_slice_count < it.gpu_instance_slice_count),
@@ -211,9 +211,9 @@ fn describe(
 }
 
 /// What does not change about a device, and the bytes that are in use on it.
-fn identify(device: &Device<'_>, index: u32) -> Result<(About, u64), NvmlError> {
+fn identify(device: &Device<'_>, index: u32) -> Result<(Description, u64), NvmlError> {
     let memory = where_supported(device.memory_info())?;
-    let about = About {
+    let description = Description {
         device: crate::Device {
             index,
             uuid: device.uuid()?,
@@ -223,5 +223,5 @@ fn identify(device: &Device<'_>, index: u32) -> Result<(About, u64), NvmlError> 
         // A device without memory of its own works in the host's.
         memory_total: memory.as_ref().map_or_else(|| Memory::of_host().total, |it| it.total),
     };
-    Ok((about, memory.map_or(0, |it| it.used)))
+    Ok((description, memory.map_or(0, |it| it.used)))
 }

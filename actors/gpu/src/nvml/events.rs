@@ -12,7 +12,6 @@ use nvml_wrapper::event::EventSet;
 use nvml_wrapper::{Device, Nvml};
 
 use super::Gpu;
-use crate::hardware::Hardware;
 use crate::xid;
 
 /// Longest wait for an event, so that the thread that waits ends soon after the node's devices.
@@ -20,12 +19,11 @@ const WAIT: Duration = Duration::from_secs(1);
 
 /// Watches for Xids on a thread of its own, for as long as the devices are there. Calls back with the index of a device
 /// that is worth a look.
-pub(crate) fn watch(devices: &[Arc<Hardware>], look_at: impl Fn(u32) + Send + 'static) {
-    let nvml = devices.iter().find_map(|it| real(it)).map(|gpu| Arc::clone(&gpu.nvml));
-    let Some(nvml) = nvml else {
+pub(crate) fn watch(devices: &[Arc<Gpu>], look_at: impl Fn(u32) + Send + 'static) {
+    let Some(nvml) = devices.first().map(|gpu| Arc::clone(&gpu.nvml)) else {
         return;
     };
-    let devices: Vec<Weak<Hardware>> = devices.iter().map(Arc::downgrade).collect();
+    let devices: Vec<Weak<Gpu>> = devices.iter().map(Arc::downgrade).collect();
     let watching = std::thread::Builder::new()
         .name("nvml-events".to_owned())
         .spawn(move || keep_listening(&nvml, &devices, look_at));
@@ -35,10 +33,10 @@ pub(crate) fn watch(devices: &[Arc<Hardware>], look_at: impl Fn(u32) + Send + 's
 }
 
 /// Begins anew after an error: a lost device makes every wait fail that includes it.
-fn keep_listening(nvml: &Nvml, devices: &[Weak<Hardware>], look_at: impl Fn(u32)) {
+fn keep_listening(nvml: &Nvml, devices: &[Weak<Gpu>], look_at: impl Fn(u32)) {
     let mut told = false;
     loop {
-        let here: Vec<Arc<Hardware>> = devices.iter().filter_map(Weak::upgrade).collect();
+        let here: Vec<Arc<Gpu>> = devices.iter().filter_map(Weak::upgrade).collect();
         if here.is_empty() {
             return;
         }
@@ -60,8 +58,8 @@ fn keep_listening(nvml: &Nvml, devices: &[Weak<Hardware>], look_at: impl Fn(u32)
             tracing::warn!(%error, "gpus cannot be waited for, looking at each");
             told = true;
         }
-        for hardware in devices.iter().filter_map(Weak::upgrade) {
-            look_at(hardware.about().device.index);
+        for gpu in devices.iter().filter_map(Weak::upgrade) {
+            look_at(gpu.description.device.index);
         }
         // It may fail at once again.
         std::thread::sleep(WAIT);
@@ -69,14 +67,13 @@ fn keep_listening(nvml: &Nvml, devices: &[Weak<Hardware>], look_at: impl Fn(u32)
 }
 
 /// A set of events of all GPUs that have any and can be found; none where there is no such GPU. A slice has no events of its own.
-fn register<'a>(nvml: &'a Nvml, here: &[Arc<Hardware>]) -> Result<Option<EventSet<'a>>, NvmlError> {
+fn register<'a>(nvml: &'a Nvml, here: &[Arc<Gpu>]) -> Result<Option<EventSet<'a>>, NvmlError> {
     let reports = |device: &Device<'_>| {
         let types = device.supported_event_types();
         types.is_ok_and(|it| it.contains(EventTypes::CRITICAL_XID_ERROR))
     };
     let mut boards = BTreeSet::new();
-    let gpus = here.iter().filter_map(|it| real(it));
-    let found = gpus
+    let found = here.iter()
         .filter(|gpu| boards.insert(&gpu.board))
         .filter_map(|gpu| gpu.find_board(nvml).ok());
     let mut able: Vec<Device<'_>> = found.filter(reports).collect();
@@ -100,11 +97,11 @@ fn register<'a>(nvml: &'a Nvml, here: &[Arc<Hardware>]) -> Result<Option<EventSe
 }
 
 /// Returns when the devices are gone.
-fn listen(events: &EventSet<'_>, devices: &[Weak<Hardware>], look_at: impl Fn(u32)) -> Result<(), NvmlError> {
+fn listen(events: &EventSet<'_>, devices: &[Weak<Gpu>], look_at: impl Fn(u32)) -> Result<(), NvmlError> {
     let wait = u32::try_from(WAIT.as_millis()).expect("invariant: a second is short");
     loop {
         let event = events.wait(wait);
-        let here: Vec<Arc<Hardware>> = devices.iter().filter_map(Weak::upgrade).collect();
+        let here: Vec<Arc<Gpu>> = devices.iter().filter_map(Weak::upgrade).collect();
         if here.is_empty() {
             return Ok(());
         }
@@ -117,8 +114,8 @@ fn listen(events: &EventSet<'_>, devices: &[Weak<Hardware>], look_at: impl Fn(u3
             continue;
         };
         let uuid = event.device.uuid().ok();
-        for gpu in here.iter().filter_map(|it| real(it)) {
-            let index = gpu.about.device.index;
+        for gpu in &here {
+            let index = gpu.description.device.index;
             // An error of a GPU is one of all its slices. A GPU that cannot even say who it is: every device is looked at.
             if uuid.as_ref().is_some_and(|it| *it != gpu.board) {
                 continue;
@@ -129,12 +126,5 @@ fn listen(events: &EventSet<'_>, devices: &[Weak<Hardware>], look_at: impl Fn(u3
             }
             look_at(index);
         }
-    }
-}
-
-fn real(hardware: &Arc<Hardware>) -> Option<&Gpu> {
-    match &**hardware {
-        Hardware::Nvml(gpu) => Some(gpu),
-        Hardware::Simulated(_) => None,
     }
 }

@@ -4,3 +4,4 @@ mod fake_driver;
 mod t10_lease;
 mod t20_checkpoint;
 mod t30_nvml;
+mod t40_own_device;

@@ -139,7 +139,7 @@ async fn waits_for_its_turn_and_not_longer() {
         matches!(late, Error::Refused(Refusal::NoRoom { asked: 1, .. })),
         "{late}"
     );
-    let waiting = tokio::spawn({
+    let waiting = nbos_supervision::spawn({
         let gpus = gpus.clone();
         async move { gpus.lease(ask("k3", 1, Duration::from_secs(3))).await }
     });
@@ -332,7 +332,7 @@ async fn leaked_memory_is_quarantined_until_it_is_repaired() {
     host.gpus.release(lease.id).await.expect("released");
     let info = host.becomes(0, DeviceState::Quarantined).await;
     assert!(info.memory_used > 0 && info.processes.is_empty());
-    let waiting = tokio::spawn({
+    let waiting = nbos_supervision::spawn({
         let gpus = host.gpus.clone();
         async move { gpus.lease(ask("k2", 1, Duration::from_secs(60))).await }
     });
@@ -413,7 +413,7 @@ async fn tells_who_waits() {
     } = host(2).await;
     let held = gpus.lease(ask("k1", 1, Duration::ZERO)).await.expect("granted");
     assert_eq!(gpus.line().await.expect("answers"), Line::default());
-    let waiting = tokio::spawn({
+    let waiting = nbos_supervision::spawn({
         let gpus = gpus.clone();
         async move { gpus.lease(ask("k2", 2, Duration::from_secs(60))).await }
     });

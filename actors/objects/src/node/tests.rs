@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use futures_util::future::BoxFuture;
 use nbos_mesh::Duplex;
 use nbos_protocol::Code;
+use nbos_supervision::{Supervisor, SupervisorHandle, Tree};
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use tempfile::TempDir;
@@ -19,6 +20,7 @@ use crate::dial::Dial;
 use crate::serve;
 
 mod once;
+mod restart;
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -57,7 +59,7 @@ impl Dial for Line {
 /// A connection that ends after so many bytes in either direction.
 fn breaking(stream: TcpStream, limit: u64) -> tokio::io::DuplexStream {
     let (near, far) = tokio::io::duplex(64 << 10);
-    tokio::spawn(async move {
+    nbos_supervision::spawn(async move {
         let (reader, mut writer) = stream.into_split();
         let (from, mut to) = tokio::io::split(far);
         let (mut out, mut back) = (from.take(limit), reader.take(limit));
@@ -73,6 +75,7 @@ struct Host {
     name: NodeName,
     dir: TempDir,
     node: Node,
+    supervisor: SupervisorHandle,
     ended: CancellationToken,
     /// While this is set, the node takes chunks and answers nothing.
     deaf: Arc<AtomicBool>,
@@ -98,14 +101,14 @@ async fn host_in(net: &Arc<Net>, name: &str, dir: TempDir, options: &Options) ->
     let ended = CancellationToken::new();
     let deaf = Arc::new(AtomicBool::new(false));
     let (serving, token, silent) = (Arc::clone(&store), ended.clone(), Arc::clone(&deaf));
-    tokio::spawn(ended.clone().run_until_cancelled_owned(async move {
+    nbos_supervision::spawn(ended.clone().run_until_cancelled_owned(async move {
         loop {
             let Ok((stream, _)) = listener.accept().await else {
                 return;
             };
             let (store, token, runtime) = (Arc::clone(&serving), token.clone(), Handle::current());
             if silent.load(Ordering::SeqCst) {
-                tokio::spawn(async move {
+                nbos_supervision::spawn(async move {
                     let _held = stream;
                     token.cancelled().await;
                 });
@@ -117,11 +120,18 @@ async fn host_in(net: &Arc<Net>, name: &str, dir: TempDir, options: &Options) ->
         }
     }));
     let dialer: Dialer = Arc::new(Line(Arc::clone(net)));
-    let node = Node::new(store, dialer, options, CancellationToken::new()).expect("starts");
+    let node = Node::new(store, dialer, options).expect("starts");
+    let options = nbos_supervision::Options::one_for_one();
+    let supervisor = Supervisor::start(&Tree::new("node"), None, "", options).await;
+    let supervisor = supervisor.expect("starts");
+    for child in node.loops() {
+        supervisor.add(child).await.expect("starts");
+    }
     Host {
         name,
         dir,
         node,
+        supervisor,
         ended,
         deaf,
     }
@@ -132,6 +142,7 @@ impl Host {
     fn kill(self, net: &Net) -> (NodeName, TempDir) {
         net.ports.lock().remove(&self.name);
         self.ended.cancel();
+        self.supervisor.cell().kill();
         (self.name, self.dir)
     }
 
@@ -463,7 +474,7 @@ async fn nonsense_from_a_peer_is_no_acknowledgement() {
     net.ports
         .lock()
         .insert(fake.clone(), listener.local_addr().expect("has an address"));
-    tokio::spawn(async move {
+    nbos_supervision::spawn(async move {
         let id = BlobId::of(&noise(1, 1000));
         let answers = [
             crate::wire::Answer::Known {

@@ -7,7 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Entry, Place, Store, failed, name, storage, sync_dir};
-use crate::{BlobId, Error, background_pool};
+use crate::background_pool::{self, ThreadEnd};
+use crate::{BlobId, Error};
 
 /// Chunks that are flushed before their directory is: flushing a directory costs as much as flushing a small chunk.
 const BATCH: usize = 16;
@@ -21,20 +22,25 @@ const AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 /// The thread that flushes in the background. It ends when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Flusher(Arc<Store>);
+pub(crate) struct Flusher(Arc<Store>, ThreadEnd);
 
 impl Flusher {
-    pub(crate) fn start(store: Arc<Store>) -> Result<Self, Error> {
-        let of = Arc::clone(&store);
-        background_pool::thread("objects-flush", move || while of.flush_batch() {})
-            .map_err(storage("start a thread"))?;
-        Ok(Self(store))
+    pub(crate) fn start(store: Arc<Store>) -> std::io::Result<Self> {
+        let (of, number) = (Arc::clone(&store), store.index.lock().flusher);
+        let end = background_pool::thread("objects-flush", move || while of.flush_batch(number) {})?;
+        Ok(Self(store, end))
+    }
+
+    /// Flushes until this future is dropped. Panics when the thread has, so that the supervisor starts another.
+    pub(crate) async fn run(store: Arc<Store>) {
+        let mut flusher = Self::start(store).expect("a thread for flushing chunks");
+        (&mut flusher.1).await.expect("the thread that flushes chunks lives");
     }
 }
 
 impl Drop for Flusher {
     fn drop(&mut self) {
-        self.0.index.lock().closed = true;
+        self.0.index.lock().flusher += 1;
         self.0.to_flush.notify_all();
     }
 }
@@ -66,14 +72,14 @@ impl Store {
         Ok(())
     }
 
-    /// Waits for chunks and flushes some of them. False when the store is closed.
-    pub(super) fn flush_batch(&self) -> bool {
+    /// Waits for chunks and flushes some of them. False when the flusher of this number is to end.
+    pub(super) fn flush_batch(&self, flusher: u64) -> bool {
         {
             let mut index = self.index.lock();
-            while index.unflushed.is_empty() && !index.closed {
+            while index.unflushed.is_empty() && index.flusher == flusher {
                 self.to_flush.wait(&mut index);
             }
-            if index.closed {
+            if index.flusher != flusher {
                 return false;
             }
         }

@@ -58,7 +58,7 @@ fn only_the_account_of_the_node_can_read_chunks() {
     let store = Store::open(&root, now).expect("opens");
     let id = put(&store, b"state", now).expect("stores");
     assert_eq!(mode(&file_of(&store, &id)), 0o600);
-    store.flush_batch();
+    store.flush_batch(0);
     assert_eq!(mode(&store.blobs.join(id.to_string())), 0o600);
     drop(store);
 
@@ -323,7 +323,7 @@ proptest! {
                 }
                 Op::Background => {
                     if !store.index.lock().unflushed.is_empty() {
-                        store.flush_batch();
+                        store.flush_batch(0);
                     }
                 }
                 Op::Damage(chunk) => {

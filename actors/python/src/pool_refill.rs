@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use nbos_supervision::{ChildSpec, Restart};
+use nbos_supervision::{BackOff, ChildSpec, Restart, SpawnTask};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::sizing::{Sizing, Step};
@@ -20,12 +20,12 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Pause between two looks for a calm moment.
 const CALM_AGAIN: Duration = Duration::from_millis(25);
 
-/// Longest pause after starts that failed; one failure is a second, each more doubles it.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// Pauses after starts that failed.
+const RETRIES: BackOff = BackOff::from_millis(1_000, 60_000);
 
-pub struct PoolKeeper;
+pub struct PoolRefill;
 
-impl PoolKeeper {
+impl PoolRefill {
     /// The child of the supervisor `host`.
     pub fn child(pool: WarmPool, policy: PoolPolicy) -> ChildSpec {
         // An isolated kernel cannot be started before its user is known.
@@ -48,7 +48,6 @@ pub struct State {
     failures: u32,
     not_before: Instant,
     began: Instant,
-    watch: tokio::task::JoinHandle<()>,
 }
 
 pub enum Message {
@@ -60,7 +59,7 @@ pub enum Message {
 
 impl ractor::Message for Message {}
 
-impl Actor for PoolKeeper {
+impl Actor for PoolRefill {
     type Msg = Message;
     type State = State;
     type Arguments = (WarmPool, PoolPolicy);
@@ -73,12 +72,10 @@ impl Actor for PoolKeeper {
         pool.open();
         let mut wanted = pool.wanted();
         let (so_far, told) = (*wanted.borrow_and_update(), myself.clone());
-        let watch = tokio::spawn(async move {
+        myself.spawn_task(async move {
             while wanted.changed().await.is_ok() {
                 let count = *wanted.borrow_and_update();
-                if told.cast(Message::Wanted(count)).is_err() {
-                    return;
-                }
+                let _ = told.cast(Message::Wanted(count));
             }
         });
         myself.cast(Message::Look)?;
@@ -90,7 +87,6 @@ impl Actor for PoolKeeper {
             failures: 0,
             not_before: Instant::now(),
             began: Instant::now(),
-            watch,
         })
     }
 
@@ -118,7 +114,6 @@ impl Actor for PoolKeeper {
     }
 
     async fn post_stop(&self, _: ActorRef<Message>, state: &mut State) -> Result<(), ActorProcessingErr> {
-        state.watch.abort();
         state.pool.close().await;
         Ok(())
     }
@@ -134,11 +129,11 @@ impl State {
             Step::StartOne if self.making || Instant::now() < self.not_before => {}
             Step::StartOne => {
                 self.making = true;
-                let (pool, myself) = (self.pool.clone(), myself.clone());
-                tokio::spawn(async move {
+                let (pool, told) = (self.pool.clone(), myself.clone());
+                myself.spawn_task(async move {
                     calm(&pool).await;
                     let made = pool.add().await;
-                    let _ = myself.cast(Message::Made(made));
+                    let _ = told.cast(Message::Made(made));
                 });
             }
         }
@@ -153,9 +148,8 @@ impl State {
             }
             Err(why) => {
                 tracing::warn!(why, "kernel not started ahead");
-                let pause = LOOK_EVERY.saturating_mul(1 << self.failures.min(16)).min(LONGEST_PAUSE);
+                self.not_before = Instant::now() + RETRIES.pause(self.failures);
                 self.failures += 1;
-                self.not_before = Instant::now() + pause;
             }
         }
     }

@@ -13,7 +13,7 @@ use std::path::Path;
 use nix::libc;
 use tokio::process::Command;
 
-use crate::guard::run_guard;
+use crate::watchdog::run_guard;
 
 /// The variable that marks a guard process. Its value is the directory of the node's sockets.
 const MARK: &str = "NBOS_GUARD_OF";

@@ -19,7 +19,7 @@ use crate::specs::installed;
 /// A kernel's actor answers at once or is hung.
 const ANSWER_WITHIN: Duration = Duration::from_millis(400);
 
-/// What foreign kernels of a host share.
+/// The services that the foreign kernels of a host share.
 #[derive(Clone)]
 pub struct Services {
     pub host: HostServices,
@@ -31,7 +31,8 @@ pub struct Services {
     pub prefix: Option<PathBuf>,
 }
 
-pub struct Keeper {
+/// Starts and stops the foreign kernels of a host.
+pub struct Reconciler {
     services: Services,
     tree: Tree,
     supervisor: SupervisorHandle,
@@ -39,7 +40,7 @@ pub struct Keeper {
     running: BTreeMap<KernelId, u64>,
 }
 
-impl Keeper {
+impl Reconciler {
     /// Kernels run below the supervisor, one child each.
     pub fn new(services: Services, tree: Tree, supervisor: SupervisorHandle) -> Self {
         Self {
