@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use nbos_kernel::Outbox;
 use nbos_mesh::{Delivery, Responder};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{Channel, Cursor, Epoch, ExecutionState, JupyterMessage, KernelId, KernelSpec, NodeName, ReplicaInfo, replica_path};
+use nbos_protocol::{
+    Channel, Cursor, Epoch, ExecutionState, JupyterMessage, KernelId, KernelSpec, NodeName, ReplicaInfo, replica_path,
+};
 use nbos_python::{ChildHandle, Flow};
 use nbos_supervision::Tree;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
@@ -164,11 +166,7 @@ impl Actor for Replica {
         match message {
             Message::Delivery(delivery) => state.deliver(delivery),
             Message::Process(flow) => {
-                if state
-                    .process
-                    .as_ref()
-                    .is_some_and(|process| process.id == flow.id)
-                {
+                if state.process.as_ref().is_some_and(|process| process.id == flow.id) {
                     state.hear(flow.event);
                 }
                 drop(flow.permit);

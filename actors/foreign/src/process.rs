@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_protocol::InstalledKernel;
-use nbos_python::{ConnectionFile, Driver, Enclosure, Guard, Options, Owner, Process, ProcessDir, Program, Sockets, Transport};
+use nbos_python::{
+    ConnectionFile, Driver, Enclosure, Guard, Options, Owner, Process, ProcessDir, Program, Sockets, Transport,
+};
 use nbos_supervision::BackOff;
 
 use crate::gpus::{Held, Wanted};
@@ -57,7 +59,9 @@ pub(crate) async fn live(driver: Driver, start: Start) -> Result<String, String>
             None => pending().await,
         }
     };
-    Ok(driver.run(process, &start.guard, &file.dir, connecting, pending(), revoked).await)
+    Ok(driver
+        .run(process, &start.guard, &file.dir, connecting, pending(), revoked)
+        .await)
 }
 
 async fn launch(start: &Start, held: Option<&Held>) -> Result<(ConnectionFile, Process), String> {

@@ -251,7 +251,9 @@ impl State {
     fn view(&self) -> Vec<LedgerView> {
         let (wall, now) = (nbos_protocol::time::now(), now());
         let since_ms = |since: Instant| {
-            let ms = wall.as_millis().saturating_sub(now.saturating_duration_since(since).as_millis());
+            let ms = wall
+                .as_millis()
+                .saturating_sub(now.saturating_duration_since(since).as_millis());
             u64::try_from(ms).unwrap_or(u64::MAX)
         };
         let views = self.ledger.view().into_iter();

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::activity::Activity;
 use crate::actor::LEDGER;
-use crate::hardware::{GpuDevice, Reading, Occupancy};
+use crate::hardware::{GpuDevice, Occupancy, Reading};
 use crate::{Error, Health, message};
 
 /// Longest wait for the driver. It answers in microseconds to milliseconds; a call that takes seconds hangs on a

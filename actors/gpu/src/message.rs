@@ -66,9 +66,7 @@ pub(crate) struct LedgerView {
 #[derive(Debug)]
 pub(crate) enum Device {
     /// A lease has ended: report `Cleared` when the device is clear; stay silent when not, the ledger asks again.
-    Clear {
-        lease: LeaseId,
-    },
+    Clear { lease: LeaseId },
     /// Report whether the device works.
     Check,
     Look {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 use crate::fault::Fault;
-use crate::hardware::{Description, GpuDevice, Reading, Occupancy};
+use crate::hardware::{Description, GpuDevice, Occupancy, Reading};
 use crate::{Device, Error, GpuProcess, LeaseId, process};
 
 /// What the simulated card has: that of an 80 GB card.
@@ -66,7 +66,11 @@ impl Gpu {
         };
         let description = Description::new(device, "Simulated GPU", MEMORY_TOTAL);
         let faults = Mutex::default();
-        Ok(Self { description, dir, faults })
+        Ok(Self {
+            description,
+            dir,
+            faults,
+        })
     }
 
     /// The processes that have a file here and live. What dead ones left is removed: their memory went with them.

@@ -305,7 +305,14 @@ impl Chunks {
             FetchPriority::Background => PULL_AFTER,
             FetchPriority::Awaited => PULL_SOON,
         };
-        tokio::time::sleep(BackOff { first, max: PULL_LATEST }.pause(failures)).await;
+        tokio::time::sleep(
+            BackOff {
+                first,
+                max: PULL_LATEST,
+            }
+            .pause(failures),
+        )
+        .await;
         let mut nowhere = BTreeSet::new();
         for batch in self.objects.missing(ids).chunks(BATCH) {
             let mut batch = batch.to_vec();

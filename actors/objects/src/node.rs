@@ -71,7 +71,9 @@ impl Node {
         ];
         if let Some(cold) = self.cold.clone() {
             let store = Arc::clone(&self.store);
-            loops.push(ChildSpec::task("objects-cold", move || Arc::clone(&cold).copy_all(Arc::clone(&store))));
+            loops.push(ChildSpec::task("objects-cold", move || {
+                Arc::clone(&cold).copy_all(Arc::clone(&store))
+            }));
         }
         loops
     }

@@ -103,8 +103,17 @@ impl Pushes {
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut connections, mut served) = (JoinSet::new(), BTreeSet::new());
         loop {
-            for peer in self.peers.lock().values().filter(|peer| served.insert(peer.name.clone())) {
-                connections.spawn(push_connection::run(Arc::clone(&self), Arc::clone(peer), Arc::clone(&peer.express)));
+            for peer in self
+                .peers
+                .lock()
+                .values()
+                .filter(|peer| served.insert(peer.name.clone()))
+            {
+                connections.spawn(push_connection::run(
+                    Arc::clone(&self),
+                    Arc::clone(peer),
+                    Arc::clone(&peer.express),
+                ));
                 connections.spawn(Arc::clone(&self).run_bulk(Arc::clone(peer)));
             }
             tokio::select! {

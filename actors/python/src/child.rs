@@ -69,7 +69,9 @@ async fn live(
         }
     };
     let connected = async { Ok(sockets) };
-    Ok(driver.run(process, &guard, &files.dir, connected, side, pending()).await)
+    Ok(driver
+        .run(process, &guard, &files.dir, connected, side, pending())
+        .await)
 }
 
 async fn pump_side(read: OwnedReadHalf, outlet: Outlet, chunks: Chunks, answers: mpsc::Sender<Order>) -> String {
@@ -183,11 +185,7 @@ impl Uploads {
     }
 }
 
-async fn pump_orders(
-    mut write: OwnedWriteHalf,
-    mut inbox: mpsc::Receiver<Order>,
-    chunks: Chunks,
-) -> String {
+async fn pump_orders(mut write: OwnedWriteHalf, mut inbox: mpsc::Receiver<Order>, chunks: Chunks) -> String {
     while let Some(order) = inbox.recv().await {
         if let Err(error) = side::write(&mut write, &order, &chunks).await {
             return format!("its side channel broke: {error}");

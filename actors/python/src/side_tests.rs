@@ -60,9 +60,10 @@ async fn reads_chunks_and_the_buffers_that_refer_to_them() {
 #[tokio::test]
 async fn reads_what_a_cell_can_touch_and_what_it_left_on_its_gpus() {
     let touched = r#"{"t":"touched","id":3,"names":["f"],"gpu":{"may":true,"why":"'net' leads to torch"}}"#;
-    let Frame::Event(ChildEvent::Touched { id, names, gpu }) = read(&mut frame(touched, b"").as_slice(), &Buffers::default())
-        .await
-        .expect("valid")
+    let Frame::Event(ChildEvent::Touched { id, names, gpu }) =
+        read(&mut frame(touched, b"").as_slice(), &Buffers::default())
+            .await
+            .expect("valid")
     else {
         panic!("not an answer");
     };

@@ -53,7 +53,7 @@ impl Catalogue {
         })
     }
 
-    /// Has the Pythons made, one after the other, as environments come, and forgotten when they go. Ends with the node.
+    /// Has the Pythons made, one after the other, as environments come, and forgotten when they go.
     pub(crate) async fn follow(self, pythons: Pythons) {
         let mut view = self.control.watch();
         let mut known: BTreeMap<String, String> = BTreeMap::new();
@@ -115,7 +115,7 @@ fn told(step: Progress<'_>) -> String {
     }
 }
 
-/// Deletes environments that nothing needs any more: private ones, and those of projects without kernels. Ends with the node.
+/// Deletes environments that nothing needs any more: private ones, and those of projects without kernels.
 pub(crate) async fn tidy(control: ControlHandle, options: Options, pythons: Pythons, common: PythonEnv) {
     let mut pause = FIRST_TIDY;
     loop {

@@ -17,7 +17,6 @@ use crate::specs::installed;
 /// A process that lives for a shorter time than this is started again only when a client asks for something.
 const LIVED: Duration = Duration::from_secs(5);
 
-
 impl State {
     pub(super) fn start(&mut self) {
         let Arguments { identity, services, .. } = &self.arguments;

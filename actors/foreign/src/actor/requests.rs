@@ -4,7 +4,10 @@ use bytes::Bytes;
 use nbos_mesh::Delivery;
 use nbos_mesh::codec::{self, to_bytes};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{CellSeq, Channel, Code, ExecutionState, HeaderFields, JupyterMessage, Origin, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest, Role};
+use nbos_protocol::{
+    CellSeq, Channel, Code, ExecutionState, HeaderFields, JupyterMessage, Origin, Refusal, ReplicaInfo, ReplicaReply,
+    ReplicaRequest, Role,
+};
 use nbos_python::ChildHandle;
 use serde_json::json;
 
@@ -14,7 +17,6 @@ use crate::specs::installed;
 
 /// Messages for a process that is not up yet.
 const MAX_BACKLOG: usize = 256;
-
 
 impl State {
     pub(super) fn deliver(&mut self, delivery: Delivery) {

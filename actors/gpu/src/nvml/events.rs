@@ -73,7 +73,8 @@ fn register<'a>(nvml: &'a Nvml, here: &[Arc<Gpu>]) -> Result<Option<EventSet<'a>
         types.is_ok_and(|it| it.contains(EventTypes::CRITICAL_XID_ERROR))
     };
     let mut boards = BTreeSet::new();
-    let found = here.iter()
+    let found = here
+        .iter()
         .filter(|gpu| boards.insert(&gpu.board))
         .filter_map(|gpu| gpu.find_board(nvml).ok());
     let mut able: Vec<Device<'_>> = found.filter(reports).collect();

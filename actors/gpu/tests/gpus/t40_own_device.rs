@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nbos_gpu::{
-    Description, Device, Error, Fault, GpuDevice, Gpus, Health, LeaseRequest, Occupancy, Options, Reading, Refusal, Terms,
+    Description, Device, Error, Fault, GpuDevice, Gpus, Health, LeaseRequest, Occupancy, Options, Reading, Refusal,
+    Terms,
 };
 use nbos_supervision::{Supervisor, Tree};
 
@@ -73,7 +74,10 @@ async fn an_own_device_is_lent_only_while_it_is_clear_and_works() {
     large.is_occupied.store(true, Ordering::SeqCst);
     gpus.release(lease.id).await.expect("is given back");
     let refused = gpus.lease(large_gpu("b", soon)).await;
-    assert!(matches!(refused, Err(Error::Refused(Refusal::NoRoom { .. }))), "{refused:?}");
+    assert!(
+        matches!(refused, Err(Error::Refused(Refusal::NoRoom { .. }))),
+        "{refused:?}"
+    );
     large.is_occupied.store(false, Ordering::SeqCst);
     let lease = gpus.lease(large_gpu("b", soon)).await.expect("is lent again");
 

@@ -40,7 +40,7 @@ impl Boot<'_> {
         let replicas = self.below(&host, "replicas", often).await?;
         let foreign = self.below(&host, "foreign", often).await?;
         let warm = self.warm(&host, &guard).await?;
-        let pythons = self.pythons(&host, &warm, control, &guard);
+        let pythons = self.pythons(&host, &warm, control, &guard).await?;
         let objects = self.objects(mesh, &object_supervisor).await?;
         let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
         let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
@@ -62,14 +62,16 @@ impl Boot<'_> {
             objects,
             files: files.clone(),
             holders: nbos_host::holders(control.clone()),
-            gpus: Gpus::start(
-                self.table.gpus.unwrap_or(GpuOptions::Simulated(0)),
-                &self.config.gpu,
-                &self.paths.dir.join("gpus"),
-                self.tree,
-                &gpu_supervisor,
-            )
-            .await?,
+            gpus: match self.plugins.gpus.clone() {
+                Some(devices) => Gpus::start_with(devices, &self.config.gpu, &gpu_supervisor).await?,
+                None => {
+                    let (gpus, dir) = (
+                        self.table.gpus.unwrap_or(GpuOptions::Simulated(0)),
+                        self.paths.dir.join("gpus"),
+                    );
+                    Gpus::start(gpus, &self.config.gpu, &dir, self.tree, &gpu_supervisor).await?
+                }
+            },
             control: self
                 .config
                 .with_role(Role::Control)

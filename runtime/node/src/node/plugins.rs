@@ -1,5 +1,8 @@
 //! The parts of a node that an embedder adds or replaces.
 
+use std::sync::Arc;
+
+use nbos_gpu::GpuDevice;
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle};
 
 use super::Context;
@@ -11,6 +14,8 @@ pub(super) type MakeChild = Box<dyn Fn(&Context) -> ChildSpec + Send + Sync>;
 #[derive(Default)]
 pub(super) struct Plugins {
     pub(super) actors: Vec<MakeChild>,
+    /// The host lends these in place of those that its `gpus` key names.
+    pub(super) gpus: Option<Vec<Arc<dyn GpuDevice>>>,
 }
 
 impl Plugins {

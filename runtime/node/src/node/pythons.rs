@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use nbos_gpu::GpuOptions;
-use nbos_python::{Environments, Guard, PoolKeeper, PythonOptions, Pythons, WarmPool};
+use nbos_python::{Environments, Guard, PoolRefill, PythonOptions, Pythons, WarmPool};
 use nbos_scheduler::ControlHandle;
-use nbos_supervision::SupervisorHandle;
+use nbos_supervision::{ChildSpec, SupervisorHandle};
 
 use super::Boot;
-use crate::environments::Catalogue;
+use crate::environments::{self, Catalogue};
 use crate::python::PythonEnv;
 
 impl Boot<'_> {
@@ -18,18 +18,18 @@ impl Boot<'_> {
         let (options, policy) = (self.kernels(), self.config.kernel.pool);
         let path = format!("{}/warm", host.path());
         let pool = WarmPool::new(python, &options, guard.clone(), self.tree, &path);
-        host.add(PoolKeeper::child(pool.clone(), policy)).await?;
+        host.add(PoolRefill::child(pool.clone(), policy)).await?;
         Ok(pool)
     }
 
     /// The Pythons of environments, beside the common one.
-    pub(super) fn pythons(
+    pub(super) async fn pythons(
         &self,
         host: &SupervisorHandle,
         common: &WarmPool,
         control: &ControlHandle,
         guard: &Guard,
-    ) -> Pythons {
+    ) -> anyhow::Result<Pythons> {
         let catalogue = Catalogue::new(
             self.config.environments.clone(),
             control.clone(),
@@ -44,14 +44,23 @@ impl Boot<'_> {
             self.tree,
             &path,
         );
-        tokio::spawn(catalogue.follow(pythons.clone()));
-        tokio::spawn(crate::environments::tidy(
+        let follow = |(catalogue, pythons)| Catalogue::follow(catalogue, pythons);
+        let tidy = |(control, options, pythons, common)| environments::tidy(control, options, pythons, common);
+        let to_tidy = (
             control.clone(),
             self.kernels(),
             pythons.clone(),
             self.paths.python.clone(),
-        ));
-        pythons
+        );
+        host.add(ChildSpec::task_with(
+            "environments",
+            (catalogue, pythons.clone()),
+            follow,
+        ))
+        .await?;
+        host.add(ChildSpec::task_with("environments-tidy", to_tidy, tidy))
+            .await?;
+        Ok(pythons)
     }
 
     fn python(&self, env: PythonEnv) -> PythonOptions {
@@ -80,7 +89,11 @@ impl Boot<'_> {
             }),
             ..self.config.kernel.clone()
         };
-        if self.table.gpus == Some(GpuOptions::Nvml) {
+        let has_real_gpus = match &self.plugins.gpus {
+            Some(devices) => devices.iter().any(|it| it.description().device.path.is_none()),
+            None => self.table.gpus == Some(GpuOptions::Nvml),
+        };
+        if has_real_gpus {
             // Only the cells that have leased GPUs see some.
             options.env.entry("CUDA_VISIBLE_DEVICES".to_owned()).or_default();
         }
