@@ -82,6 +82,8 @@ subcodes! {
     SaveFailed = "NB0935" of StateNotStored,
     /// a cell goes on from its save point
     Resumed = "NB0936" of ExecutorLost,
+    /// a Python library lacks a name that nbos relies on
+    LibraryLacksName = "NB0937" of PythonLacksPackages,
 }
 
 impl Subcode {

@@ -13,6 +13,8 @@ Files that others name, and that therefore lie in no folder:
 
 The folders. Each imports from those above it only; a test compares the imports with this order:
 
+- ``compat/``    the private names of other libraries that this package relies on, a file for each library
+  - ``library``          the form of such a list; ``check``  when the installed versions are compared with it
 - ``wire/``      the side channel
   - ``frames``           their form; ``streams``  bytes without copies
   - ``chunks``           large memory by its content; ``delta``  what is sent of a change

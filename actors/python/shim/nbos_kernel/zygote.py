@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import gc
 import json
-import logging
 import os
 import socket
 import sys
@@ -27,6 +26,7 @@ from typing import Any
 
 from IPython.core.inputtransformer2 import TransformerManager
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.run import app
 from nbos_kernel.run.late_env import move
 
@@ -97,10 +97,7 @@ def _become(order: dict[str, Any]) -> None:
     # As `python -m nbos_kernel` has them.
     sys.argv[:] = [os.path.join(os.path.dirname(__file__), "__main__.py"), *order["argv"]]
     sys.orig_argv[:] = [sys.executable, "-m", "nbos_kernel", *order["argv"]]
-    # Times in log records count from here.
-    start = time.time()
-    records: Any = logging
-    records._startTime = type(records._startTime)(start if isinstance(records._startTime, float) else start * 1e9)
+    stdlib.count_log_times_from(time.time())
     multiprocessing = sys.modules.get("multiprocessing.process")
     if multiprocessing is not None:
         # Drawn when it was imported, and the same in all kernels: a process that has it can run code in the others' workers.

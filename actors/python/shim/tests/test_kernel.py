@@ -343,15 +343,6 @@ def test_the_end_of_the_side_channel_ends_the_process(child: Child) -> None:
     assert "NB0902" in child.log()
 
 
-def test_ping_is_answered_while_a_cell_runs(child: Child, tmp_path: Path) -> None:
-    mark = tmp_path / "running"
-    msg_id = child.client.execute(f"open({str(mark)!r}, 'w').close()\nimport time; time.sleep(0.5)")
-    wait_for(mark)
-    child.send({"t": "ping", "id": 9})
-    assert child.frame()[0] == {"t": "pong", "id": 9}
-    child.result(msg_id)
-
-
 def test_a_missing_socket_is_one_sentence() -> None:
     done = subprocess.run([sys.executable, "-m", "nbos_kernel", "-f", "x", "--side", "/nonexistent"],
                           env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[1])}, capture_output=True, text=True, timeout=60)

@@ -20,6 +20,7 @@ import types
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects.digests import ADDRESS, Memory
 from nbos_kernel.objects.kind import Child, known
@@ -234,7 +235,7 @@ class Digest:
             if not isinstance(members[name], (types.MemberDescriptorType, types.GetSetDescriptorType))
         ]
         abstract = sorted(getattr(cls, "__abstractmethods__", ()))
-        protocol = getattr(cls, "_is_protocol", None)
+        protocol = stdlib.is_protocol(cls)
         return f"class {_name(cls)} {sorted(members)} {abstract} {protocol} {cls.__doc__!r}", below
 
     def _enum(self, cls: Any) -> tuple[str, list[Child]]:

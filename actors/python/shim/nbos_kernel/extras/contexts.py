@@ -11,6 +11,7 @@ import sys
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.compat.numpy import error_state, error_variable
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.settings.modules import TRACKED
@@ -77,7 +78,7 @@ class Capsule(Kind):
         numpy = sys.modules.get("numpy")
         if numpy is None or "numpy.ufunc.extobj" not in repr(capsule):
             return pickler.pin(capsule, "it is memory of a compiled library")
-        variable = sys.modules["numpy._core._ufunc_config"]._extobj_contextvar
+        variable = error_variable()
 
         def read() -> dict[str, Any]:
             variable.set(capsule)
@@ -173,6 +174,4 @@ def token(variable: Any, old: Any, used: bool) -> Any:
 
 @stored("contexts.numpy_errors")
 def numpy_errors(state: dict[str, Any]) -> Any:
-    from numpy._core.umath import _make_extobj
-
-    return _make_extobj(**state)
+    return error_state(state)

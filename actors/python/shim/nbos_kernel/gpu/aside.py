@@ -12,6 +12,8 @@ import os
 import sys
 from collections.abc import Iterator
 
+from nbos_kernel.compat.torch import backends_of_groups
+
 # Classes of which no object may exist, by the module that has them; with the attribute that is 0 once such an object has let go.
 _CLASSES = (
     ("numba.cuda.cudadrv.driver", "ManagedMemory", "", "numba has managed memory"),
@@ -31,8 +33,7 @@ def against() -> str | None:
 
 def _of_torch() -> str | None:
     """Any group counts: the default one may use gloo, and another one NCCL."""
-    groups = sys.modules.get("torch.distributed.distributed_c10d")
-    if groups is not None and any("nccl" in str(backends) for backends in groups._world.pg_backend_config.values()):
+    if any("nccl" in str(backends) for backends in backends_of_groups()):
         return "torch has a communicator of NCCL"
     return None
 

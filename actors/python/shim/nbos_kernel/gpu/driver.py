@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ctypes
 import os
-import sys
 from collections.abc import Sequence
 
 from nbos_kernel.gpu.devices import Device
@@ -82,17 +81,6 @@ def is_lasting(error: BaseException) -> bool:
     """Whether an error of torch is one of those after which the process must end. Before torch 2.8 only its text tells."""
     code = getattr(error, "error_code", None)
     return code in _LASTING if code is not None else any(text in str(error) for text in _LASTING_TEXTS)
-
-
-def has_jax_started() -> bool:
-    """Jax looks for its devices once."""
-    return bool(getattr(sys.modules.get("jax._src.xla_bridge"), "_backends", None))
-
-
-def recorded_steps() -> int:
-    """How many steps torch has recorded for ``backward()``. The first ``backward()`` has torch count the GPUs for good, without a trace."""
-    count = getattr(sys.modules.get("torch.autograd"), "_get_sequence_nr", None)
-    return 0 if count is None else int(count())
 
 
 def finds_none(error: str) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from types import CodeType, ModuleType
 from typing import Any
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.graph import work
 from nbos_kernel.graph.groups import (
     CLASS_PREFIX,
@@ -21,7 +22,7 @@ from nbos_kernel.graph.groups import (
     is_class,
 )
 from nbos_kernel.graph.postponed import WAITING, Received, Waiting, must_wait, suspects
-from nbos_kernel.graph.replaced import known_finalizers, let_go, quietly
+from nbos_kernel.graph.replaced import let_go, quietly
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker
 from nbos_kernel.kinds import generated
@@ -266,7 +267,7 @@ class Apply:
     def _load(self, group: dict[str, Any], payload: Body, salvage: str | None = None) -> None:
         session = self._session
         let_go(session, group["names"])
-        finalizers = known_finalizers()
+        finalizers = stdlib.finalizers()
         BOOK.loaded.clear()
         variables, made = session.codec.load(payload, salvage)
         # A pickle refers back to a string that it has written. So the name of a variable and that of its module have to be one object here,

@@ -10,6 +10,7 @@ from typing import Any
 
 from IPython.core.interactiveshell import InteractiveShell
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
 from nbos_kernel.settings.modules import is_made_here
 
@@ -52,14 +53,14 @@ class Background:
 def _is_the_notebooks(thread: threading.Thread) -> bool:
     if not thread.is_alive() or type(thread).__module__.startswith(_KERNEL_PARTS) or thread.name.startswith("nbos"):
         return False
-    if str(getattr(getattr(thread, "_target", None), "__module__", "")).startswith(_COMPILERS):
+    if str(getattr(stdlib.target_of(thread), "__module__", "")).startswith(_COMPILERS):
         return False
     return not _serves_script_magics(thread) and not _has_nothing_of_the_notebook(thread)
 
 
 def _serves_script_magics(thread: threading.Thread) -> bool:
     """Whether it runs the loop on which IPython reads the pipes of ``%%bash`` and its like. The loop stays after the first such cell."""
-    loop = getattr(getattr(thread, "_target", None), "__self__", None)
+    loop = getattr(stdlib.target_of(thread), "__self__", None)
     shell = InteractiveShell.instance() if loop is not None and InteractiveShell.initialized() else None
     return shell is not None and loop is getattr(shell.magics_manager.registry.get("ScriptMagics"), "event_loop", None)
 

@@ -17,9 +17,9 @@ from types import CodeType
 from typing import TYPE_CHECKING, Any
 
 import cloudpickle as cloudpickle_package
-from cloudpickle import cloudpickle
 
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.kinds import (  # noqa: F401 - the same
     classes,
@@ -170,13 +170,13 @@ class StatePickler(cloudpickle_package.Pickler):
     def ordinary(self, obj: Any) -> Any:
         """What the pickle protocol says, asked here so that a refusal costs only this object."""
         try:
-            return self._ordinary(obj)
+            return self.ordinary_or_raise(obj)
         except (RecursionError, MemoryError):
             raise
         except Exception as error:  # noqa: BLE001 - user code
             return self.pin(obj, str(error) or type(error).__name__)
 
-    def _ordinary(self, obj: Any) -> Any:
+    def ordinary_or_raise(self, obj: Any) -> Any:
         cls: Any = type(obj)
         if cls in self._reducers:
             by_type = self._reducers[cls]
@@ -190,7 +190,7 @@ class StatePickler(cloudpickle_package.Pickler):
             return of_class
         reduced = by_type(obj) if by_type is not None else obj.__reduce_ex__(5)
         if isinstance(reduced, str):
-            if cloudpickle._lookup_module_and_qualname(obj, name=reduced) is None:
+            if cloudpickle.lookup_module_and_qualname(obj, name=reduced) is None:
                 raise pickle.PicklingError(f"it is not found as {reduced}")
         elif not isinstance(reduced, tuple) or not 2 <= len(reduced) <= 6:
             raise pickle.PicklingError("its __reduce__ does not give a tuple")
@@ -217,7 +217,7 @@ class StatePickler(cloudpickle_package.Pickler):
 
     def by_reference(self, func: Any) -> Any:
         """A function that a module shows under its name."""
-        return self._function_reduce(func)
+        return cloudpickle.function_reduce(self, func)
 
     def singleton(self, obj: Any) -> Any:
         """The reduce value of an object that every process has, or None."""
@@ -249,14 +249,14 @@ class StatePickler(cloudpickle_package.Pickler):
         found = self._elsewhere(cls)
         if found is not None:
             return found
-        if cls.__module__ in ("builtins", "types") or cloudpickle._should_pickle_by_reference(cls):
+        if cls.__module__ in ("builtins", "types") or cloudpickle.should_pickle_by_reference(cls):
             return super().reducer_override(cls)
         return self.pin(cls, "its module does not show it under its name")
 
     def _elsewhere(self, cls: type) -> Any:
         """A class that its module shows under another name than its own."""
         home = sys.modules.get(cls.__module__)
-        if home is None or getattr(home, cls.__name__, None) is cls or cloudpickle._should_pickle_by_reference(cls):
+        if home is None or getattr(home, cls.__name__, None) is cls or cloudpickle.should_pickle_by_reference(cls):
             return None
         name = next((name for name, value in list(vars(home).items()) if value is cls), None)
         return (rebuild.singleton, (cls.__module__, name)) if name is not None else None

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.graph.groups import Group
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker
@@ -35,7 +36,7 @@ def quietly(session: Session, names: Iterable[str], finalizers: Iterable[Any] | 
         if "__del__" in vars(base) and is_notebook_class(base)
     ]
     saved = [(cls, vars(cls)["__del__"]) for cls in dict.fromkeys(classes)]
-    finalizers = list(known_finalizers() if finalizers is None else finalizers)
+    finalizers = list(stdlib.finalizers() if finalizers is None else finalizers)
     tokens = {token for facts in known for token in facts.tokens}
     leave_options(tokens)
     leave_unawaited(tokens)
@@ -57,10 +58,6 @@ def quietly(session: Session, names: Iterable[str], finalizers: Iterable[Any] | 
     finally:
         for cls, method in saved:
             type.__setattr__(cls, "__del__", method)
-
-
-def known_finalizers() -> list[Any]:
-    return list(weakref.finalize._registry)  # type: ignore[attr-defined]
 
 
 def let_go(session: Session, names: Iterable[str]) -> None:

@@ -11,11 +11,12 @@ import pickle
 from collections.abc import Iterator
 from typing import Any
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.pins import PinnedError, Placeholder, Recipe, absent, pin_of, recipe_of
 from nbos_kernel.objects.rebuild import ClassNotReady
 
-_Base: Any = pickle._Unpickler
+_Base: Any = stdlib.Unpickler
 # Their functions that take an object and its state fill it in.
 _FILL = ("nbos_kernel", "cloudpickle")
 

@@ -15,8 +15,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from cloudpickle import cloudpickle
-
+from nbos_kernel.compat import cloudpickle, stdlib
 from nbos_kernel.objects.classify import (
     ATOMS,
     CLASS_NOISE,
@@ -336,10 +335,9 @@ class Walker:
     def has_class(self, cls: type) -> None:
         """It needs this class, if that is the notebook's. Classes are members of their own."""
         if self._is_notebook_class(cls):
-            self.found.classes[cloudpickle._get_or_create_tracker_id(cls)] = cls
+            self.found.classes[cloudpickle.get_or_create_tracker_id(cls)] = cls
 
 
 def registered(cls: type) -> list[Any]:
     """The classes that an abstract class was told to take for derived from it."""
-    found = [reference() for reference in abc._get_dump(cls)[0]] if isinstance(cls, abc.ABCMeta) else []  # type: ignore[attr-defined]
-    return [it for it in found if it is not None]
+    return stdlib.registered_with(cls) if isinstance(cls, abc.ABCMeta) else []

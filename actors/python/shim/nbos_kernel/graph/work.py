@@ -17,6 +17,7 @@ from contextlib import suppress
 from types import CodeType, FrameType
 from typing import Any
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.graph.background import Background
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.settings.magics import is_library_file
@@ -101,7 +102,7 @@ class Work:
             key = f"thread {thread.ident}"
             name, waits = _function(frame), _waits(frame)
             busy = name is not None and not waits or self._uses_processor(key, f"/proc/self/task/{thread.native_id}/stat", now)
-            what = name or getattr(getattr(thread, "_target", None), "__qualname__", type(thread).__qualname__)
+            what = name or getattr(stdlib.target_of(thread), "__qualname__", type(thread).__qualname__)
             found.append((key, {"kind": "thread", "name": thread.name, "what": what}, busy))
         for task in background.tasks():
             what = getattr(task.get_coro(), "__qualname__", "")
@@ -155,7 +156,7 @@ def _is_library(code: CodeType) -> bool:
 
 def _children() -> Iterator[tuple[str, Item, bool]]:
     """Processes that this one has started and that live, but for the kernel's own; and whether each may only wait for tasks."""
-    known = {str(process.pid): process for process in _of_multiprocessing()}
+    known = {str(process.pid): process for process in stdlib.children_of_multiprocessing()}
     pools = {
         pid for thread in threading.enumerate() for pid in getattr(thread, "processes", None) or ()
     }  # `ProcessPoolExecutor` has such threads
@@ -183,8 +184,3 @@ def _ids() -> list[str]:
 def _text(path: str) -> str:
     with open(path, "rb", buffering=0) as file:
         return file.read().decode(errors="replace")
-
-
-def _of_multiprocessing() -> list[Any]:
-    module = sys.modules.get("multiprocessing.process")
-    return list(getattr(module, "_children", ()))

@@ -16,8 +16,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from cloudpickle import cloudpickle
-
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class
@@ -44,7 +43,7 @@ Skeleton = tuple[str, Any, str, tuple[Any, ...], dict[str, Any]]
 
 
 def identity(cls: Any) -> str:
-    tracker_id: str = cloudpickle._get_or_create_tracker_id(cls)
+    tracker_id: str = cloudpickle.get_or_create_tracker_id(cls)
     return tracker_id
 
 
@@ -87,7 +86,7 @@ def _in_order(cls: Any, attributes: dict[str, Any]) -> list[str]:
 
 
 def _attributes(cls: Any) -> dict[str, Any]:
-    attributes: dict[str, Any] = cloudpickle._class_getstate(cls)[0]
+    attributes: dict[str, Any] = cloudpickle.class_getstate(cls)[0]
     # cloudpickle leaves out what a base has, too; either of them may be set to something else later.
     return attributes | {name: value for name, value in vars(cls).items() if name not in attributes and name not in _OWN}
 
@@ -103,7 +102,7 @@ def _is_made(name: str, value: Any, cls: Any) -> bool:
 @stored("classes.make")
 def make(tracker_id: str, metaclass: Any, name: str, bases: tuple[Any, ...], extra: dict[str, Any]) -> type:
     """The class of a skeleton: the one we have, else a new one without content."""
-    known = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID.get(tracker_id)
+    known = cloudpickle.DYNAMIC_CLASS_TRACKER_BY_ID.get(tracker_id)
     if known is not None:
         rebuild.Context.classes[tracker_id] = known
         return known
@@ -116,7 +115,7 @@ def make(tracker_id: str, metaclass: Any, name: str, bases: tuple[Any, ...], ext
             maker = next(meta for meta in metaclass.__mro__ if meta is abc.ABCMeta or isinstance(vars(meta).get("__new__"), _BUILTIN))
             made = maker.__new__(metaclass, name, bases, dict(extra))
     rebuild.Context.classes[tracker_id] = made
-    return cloudpickle._lookup_class_or_track(tracker_id, made)
+    return cloudpickle.lookup_class_or_track(tracker_id, made)
 
 
 @stored("classes.fill_part")

@@ -13,8 +13,7 @@ import types
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from cloudpickle import cloudpickle
-
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names
 from nbos_kernel.objects.classify import is_a, is_loose
@@ -44,7 +43,7 @@ class Function(Kind):
         names = func.__globals__
         if names is walker.namespace:
             code_names(func.__code__, walker.found.reads)
-        elif cloudpickle._should_pickle_by_reference(func) or shown_as(func) is not None:
+        elif cloudpickle.should_pickle_by_reference(func) or shown_as(func) is not None:
             return
         if not walker.meet(func):
             return
@@ -58,7 +57,7 @@ class Function(Kind):
     def reduce(self, pickler: StatePickler, func: Any) -> Any:
         tracked = TRACKED.of_globals(func.__globals__)
         outside = tracked is None and func.__globals__ is not pickler.namespace
-        if outside and cloudpickle._should_pickle_by_reference(func):
+        if outside and cloudpickle.should_pickle_by_reference(func):
             return pickler.by_reference(func)
         shown = shown_as(func) if outside else None
         if shown is not None:
@@ -92,7 +91,7 @@ def shown_as(func: types.FunctionType) -> tuple[str, str] | None:
     """Module and path of a function that an installed module shows under another name than its own: what a decorator of
     theirs made of a method. All that use the method would share it, and be one group."""
     name = module_of(func.__globals__) if "<locals>" in func.__qualname__ else None
-    if name is None or name in cloudpickle._PICKLE_BY_VALUE_MODULES or name == "__main__":
+    if name is None or name in cloudpickle.PICKLE_BY_VALUE_MODULES or name == "__main__":
         return None
     path = _decorated(name, len(func.__globals__)).get(id(func))
     try:
@@ -222,7 +221,7 @@ class Cache(Kind):
 
     def reduce(self, pickler: StatePickler, wrapper: Any) -> Any:
         func = getattr(wrapper, "__wrapped__", None)
-        found = cloudpickle._lookup_module_and_qualname(wrapper, name=getattr(wrapper, "__qualname__", None))
+        found = cloudpickle.lookup_module_and_qualname(wrapper, name=getattr(wrapper, "__qualname__", None))
         if func is None or (found is not None and TRACKED.of_globals(vars(found[0])) is None):
             return pickler.ordinary(wrapper)
         attributes = {name: value for name, value in vars(wrapper).items() if name not in ("__wrapped__", "cache_parameters")}

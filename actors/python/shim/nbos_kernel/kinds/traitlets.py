@@ -23,7 +23,7 @@ class HasTraits(Kind):
         return [*attributes.pop("_trait_values", {}).values(), *attributes.values(), *(function for *_, function in observers(obj))]
 
     def reduce(self, pickler: StatePickler, obj: Any) -> Any:
-        reduced = pickler._ordinary(obj)
+        reduced = pickler.ordinary_or_raise(obj)
         if not isinstance(reduced, tuple) or len(reduced) < 3 or not isinstance(reduced[2], dict) or any(reduced[3:]):
             return reduced
         registered = tuple(observers(obj))

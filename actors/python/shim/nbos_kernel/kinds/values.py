@@ -16,8 +16,7 @@ import typing
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from cloudpickle import cloudpickle
-
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.digests import Shown
 from nbos_kernel.objects.kind import Found, Kind, Sharing
@@ -60,7 +59,7 @@ class NewType(Kind):
     exact = True
 
     def reduce(self, pickler: StatePickler, made: Any) -> Any:
-        if cloudpickle._lookup_module_and_qualname(made, name=made.__qualname__) is not None:
+        if cloudpickle.lookup_module_and_qualname(made, name=made.__qualname__) is not None:
             return pickler.ordinary(made)
         return new_type, (made.__name__, made.__supertype__, made.__module__)
 
@@ -73,7 +72,7 @@ class TypeVariable(Kind):
         return (getattr(made, "__bound__", None), *getattr(made, "__constraints__", ()))
 
     def reduce(self, pickler: StatePickler, made: Any) -> Any:
-        if cloudpickle._lookup_module_and_qualname(made, name=made.__name__) is not None:
+        if cloudpickle.lookup_module_and_qualname(made, name=made.__name__) is not None:
             return pickler.ordinary(made)
         kind = type(made)
         if kind.__name__ == "TypeVarTuple":

@@ -12,8 +12,7 @@ import types
 import zoneinfo
 from typing import Any
 
-from cloudpickle import cloudpickle
-
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects.originals import ORIGINALS
 
 # Immutable and without children: never a reason to join two variables.
@@ -73,14 +72,14 @@ def _loaded(name: str) -> None:
 
 
 def _home(name: str) -> types.ModuleType | None:
-    if name not in sys.modules and "." in name and name.partition(".")[0] not in cloudpickle._PICKLE_BY_VALUE_MODULES:
+    if name not in sys.modules and "." in name and name.partition(".")[0] not in cloudpickle.PICKLE_BY_VALUE_MODULES:
         _loaded(name)  # a module of the notebook's own comes with its content, and does not run again
     return sys.modules.get(name)
 
 
 def is_notebook_class(cls: type) -> bool:
     """True for a class that no module can give: it travels by value, under its tracker id."""
-    if not cls.__flags__ & _HEAP_TYPE or cls in cloudpickle._BUILTIN_TYPE_NAMES or id(cls) in ORIGINALS.names:
+    if not cls.__flags__ & _HEAP_TYPE or cls in cloudpickle.BUILTIN_TYPE_NAMES or id(cls) in ORIGINALS.names:
         return False
     home = _home(cls.__module__) if isinstance(cls.__module__, str) else None
     if type(cls).__module__ == "_ctypes" and cls.__bases__[0].__module__ == "_ctypes":
@@ -92,11 +91,11 @@ def is_notebook_class(cls: type) -> bool:
     if cls.__module__ != "__main__" and (isinstance(loader, _HIDING) or loader in _HIDING):
         return False  # made by C code, under a name its module does not show
     try:
-        if cloudpickle._should_pickle_by_reference(cls):
+        if cloudpickle.should_pickle_by_reference(cls):
             return False
     except Exception:  # noqa: BLE001 - a metaclass may refuse anything
         return True
-    if cls.__module__ in cloudpickle._PICKLE_BY_VALUE_MODULES:
+    if cls.__module__ in cloudpickle.PICKLE_BY_VALUE_MODULES:
         return True
     # A library may show it under another name than its own.
     return cls.__module__ == "__main__" or not any(value is cls for value in list(getattr(home, "__dict__", {}).values()))

@@ -27,8 +27,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from cloudpickle import cloudpickle
 from IPython.core.inputtransformer2 import TransformerManager
+
+from nbos_kernel.compat import cloudpickle, stdlib
 
 # The version that byte code is for. Each minor version has another one.
 MARK = int.from_bytes(importlib.util.MAGIC_NUMBER[:2], "little")
@@ -129,7 +130,7 @@ def reduced(code: types.CodeType) -> tuple[int, str | None, Arguments]:
     """What a pickle says of a code object. cloudpickle 3.1.3 writes another file name."""
     if _LOST and code in _LOST:
         return _LOST[code]
-    _, arguments = cloudpickle._code_reduce(code)
+    _, arguments = cloudpickle.code_reduce(code)
     return MARK, _travelling_text(code.co_filename), (*arguments[:10], code.co_filename, *arguments[11:])
 
 
@@ -155,7 +156,7 @@ class Unmarked:
 
 def builtin_type(name: str) -> Any:
     """As cloudpickle's function of this name."""
-    return Unmarked if name == "CodeType" else cloudpickle._builtin_type(name)
+    return Unmarked if name == "CodeType" else cloudpickle.builtin_type(name)
 
 
 def why_lost(function: Any) -> str:
@@ -196,7 +197,7 @@ def _fits(arguments: Arguments) -> bool:
     version leaves behind it."""
     if len(arguments) != (18 if _HAS_PLACES else 16):
         return False
-    room: Any = getattr(opcode, "_inline_cache_entries", None)
+    room = stdlib.INLINE_CACHE_ENTRIES
     code, at = arguments[6], 0
     if room is None:
         return all(operation in _OPERATIONS for operation in code[::2])

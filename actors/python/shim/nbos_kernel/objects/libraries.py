@@ -10,8 +10,7 @@ import sys
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from cloudpickle import cloudpickle
-
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects.classify import is_a
 
 KNOWN = sys.stdlib_module_names | frozenset(
@@ -34,7 +33,7 @@ def library_of(it: Any, but: frozenset[str] = KNOWN) -> str | None:
         name = getattr(it, "__module__", None) or (None if owner is None else type(owner).__module__)
     else:
         name = type.__getattribute__(it if is_a(it, type) else cls, "__module__")
-    if type(name) is not str or name in cloudpickle._PICKLE_BY_VALUE_MODULES:
+    if type(name) is not str or name in cloudpickle.PICKLE_BY_VALUE_MODULES:
         return None
     package = name.partition(".")[0]
     if package in but or package not in sys.modules:

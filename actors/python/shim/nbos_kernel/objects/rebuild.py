@@ -12,8 +12,7 @@ import types
 import weakref
 from typing import Any
 
-from cloudpickle import cloudpickle
-
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects import codes
 from nbos_kernel.objects.originals import original
 from nbos_kernel.objects.pins import BOOK, Pin
@@ -68,7 +67,7 @@ def pinned(pin_id: str, name: str, type_name: str, why: str, home: str | None = 
 
 @stored("rebuild.class_by_id")
 def class_by_id(tracker_id: str) -> type:
-    found = cloudpickle._DYNAMIC_CLASS_TRACKER_BY_ID.get(tracker_id)
+    found = cloudpickle.DYNAMIC_CLASS_TRACKER_BY_ID.get(tracker_id)
     if found is None:
         raise ClassNotReady(tracker_id)
     return found

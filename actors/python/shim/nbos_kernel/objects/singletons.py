@@ -12,8 +12,7 @@ import sys
 from types import ModuleType
 from typing import Any
 
-from cloudpickle import cloudpickle
-
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects.originals import ORIGINALS
 
 # Singletons whose class lives in another module than they do.
@@ -60,7 +59,7 @@ class Singletons:
         if named is not None:
             return named
         home = getattr(type(obj), "__module__", None)
-        if not isinstance(home, str) or home in ("__main__", "builtins") or home in cloudpickle._PICKLE_BY_VALUE_MODULES:
+        if not isinstance(home, str) or home in ("__main__", "builtins") or home in cloudpickle.PICKLE_BY_VALUE_MODULES:
             return None
         attributes = self._by_module.get(home)
         if attributes is None:

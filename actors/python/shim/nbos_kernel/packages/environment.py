@@ -17,6 +17,8 @@ import sysconfig
 from contextlib import suppress
 from dataclasses import dataclass
 
+from nbos_kernel.compat import stdlib
+
 VARIABLE = "NBOS_ENVIRONMENT"
 # Hosts have disks of their own: what is installed on one is taken to the others.
 TRAVELS = "NBOS_ENVIRONMENT_TRAVELS"
@@ -109,7 +111,7 @@ def _packages_of_the_cluster() -> list[str]:
 
 def _make(environment: Environment) -> None:
     """Make what is missing or is another than it should be, as after an update of Python."""
-    base = getattr(sys, "_base_executable", None) or sys.executable
+    base = stdlib.base_executable()
     root, version = environment.root, sys.version_info
     settings = f"home = {os.path.dirname(base)}\ninclude-system-site-packages = false\nversion = {'.'.join(map(str, version[:3]))}\n"
     configuration, cluster = os.path.join(root, "pyvenv.cfg"), os.path.join(environment.site, _CLUSTER)

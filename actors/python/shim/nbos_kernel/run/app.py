@@ -22,6 +22,7 @@ from tornado import ioloop
 from traitlets import Type
 from traitlets.config import Config
 
+from nbos_kernel.compat import check
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
 from nbos_kernel.run import comm_routes, debugger, gpu_magic, lean, saver
@@ -94,6 +95,7 @@ def load() -> None:
     for name in _BOOT:
         with suppress(ImportError):
             importlib.import_module(name)
+    check.at_start()
 
 
 def _settings() -> Config:

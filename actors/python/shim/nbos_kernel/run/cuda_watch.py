@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from nbos_kernel.compat.jax import has_jax_started
+from nbos_kernel.compat.torch import recorded_steps
 from nbos_kernel.gpu import driver
 from nbos_kernel.gpu.cuda import CUDA
 from nbos_kernel.gpu.devices import Device
@@ -34,15 +36,15 @@ class CudaWatch:
     def before(self, lent: Sequence[Device]) -> None:
         if lent:
             self.between()
-        self._steps, self._had_jax = driver.recorded_steps(), driver.has_jax_started()
+        self._steps, self._had_jax = recorded_steps(), has_jax_started()
 
     def after(self, lent: Sequence[Device], error: str, is_doubtful: Callable[[], bool]) -> None:
         """Tells the replica, once, with which GPUs CUDA was started: this process can use no others from then on. A process in which a
         library has learned that there is no GPU is like one that started CUDA without any."""
         has_asked = may_have_asked = False
         if VISIBLE.is_on and not lent and DRIVER.shown is None and not VISIBLE.wants_none():
-            has_asked = VISIBLE.was_asked or (driver.has_jax_started() and not self._had_jax)
-            may_have_asked = (driver.recorded_steps() != self._steps or not driver.NATIVE.isdisjoint(sys.modules)) and is_doubtful()
+            has_asked = VISIBLE.was_asked or (has_jax_started() and not self._had_jax)
+            may_have_asked = (recorded_steps() != self._steps or not driver.NATIVE.isdisjoint(sys.modules)) and is_doubtful()
         if DRIVER.look(tuple(lent), error, found_none=has_asked or may_have_asked):
             self._side.send({"t": "cuda", "shown": list(DRIVER.shown or ())})
         if not VISIBLE.is_on or VISIBLE.wants_none():

@@ -25,6 +25,7 @@ from traitlets import Type
 
 from nbos_kernel import simulated
 from nbos_kernel.audit.auditor import Audit
+from nbos_kernel.compat import check
 from nbos_kernel.gpu import aside, devices
 from nbos_kernel.gpu.cuda import CUDA, shown
 from nbos_kernel.gpu.driver import DRIVER
@@ -310,6 +311,8 @@ class Kernel(TurnKernel):
                         code, silent, store_history, user_expressions, allow_stdin, cell_meta=cell_meta, cell_id=cell_id
                     )
                 errors.append(str(reply.get("evalue", "")))
+            for complaint in check.after_cell():
+                warn(complaint)
             self._shield.disarm()
         except BaseException as error:  # noqa: BLE001 - an interrupt between two statements of ipykernel
             self._shield.disarm()

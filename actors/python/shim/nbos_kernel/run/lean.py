@@ -7,24 +7,21 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-import ipykernel
 import zmq
 from ipykernel import ipkernel
 from jupyter_client.jsonutil import json_default
 from jupyter_client.session import DELIM
 from traitlets.config import Config
 
+from nbos_kernel.compat.ipykernel import IS_KNOWN
 from nbos_kernel.run import outputs
-
-# This file and `outputs` rely on private names of these versions. Other versions run as they are.
-_IS_KNOWN = ipykernel.version_info[:2] in ((6, 29), (7, 4))
 
 _SOCKET: Any = zmq.backend.Socket
 _MORE = int(zmq.SNDMORE)
 
 
 def before_start(config: Config) -> None:
-    if _IS_KNOWN:
+    if IS_KNOWN:
         outputs.install()
         # The replica holds a reply back until the cell's last output has come.
         config.Kernel["_execute_sleep"] = 0.0
@@ -36,7 +33,7 @@ def before_start(config: Config) -> None:
 def after_start(app: Any) -> None:
     # Its logger makes records of every level, which its handlers then drop.
     app.log.setLevel(app.log_level)
-    if not _IS_KNOWN:
+    if not IS_KNOWN:
         return
     outputs.open_sockets(app.iopub_thread)
     sockets = [app.shell_socket, app.iopub_thread.socket]

@@ -8,15 +8,13 @@ ipykernel ignores it between cells.
 from __future__ import annotations
 
 import contextlib
-import importlib
 import signal
 import threading
 from collections.abc import Iterator
 from types import FrameType
 from typing import Any
 
-# `signal.signal` is this with a search for an enum, which takes ten times as long.
-_set_handler = importlib.import_module("_signal").signal
+from nbos_kernel.compat.stdlib import set_signal_handler
 
 
 class Shield:
@@ -35,7 +33,7 @@ class Shield:
         has ended or has not begun, so there is nothing for it to cut."""
         while True:
             try:
-                return _set_handler(signal.SIGINT, handler)
+                return set_signal_handler(signal.SIGINT, handler)
             except KeyboardInterrupt:
                 continue
 

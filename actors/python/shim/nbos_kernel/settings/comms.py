@@ -17,6 +17,7 @@ from typing import Any
 from comm.base_comm import BaseComm
 from traitlets import HasTraits
 
+from nbos_kernel.compat.traitlets import values_of
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.modules import is_made_here
@@ -128,7 +129,7 @@ def _is_a_librarys(target: Any) -> bool:
 def _silence(comm: Any) -> None:
     widget = _widget(comm)
     if widget is not None:
-        widget._trait_values["comm"] = None  # without a notification: nothing has happened to the widget
+        values_of(widget)["comm"] = None  # without a notification: nothing has happened to the widget
     if is_a(comm, BaseComm):
         comm._closed = True
 
@@ -136,7 +137,7 @@ def _silence(comm: Any) -> None:
 def _widget(comm: Any) -> Any:
     """The widget that receives what the page sends through a comm, or None."""
     owner: Any = getattr(comm._msg_callback, "__self__", None) if is_a(comm, BaseComm) else None
-    return owner if is_a(owner, HasTraits) and owner._trait_values.get("comm") is comm else None
+    return owner if is_a(owner, HasTraits) and values_of(owner).get("comm") is comm else None
 
 
 def _table() -> dict[str, Any]:

@@ -6,6 +6,7 @@ import random
 import sys
 from typing import Any
 
+from nbos_kernel.compat.numpy import global_generator
 from nbos_kernel.settings.setting import Ask, Put, Setting, Value
 
 # After everything that is imported or unpickled: either may draw.
@@ -14,10 +15,10 @@ KEYS = ("@random", "@numpy.random", "@torch.random")
 
 
 def _numpy() -> Any:
-    module = sys.modules.get("numpy.random.mtrand")
-    if module is None or not hasattr(module, "_rand"):
+    generator = global_generator()
+    if generator is None:
         return None
-    state = module._rand.get_state(legacy=False)
+    state = generator.get_state(legacy=False)
     if state["bit_generator"] != "MT19937":
         return None  # the notebook has put a generator of its own there, which travels as an object
     return state["state"]["key"].tobytes(), state["state"]["pos"], state["has_gauss"], state["gauss"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from nbos_kernel.compat import sklearn
 from nbos_kernel.settings.library import Options
 from nbos_kernel.settings.matplotlib_options import Matplotlib, MatplotlibNames
 from nbos_kernel.settings.numpy_options import Numpy, NumpyGenerator
@@ -21,10 +22,10 @@ def libraries() -> list[Setting]:
         MatplotlibNames(),
         Options(
             "sklearn",
-            "sklearn._config",
-            get=lambda it: it._get_threadlocal_config(),
+            sklearn.CONFIG,
+            get=sklearn.options,
             put=lambda it, options: it.set_config(**options),
-            defaults=lambda it: it._global_config,
+            defaults=sklearn.defaults,
         ),
         Options(
             "scipy.special",

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+from nbos_kernel.compat.library import is_being_imported
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting
 
@@ -31,7 +32,7 @@ class Library(Setting):
 
     def read(self) -> tuple[Any, ...]:
         module = sys.modules.get(self.module)
-        if module is None or getattr(getattr(module, "__spec__", None), "_initializing", False):
+        if module is None or is_being_imported(module):
             return ()
         return self.differences(module)
 

@@ -20,9 +20,8 @@ import uuid
 from types import BuiltinFunctionType, CellType, CodeType, FunctionType, ModuleType
 from typing import Any
 
-from cloudpickle import cloudpickle
-
 import nbos_kernel
+from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.pins import Placeholder
@@ -61,7 +60,7 @@ class Tracked:
         name = _name(module)
         if name and not _is_installed(sys.modules.get(name)):
             # Makes cloudpickle, and with it `is_notebook_class`, treat what the module defines as the notebook's own.
-            cloudpickle._PICKLE_BY_VALUE_MODULES.add(name)
+            cloudpickle.PICKLE_BY_VALUE_MODULES.add(name)
         return identity
 
     def identity(self, module: ModuleType) -> str | None:
@@ -117,7 +116,7 @@ def is_made_here(it: Any) -> bool:
     mock = sys.modules.get("unittest.mock")
     return is_a(it, type) and (
         it.__module__ == "__main__"
-        or it.__module__ in cloudpickle._PICKLE_BY_VALUE_MODULES
+        or it.__module__ in cloudpickle.PICKLE_BY_VALUE_MODULES
         or (mock is not None and issubclass(it, mock.NonCallableMock))
     )
 

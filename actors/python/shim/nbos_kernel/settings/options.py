@@ -9,6 +9,7 @@ from typing import Any
 from IPython.utils.ipstruct import Struct
 from traitlets import HasTraits
 
+from nbos_kernel.compat.traitlets import values_of
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.settings.database import Database
 from nbos_kernel.settings.places import Scope
@@ -82,11 +83,11 @@ class Traits(Setting):
         ]
         for part in parts:
             name = type(part).__name__
-            if name in self._parts or type(part).__module__ == "__main__" or not hasattr(part, "_trait_values"):
+            if name in self._parts or type(part).__module__ == "__main__" or values_of(part) is None:
                 continue
             self._parts[name] = part
             self._traits |= {it for it in part.trait_names() if "_" in it}
-            for trait, value in part._trait_values.items() if at_start else ():
+            for trait, value in values_of(part).items() if at_start else ():
                 if trait not in _NOT_OURS and _plain(value):
                     self._start[name, trait] = _copy(value)
 
@@ -113,7 +114,7 @@ class Traits(Setting):
         self._find_parts()
         changes: dict[Key, Any] = {}
         for name, part in self._parts.items():
-            values = part._trait_values
+            values = values_of(part)
             seen = self._seen.get(name)
             if seen is None or seen[0] != values:
                 seen = self._seen[name] = ({trait: _copy(value) for trait, value in values.items()}, self._changes(name, part))
@@ -129,7 +130,7 @@ class Traits(Setting):
 
     def _changes(self, name: str, part: Any) -> dict[Key, Any]:
         start, changes = self._start, {}
-        for trait, value in list(part._trait_values.items()):
+        for trait, value in list(values_of(part).items()):
             key = (name, trait)
             if key in start:
                 if value is not start[key] and _plain(value) and value != start[key]:

@@ -6,7 +6,6 @@ are the notebook's own travel; those of libraries are made again when the librar
 
 from __future__ import annotations
 
-import _abc
 import abc
 import atexit
 import copyreg
@@ -19,6 +18,7 @@ import types
 from collections.abc import Callable
 from typing import Any
 
+from nbos_kernel.compat import stdlib
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.decimals import DecimalContext
 from nbos_kernel.settings.module_table import ModuleTable
@@ -74,7 +74,7 @@ class AbstractBases(Setting):
             self._add(sys.modules.get(name))
         found = []
         for base in self._bases:
-            classes = [it for it in (reference() for reference in _abc._get_dump(base)[0]) if it is not None and is_made_here(it)]
+            classes = [it for it in stdlib.registered_with(base) if is_made_here(it)]
             if classes:
                 found.append((base.__module__, base.__qualname__, *sorted(classes, key=lambda it: it.__qualname__)))
         return tuple(sorted(found, key=lambda it: it[:2]))

@@ -43,8 +43,7 @@ class Side:
             self.die(EXIT_NODE_GONE, f"NB0902: the side socket {path} does not answer: {error.strerror or error}")
 
     def listen(self, on_frame: OnFrame) -> None:
-        """Deliver every frame to `on_frame`, on the reader thread. Pings are answered here: a
-        ping asks whether the process is alive, not whether a cell is running."""
+        """Deliver every frame to `on_frame`, on the reader thread."""
         thread = threading.Thread(target=self._read, args=(on_frame,), name="nbos-side", daemon=True)
         # debugpy and pydevd leave threads with this mark alone when a cell is stopped.
         thread.pydev_do_not_trace = True  # type: ignore[attr-defined]
@@ -81,10 +80,7 @@ class Side:
                     on_frame(header, _groups(self._socket, header, size))
                     continue
                 body = frames.read_body(self._socket, size)
-                if header["t"] == "ping":
-                    self.send({"t": "pong", "id": header.get("id")})
-                else:
-                    on_frame(header, [Body(body, [])])
+                on_frame(header, [Body(body, [])])
         except frames.ProtocolError as error:
             self.die(EXIT_PROTOCOL, f"NB0903: {error}")
         except OSError as error:

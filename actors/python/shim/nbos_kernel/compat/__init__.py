@@ -1,0 +1,1 @@
+"""The private names of other libraries that this package relies on: a file for each library."""

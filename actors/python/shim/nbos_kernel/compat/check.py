@@ -1,0 +1,47 @@
+"""When the libraries are checked: those of the kernel itself at its start, all others after the cell that imports them."""
+
+from __future__ import annotations
+
+import sys
+
+from nbos_kernel.compat import IPython, cloudpickle, ipykernel, jax, matplotlib, numpy, pandas, sklearn, stdlib, torch, traitlets
+from nbos_kernel.compat.library import Library
+
+REQUIRED = (
+    stdlib.LIBRARY,
+    cloudpickle.LIBRARY,
+    ipykernel.LIBRARY,
+    IPython.LIBRARY,
+    traitlets.LIBRARY,
+    Library("jupyter_client", checked={"jupyter_client.connect": "ConnectionFileMixin._ip_default"}, files="run/app.py"),
+    Library("pyzmq", checked={"zmq.eventloop.zmqstream": "ZMQStream._rebuild_io_state"}, files="run/lean.py"),
+)
+OPTIONAL = (
+    jax.LIBRARY,
+    matplotlib.LIBRARY,
+    numpy.LIBRARY,
+    pandas.LIBRARY,
+    sklearn.LIBRARY,
+    torch.LIBRARY,
+    # One file uses each of these.
+    Library("accelerate", checked={"accelerate.state": "PartialState._shared_state"}, files="kinds/accelerate.py"),
+    Library("comm", checked={}, unchecked="_closed _msg_callback", files="settings/comms.py"),
+    Library("flax", checked={"flax.serialization": "_STATE_DICT_REGISTRY"}, files="settings/jax_options.py"),
+    Library("transformers", checked={"transformers.trainer": "Trainer._save_checkpoint"}, files="callbacks/transformers.py"),
+)
+
+_modules = 0
+
+
+def at_start() -> None:
+    for library in REQUIRED:
+        library.require()
+
+
+def after_cell() -> list[str]:
+    """The complaints about libraries that were imported since the last call. A cell without imports costs one comparison."""
+    global _modules
+    if len(sys.modules) == _modules:
+        return []
+    _modules = len(sys.modules)
+    return [complaint for library in REQUIRED + OPTIONAL if (complaint := library.complaint()) is not None]

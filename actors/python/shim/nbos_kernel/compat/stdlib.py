@@ -1,0 +1,82 @@
+"""The standard library. Each of its rarer modules has one file in ``kinds/``, ``extras/`` or ``settings/`` that uses its names."""
+
+from __future__ import annotations
+
+import abc
+import importlib
+import logging
+import opcode
+import pickle
+import sys
+import threading
+import weakref
+from typing import Any
+
+from nbos_kernel.compat.library import PYTHON, Library
+
+LIBRARY = Library(
+    PYTHON,
+    checked={
+        "_signal": "signal",
+        "abc": "_get_dump",
+        "copyreg": "_reconstructor _slotnames",
+        "ctypes": "_Pointer",
+        "dataclasses": "_FIELD_CLASSVAR Field._field_type",
+        "inspect": "_ParameterKind",
+        "logging": "_addHandlerRef _handlerList _handlers _levelToName _nameToLevel _startTime _warnings_showwarning Manager._clear_cache",
+        "multiprocessing.process": "_children",
+        "os": "environ._data",
+        "pickle": "_Unpickler",
+        "subprocess": "Popen._execute_child",
+        "tempfile": "_TemporaryFileWrapper SpooledTemporaryFile._rolled",
+        "unittest.mock": "_patch._active_patches",
+        "weakref": "finalize._registry",
+    },
+    unchecked="""_ThreadHandle _base_executable _buffer _closefp _closer _db _decomp_args _exception _filters_mutated
+        _filters_mutated_lock_held _finalizer _fp _handle _initializing _inline_cache_entries _is_protocol _log_traceback _member_map_
+        _member_type_ _name _result _started _target _waiters""",
+    files="""extras/futures.py extras/mock_patches.py kinds/classes.py kinds/compressed.py kinds/files.py kinds/generated.py kinds/logs.py
+        kinds/memory.py kinds/pickle_hooks.py kinds/threads.py settings/environment.py settings/formats.py settings/visible.py
+        settings/warning_filters.py""",
+)
+LIBRARY.require()
+
+# The unpickler that is written in Python, whose steps can be replaced.
+Unpickler: Any = pickle._Unpickler
+# `signal.signal` is this with a search for an enum, which takes ten times as long.
+set_signal_handler = importlib.import_module("_signal").signal
+# How much room each instruction leaves behind it; None before Python 3.11.
+INLINE_CACHE_ENTRIES: Any = getattr(opcode, "_inline_cache_entries", None)
+
+
+def registered_with(base: type) -> list[Any]:
+    """The classes that an abstract class was told to take for derived from it."""
+    found = (reference() for reference in abc._get_dump(base)[0])  # type: ignore[attr-defined]
+    return [it for it in found if it is not None]
+
+
+def is_protocol(cls: type) -> bool | None:
+    return getattr(cls, "_is_protocol", None)
+
+
+def finalizers() -> list[Any]:
+    return list(weakref.finalize._registry)  # type: ignore[attr-defined]
+
+
+def target_of(thread: threading.Thread) -> Any:
+    return getattr(thread, "_target", None)
+
+
+def children_of_multiprocessing() -> list[Any]:
+    return list(getattr(sys.modules.get("multiprocessing.process"), "_children", ()))
+
+
+def base_executable() -> str:
+    """The interpreter that a virtual environment was made from."""
+    return getattr(sys, "_base_executable", None) or sys.executable
+
+
+def count_log_times_from(start: float) -> None:
+    """`start` is in seconds. Python 3.13 keeps it in nanoseconds."""
+    records: Any = logging
+    records._startTime = type(records._startTime)(start if isinstance(records._startTime, float) else start * 1e9)

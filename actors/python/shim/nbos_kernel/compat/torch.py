@@ -1,0 +1,38 @@
+"""torch: the memory, hooks and history of tensors, its switches, and the state of CUDA before it starts."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from nbos_kernel.compat.library import Library
+
+LIBRARY = Library(
+    "torch",
+    checked={
+        "torch": """Tensor._backward_hooks Tensor._base Tensor._is_view Tensor._make_subclass Tensor._neg_view UntypedStorage._cdata
+            UntypedStorage._expired _C._InferenceMode _C._get_cudnn_benchmark _C._get_cudnn_deterministic _C._get_deterministic_algorithms
+            _C._get_deterministic_algorithms_warn_only _C._get_deterministic_fill_uninitialized_memory _C._get_float32_matmul_precision
+            _C._get_warnAlways _C._len_torch_function_stack _C._set_grad_enabled _C.DisableTorchFunctionSubclass _GLOBAL_DEVICE_CONTEXT
+            _tensor_str.PRINT_OPTS""",
+        "torch.cuda": "_initialized _lazy_seed_tracker _queued_calls",
+        "torch.distributed.distributed_c10d": "_world",
+        "torch.nn.utils.parametrize": "_inject_new_class _inject_property",
+    },
+    unchecked="""_backward_cls _cuda_clearCublasWorkspaces _get_fp32_precision_getter _get_sequence_nr _modules _opt_called
+        _post_accumulate_grad_hooks _set_fp32_precision_setter _storage_Use_Count _untyped_storage _wrapped_by_lr_sched""",
+    files="""gpu/cuda.py gpu/residents.py gpu/torch_state.py kinds/tensor_device.py kinds/torch.py kinds/torch_history.py
+        kinds/torch_memory.py settings/torch_options.py""",
+)
+
+
+def backends_of_groups() -> list[Any]:
+    """Of each group of ``torch.distributed``."""
+    groups = sys.modules.get("torch.distributed.distributed_c10d")
+    return [] if groups is None else list(groups._world.pg_backend_config.values())
+
+
+def recorded_steps() -> int:
+    """How many steps torch has recorded for ``backward()``. The first ``backward()`` has torch count the GPUs for good, without a trace."""
+    count = getattr(sys.modules.get("torch.autograd"), "_get_sequence_nr", None)
+    return 0 if count is None else int(count())
