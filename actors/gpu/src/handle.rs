@@ -184,8 +184,8 @@ impl Gpus {
 
     /// The devices of a kind, by index.
     pub fn of_kind(&self, kind: &GpuKind) -> BTreeSet<u32> {
-        let description = self.hardware.iter().map(|it| it.description());
-        let admitted = description.filter(|it| kind.admits(&it.name, it.memory_total));
+        let descriptions = self.hardware.iter().map(|it| it.description());
+        let admitted = descriptions.filter(|it| kind.admits(&it.name, it.memory_total));
         admitted.map(|it| it.device.index).collect()
     }
 
