@@ -78,9 +78,8 @@ class Side:
                 header, size = head
                 if header["t"] == "apply":
                     on_frame(header, _groups(self._socket, header, size))
-                    continue
-                body = frames.read_body(self._socket, size)
-                on_frame(header, [Body(body, [])])
+                else:
+                    on_frame(header, [Body(frames.read_body(self._socket, size), [])])
         except frames.ProtocolError as error:
             self.die(EXIT_PROTOCOL, f"NB0903: {error}")
         except OSError as error:
