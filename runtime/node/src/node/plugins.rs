@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use nbos_gateway::Authenticator;
 use nbos_gpu::GpuDevice;
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle};
 
@@ -16,6 +17,7 @@ pub(super) struct Plugins {
     pub(super) actors: Vec<MakeChild>,
     /// The host lends these in place of those that its `gpus` key names.
     pub(super) gpus: Option<Vec<Arc<dyn GpuDevice>>>,
+    pub(super) authenticators: Vec<Arc<dyn Authenticator>>,
 }
 
 impl Plugins {

@@ -309,13 +309,20 @@ impl Passes {
         self.is_unused = false;
     }
 
+    /// A cell starts, and a pass that was ordered before it cannot find its changes. The replicas that wait for that pass ask again.
+    pub(in crate::core) fn come_too_early(&mut self, step: &mut Step) {
+        self.open_order = None;
+        for Barrier { ticket, .. } in std::mem::take(&mut self.barriers) {
+            step.answer(ticket, ReplicaReply::Busy);
+        }
+    }
+
     /// The process is gone: a replica that waits for its pass need not.
     pub(in crate::core) fn lost_child(&mut self, log: &Log, step: &mut Step) {
         self.open_order = None;
         let version = log.state().version();
         for Barrier { ticket, .. } in std::mem::take(&mut self.barriers) {
-            let reply = ReplicaReply::Scrubbed { version };
-            step.push(Action::Answer { ticket, reply });
+            step.answer(ticket, ReplicaReply::Scrubbed { version });
         }
     }
 
@@ -366,11 +373,9 @@ impl Passes {
             if passed {
                 has_passed = true;
                 let version = log.state().version();
-                let reply = ReplicaReply::Scrubbed { version };
-                step.push(Action::Answer { ticket, reply });
+                step.answer(ticket, ReplicaReply::Scrubbed { version });
             } else if barrier.deadline <= step.now {
-                let reply = ReplicaReply::Busy;
-                step.push(Action::Answer { ticket, reply });
+                step.answer(ticket, ReplicaReply::Busy);
             } else {
                 self.barriers.push(barrier);
             }

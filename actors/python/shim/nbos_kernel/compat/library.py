@@ -48,7 +48,7 @@ def is_being_imported(module: object) -> bool:
 def _is_loaded(name: str) -> bool:
     """Another thread may be in the middle of the import, and a module of ``LazyLoader`` begins its own at the first question."""
     modules = sys.modules.get(name), sys.modules.get(name.split(".")[0])
-    return not any(it is None or type(it).__name__ == "_LazyModule" or is_being_imported(it) for it in modules)
+    return not any(it is None or type(it).__module__ == "importlib.util" or is_being_imported(it) for it in modules)
 
 
 def _has(it: object, path: str) -> bool:

@@ -1,0 +1,225 @@
+//! What a gateway's user can be told, over HTTP, in a close frame or in an execute reply.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use actix_web::HttpResponse;
+use actix_web::ResponseError;
+use actix_web::http::StatusCode;
+use nbos_protocol::{Code, Refusal, Subcode};
+use serde_json::json;
+
+/// Most levels of arrays and objects in a part of a message, as in the bodies of REST requests. Python cannot read about a thousand levels,
+/// and ipykernel never answers a request that it cannot read.
+pub const MAX_DEPTH: usize = 127;
+
+/// Codes are documented in `docs/errors/`.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the gateway cannot listen on {addr}: {source}")]
+    Bind { addr: SocketAddr, source: io::Error },
+    #[error("the http server ended: {0}")]
+    Server(String),
+    #[error("token missing or wrong")]
+    Unauthorized,
+    #[error("{0}")]
+    Forbidden(String),
+    #[error("JupyterHub did not answer the question whose token this is; try again")]
+    HubSilent,
+    #[error(
+        "{0} is open to other machines without TLS: set [gateway] tls, or plain_http = true if a proxy or a private network protects the connections"
+    )]
+    PlainHttp(SocketAddr),
+    #[error("{path} cannot be used for TLS: {why}")]
+    Tls { path: String, why: String },
+    #[error("origin {0} may not use this gateway without a token")]
+    ForeignOrigin(String),
+    #[error("{0}")]
+    BadRequest(String),
+    #[error("request body is larger than {limit} bytes")]
+    BodyTooLarge { limit: usize },
+    #[error("Kernel does not exist: {0}")]
+    NoSuchKernel(String),
+    #[error("Kernel spec does not exist: {0}")]
+    NoSuchKernelSpec(String),
+    #[error("Session does not exist: {0}")]
+    NoSuchSession(String),
+    #[error("no such page: {0}")]
+    NoSuchPage(String),
+    #[error("JupyterLab's pages are not on this machine, or not yet; the API works without them")]
+    NoLab,
+    #[error("method {method} is not allowed on {path}")]
+    MethodNotAllowed { method: String, path: String },
+    #[error("no replica of kernel {kernel} could take the request within {waited:?}; try again")]
+    KernelUnreachable { kernel: String, waited: Duration },
+    #[error("too many requests of this kernel are waiting")]
+    TooManyPending,
+    #[error("malformed message: {0}")]
+    Malformed(#[from] FrameError),
+    #[error("message is larger than {limit} bytes")]
+    MessageTooLarge { limit: usize },
+    #[error("environment variable {name}: {why}")]
+    BadEnvironment { name: String, why: String },
+    #[error("Resource Limit: {limit} kernels run already")]
+    TooManyKernels { limit: usize },
+    #[error("no such host: {0}")]
+    NoSuchHost(String),
+    #[error("the client reads so slowly that even its replies cannot be queued")]
+    SlowClient,
+    #[error("this address takes WebSocket connections only: {0}")]
+    NotWebSocket(String),
+    #[error("the session's kernel is gone: {0}")]
+    KernelGone(String),
+    #[error("the scheduling journal is not available from step {after} on")]
+    NoJournal { after: u64 },
+    #[error("file or directory does not exist: {0}")]
+    NoSuchFile(String),
+    #[error("File already exists: {0}")]
+    FileExists(String),
+    #[error("Permission denied: {0}")]
+    FileDenied(String),
+    #[error("{path}: {source}")]
+    FileFailed { path: String, source: io::Error },
+    #[error("{path} is larger than {limit} bytes; download it instead")]
+    FileTooLarge { path: String, limit: u64 },
+    #[error("Unreadable Notebook: {path}: {why}")]
+    NotebookUnreadable { path: String, why: String },
+    #[error("the directory of the notebooks cannot be used: {0}")]
+    NoNotebooks(String),
+    #[error("{path} cannot be moved to the trash: {source}")]
+    NotDiscarded { path: String, source: io::Error },
+    #[error("the disk has not answered within {} s; the operation may still happen", .0.as_secs())]
+    DiskSilent(Duration),
+    #[error("too many large files are opened and saved at this moment; try again")]
+    NoRoom,
+    /// Another room refused; its code passes through.
+    #[error("{}", .0.message)]
+    Refused(Refusal),
+}
+
+/// The reason why a WebSocket frame is not a Jupyter message.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FrameError {
+    #[error("the frame is shorter than its offsets say")]
+    Truncated,
+    #[error("the frame's offsets are out of order")]
+    Offsets,
+    #[error("{0} is not a JSON object")]
+    NotAnObject(&'static str),
+    #[error("the message is not a JSON object with a header")]
+    NotAMessage,
+    #[error("the header has no msg_id or no msg_type")]
+    IncompleteHeader,
+    #[error("a text frame came where the v1 framing has binary ones")]
+    TextInV1,
+    #[error("{0} is nested more than {MAX_DEPTH} levels deep")]
+    TooDeep(&'static str),
+}
+
+impl Error {
+    /// The stable code of this error.
+    pub fn code(&self) -> Code {
+        self.code_and_status().0
+    }
+
+    /// An error that a retry can cure has the HTTP status 503: JupyterLab then asks again instead of giving the kernel up.
+    fn code_and_status(&self) -> (Code, StatusCode) {
+        match self {
+            Self::Bind { .. } => (Code::GatewayAddressUnusable, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::Unauthorized => (Code::Unauthorized, StatusCode::UNAUTHORIZED),
+            Self::Forbidden(_) => (Code::Forbidden, StatusCode::FORBIDDEN),
+            Self::HubSilent => (Code::HubSilent, StatusCode::SERVICE_UNAVAILABLE),
+            Self::PlainHttp(_) => (Code::PlainHttp, StatusCode::FORBIDDEN),
+            Self::Tls { .. } => (Code::GatewayTls, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::ForeignOrigin(_) => (Code::ForeignOrigin, StatusCode::FORBIDDEN),
+            Self::BadRequest(_) => (Code::BadRequest, StatusCode::BAD_REQUEST),
+            Self::BodyTooLarge { .. } => (Code::BodyTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
+            Self::NoSuchKernel(_) => (Code::NoSuchKernel, StatusCode::NOT_FOUND),
+            Self::NoSuchKernelSpec(_) => (Code::NoSuchKernelSpec, StatusCode::NOT_FOUND),
+            Self::NoSuchSession(_) => (Code::NoSuchSession, StatusCode::NOT_FOUND),
+            Self::NoSuchPage(_) => (Code::NoSuchPage, StatusCode::NOT_FOUND),
+            Self::NoLab => (Code::NoLab, StatusCode::SERVICE_UNAVAILABLE),
+            Self::MethodNotAllowed { .. } => (Code::MethodNotAllowed, StatusCode::METHOD_NOT_ALLOWED),
+            Self::KernelUnreachable { .. } => (Code::KernelUnreachable, StatusCode::SERVICE_UNAVAILABLE),
+            Self::TooManyPending => (Code::TooManyPending, StatusCode::SERVICE_UNAVAILABLE),
+            Self::Malformed(_) => (Code::WebSocketMessageMalformed, StatusCode::BAD_REQUEST),
+            Self::MessageTooLarge { .. } => (Code::WebSocketMessageTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
+            Self::BadEnvironment { .. } => (Code::BadEnvironment, StatusCode::BAD_REQUEST),
+            Self::TooManyKernels { .. } => (Code::TooManyKernels, StatusCode::FORBIDDEN),
+            Self::NoSuchHost(_) => (Code::NoSuchNode, StatusCode::NOT_FOUND),
+            Self::SlowClient => (Code::SlowClient, StatusCode::SERVICE_UNAVAILABLE),
+            Self::NotWebSocket(_) => (Code::NotWebSocket, StatusCode::BAD_REQUEST),
+            Self::KernelGone(_) => (Code::KernelGone, StatusCode::GONE),
+            Self::Server(_) => (Code::HttpServerEnded, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::NoJournal { .. } => (Code::NoJournal, StatusCode::GONE),
+            Self::NoSuchFile(_) => (Code::NoSuchFile, StatusCode::NOT_FOUND),
+            Self::FileExists(_) => (Code::FileExists, StatusCode::CONFLICT),
+            Self::FileDenied(_) => (Code::FileDenied, StatusCode::FORBIDDEN),
+            Self::FileFailed { source, .. } if is_full(source) => (Code::FileFailed, StatusCode::INSUFFICIENT_STORAGE),
+            Self::FileFailed { .. } => (Code::FileFailed, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::FileTooLarge { .. } => (Code::FileTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
+            Self::NotebookUnreadable { .. } => (Code::NotebookUnreadable, StatusCode::BAD_REQUEST),
+            Self::NoNotebooks(_) => (Code::NoNotebooks, StatusCode::SERVICE_UNAVAILABLE),
+            Self::NotDiscarded { .. } => (Code::FileNotDiscarded, StatusCode::BAD_REQUEST),
+            Self::DiskSilent(_) => (Code::DiskSilent, StatusCode::SERVICE_UNAVAILABLE),
+            Self::NoRoom => (Code::NoRoomForFile, StatusCode::SERVICE_UNAVAILABLE),
+            Self::Refused(refusal) => (refusal.code, status_of_code(refusal.code)),
+        }
+    }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Status for a code of another room. The control group without a leader, or hosts that are not there yet, pass by
+/// themselves.
+fn status_of_code(code: Code) -> StatusCode {
+    match code {
+        Code::KernelUnknown
+        | Code::ReplicaUnknown
+        | Code::SessionUnknown
+        | Code::NoSuchActor
+        | Code::NoSuchGpu
+        | Code::TokenUnknown
+        | Code::EnvironmentUnknown => StatusCode::NOT_FOUND,
+        Code::ReplicaLeaving
+        | Code::AlreadyMoving
+        | Code::NoHostForReplica
+        | Code::ReplicaNotMoved
+        | Code::EnvironmentTaken
+        | Code::EnvironmentInUse
+        | Code::NotReplicated
+        | Code::GpuNotSimulated => StatusCode::CONFLICT,
+        Code::LimitReached => StatusCode::FORBIDDEN,
+        Code::EnvironmentsFull | Code::DiskReserveTaken => StatusCode::INSUFFICIENT_STORAGE,
+        _ if code.is_of_replica() => StatusCode::CONFLICT,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    }
+}
+
+impl From<nbos_scheduler::Error> for Error {
+    fn from(error: nbos_scheduler::Error) -> Self {
+        Self::Refused(Refusal::new(error.code(), error.to_string()))
+    }
+}
+
+impl ResponseError for Error {
+    fn status_code(&self) -> StatusCode {
+        self.code_and_status().1
+    }
+
+    /// The shape that jupyter_server's gateway client shows: `message` and `reason`.
+    fn error_response(&self) -> HttpResponse {
+        let status = self.status_code();
+        let reason = status.canonical_reason().unwrap_or("Error");
+        HttpResponse::build(status).json(json!({
+            "message": self.to_string(),
+            "reason": reason,
+            "code": Subcode::shown(self.code(), &self.to_string()),
+            "traceback": "",
+        }))
+    }
+}
