@@ -1,32 +1,20 @@
 //! Answers for the book on a control node.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, Service, read};
 use nbos_consensus::{Group, stored};
-use nbos_mesh::codec::{self, to_bytes};
-use nbos_mesh::{Mesh, Post};
+use nbos_mesh::Mesh;
+use nbos_mesh::codec::to_bytes;
+use nbos_protocol::KernelId;
+use nbos_protocol::time::now_us;
 use nbos_protocol::users::Limit;
-use nbos_protocol::{Code, KernelId, Refusal};
-use nbos_supervision::{ChildSpec, Restart};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 
 use crate::book::{Booking, Entry};
 use crate::machine::{FORMAT, Machine};
 use crate::sums::{Detail, Selection};
-use crate::unix_us;
-
-/// Its mesh path.
-pub(crate) const PATH: &str = "accounts";
-
-/// Below the client's own limit, so that it hears why.
-const AGREE_WITHIN: Duration = Duration::from_secs(2);
-
-/// Requests served at once; the senders of further ones try again.
-const MAX_AT_ONCE: usize = 256;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum AccountsRequest {
@@ -36,7 +24,11 @@ pub(crate) enum AccountsRequest {
     Used(Vec<Limit>),
 }
 
-pub struct Accountant;
+/// The service of the accounts.
+pub type Accountant = Service<Arguments>;
+
+#[expect(non_upper_case_globals, reason = "released programs spawn the actor by its name")]
+pub const Accountant: Accountant = Service::ACTOR;
 
 #[derive(Clone)]
 pub struct Arguments {
@@ -47,56 +39,23 @@ pub struct Arguments {
     pub exists: Arc<dyn Fn(KernelId) -> bool + Send + Sync>,
 }
 
-impl Accountant {
-    /// The child of a control node's supervisor.
-    pub fn child(arguments: Arguments) -> ChildSpec {
-        ChildSpec::actor(PATH, PATH, Restart::Permanent, || Self, arguments)
-    }
-}
+impl Handler for Arguments {
+    const PATH: &str = "accounts";
 
-impl Actor for Accountant {
-    type Msg = Post;
-    type State = (Arguments, Arc<Semaphore>);
-    type Arguments = Arguments;
-
-    async fn pre_start(&self, myself: ActorRef<Post>, around: Arguments) -> Result<Self::State, ActorProcessingErr> {
-        around.mesh.register(PATH, myself.get_derived());
-        Ok((around, Arc::new(Semaphore::new(MAX_AT_ONCE))))
+    fn replica(&self) -> (&Mesh, &Group) {
+        (&self.mesh, &self.group)
     }
 
-    async fn handle(
-        &self,
-        _: ActorRef<Post>,
-        Post(delivery): Post,
-        (around, slots): &mut Self::State,
-    ) -> Result<(), ActorProcessingErr> {
-        match (delivery.reply, Arc::clone(slots).try_acquire_owned()) {
-            (None, _) => {}
-            (Some(caller), Err(_)) => caller.send(Err(Refusal::new(Code::NodeBusy, "too many requests at once"))),
-            (Some(caller), Ok(slot)) => {
-                let around = around.clone();
-                tokio::spawn(async move {
-                    caller.send(around.answer(&delivery.body).await);
-                    drop(slot);
-                });
-            }
-        }
-        Ok(())
-    }
-
-    async fn post_stop(&self, _: ActorRef<Post>, (around, _): &mut Self::State) -> Result<(), ActorProcessingErr> {
-        around.mesh.unregister(PATH);
-        Ok(())
+    fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Answer> {
+        Box::pin(async move { self.serve(read(request)?).await })
     }
 }
 
 impl Arguments {
-    async fn answer(&self, body: &[u8]) -> Result<Bytes, Refusal> {
-        let failed = |error: nbos_consensus::Error| Refusal::new(error.code(), error.to_string());
-        let request = codec::decode(body).map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+    async fn serve(&self, request: AccountsRequest) -> Answer {
         if !matches!(request, AccountsRequest::Book(_)) {
             // A node that has just started would tell sums that are too low.
-            self.group.linearize(AGREE_WITHIN).await.map_err(failed)?;
+            self.group.linearize(AGREE_WITHIN).await?;
         }
         let book = &self.machine.0;
         Ok(match request {
@@ -112,18 +71,18 @@ impl Arguments {
                     FORMAT,
                     &Entry {
                         booking,
-                        at_us: unix_us(),
+                        at_us: now_us(),
                         deleted,
                     },
                 );
-                self.group.propose(entry, AGREE_WITHIN).await.map_err(failed)?
+                self.group.propose(entry, AGREE_WITHIN).await?
             }
             AccountsRequest::Sums { selection, detail } => to_bytes(&book.read().sums(&selection, detail)),
             AccountsRequest::Records { selection, after } => to_bytes(&book.read().records(&selection, after)),
             AccountsRequest::Used(limits) => {
                 let used = limits
                     .iter()
-                    .map(|limit| book.read().used(limit, &*self.exists, unix_us()));
+                    .map(|limit| book.read().used(limit, &*self.exists, now_us()));
                 to_bytes(&used.collect::<Vec<_>>())
             }
         })

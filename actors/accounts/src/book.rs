@@ -6,7 +6,7 @@ use nbos_protocol::users::{Limit, Person, Resource};
 use nbos_protocol::{Code, KernelId, NodeName, Refusal};
 use serde::{Deserialize, Serialize};
 
-use crate::sums::Sum;
+use crate::sums::Total;
 
 pub(crate) const DAY_US: u64 = 86_400_000_000;
 
@@ -87,7 +87,7 @@ pub(crate) struct Book {
     /// How many leases came before the first of `ended`.
     pub(crate) folded: u64,
     /// Their sums, by the start of the day on which they ended.
-    pub(crate) days: BTreeMap<(u64, Person, NodeName), Sum>,
+    pub(crate) days: BTreeMap<(u64, Person, NodeName), Total>,
     pub(crate) stored: BTreeMap<KernelId, (Person, u64)>,
 }
 
@@ -242,7 +242,7 @@ impl Book {
             && let Some((host, old)) = self.ended.pop_front()
         {
             self.folded += 1;
-            let sum = old.sum(0, u64::MAX);
+            let sum = old.total(0, u64::MAX);
             *self
                 .days
                 .entry((old.until_us / DAY_US * DAY_US, old.person, host))

@@ -77,7 +77,7 @@ fn total(book: &Book, since_us: u64, until_us: u64, detail: Detail) -> u64 {
         },
         detail,
     );
-    sums.iter().map(|(_, sum)| sum.gpu_us).sum()
+    sums.iter().map(|(_, total)| total.sum.gpu_us).sum()
 }
 
 #[test]

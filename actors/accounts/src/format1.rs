@@ -7,7 +7,7 @@ use nbos_protocol::{KernelId, NodeName};
 use serde::Deserialize;
 
 use crate::book::{self, Source};
-use crate::sums::Sum;
+use crate::sums::{Sum, Total};
 
 type Stored = BTreeMap<KernelId, (Person, u64)>;
 
@@ -90,10 +90,12 @@ impl From<Book> for book::Book {
             .open
             .into_iter()
             .map(|(key, (open, heard_us))| (key, (open.into(), heard_us)));
-        let sum = |[leases, gpu_us, waited_us]: [u64; 3]| Sum {
-            leases,
-            gpu_us,
-            waited_us,
+        let sum = |[leases, gpu_us, waited_us]: [u64; 3]| Total {
+            sum: Sum {
+                leases,
+                gpu_us,
+                waited_us,
+            },
             rested_us: 0,
         };
         Self {
@@ -154,13 +156,15 @@ mod tests {
         };
         let sums = machine.0.read().sums(&all, Detail::Nothing);
         assert_eq!(
-            sums[0].1,
+            sums[0].1.sum,
             Sum {
                 leases: 7,
                 gpu_us: 1_060,
                 waited_us: 9,
-                rested_us: 0
             }
         );
+        assert_eq!(sums[0].1.rested_us, 0);
+        // Format 2 stores a day as four numbers in a row.
+        assert_eq!(stored::encode(2, &sums[0].1), stored::encode(2, &[7_u64, 1_060, 9, 0]));
     }
 }

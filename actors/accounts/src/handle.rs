@@ -1,39 +1,32 @@
-//! Asks the control nodes about the accounts, one after the other.
+//! Asks the control nodes about the accounts.
 
-use std::sync::Arc;
-use std::time::Duration;
-
+use nbos_consensus::service::{Client, Handler};
 use nbos_mesh::Mesh;
 use nbos_protocol::usage::UsageRecord;
 use nbos_protocol::users::Limit;
 use nbos_protocol::{Code, NodeName, Refusal};
 use serde::de::DeserializeOwned;
 
-use crate::accountant::{AccountsRequest, PATH};
+use crate::accountant::{AccountsRequest, Arguments};
 use crate::book::{Booking, Verdict};
-use crate::sums::{Detail, Selection, Sum, SumKey};
-
-/// One control node's time to answer; it hides an election.
-const ASK_WITHIN: Duration = Duration::from_millis(2_500);
+use crate::sums::{Detail, Selection, Sum, SumKey, Total};
 
 /// Cheap clone. Every call fails with `NB0601` when no control node answers.
 #[derive(Clone)]
-pub struct Accounts {
-    pub(crate) mesh: Mesh,
-    /// This node first if it is one of them.
-    control: Arc<[NodeName]>,
-}
+pub struct Accounts(pub(crate) Client);
 
 impl Accounts {
-    pub fn new(mesh: Mesh, mut control: Vec<NodeName>) -> Self {
-        control.sort_by_key(|node| node != mesh.local());
-        Self {
-            mesh,
-            control: control.into(),
-        }
+    pub fn new(mesh: Mesh, control: Vec<NodeName>) -> Self {
+        Self(Client::new(mesh, Arguments::PATH, control))
     }
 
     pub async fn sums(&self, selection: Selection, detail: Detail) -> Result<Vec<(SumKey, Sum)>, Refusal> {
+        let totals = self.totals(selection, detail).await?;
+        Ok(totals.into_iter().map(|(key, total)| (key, total.sum)).collect())
+    }
+
+    /// As [`Self::sums`], with the time in which the GPUs rested.
+    pub async fn totals(&self, selection: Selection, detail: Detail) -> Result<Vec<(SumKey, Total)>, Refusal> {
         self.ask(&AccountsRequest::Sums { selection, detail }).await
     }
 
@@ -52,16 +45,8 @@ impl Accounts {
     }
 
     async fn ask<A: DeserializeOwned>(&self, request: &AccountsRequest) -> Result<A, Refusal> {
-        let mut why = "there are none".to_owned();
-        for node in self.control.iter() {
-            match self.mesh.ask(node, PATH, request, ASK_WITHIN).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => why = format!("{node}: {error}"),
-            }
-        }
-        Err(Refusal::new(
-            Code::NoControlNode,
-            format!("no control node answers for the accounts: {why}"),
-        ))
+        let unanswered = |why| format!("no control node answers for the accounts: {why}");
+        let answer = self.0.ask(request).await;
+        answer.map_err(|why| Refusal::new(Code::NoControlNode, unanswered(why)))
     }
 }

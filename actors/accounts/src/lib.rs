@@ -15,10 +15,4 @@ pub use accountant::{Accountant, Arguments};
 pub use handle::Accounts;
 pub use machine::Machine;
 pub use meter::{Meter, Metered};
-pub use sums::{Detail, Selection, Sum, SumKey};
-
-/// Unix time, microseconds.
-fn unix_us() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    u64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
-}
+pub use sums::{Detail, Selection, Sum, SumKey, Total};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_protocol::time::now_us;
 use nbos_protocol::users::{Limit, Person, Resource, Users};
 use nbos_protocol::{Code, KernelId, Refusal};
 use parking_lot::Mutex;
@@ -11,7 +12,6 @@ use tokio::sync::Notify;
 
 use crate::book::{Booking, Report, Source, Use};
 use crate::handle::Accounts;
-use crate::unix_us;
 
 /// A host that is killed takes at most this much of its leases along unreported.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -37,6 +37,10 @@ struct Inner {
 #[derive(Default)]
 struct Notes {
     numbers: u64,
+    /// Counts the reports.
+    serial: u64,
+    /// The report that no control node has confirmed yet. A loop that is restarted sends it again.
+    unconfirmed: Option<Report>,
     open: BTreeMap<u64, Use>,
     ended: Vec<(u64, Use)>,
     stored: BTreeMap<KernelId, (Person, u64)>,
@@ -77,7 +81,7 @@ impl Meter {
         let limits = [Resource::Gpus, Resource::GpuSeconds]
             .map(|resource| self.0.users.limits_of(&person, resource))
             .concat();
-        let asked_us = unix_us().saturating_sub(waited.as_micros() as u64);
+        let asked_us = now_us().saturating_sub(waited.as_micros() as u64);
         let wanted = Use {
             person,
             kernel,
@@ -104,7 +108,7 @@ impl Meter {
         }
         let (accounts, source) = (self.0.accounts.clone(), self.source());
         // The task outlives a caller that gives up, so that the claim's end is reported after the claim.
-        let claim = tokio::spawn(async move {
+        let claim = nbos_supervision::spawn(async move {
             let verdict = accounts
                 .book(Booking::Gpus {
                     source,
@@ -156,14 +160,15 @@ impl Meter {
         self.0.news.notify_one();
     }
 
-    /// Runs as long as the host does. The first report ends the leases of the host's last process.
+    /// Runs as long as the host does, and can be restarted at any moment. The first report ends the leases of the host's last process.
     pub async fn keep_reporting(self) {
-        for serial in 1..=u64::MAX {
-            let report = self.report(serial);
+        loop {
+            let report = self.report();
             while let Err(refusal) = self.0.accounts.book(Booking::Report(report.clone())).await {
                 tracing::debug!(%refusal, "leases not reported yet");
                 tokio::time::sleep(REPORT_EVERY).await;
             }
+            self.0.notes.lock().unconfirmed = None;
             let _ = tokio::time::timeout(REPORT_EVERY, self.0.urgent.notified()).await;
             while self.has_nothing() {
                 self.0.news.notified().await;
@@ -176,12 +181,16 @@ impl Meter {
         notes.open.is_empty() && notes.ended.is_empty() && notes.stored.is_empty()
     }
 
-    fn report(&self, serial: u64) -> Report {
+    fn report(&self) -> Report {
         let mut notes = self.0.notes.lock();
-        let (until_us, count) = (unix_us(), notes.ended.len().min(MAX_REPORTED));
-        Report {
+        if let Some(report) = &notes.unconfirmed {
+            return report.clone();
+        }
+        notes.serial += 1;
+        let (until_us, count) = (now_us(), notes.ended.len().min(MAX_REPORTED));
+        let report = Report {
             source: self.source(),
-            serial,
+            serial: notes.serial,
             open: notes
                 .open
                 .iter()
@@ -197,11 +206,12 @@ impl Meter {
                 .collect(),
             ended: notes.ended.drain(..count).collect(),
             stored: std::mem::take(&mut notes.stored),
-        }
+        };
+        notes.unconfirmed.insert(report).clone()
     }
 
     fn source(&self) -> Source {
-        let mesh = &self.0.accounts.mesh;
+        let mesh = self.0.accounts.0.mesh();
         (mesh.local().clone(), mesh.incarnation().0)
     }
 }
@@ -210,7 +220,7 @@ impl Metered {
     /// The kernel has these devices from now on, by their indices.
     pub fn lent(&mut self, devices: impl Iterator<Item = u32>) {
         if self.wanted.devices.is_empty() {
-            (self.wanted.devices, self.wanted.began_us) = (devices.collect(), unix_us());
+            (self.wanted.devices, self.wanted.began_us) = (devices.collect(), now_us());
             self.note();
         }
     }
@@ -242,7 +252,7 @@ impl Drop for Metered {
         notes.ended.push((
             self.number,
             Use {
-                until_us: unix_us(),
+                until_us: now_us(),
                 ..self.wanted.clone()
             },
         ));

@@ -44,7 +44,14 @@ pub struct Sum {
     pub leases: u64,
     pub gpu_us: u64,
     pub waited_us: u64,
-    /// The part of `gpu_us` in which the GPUs did no work.
+}
+
+/// A [`Sum`] with the measures that came after it. Snapshots keep it, so a new field needs a new format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Total {
+    pub sum: Sum,
+    /// The part of `sum.gpu_us` in which the GPUs did no work.
     pub rested_us: u64,
 }
 
@@ -53,23 +60,32 @@ impl AddAssign for Sum {
         self.leases += other.leases;
         self.gpu_us += other.gpu_us;
         self.waited_us += other.waited_us;
+    }
+}
+
+impl AddAssign for Total {
+    fn add_assign(&mut self, other: Self) {
+        self.sum += other.sum;
         self.rested_us += other.rested_us;
     }
 }
 
 impl Use {
-    pub(crate) fn sum(&self, since_us: u64, until_us: u64) -> Sum {
+    pub(crate) fn total(&self, since_us: u64, until_us: u64) -> Total {
         let leases = u64::from(!self.devices.is_empty() && (since_us..until_us).contains(&self.began_us));
         let held_us = self.until_us.min(until_us).saturating_sub(self.began_us.max(since_us));
         let gpu_us = held_us * self.devices.len() as u64;
         // The book does not know when in a lease its GPUs rested, so a part of the lease gets its share.
         let whole_us = self.until_us.saturating_sub(self.began_us).max(1);
         let rested_us = u128::from(self.rested_us) * u128::from(held_us) / u128::from(whole_us);
-        Sum {
-            leases,
-            gpu_us,
+        let waited_us = leases * self.began_us.saturating_sub(self.asked_us);
+        Total {
+            sum: Sum {
+                leases,
+                gpu_us,
+                waited_us,
+            },
             rested_us: u64::try_from(rested_us).unwrap_or(u64::MAX).min(gpu_us),
-            waited_us: leases * self.began_us.saturating_sub(self.asked_us),
         }
     }
 }
@@ -80,31 +96,33 @@ impl Selection {
     }
 
     /// The part of a use that is asked about, if there is one.
-    fn part(&self, of: &Use) -> Option<Sum> {
-        Some(of.sum(self.since_us, self.until_us)).filter(|sum| *sum != Sum::default() && self.has(&of.person))
+    fn part(&self, of: &Use) -> Option<Total> {
+        Some(of.total(self.since_us, self.until_us)).filter(|total| *total != Total::default() && self.has(&of.person))
     }
 }
 
 impl Book {
     /// Leases that go on count up to their host's last report.
-    pub(crate) fn sums(&self, selection: &Selection, detail: Detail) -> Vec<(SumKey, Sum)> {
-        let mut sums: BTreeMap<(&Person, &NodeName, Option<String>), Sum> = BTreeMap::new();
+    pub(crate) fn sums(&self, selection: &Selection, detail: Detail) -> Vec<(SumKey, Total)> {
+        let mut sums: BTreeMap<(&Person, &NodeName, Option<String>), Total> = BTreeMap::new();
         for ((day, person, host), sum) in &self.days {
             if (selection.since_us..selection.until_us).contains(day) && selection.has(person) {
                 *sums.entry((person, host, None)).or_default() += *sum;
             }
         }
         for (host, lease) in self.uses() {
-            let Some(mut sum) = selection.part(lease) else { continue };
+            let Some(mut total) = selection.part(lease) else {
+                continue;
+            };
             let details = match detail {
                 Detail::Nothing => vec![None],
                 Detail::Kernel => vec![Some(lease.kernel.to_string())],
                 Detail::Device => lease.devices.iter().map(|index| Some(index.to_string())).collect(),
             };
-            sum.gpu_us /= details.len() as u64;
-            sum.rested_us /= details.len() as u64;
+            total.sum.gpu_us /= details.len() as u64;
+            total.rested_us /= details.len() as u64;
             for detail in details {
-                *sums.entry((&lease.person, host, detail)).or_default() += sum;
+                *sums.entry((&lease.person, host, detail)).or_default() += total;
             }
         }
         let key = |(person, host, detail): (&Person, &NodeName, _)| SumKey {
@@ -138,11 +156,11 @@ impl Book {
         let days = self.days.iter().rev().take_while(|((day, ..), _)| *day >= since_us);
         let days = days
             .filter(|((_, person, _), _)| limit.covers(person))
-            .map(|(_, sum)| sum.gpu_us);
+            .map(|(_, total)| total.sum.gpu_us);
         let leases = self
             .uses()
             .filter(|(_, lease)| lease.until_us > since_us && limit.covers(&lease.person));
-        days.chain(leases.map(|(_, lease)| lease.sum(since_us, u64::MAX).gpu_us))
+        days.chain(leases.map(|(_, lease)| lease.total(since_us, u64::MAX).sum.gpu_us))
             .sum()
     }
 

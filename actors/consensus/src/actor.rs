@@ -4,9 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use nbos_supervision::SpawnTask as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::task::JoinSet;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::replica::{Raft, Replica};
@@ -35,7 +37,8 @@ pub(crate) struct Running {
     replica: Arc<Replica>,
     /// None while the replica is dormant.
     raft: Option<Raft>,
-    tasks: JoinSet<()>,
+    /// They end with openraft, so also when the replica becomes dormant.
+    tasks: Vec<JoinHandle<()>>,
 }
 
 impl Actor for RaftGroup {
@@ -47,8 +50,10 @@ impl Actor for RaftGroup {
         let mut running = Running {
             replica,
             raft: None,
-            tasks: JoinSet::new(),
+            tasks: Vec::new(),
         };
+        // An actor that was killed has left its openraft running, and two must never write one log.
+        running.end().await;
         running.start(myself).await?;
         Ok(running)
     }
@@ -72,10 +77,10 @@ impl Actor for RaftGroup {
                 let is_dormant = &running.replica.dormancy.is_dormant;
                 is_dormant.send_replace(true);
                 let mut is_dormant = is_dormant.subscribe();
-                running.tasks.spawn(async move {
+                running.tasks.push(myself.get_cell().spawn_task(async move {
                     let _ = is_dormant.wait_for(|is_dormant| !is_dormant).await;
                     let _ = myself.cast(Message::Roused);
-                });
+                }));
                 Ok(())
             }
             Message::Drowsy => Ok(()),
@@ -104,10 +109,10 @@ impl Actor for RaftGroup {
 impl Running {
     async fn start(&mut self, myself: ActorRef<Message>) -> Result<(), ActorProcessingErr> {
         let raft = self.raft.insert(Box::pin(self.replica.start()).await?).clone();
-        let replica = self.replica.clone();
-        self.tasks.spawn(watch(myself.clone(), replica.clone(), raft.clone()));
-        self.tasks.spawn(replica.clone().keep_recalling(raft.clone()));
-        self.tasks.spawn(async move {
+        let (actor, replica) = (myself.get_cell(), self.replica.clone());
+        let watches = actor.spawn_task(watch(myself.clone(), replica.clone(), raft.clone()));
+        let recalls = actor.spawn_task(replica.clone().keep_recalling(raft.clone()));
+        let folds = actor.spawn_task(async move {
             loop {
                 replica.drowsy().await;
                 if let Err(error) = replica.fold_log(&raft).await {
@@ -116,13 +121,15 @@ impl Running {
                 let _ = myself.cast(Message::Drowsy);
             }
         });
+        self.tasks = vec![watches, recalls, folds];
         Ok(())
     }
 
     async fn end(&mut self) {
-        self.tasks.shutdown().await;
-        self.replica.raft.send_replace(None);
-        if let Some(raft) = self.raft.take()
+        self.tasks.iter().for_each(JoinHandle::abort);
+        join_all(self.tasks.drain(..)).await;
+        self.raft = None;
+        if let Some(raft) = self.replica.raft.send_replace(None)
             && let Err(error) = Box::pin(raft.shutdown()).await
         {
             tracing::warn!(group = %self.replica.group(), %error, "openraft did not end in order");

@@ -6,7 +6,6 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
@@ -97,9 +96,8 @@ pub(crate) async fn read_meta(file: &SnapshotFile) -> Result<Option<SnapshotMeta
 
 /// Makes a directory that says when and what was put aside.
 fn place(dir: &Path, what: &str) -> io::Result<PathBuf> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let aside = dir.join("aside");
-    let place = aside.join(format!("{}-{what}", now.as_millis()));
+    let place = aside.join(format!("{}-{what}", nbos_protocol::time::now_ms()));
     nbos_private::make_dir(&aside)?;
     nbos_private::make_dir(&place)?;
     File::open(aside)?.sync_all()?;

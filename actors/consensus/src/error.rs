@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, Subcode};
+use nbos_protocol::{Code, Refusal, Subcode};
 
 use crate::id::{GroupId, ReplicaId};
 use crate::types::Voters;
@@ -134,6 +134,12 @@ fn internal(group: &GroupId, why: &str) -> String {
     match Subcode::split(why) {
         Some(_) => why.to_owned(),
         None => format!("group {group} could not go on: {why}"),
+    }
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        Self::new(error.code(), error.to_string())
     }
 }
 

@@ -67,34 +67,32 @@ pub(crate) async fn begin(mut store: Store, founders: &BTreeMap<ReplicaId, NodeN
     }
 }
 
-/// Gives a new group its first leader without waiting for an election timeout. Runs in a task of its own.
-pub(crate) fn assemble(group: Group, founders: &BTreeMap<ReplicaId, NodeName>) {
+/// Gives a new group its first leader without waiting for an election timeout.
+pub(crate) async fn assemble(group: Group, founders: BTreeMap<ReplicaId, NodeName>) {
     let Some((first, node)) = founders.first_key_value().map(|(id, node)| (*id, node.clone())) else {
         return;
     };
     let me = group.replica();
-    let others: Vec<_> = founders.clone().into_iter().filter(|(id, _)| *id != me).collect();
-    tokio::spawn(async move {
-        let replica = &group.replica;
-        let gathered = async {
-            replica.past.whole().await;
-            if first != me {
-                replica.introduce(first, &node).await;
-                return Ok(());
-            }
-            replica.meet(&replica.raft()?, me).await?;
-            let asked = others.iter().map(|(id, node)| replica.look_for(*id, node));
-            try_join_all(asked).await.map(|_| ())
-        };
-        let mut running = replica.raft.subscribe();
-        tokio::select! {
-            outcome = gathered => if let Err(error) = outcome {
-                tracing::info!(%error, group = %group.id(), "a new group has yet to elect a leader");
-            },
-            // A replica that stops must release its log at once, because its next start opens the log again.
-            _ = running.wait_for(Option::is_none) => {}
+    let others: Vec<_> = founders.into_iter().filter(|(id, _)| *id != me).collect();
+    let replica = &group.replica;
+    let gathered = async {
+        replica.past.whole().await;
+        if first != me {
+            replica.introduce(first, &node).await;
+            return Ok(());
         }
-    });
+        replica.meet(&replica.raft()?, me).await?;
+        let asked = others.iter().map(|(id, node)| replica.look_for(*id, node));
+        try_join_all(asked).await.map(|_| ())
+    };
+    let mut running = replica.raft.subscribe();
+    tokio::select! {
+        outcome = gathered => if let Err(error) = outcome {
+            tracing::info!(%error, group = %group.id(), "a new group has yet to elect a leader");
+        },
+        // A replica that stops must release its log at once, because its next start opens the log again.
+        _ = running.wait_for(Option::is_none) => {}
+    }
 }
 
 impl Replica {

@@ -14,6 +14,7 @@ use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::absence::{Absence, Absences};
@@ -63,6 +64,8 @@ struct Inner {
     running: Mutex<BTreeMap<GroupId, Arc<Replica>>>,
     absences: Absences,
     requests: Semaphore,
+    /// Elections, and other work that ends with the groups.
+    tasks: Mutex<JoinSet<()>>,
 }
 
 /// How a replica comes to its group.
@@ -104,6 +107,14 @@ async fn grow_up(groups: Weak<Inner>) {
     }
 }
 
+impl Inner {
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let mut tasks = self.tasks.lock();
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(task);
+    }
+}
+
 impl Groups {
     /// Opens the log in `dir`. `supervisor` supervises the groups; it must have no other children.
     pub async fn open(
@@ -140,9 +151,10 @@ impl Groups {
             running,
             absences: Absences::default(),
             requests,
+            tasks: Mutex::default(),
         });
         if inner.log.is_young() {
-            tokio::spawn(grow_up(Arc::downgrade(&inner)));
+            inner.spawn(grow_up(Arc::downgrade(&inner)));
         }
         Ok(Self { inner })
     }
@@ -299,7 +311,7 @@ impl Groups {
         }
         let group = Group { replica };
         if let (Age::Newborn, Some(founders)) = (age, founders) {
-            founding::assemble(group.clone(), founders);
+            self.inner.spawn(founding::assemble(group.clone(), founders.clone()));
         }
         Ok(group)
     }
@@ -400,7 +412,7 @@ impl Groups {
         let is_affected = |group: &Group| group.status().parked && group.leader().is_some_and(|(_, on)| on == *node);
         if let Some(group) = self.get(&GroupId::control()).filter(is_affected) {
             // Should this fail, the replica is awake and campaigns by its own clock.
-            tokio::spawn(async move { group.elect().await });
+            self.inner.spawn(async move { drop(group.elect().await) });
         }
     }
 
@@ -418,7 +430,7 @@ impl Groups {
         let affected: Vec<_> = self.inner.running.lock().values().filter(led).cloned().collect();
         let between = Duration::from_secs(1) / ELECTIONS_A_SECOND;
         for (position, replica) in (0..).zip(affected) {
-            tokio::spawn(async move {
+            self.inner.spawn(async move {
                 tokio::time::sleep(between * position).await;
                 let group = Group { replica };
                 let elected = match ended {

@@ -5,6 +5,8 @@
 //! serves everything that waits ([`LogOptions`], [`Health`]). Replicas reach each other through a [`Transport`]: the
 //! mesh, or one inside the process for tests. Idle groups are parked and use no CPU.
 //!
+//! [`service`] makes a group of the control nodes into a service that every node can ask.
+//!
 //! No type of openraft leaves this crate.
 
 mod absence;
@@ -12,6 +14,7 @@ mod actor;
 mod arrival;
 mod aside;
 mod campaigns;
+mod client;
 mod dormancy;
 mod error;
 mod founding;
@@ -35,6 +38,7 @@ mod receive;
 mod recovery;
 mod replica;
 mod rollback;
+pub mod service;
 mod snapshot;
 mod state_machine;
 mod status;
@@ -54,6 +58,8 @@ mod damage_tests;
 mod recall_tests;
 #[cfg(test)]
 mod recovery_model_tests;
+#[cfg(test)]
+mod service_tests;
 #[cfg(test)]
 mod size_tests;
 #[cfg(test)]

@@ -9,9 +9,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use nbos_mesh::{Mesh, NodeName, PeerState, PeerStatus, Post};
 use nbos_protocol::{Code, Refusal};
-use nbos_supervision::{ChildSpec, Restart, SupervisorHandle};
+use nbos_supervision::{ChildSpec, Restart, SpawnTask as _, SupervisorHandle};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::task::JoinHandle;
 
 use crate::error::Error;
 use crate::groups::Groups;
@@ -19,7 +18,7 @@ use crate::transport::{CallError, Transport};
 use crate::wal::LogOptions;
 
 /// Mesh path of the groups, on every node.
-const PATH: &str = "raft";
+pub(crate) const PATH: &str = "raft";
 /// The endpoint's name in the tree; a dot keeps it apart from every group.
 const CHILD: &str = "mesh.endpoint";
 
@@ -76,47 +75,37 @@ impl Transport for MeshTransport {
 /// Takes requests off the mesh and answers each in a task of its own, so that a request that waits for the disk delays no other.
 struct Endpoint;
 
-struct Listening {
-    groups: Groups,
-    follower: JoinHandle<()>,
-}
-
 impl Actor for Endpoint {
     type Msg = Post;
-    type State = Listening;
+    type State = Groups;
     type Arguments = (Groups, Mesh);
 
     async fn pre_start(
         &self,
         myself: ActorRef<Post>,
         (groups, mesh): (Groups, Mesh),
-    ) -> Result<Listening, ActorProcessingErr> {
+    ) -> Result<Groups, ActorProcessingErr> {
         mesh.register(PATH, myself.get_derived());
-        let follower = tokio::spawn(follow(groups.clone(), mesh));
-        Ok(Listening { groups, follower })
+        myself.spawn_task(follow(groups.clone(), mesh));
+        Ok(groups)
     }
 
     async fn handle(
         &self,
-        _myself: ActorRef<Post>,
+        myself: ActorRef<Post>,
         Post(delivery): Post,
-        listening: &mut Listening,
+        groups: &mut Groups,
     ) -> Result<(), ActorProcessingErr> {
         // A cast has no place for an answer. Replicas send calls only.
         let Some(reply) = delivery.reply else { return Ok(()) };
-        let groups = listening.groups.clone();
-        tokio::spawn(async move {
+        let groups = groups.clone();
+        myself.spawn_task(async move {
             let answer = groups.deliver(&delivery.from.node, &delivery.body).await;
             reply.send(answer.map_err(|error| match error {
                 CallError::Refused(refusal) => refusal,
                 CallError::Unreachable(_) | CallError::Timeout => Refusal::new(Code::OutcomeUnknown, error.to_string()),
             }));
         });
-        Ok(())
-    }
-
-    async fn post_stop(&self, _myself: ActorRef<Post>, listening: &mut Listening) -> Result<(), ActorProcessingErr> {
-        listening.follower.abort();
         Ok(())
     }
 }
@@ -146,62 +135,5 @@ async fn follow(groups: Groups, mesh: Mesh) {
         if peers.changed().await.is_err() {
             return;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use nbos_mesh::{MeshOptions, Secret};
-    use nbos_supervision::{Options, Supervisor, Tree};
-
-    use super::*;
-    use crate::testing::{Journal, LONG, options};
-    use crate::{GroupId, ReplicaId};
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_group_of_one_works_on_the_mesh_and_garbage_is_refused() {
-        let tree = Tree::new("n1");
-        let supervisor = Supervisor::start(&tree, None, "", Options::one_for_one())
-            .await
-            .unwrap();
-        let mesh_options = MeshOptions {
-            local: "n1".into(),
-            listen: "127.0.0.1:0".parse().unwrap(),
-            peers: BTreeMap::new(),
-            secret: Secret::new(*b"0123456789abcdef0123456789abcdef"),
-            options: Default::default(),
-        };
-        let mesh = Mesh::start(mesh_options, &tree, &supervisor).await.unwrap();
-        let below = Supervisor::start(&tree, None, "consensus", Options::one_for_one())
-            .await
-            .unwrap();
-        let dir = tempfile::tempdir().unwrap();
-        let groups = Groups::on_mesh(dir.path(), mesh.clone(), below.clone(), LogOptions::default())
-            .await
-            .unwrap();
-        let id = GroupId::control();
-        let group = groups
-            .found(
-                id,
-                ReplicaId(1),
-                &BTreeMap::from([(ReplicaId(1), mesh.local().clone())]),
-                Box::new(Journal::default()),
-                options(),
-            )
-            .await
-            .unwrap();
-        assert_eq!(
-            group.propose(Bytes::from_static(b"x"), LONG).await.unwrap(),
-            Bytes::from_static(b"1")
-        );
-        let refused = mesh
-            .call(mesh.local(), PATH, Bytes::from_static(b"garbage"), LONG)
-            .await
-            .unwrap_err();
-        assert!(matches!(refused, nbos_mesh::Error::Remote(Refusal { code, .. }) if code == Code::MessageUnreadable));
-        below.stop().await.unwrap();
-        supervisor.stop().await.unwrap();
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nbos_mesh::{NodeName, codec};
 use nbos_protocol::Code;
+use nbos_supervision::BackOff;
 use openraft::RaftLogReader;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftLogStorage;
@@ -24,9 +25,8 @@ use crate::types::{LogId, Vote, Voters, voters_of};
 use crate::wal::Store;
 use crate::wire::{Ask, Reply, RpcEnvelope};
 
-/// First pause before the replica asks again those that have not answered: the founders of a new group start milliseconds apart.
-const SHORTEST: Duration = Duration::from_millis(2);
-const LONGEST: Duration = Duration::from_secs(1);
+/// Pause before the replica asks again those that have not answered. It begins short: the founders of a new group start milliseconds apart.
+const PAUSE: BackOff = BackOff::from_millis(2, 1_000);
 /// Longest wait for one answer. The other replica answers from memory.
 const ANSWER: Duration = Duration::from_secs(1);
 /// A replica that waits this long for the others' answers logs it.
@@ -158,7 +158,7 @@ impl Replica {
     /// Asks the others until their answers say what this replica may do.
     async fn recall(&self, raft: &Raft) {
         let (began, mut warned) = (Instant::now(), false);
-        let mut pause = SHORTEST;
+        let mut rounds = 0_u32;
         while *self.past.recovery.borrow() == Recovery::Asking && !self.past.is_forked() {
             let voters = self.voters(raft);
             let known: BTreeMap<_, _> = self.past.leaders.lock().clone().into_iter().chain(voters).collect();
@@ -187,8 +187,8 @@ impl Replica {
                     "replica has no log and may have lost it, waits for what the others remember");
                 self.note_recovering();
             }
-            let _ = timeout(pause, self.past.news.notified()).await;
-            pause = (pause * 2).min(LONGEST);
+            let _ = timeout(PAUSE.pause(rounds), self.past.news.notified()).await;
+            rounds = rounds.saturating_add(1);
         }
     }
 

@@ -123,7 +123,7 @@ impl Transport for Port {
                 return Err(CallError::Unreachable("no such node".into()));
             };
             // A task of its own: the receiver goes on when the sender gives up, as on a real wire.
-            let answer = tokio::spawn(async move { groups.deliver(&me, &body).await });
+            let answer = nbos_supervision::spawn(async move { groups.deliver(&me, &body).await });
             if unanswered {
                 tokio::time::sleep_until(deadline).await;
                 return Err(CallError::Timeout);

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_isolation::Links;
@@ -18,16 +18,16 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::client::IndexClient;
 use crate::entry::{Entry, Kind, Piece};
 use crate::had::Had;
 use crate::index::{Change, Clash, Known, Put};
-use crate::lookout::Shared;
 use crate::mark::{Mark, Marks, Sight};
 use crate::name::{Name, Names};
-use crate::place::{Placed, Placer};
+use crate::probe::Shared;
 use crate::publish::shown;
-use crate::register::Register;
 use crate::workers::Workers;
+use crate::write_files::{Placed, Placer};
 
 /// Largest directories come over a slow link in this time.
 const FETCH_WITHIN: Duration = Duration::from_secs(600);
@@ -58,7 +58,7 @@ const RETRY: Duration = Duration::from_secs(5);
 pub struct Files(Arc<Inner>);
 
 struct Inner {
-    register: Register,
+    index: IndexClient,
     objects: Objects,
     mesh: Mesh,
     names: Names,
@@ -98,7 +98,7 @@ struct Lacks {
 impl Files {
     /// `projects` has the directories of sessions that were given none.
     pub fn new(
-        register: Register,
+        index: IndexClient,
         objects: Objects,
         mesh: Mesh,
         projects: PathBuf,
@@ -106,7 +106,7 @@ impl Files {
         links: Links,
     ) -> Self {
         Self(Arc::new(Inner {
-            register,
+            index,
             objects,
             mesh,
             names: Names { projects },
@@ -127,7 +127,7 @@ impl Files {
         if here.lacks.lock().are_due() {
             return false;
         }
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let upto = here.upto.load(Ordering::Acquire);
         if upto < index.version() {
             let below = self.name(folder).below();
@@ -148,8 +148,10 @@ impl Files {
         }
     }
 
+    /// Starts work that has to outlive its caller, because it must not stop half-way. Each step of such work has a deadline.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-        self.0.runtime.spawn(task)
+        let _entered = self.0.runtime.enter();
+        nbos_supervision::spawn(task)
     }
 
     async fn bring_now(&self, folder: &Path) {
@@ -182,7 +184,7 @@ impl Files {
 
     /// As [`Self::bring`], once this host knows the index of this version.
     pub async fn follow(&self, folder: &Path, version: u64) {
-        if !self.0.register.mirror.reach(version, REACH_WITHIN).await {
+        if !self.0.index.mirror.reach(version, REACH_WITHIN).await {
             tracing::warn!(version, "this host does not hear of changes of files");
         }
         self.bring(folder).await;
@@ -207,7 +209,7 @@ impl Files {
         });
         let name = self.name(folder);
         let below = name.below();
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let away = index
             .staying(&name)
             .into_iter()
@@ -226,7 +228,7 @@ impl Files {
 
     /// The files below a directory that are on one host alone, by their paths from there, with that host.
     pub fn staying(&self, folder: &Path) -> Vec<(String, String)> {
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let staying = index.staying(&self.name(folder)).into_iter();
         let staying = staying.map(|(name, host)| (shown(&self.0.names.path(name), folder), host.to_owned()));
         staying.take(MOST_STAYING).collect()
@@ -236,7 +238,7 @@ impl Files {
     pub async fn forget(&self, session: &str) {
         let folder = self.name(&self.0.names.projects.join(session));
         let changes: Vec<Change> = {
-            let index = self.0.register.mirror.read();
+            let index = self.0.index.mirror.read();
             let files = index.below(&folder).filter(|(_, known)| known.entry.kind != Kind::Gone);
             let change = |(name, _): (&Name, &Known)| Change {
                 name: name.clone(),
@@ -250,7 +252,7 @@ impl Files {
         }
         let id = uuid::Uuid::new_v4().as_u64_pair().0;
         let mark = Mark::default();
-        if let Err(why) = self.0.register.put(Put { id, mark, changes }).await {
+        if let Err(why) = self.0.index.put(Put { id, mark, changes }).await {
             tracing::warn!(why, session, "files of a deleted session are kept");
         }
     }
@@ -275,7 +277,7 @@ impl Files {
 
     /// Which version of the index this host knows.
     pub fn version(&self) -> u64 {
-        self.0.register.mirror.read().version()
+        self.0.index.mirror.read().version()
     }
 
     /// A session's process works in a directory.
@@ -289,14 +291,13 @@ impl Files {
 
     /// A cell of the session runs from now on, or its files are known.
     pub fn writes(&self, session: &str, writes: bool) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
+        let now = i64::try_from(nbos_protocol::time::now().as_nanos()).unwrap_or(i64::MAX);
         self.0.workers.write(session, writes.then_some(now));
     }
 
     /// Chunks of files, which have to be kept.
     pub fn chunks(&self) -> BTreeSet<BlobId> {
-        self.0.register.mirror.read().chunks().collect()
+        self.0.index.mirror.read().chunks().collect()
     }
 
     /// Drops chunks that no file has any more, on a node that keeps no sessions.
@@ -309,8 +310,8 @@ impl Files {
         }
     }
 
-    pub(crate) fn register(&self) -> &Register {
-        &self.0.register
+    pub(crate) fn index(&self) -> &IndexClient {
+        &self.0.index
     }
 
     pub(crate) fn workers(&self) -> &Workers {
@@ -355,7 +356,7 @@ impl Files {
 
     /// What the index has at a name, and the version that this host has there.
     pub(crate) fn known(&self, name: &Name) -> (Option<Entry>, u64) {
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         (
             index.get(name).map(|known| known.entry.clone()),
             self.0.had.version(name),
@@ -368,7 +369,7 @@ impl Files {
 
     /// Bytes of the files below a directory, these left out.
     pub(crate) fn bytes_besides(&self, folder: &Path, names: BTreeSet<&Name>) -> u64 {
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let files = index
             .below(&self.name(folder))
             .filter(|(name, _)| !names.contains(name));
@@ -380,7 +381,7 @@ impl Files {
 
     /// Has the control nodes take changes in. Returns what the user is to be told.
     pub(crate) async fn put(&self, folder: &Path, put: Put) -> Result<Vec<String>, String> {
-        let taken = self.0.register.put(put.clone()).await?;
+        let taken = self.0.index.put(put.clone()).await?;
         for change in put.changes {
             self.0.had.note(change.name, taken.version, &change.entry);
         }
@@ -424,7 +425,7 @@ impl Files {
     fn wanted(&self, folder: &Path, here: &Folder) -> (u64, Vec<(Name, Known)>) {
         let below = self.name(folder).below();
         let lacks = here.lacks.lock();
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let news = index.since(here.upto.load(Ordering::Acquire));
         let news = news.filter(|(name, _)| below.contains(*name));
         let again = lacks.files.keys().filter_map(|name| Some((name, index.get(name)?)));
@@ -468,7 +469,7 @@ impl Files {
             .map(|(name, _)| (name, Some(why.to_owned())))
             .collect();
         let folders = {
-            let index = self.0.register.mirror.read();
+            let index = self.0.index.mirror.read();
             let below = index.below(&self.name(folder));
             let folders = below.filter(|(_, known)| known.entry.kind == Kind::Folder);
             folders.map(|(name, _)| self.0.names.path(name)).collect()

@@ -2,36 +2,36 @@
 //!
 //! For hosts with disks of their own. A Raft group on the control nodes agrees on an index of all files (`index`), in which a later change
 //! replaces an earlier one. Their content is in chunks in the object stores. [`Files::publish`] tells the others what has changed in a
-//! directory of this host, and [`Files::bring`] makes the directory what the index says, before anything here needs it (`place`). The
-//! `registrar` answers for the index on control nodes; every node has a copy (`mirror`).
+//! directory of this host, and [`Files::bring`] makes the directory what the index says, before anything here needs it (`write_files`).
+//! The `service` answers for the index on control nodes; every node has a copy (`mirror`).
 
+mod client;
 mod entry;
 mod files;
 mod had;
 mod index;
 mod leftovers;
 mod listing;
-mod lookout;
 mod machine;
 mod mark;
 mod mirror;
 mod name;
-mod place;
-#[cfg(test)]
-mod place_tests;
+mod probe;
 mod publish;
-mod register;
-mod registrar;
+mod service;
 mod share;
 mod shelf;
 mod sqlite;
 mod workers;
+mod write_files;
+#[cfg(test)]
+mod write_files_tests;
 
+pub use client::{IndexClient, IndexClient as Register};
 pub use files::{Files, Hosts};
 pub use leftovers::CellNotes;
-pub use lookout::Lookout;
 pub use machine::Machine;
+pub use probe::{SharedDirectoryProbe, SharedDirectoryProbe as Lookout};
 pub use publish::{Published, Waits};
-pub use register::Register;
-pub use registrar::{Arguments, Registrar};
+pub use service::{Arguments, IndexService, IndexService as Registrar};
 pub use shelf::Shelf;

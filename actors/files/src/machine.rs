@@ -6,19 +6,19 @@ use bytes::Bytes;
 use nbos_consensus::{StateMachine, stored};
 use nbos_mesh::codec::to_bytes;
 
+use crate::client::IndexClient;
 use crate::index::{Index, Put};
 use crate::mirror::Mirror;
-use crate::register::Register;
 
 /// Of the group's commands and snapshots. A change of their structures needs a new number, and code that reads the old one.
 pub(crate) const FORMAT: u8 = 1;
 
-/// The state machine of a control node. It keeps the copy that the node's own [`Register`] reads.
+/// The state machine of a control node. It keeps the copy that the node's own [`IndexClient`] reads.
 pub struct Machine(Arc<Mirror>);
 
 impl Machine {
-    pub fn of(register: &Register) -> Self {
-        Self(Arc::clone(&register.mirror))
+    pub fn of(index: &IndexClient) -> Self {
+        Self(Arc::clone(&index.mirror))
     }
 }
 

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::name::{Name, Names};
-use crate::place::open_plain;
+use crate::write_files::open_plain;
 
 /// Begins the names of files that nbos puts beside those of users.
 pub(crate) const PREFIX: &str = ".nbos-";

@@ -16,8 +16,8 @@ use crate::files::{Files, blocking};
 use crate::index::{Change, Put};
 use crate::mark::Mark;
 use crate::name::Name;
-use crate::place::open_plain;
 use crate::sqlite;
+use crate::write_files::open_plain;
 
 /// Files up to this size share chunks: a thousand small ones are a few chunks.
 const SMALL: u64 = 256 << 10;

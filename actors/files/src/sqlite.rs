@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use nbos_isolation::Links;
 
-use crate::place::PLAIN;
+use crate::write_files::PLAIN;
 
 const LOG: &str = "-wal";
 const INDEX: &str = "-shm";

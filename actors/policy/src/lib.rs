@@ -35,12 +35,39 @@ pub use vrams::Vrams;
 ///
 /// The shell that runs a policy sends it everything that happens to hosts, kernels and cells, and a tick about once a second. The policy
 /// repeats an order after a while if no event shows that it was carried out.
+///
+/// A policy also replaces the replicas of lost hosts, and empties draining ones. So the shortest complete policy changes some decisions
+/// of [`Own`] and leaves it the others:
+///
+/// ```
+/// use nbos_policy::{Action, Event, Micros, Own, Policy};
+///
+/// /// Moves a replica only when that is needed, never in advance.
+/// struct Settled(Own);
+///
+/// impl Policy for Settled {
+///     fn step(&mut self, now: Micros, event: &Event, actions: &mut Vec<Action>) {
+///         let mut proposed = Vec::new();
+///         self.0.step(now, event, &mut proposed);
+///         for action in proposed {
+///             match action {
+///                 Action::Move { kernel, why: nbos_policy::Why::Foresight, .. } => {
+///                     self.0.step(now, &Event::MoveFailed { kernel }, actions);
+///                 }
+///                 other => actions.push(other),
+///             }
+///         }
+///     }
+/// }
+/// ```
 pub trait Policy: Send {
     /// Takes an event and adds the orders that follow to `actions`. `now` never goes back; where it begins does not matter.
     fn step(&mut self, now: Micros, event: &Event, actions: &mut Vec<Action>);
 
-    /// The current limit of subscription.
-    fn limit(&self) -> Ratio;
+    /// The current limit of subscription, which the admin API shows; 0 for a policy that has none.
+    fn limit(&self) -> Ratio {
+        Ratio::default()
+    }
 
     /// What the policy has learned, if it learns. The shell sends it to the next policy with [`Event::Recall`].
     fn experience(&self) -> Option<Experience> {

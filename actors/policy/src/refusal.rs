@@ -32,6 +32,17 @@ pub struct NotPlaced {
 }
 
 impl NotPlaced {
+    /// The refusal of a kernel with so many replicas, of which `fitting` hosts could take one. `reasons` counts the other hosts.
+    pub fn new(need: Need, replicas: usize, limit: Ratio, fitting: usize, reasons: BTreeMap<Reason, usize>) -> Self {
+        Self {
+            need,
+            replicas,
+            limit,
+            fitting,
+            reasons,
+        }
+    }
+
     /// Stable code; `NB0620` when nothing but the limit of subscription stands in the way.
     pub fn code(&self) -> Code {
         if self.by_limit_alone() {

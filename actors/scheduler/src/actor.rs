@@ -5,35 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
-use nbos_consensus::{Group, stored};
-use nbos_mesh::codec::{self, to_bytes};
-use nbos_mesh::{Mesh, NodeName, PeerState, Post, Responder};
-use nbos_policy::NotPlaced;
+use futures_util::future::{BoxFuture, join_all};
+use nbos_consensus::Group;
+use nbos_consensus::service::{Answer, Handler, Service, read};
+use nbos_control::wire::{self, CONTROL_PATH, Request};
+use nbos_control::{Command, ControlState, Duty, HostLoad, Outcome, Why};
+use nbos_mesh::codec::to_bytes;
+use nbos_mesh::{Mesh, NodeName, PeerState};
+use nbos_protocol::time::now_us;
 use nbos_protocol::users::{Limit, Resource, Users};
 use nbos_protocol::{Code, KernelId, KernelSpec, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest};
-use nbos_supervision::{ChildSpec, Restart};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
+use nbos_supervision::SpawnTask as _;
+use ractor::{Actor, ActorCell, ActorProcessingErr};
+use tokio::sync::watch;
 
 use crate::choice::{Cluster, Need, When, Wish, choose};
 use crate::idle::{self, Idle};
 use crate::left::left;
-use crate::load::{HostLoad, Loads};
-use crate::machine::FORMAT;
-use crate::mover;
-use crate::moves::Why;
+use crate::load::Loads;
 use crate::planner::{self, ClusterView, Planner, Standing};
-use crate::protocol::{CONTROL_PATH, Reply, Request, WATCH_PATIENCE};
-use crate::rehome;
 use crate::relocator::Relocator;
-use crate::state::{Command, ControlState, Duty, Outcome};
-use crate::view::Extent;
-
-/// Below the client's own limit, so that it hears why.
-const PROPOSE_WITHIN: Duration = Duration::from_millis(2_000);
+use crate::{mover, rehome};
 
 /// A host that is gone for this long is not coming back soon: `nbos up` restarts one within a second, and every kernel is to have all
 /// its replicas again ten seconds after a loss.
@@ -42,10 +34,14 @@ const LOST_AFTER: Duration = Duration::from_millis(2_500);
 /// A replica answers from memory; one that does not is not waited for.
 const INFO_WITHIN: Duration = Duration::from_millis(300);
 
-/// Requests served at once; more wait in the caller's own deadline.
-const MAX_AT_ONCE: usize = 256;
+/// The service of the control group.
+pub type Scheduler = Service<Arguments>;
 
-pub struct Scheduler;
+#[expect(non_upper_case_globals, reason = "released programs spawn the actor by its name")]
+pub const Scheduler: Scheduler = Service::ACTOR;
+
+/// The outcome of a request. An error says why this node has none now, and the client asks the next one.
+pub(crate) type Attempt = Result<Outcome, Refusal>;
 
 #[derive(Clone)]
 pub struct Arguments {
@@ -60,144 +56,94 @@ pub struct Arguments {
     pub idle: Idle,
 }
 
-impl Scheduler {
-    /// The child of a control node's supervisor.
-    pub fn child(arguments: Arguments) -> ChildSpec {
-        ChildSpec::actor("control", "scheduler", Restart::Permanent, || Self, arguments)
+impl Handler for Arguments {
+    const PATH: &str = CONTROL_PATH;
+    const KIND: &str = "scheduler";
+
+    fn replica(&self) -> (&Mesh, &Group) {
+        (&self.mesh, &self.group)
     }
-}
 
-pub struct State {
-    around: Arguments,
-    slots: Arc<Semaphore>,
-    /// Loops that never end. They end with the actor, however it does.
-    background: JoinSet<()>,
-}
+    fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Answer> {
+        Box::pin(async move { self.serve(read(request)?).await })
+    }
 
-impl Actor for Scheduler {
-    type Msg = Post;
-    type State = State;
-    type Arguments = Arguments;
-
-    async fn pre_start(&self, myself: ActorRef<Post>, around: Arguments) -> Result<State, ActorProcessingErr> {
-        around.mesh.register(CONTROL_PATH, myself.get_derived());
-        Actor::spawn_linked(None, Relocator, around.clone(), myself.get_cell()).await?;
-        around.planner.begin();
-        let mut background = JoinSet::new();
-        background.spawn(mover::keep_moving(around.clone()));
-        background.spawn(planner::keep(around.clone()));
-        background.spawn(rehome::keep_rehoming(around.clone()));
-        if around.idle.delete_after > 0 {
-            background.spawn(idle::keep_deleting(around.clone()));
+    fn hear(&self, from: NodeName, request: &[u8]) {
+        if let Ok(Request::Load(load, models)) = read(request) {
+            self.loads.hear(from, load, models);
         }
-        Ok(State {
-            around,
-            slots: Arc::new(Semaphore::new(MAX_AT_ONCE)),
-            background,
+    }
+
+    /// The loops share the planner, so the failure of one starts all of them again, with a new policy.
+    fn start(&self, actor: ActorCell) -> BoxFuture<'_, Result<(), ActorProcessingErr>> {
+        Box::pin(async move {
+            Actor::spawn_linked(None, Relocator, self.clone(), actor.clone()).await?;
+            self.planner.begin();
+            actor.spawn_task(mover::keep_moving(self.clone()));
+            actor.spawn_task(planner::dispatch(self.clone(), actor.clone()));
+            actor.spawn_task(rehome::keep_rehoming(self.clone()));
+            if self.idle.delete_after > 0 {
+                actor.spawn_task(idle::keep_deleting(self.clone()));
+            }
+            Ok(())
         })
-    }
-
-    async fn handle(
-        &self,
-        _: ActorRef<Post>,
-        Post(delivery): Post,
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
-        // Hosts tell their load all the time: a loop that panicked is noticed at once, and the supervisor starts everything again.
-        if let Some(Err(panicked)) = state.background.try_join_next() {
-            return Err(panicked.into());
-        }
-        let Some(responder) = delivery.reply else {
-            if let Ok(Request::Load(load)) = codec::decode(&delivery.body) {
-                state.around.loads.hear(delivery.from.node.clone(), load);
-            }
-            return Ok(());
-        };
-        match codec::decode::<Request>(&delivery.body) {
-            Ok(request) => state.serve(request, responder),
-            Err(error) => {
-                let why = format!("the request is not readable: {error}");
-                responder.send(Err(Refusal::new(Code::ControlRequestUnreadable, why)));
-            }
-        }
-        Ok(())
-    }
-
-    async fn post_stop(&self, _: ActorRef<Post>, state: &mut State) -> Result<(), ActorProcessingErr> {
-        state.around.mesh.unregister(CONTROL_PATH);
-        Ok(())
-    }
-}
-
-impl State {
-    fn serve(&self, request: Request, responder: Responder) {
-        let around = self.around.clone();
-        let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else {
-            let reply = Reply::TryAgain {
-                why: "the scheduler is busy".to_owned(),
-            };
-            return responder.send(Ok(to_bytes(&reply)));
-        };
-        tokio::spawn(async move {
-            let reply = match request {
-                Request::Create { id, spec } => around.create(id, spec).await,
-                Request::CreateForeign { id, spec } => around.create_foreign(id, spec).await,
-                Request::Change(command) => around.propose(command).await,
-                Request::Move { kernel, from, to } => {
-                    around.begin_move(kernel, (from, to), When::Ever, Why::Asked).await
-                }
-                Request::Drain { host, duty } => around.drain(host, duty).await,
-                Request::Load(_) => Reply::Same,
-                Request::Scaling => Reply::Scaling(around.planner.info(around.loads.newest())),
-                Request::Journal(_) if !around.leads() => Reply::TryAgain {
-                    why: "only the leading control node keeps a journal of its policy".to_owned(),
-                },
-                Request::Journal(request) => Reply::Journal(around.planner.journal(&request)),
-                Request::Watch { version, extent } => around.watch(version, extent).await,
-            };
-            let busy = || Reply::TryAgain {
-                why: "too many large answers at once".to_owned(),
-            };
-            responder.send(Ok(around
-                .group
-                .pack(&reply, |parcel| parcel.map_or_else(busy, Reply::Large))));
-            drop(slot);
-        });
     }
 }
 
 impl Arguments {
-    async fn create(&self, id: KernelId, spec: KernelSpec) -> Reply {
-        let state = Arc::clone(&self.view.borrow());
+    async fn serve(&self, request: Request) -> Answer {
+        let outcome = match request {
+            Request::Create { id, spec } => self.create(id, spec).await?,
+            Request::CreateForeign { id, spec } => self.create_foreign(id, spec).await?,
+            Request::Change(command) => self.propose(command).await?,
+            Request::Move { kernel, from, to } => self.begin_move(kernel, (from, to), When::Ever, Why::Asked).await?,
+            Request::Load(..) => Outcome::Done,
+            Request::Drain { host, duty } => return self.drain(host, duty).await,
+            Request::Scaling => return Ok(to_bytes(&self.planner.info(self.loads.newest()))),
+            Request::Journal(request) if self.leads() => return Ok(to_bytes(&self.planner.journal(&request))),
+            Request::Journal(_) => {
+                let why = "only the leading control node keeps a journal of its policy";
+                return Err(Refusal::new(Code::NoLeader, why));
+            }
+            Request::Watch(position) => return wire::watch(&self.mesh, &self.group, self.view.clone(), position).await,
+        };
+        Ok(to_bytes(&outcome))
+    }
+
+    async fn create(&self, id: KernelId, spec: KernelSpec) -> Attempt {
+        let state = self.state();
         if let Some(record) = state.kernels.get(&id) {
-            return Reply::Outcome(Outcome::Kernel(Box::new(record.clone())));
+            return Ok(Outcome::Kernel(Box::new(record.clone())));
         }
         if !self.leads() {
             // Two who place at once would choose alike. The client asks the next control node.
-            return Reply::TryAgain {
-                why: "only the leader places kernels".to_owned(),
-            };
+            return Err(Refusal::new(Code::NoLeader, "only the leader places kernels"));
         }
         // The log decides in the end; this keeps the policy from placing a kernel that will not come.
         if let Some(refusal) = state.one_too_many(id, &self.kernel_limits(&spec)) {
-            return Reply::Outcome(Outcome::Refused(refusal));
+            return Ok(Outcome::Refused(refusal));
         }
-        let hosts = match self.planner.place(&self.sight(&state, &self.loads.newest()), id, &spec) {
+        let hosts = match self
+            .planner
+            .place(&self.cluster_view(&state, &self.loads.newest()), id, &spec)
+        {
             Ok(hosts) => hosts,
             // Hosts that are missing may be on their way: who asks is told why not now, and asks again.
-            Err(refusal) => return refused(&refusal),
+            Err(why) => return Ok(Outcome::Refused(Refusal::new(why.code(), why.to_string()))),
         };
-        self.propose(Command::CreateKernel {
-            id,
-            spec,
-            hosts,
-            at_us: unix_us(),
-        })
-        .await
+        // A state that is still held would have to be copied for the change.
+        drop(state);
+        let at_us = now_us();
+        self.propose(Command::CreateKernel { id, spec, hosts, at_us }).await
+    }
+
+    /// The newest state that this node's replica has applied.
+    pub(crate) fn state(&self) -> Arc<ControlState> {
+        Arc::clone(&self.view.borrow())
     }
 
     /// What this node sees now.
-    pub(crate) fn sight<'a>(
+    pub(crate) fn cluster_view<'a>(
         &'a self,
         state: &'a ControlState,
         loads: &'a BTreeMap<NodeName, HostLoad>,
@@ -205,7 +151,7 @@ impl Arguments {
         ClusterView {
             state,
             loads,
-            around: self,
+            scheduler: self,
         }
     }
 
@@ -229,12 +175,13 @@ impl Arguments {
         (from, to): (Option<NodeName>, Option<NodeName>),
         when: When,
         why: Why,
-    ) -> Reply {
-        let state = Arc::clone(&self.view.borrow());
+    ) -> Attempt {
+        let state = self.state();
         let Some(record) = state.kernels.get(&kernel) else {
-            return Reply::TryAgain {
-                why: format!("kernel {kernel} is not known here"),
-            };
+            return Err(Refusal::new(
+                Code::KernelUnknown,
+                format!("kernel {kernel} is not known here"),
+            ));
         };
         let infos = self.infos_of(&state, kernel).await;
         let newest = infos.iter().max_by_key(|info| info.epoch);
@@ -254,24 +201,24 @@ impl Arguments {
                     from: replica,
                     to,
                     why,
-                    at_us: unix_us(),
+                    at_us: now_us(),
                 })
                 .await
             }
-            Err(refusal) => Reply::Outcome(Outcome::Refused(refusal)),
+            Err(refusal) => Ok(Outcome::Refused(refusal)),
         }
     }
 
-    async fn drain(&self, host: NodeName, duty: Duty) -> Reply {
-        let state = Arc::clone(&self.view.borrow());
+    async fn drain(&self, host: NodeName, duty: Duty) -> Answer {
+        let state = self.state();
         if state.hosts.get(&host).is_none_or(|record| record.duty != duty) {
             let host = host.clone();
-            match self.propose(Command::SetDuty { host, duty }).await {
-                Reply::Outcome(Outcome::Done) => {}
-                other => return other,
+            if let Outcome::Refused(refusal) = self.propose(Command::SetDuty { host, duty }).await? {
+                return Ok(to_bytes(&Err::<(), _>(refusal)));
             }
         }
-        Reply::Left(self.seen(&state, |cluster| left(cluster, &host)))
+        let left = self.seen(&state, |cluster| left(cluster, &host));
+        Ok(to_bytes(&Ok::<_, Refusal>(left)))
     }
 
     async fn infos_of(&self, state: &ControlState, kernel: KernelId) -> Vec<ReplicaInfo> {
@@ -328,30 +275,18 @@ impl Arguments {
         }
     }
 
-    pub(crate) async fn propose(&self, command: Command) -> Reply {
-        let command = self.limited(command);
-        match self
-            .group
-            .propose(stored::encode(FORMAT, &command), PROPOSE_WITHIN)
-            .await
-        {
-            Ok(answer) => decode_outcome(&answer),
-            Err(error) => Reply::TryAgain { why: error.to_string() },
-        }
+    pub(crate) async fn propose(&self, command: Command) -> Attempt {
+        wire::propose(&self.group, &self.limited(command)).await
     }
 
-    async fn watch(&self, version: u64, extent: Extent) -> Reply {
-        if crate::handle::leader_silence(&self.mesh, &self.group.status()) > WATCH_PATIENCE {
-            // The follower asks the next control node, whose view may be newer.
-            let why = "this control node does not hear the leader".to_owned();
-            return Reply::TryAgain { why };
+    /// Proposes what a loop has decided. True when the group has taken it; otherwise the loop decides anew at its next look.
+    pub(crate) async fn record(&self, command: Command) -> bool {
+        match self.propose(command).await {
+            Ok(Outcome::Done | Outcome::Kernel(_)) => return true,
+            Ok(Outcome::Refused(refusal)) => tracing::warn!(%refusal, "scaling refused"),
+            Err(why) => tracing::warn!(%why, "scaling not agreed on yet"),
         }
-        let mut view = self.view.clone();
-        let newer = view.wait_for(|state| state.version > version);
-        match tokio::time::timeout(WATCH_PATIENCE, newer).await {
-            Ok(Ok(state)) => Reply::State(extent.of(&state)),
-            Ok(Err(_)) | Err(_) => Reply::Same,
-        }
+        false
     }
 }
 
@@ -360,21 +295,4 @@ pub(crate) fn homes(info: &ReplicaInfo) -> impl Iterator<Item = NodeName> {
     let pinned = info.pinned.iter().map(|pinned| &pinned.home);
     let homes = pinned.chain(info.work.iter().map(|work| &work.host));
     homes.map(|home| NodeName::from(home.as_str()))
-}
-
-fn refused(refusal: &NotPlaced) -> Reply {
-    Reply::Outcome(Outcome::Refused(Refusal::new(refusal.code(), refusal.to_string())))
-}
-
-/// Unix time, microseconds.
-pub(crate) fn unix_us() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    u64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
-}
-
-fn decode_outcome(answer: &Bytes) -> Reply {
-    match codec::decode(answer) {
-        Ok(outcome) => Reply::Outcome(outcome),
-        Err(error) => Reply::TryAgain { why: error.to_string() },
-    }
 }

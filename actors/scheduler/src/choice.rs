@@ -3,11 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use nbos_control::{ControlState, Duty, HostLoad, KernelRecord, Placement};
 use nbos_mesh::NodeName;
 use nbos_protocol::{Code, Refusal};
-
-use crate::load::HostLoad;
-use crate::state::{ControlState, Duty, KernelRecord, Placement};
 
 /// What is known of the cluster.
 pub(crate) struct Cluster<'a> {

@@ -1,9 +1,7 @@
+use nbos_control::{Command, GpuModel, Step, Why};
 use nbos_protocol::{Code, GpuKind, GpuWish, KernelId, KernelSpec};
 
 use super::*;
-use crate::load::GpuModel;
-use crate::moves::{Step, Why};
-use crate::state::Command;
 
 /// Hosts h1 to h5, of which the first three have a replica each of one kernel that wants a GPU.
 struct Scene {
@@ -247,21 +245,20 @@ fn what_is_asked_for_by_name_is_taken_or_refused() {
 
 #[test]
 fn a_cell_that_names_a_model_is_sent_to_it_or_told_what_there_is() {
-    let mut scene = Scene::new();
-    let gpu = |name: &str, gigabytes: u64, is_free| GpuModel {
-        name: name.to_owned(),
-        memory: gigabytes * 1_000_000_000,
-        is_free,
-    };
-    for number in 1..=3 {
-        scene.load(number).models = vec![gpu("Tesla T4", 16, number == 3); 2];
-    }
-    scene.load(4).models = vec![gpu("NVIDIA A100", 80, false), gpu("Tesla T4", 16, true)];
-    scene.load(5).models = vec![gpu("NVIDIA A100", 40, true)];
-    let cluster = Cluster {
+    let scene = Scene::new();
+    let gpu = |name: &str, gigabytes: u64, is_free| GpuModel::new(name.to_owned(), gigabytes * 1_000_000_000, is_free);
+    let small = (1..=3).map(|number| (host(number), vec![gpu("Tesla T4", 16, number == 3); 2]));
+    let mut models: BTreeMap<_, _> = small.collect();
+    models.insert(host(4), vec![gpu("NVIDIA A100", 80, false), gpu("Tesla T4", 16, true)]);
+    models.insert(host(5), vec![gpu("NVIDIA A100", 40, true)]);
+    let cluster = &Cluster {
         state: &scene.state,
         loads: &scene.loads,
         up: &scene.up,
+    };
+    let cluster = crate::supply::Supply {
+        cluster,
+        models: &models,
     };
     let kernel = scene.state.kernels.values().next().expect("a kernel");
     let wish = |count, gigabytes: u64, model: &str| {

@@ -1,15 +1,15 @@
 //! The `[idle]` table, and its rule that deletes kernels. Replicas fall asleep by themselves.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_control::{Command, KernelRecord};
+use nbos_protocol::time::now_us;
 use nbos_protocol::{HOST_PATH, HostReply, HostRequest, ReplicaInfo};
 use serde::Deserialize;
 
-use crate::actor::{Arguments, unix_us};
-use crate::state::{Command, KernelRecord};
+use crate::actor::Arguments;
 
 /// Longest time between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
@@ -41,15 +41,15 @@ impl Default for Idle {
 }
 
 /// Runs on every control node until it is aborted; the leader alone deletes.
-pub(crate) async fn keep_deleting(around: Arguments) {
-    let after = around.idle.delete_after;
+pub(crate) async fn keep_deleting(scheduler: Arguments) {
+    let after = scheduler.idle.delete_after;
     loop {
         tokio::time::sleep((Duration::from_secs(after) / 4).min(LOOK_EVERY)).await;
-        if !around.leads() {
+        if !scheduler.leads() {
             continue;
         }
-        let (state, asked_us) = (Arc::clone(&around.view.borrow()), unix_us());
-        let ask = |host| around.mesh.ask(host, HOST_PATH, &HostRequest::Infos, ANSWER_WITHIN);
+        let (state, asked_us) = (scheduler.state(), now_us());
+        let ask = |host| scheduler.mesh.ask(host, HOST_PATH, &HostRequest::Infos, ANSWER_WITHIN);
         let mut idle = BTreeMap::new();
         for answer in join_all(state.hosts.keys().map(ask)).await {
             if let Ok(HostReply::Infos(infos)) = answer {
@@ -62,9 +62,10 @@ pub(crate) async fn keep_deleting(around: Arguments) {
         }
         let before_us = asked_us.saturating_sub(after.saturating_mul(1_000_000));
         for kernel in state.kernels.values() {
-            if is_unused(kernel, &idle, before_us) && unix_us() < asked_us + FRESH_US {
+            if is_unused(kernel, &idle, before_us) && now_us() < asked_us + FRESH_US {
                 tracing::warn!(kernel = %kernel.id, owner = kernel.spec.owner(), after, "idle kernel is deleted");
-                around.propose(Command::DeleteKernel { id: kernel.id }).await;
+                // The next look tries again.
+                let _ = scheduler.propose(Command::DeleteKernel { id: kernel.id }).await;
             }
         }
     }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use nbos_protocol::{NodeName, Refusal};
+use nbos_control::{KernelRecord, RemainingReplica};
+use nbos_protocol::NodeName;
 
 use crate::choice::{Cluster, Need, Wish, choose};
-use crate::state::KernelRecord;
 
 /// What is still on a draining host, and how it stands with it.
 pub(crate) fn left(cluster: &Cluster<'_>, host: &NodeName) -> BTreeMap<nbos_protocol::KernelId, RemainingReplica> {
@@ -22,17 +22,6 @@ pub(crate) fn left(cluster: &Cluster<'_>, host: &NodeName) -> BTreeMap<nbos_prot
         (kernel.id, left)
     })
     .collect()
-}
-
-/// A replica on a draining host.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum RemainingReplica {
-    /// A replica of its kernel, this one or another, is on its way.
-    Moving(crate::moves::Phase),
-    /// It is to be next.
-    Waits,
-    /// No other host can take it now.
-    Stays(Refusal),
 }
 
 fn away_from(kernel: &KernelRecord, host: NodeName) -> Wish {

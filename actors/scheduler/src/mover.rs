@@ -6,16 +6,16 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_control::{Command, KernelRecord, Mark, Move, Phase, Placement, Step, Why};
 use nbos_mesh::{NodeName, PeerState};
+use nbos_protocol::time::now_us;
 use nbos_protocol::{ExecutionState, KernelId, Known, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, replica_path};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use crate::actor::{Arguments, unix_us};
-use crate::moves::{Mark, Move, Phase, Step, Why};
+use crate::actor::Arguments;
 use crate::progress::Progress;
-use crate::state::{Command, KernelRecord, Placement};
 
 /// Between two looks at the moves under way, when nothing changes meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -44,8 +44,8 @@ const SEEN_WITHIN: Duration = Duration::from_secs(1);
 const SILENT: Duration = Duration::from_secs(10);
 
 /// Runs until it is aborted; then its moves stop where they are.
-pub(crate) async fn keep_moving(around: Arguments) {
-    let mut view = around.view.clone();
+pub(crate) async fn keep_moving(scheduler: Arguments) {
+    let mut view = scheduler.view.clone();
     let mut tasks: JoinSet<(KernelId, u64)> = JoinSet::new();
     let mut running: BTreeSet<(KernelId, u64)> = BTreeSet::new();
     loop {
@@ -60,18 +60,18 @@ pub(crate) async fn keep_moving(around: Arguments) {
                 }
             }
         }
-        if around.leads() {
+        if scheduler.leads() {
             let state = view.borrow_and_update().clone();
             for (kernel, moving) in state.moves() {
                 let key = (kernel, moving.to.replica);
                 if running.insert(key) {
-                    let around = around.clone();
+                    let scheduler = scheduler.clone();
                     tasks.spawn(async move {
                         Mover {
-                            around,
+                            scheduler,
                             kernel,
                             replica: key.1,
-                            progress: Mutex::new(Progress::new(unix_us())),
+                            progress: Mutex::new(Progress::new(now_us())),
                         }
                         .run()
                         .await;
@@ -91,7 +91,7 @@ pub(crate) async fn keep_moving(around: Arguments) {
 
 /// One move.
 struct Mover {
-    around: Arguments,
+    scheduler: Arguments,
     kernel: KernelId,
     /// The new replica's id.
     replica: u64,
@@ -112,7 +112,7 @@ impl Mover {
                 Some(step) => {
                     self.advance(moving.phase, step).await;
                     waits_since = Instant::now();
-                    *self.progress.lock() = Progress::new(unix_us());
+                    *self.progress.lock() = Progress::new(now_us());
                 }
                 None => tokio::time::sleep(pause(waits_since)).await,
             }
@@ -121,10 +121,10 @@ impl Mover {
 
     /// The move as it is now; none when the move is over or another leader carries it out.
     fn current(&self) -> Option<(KernelRecord, Move)> {
-        if !self.around.leads() {
+        if !self.scheduler.leads() {
             return None;
         }
-        let state = self.around.view.borrow().clone();
+        let state = self.scheduler.state();
         let record = state.kernels.get(&self.kernel)?;
         let moving = record
             .moving
@@ -141,8 +141,8 @@ impl Mover {
             step,
         };
         // Whatever came of it: the state says how it goes on.
-        let _ = self.around.propose(command).await;
-        let mut view = self.around.view.clone();
+        let _ = self.scheduler.propose(command).await;
+        let mut view = self.scheduler.view.clone();
         let moved = view.wait_for(|state| {
             let record = state.kernels.get(&self.kernel);
             let moving = record.and_then(|record| record.moving.as_ref());
@@ -178,8 +178,8 @@ impl Mover {
             let info = self.info(&moving.to).await;
             match &info {
                 Some(info) if is_there(moving, info, mark) => return Some(Ok(())),
-                Some(info) if moving.has_copy(info, mark) => self.progress.lock().loads(unix_us()),
-                Some(info) => self.progress.lock().lacks(info.lacks, unix_us()),
+                Some(info) if moving.has_copy(info, mark) => self.progress.lock().loads(now_us()),
+                Some(info) => self.progress.lock().lacks(info.lacks, now_us()),
                 None => {}
             }
             if let Some(why) = self.hopeless(moving) {
@@ -262,7 +262,7 @@ impl Mover {
         if self.is_down(to) {
             return Some(format!("host {to} was lost"));
         }
-        if !self.progress.lock().is_stuck(unix_us()) {
+        if !self.progress.lock().is_stuck(now_us()) {
             return None;
         }
         Some(match moving.phase {
@@ -331,23 +331,23 @@ impl Mover {
     }
 
     async fn ask(&self, of: &Placement, request: &ReplicaRequest, within: Duration) -> Option<ReplicaReply> {
-        ask(&self.around, self.kernel, &of.host, request, within).await
+        ask(&self.scheduler, self.kernel, &of.host, request, within).await
     }
 
     fn is_down(&self, host: &NodeName) -> bool {
-        self.around.mesh.peer_state(host) == PeerState::Down && host != self.around.mesh.local()
+        self.scheduler.mesh.peer_state(host) == PeerState::Down && host != self.scheduler.mesh.local()
     }
 }
 
 /// Asks a replica of a kernel.
 pub(crate) async fn ask(
-    around: &Arguments,
+    scheduler: &Arguments,
     kernel: KernelId,
     host: &NodeName,
     request: &ReplicaRequest,
     within: Duration,
 ) -> Option<ReplicaReply> {
-    let asked = around.mesh.ask(host, &replica_path(kernel), request, within).await;
+    let asked = scheduler.mesh.ask(host, &replica_path(kernel), request, within).await;
     if let Err(error @ nbos_mesh::Error::Unreadable { .. }) = &asked {
         tracing::warn!(%kernel, %error, "a replica's answer is lost");
     }

@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nbos_protocol::{Code, KernelSpec};
+use nbos_control::{
+    Command, ControlState, Duty, KernelRecord, MAX_MOVES, Outcome, Phase, Placement, RemainingReplica, Step, Why,
+};
+use nbos_protocol::{Code, KernelId, KernelSpec, NodeName};
 use proptest::prelude::*;
 
-use super::*;
 use crate::choice::Cluster;
-use crate::left::{RemainingReplica, left};
+use crate::left::left;
 use crate::planner::rehearsal::Rehearsal;
-use crate::state::Command;
 
 const HOSTS: usize = 5;
 

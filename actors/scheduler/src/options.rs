@@ -2,9 +2,10 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use nbos_control::{Policy, Provider};
 use nbos_gpu::GpuOptions;
 use nbos_policy::Ratio;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -19,26 +20,6 @@ pub struct Options {
     /// Hosts that the scheduler adds when they are needed. They are called `auto-1`, `auto-2` and so on, and have only
     /// the role `host`.
     pub hosts: Hosts,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Policy {
-    /// Keeps replicas where their next cells are likely to find free GPUs, and removes hosts that are unlikely to be
-    /// needed.
-    Own,
-    /// Uses the formulas of the original NotebookOS.
-    Documented,
-}
-
-impl Policy {
-    /// As the admin API calls it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Own => "own",
-            Self::Documented => "documented",
-        }
-    }
 }
 
 /// Who provides hosts beyond those of the configuration, and how many.
@@ -62,28 +43,6 @@ pub struct Hosts {
     pub start: Option<String>,
     /// The command that stops a host, with `{name}` and `{mesh}` replaced.
     pub stop: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Provider {
-    /// No hosts are added.
-    None,
-    /// `nbos up` starts nodes on its machine.
-    Process,
-    /// The leading control node runs the commands `start` and `stop`.
-    Command,
-}
-
-impl Provider {
-    /// As the admin API calls it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Process => "process",
-            Self::Command => "command",
-        }
-    }
 }
 
 impl Default for Options {

@@ -1,16 +1,15 @@
 //! Finds hosts for foreign kernels: when they are created, and when their host is lost.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_control::{Command, ControlState, Duty, KernelRecord, Outcome};
 use nbos_mesh::{NodeName, PeerState};
+use nbos_protocol::time::now_us;
 use nbos_protocol::{Code, HOST_PATH, HostReply, HostRequest, KernelId, KernelSpec, Refusal};
 
-use crate::actor::{Arguments, unix_us};
+use crate::actor::{Arguments, Attempt};
 use crate::planner::Standing;
-use crate::protocol::Reply;
-use crate::state::{Command, ControlState, Duty, KernelRecord, Outcome};
 
 /// Between two looks at whether a host is lost.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -28,13 +27,13 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 const SLOW_ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Runs until it is aborted.
-pub(crate) async fn keep_rehoming(around: Arguments) {
+pub(crate) async fn keep_rehoming(scheduler: Arguments) {
     loop {
         // The wait fails only when the node ends.
-        let _ = around.view.clone().wait_for(|state| !state.foreign.is_empty()).await;
+        let _ = scheduler.view.clone().wait_for(|state| !state.foreign.is_empty()).await;
         tokio::time::sleep(LOOK_EVERY).await;
-        let state = Arc::clone(&around.view.borrow());
-        if !around.leads() {
+        let state = scheduler.state();
+        if !scheduler.leads() {
             continue;
         }
         let foreign = state.foreign.iter().filter_map(|kernel| state.kernels.get(kernel));
@@ -43,11 +42,11 @@ pub(crate) async fn keep_rehoming(around: Arguments) {
             let Some(lost) = record
                 .replicas
                 .first()
-                .filter(|placement| around.is_gone(&placement.host))
+                .filter(|placement| scheduler.is_gone(&placement.host))
             else {
                 continue;
             };
-            let Ok(to) = around.host_with(&state, &record.spec).await else {
+            let Ok(to) = scheduler.host_with(&state, &record.spec).await else {
                 continue;
             };
             tracing::warn!(kernel = %record.id, from = %lost.host, %to, "a foreign kernel begins anew on another host");
@@ -56,20 +55,20 @@ pub(crate) async fn keep_rehoming(around: Arguments) {
                 from: lost.replica,
                 to,
             };
-            let _ = around.propose(command).await;
+            let _ = scheduler.propose(command).await;
         }
     }
 }
 
 impl Arguments {
-    pub(crate) async fn create_foreign(&self, id: KernelId, spec: KernelSpec) -> Reply {
-        let state = Arc::clone(&self.view.borrow());
+    pub(crate) async fn create_foreign(&self, id: KernelId, spec: KernelSpec) -> Attempt {
+        let state = self.state();
         match self.host_with(&state, &spec).await {
             Ok(host) => {
-                let at_us = unix_us();
+                let at_us = now_us();
                 self.propose(Command::CreateForeign { id, spec, host, at_us }).await
             }
-            Err(refusal) => Reply::Outcome(Outcome::Refused(refusal)),
+            Err(refusal) => Ok(Outcome::Refused(refusal)),
         }
     }
 

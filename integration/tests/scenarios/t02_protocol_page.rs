@@ -9,18 +9,16 @@ use std::fs;
 use super::t00_tidy::{files, root};
 
 /// The enums that the page must list. Several enums may have one name, so each comes with a variant that only this one has.
-const LISTED: [(&str, &str); 20] = [
+const LISTED: [(&str, &str); 18] = [
     ("Kind", "Ping"),
     ("NodeRequest", "Tree"),
     ("NodeReply", "Tree"),
     ("HostRequest", "Infos"),
     ("HostReply", "Infos"),
     ("Request", "Watch"),
-    ("Reply", "TryAgain"),
     ("Command", "RegisterHost"),
     ("AccountsRequest", "Book"),
     ("FilesRequest", "Put"),
-    ("FilesReply", "Taken"),
     ("Ask", "Recall"),
     ("Work", "Propose"),
     ("Reply", "Recalled"),

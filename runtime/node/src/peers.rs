@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use nbos_mesh::{Mesh, NodeName};
 use nbos_scheduler::{ControlHandle, ControlState};
 
-/// Keeps the mesh's list of peers for as long as the control state changes.
+/// Keeps the mesh's list of peers for as long as the control state changes. A restart finds the list again.
 pub(crate) async fn follow(mesh: Mesh, control: ControlHandle, configured: BTreeMap<NodeName, SocketAddr>) {
     let mut states = control.watch();
-    let mut known = configured.clone();
+    let mut known = peers(&configured, &states.borrow());
+    mesh.set_peers(known.clone());
     loop {
         let now = peers(&configured, &states.borrow_and_update());
         if now != known {

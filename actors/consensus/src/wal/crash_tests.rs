@@ -28,7 +28,7 @@ async fn child_process() {
     let mut running = Vec::new();
     for replica in 0..REPLICAS {
         let mut store = log.store(&owner(replica));
-        running.push(tokio::spawn(async move {
+        running.push(nbos_supervision::spawn(async move {
             let last = store.get_log_state().await.unwrap().last_log_id;
             let mut index = last.map_or(0, |last| last.index + 1);
             let term = store.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term) + 1;

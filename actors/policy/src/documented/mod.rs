@@ -1,6 +1,6 @@
 //! The original system's policy, by its published formulas and defaults. The minimum and the maximum of hosts are enforced here.
 
-mod place;
+mod placement;
 mod scale;
 
 use std::collections::BTreeSet;

@@ -6,7 +6,7 @@
 mod cover;
 mod fleet;
 mod leave;
-mod place;
+mod placement;
 mod room;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

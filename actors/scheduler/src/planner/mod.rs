@@ -2,7 +2,7 @@
 //!
 //! Every control node runs one, so that the next leader knows as much as the one before; only the leader's orders are carried out.
 
-mod keeper;
+mod dispatch;
 mod numbers;
 mod observe;
 mod orders;
@@ -14,31 +14,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nbos_control::{ControlState, HostLoad, JournalPage, JournalRequest, Learned, Provider, ScalingInfo};
 use nbos_gpu::GpuOptions;
-use nbos_mesh::NodeName;
+use nbos_mesh::{Mesh, NodeName};
 use nbos_policy::{
     Action, Bounds, Documented, DocumentedOptions, Event, HostId, KernelNo, Micros, Need, NotPlaced, Own, OwnOptions,
     Policy,
 };
+use nbos_protocol::time::now_us;
 use nbos_protocol::{KernelId, KernelSpec, Relocate};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use self::observe::{Observer, Seen};
 use self::orders::Order;
 use self::recorder::Recorder;
-use crate::actor::{Arguments, unix_us};
-use crate::learned::Learned;
-use crate::load::HostLoad;
-use crate::options::{self, Options, Provider};
-use crate::state::ControlState;
+use crate::actor::Arguments;
+use crate::options::Options;
+use crate::scaling::{self, HostProvider};
 
-pub use nbos_policy::JournalPage;
-
-pub(crate) use self::keeper::keep;
+pub(crate) use self::dispatch::dispatch;
 pub(crate) use self::observe::Standing;
-pub use self::recorder::JournalRequest;
 
 /// GPUs of a host with real ones, before one has told: the original's `gpus_per_host`.
 const GPUS_OF_A_MACHINE: u32 = 8;
@@ -49,6 +45,11 @@ const STILL_WAITS: Duration = Duration::from_secs(12);
 /// A kernel that was asked for and is not there after so long never will be.
 const STILL_WANTED: Duration = Duration::from_secs(60);
 
+/// Makes a scheduling policy for a cluster with these limits.
+///
+/// Each control node calls it when its scheduler starts, and again after the policy has panicked. All control nodes need the same one.
+pub type PolicyFactory = Arc<dyn Fn(Bounds) -> Box<dyn Policy> + Send + Sync>;
+
 /// Cheap clone.
 #[derive(Clone)]
 pub struct Planner(Arc<Shared>);
@@ -57,9 +58,14 @@ struct Shared {
     options: Options,
     /// Hosts of the configuration.
     configured: Vec<NodeName>,
-    replicas: usize,
+    bounds: Bounds,
+    policy: PolicyFactory,
+    /// A journal can be replayed only with the policy `"own"`.
+    keeps_journal: bool,
+    /// It replaces the provider of the options.
+    provider: Option<Arc<dyn HostProvider>>,
     began: Instant,
-    desk: Mutex<PlannerState>,
+    state: Mutex<PlannerState>,
     wake: Notify,
 }
 
@@ -78,50 +84,56 @@ struct PlannerState {
     recalled: bool,
 }
 
-/// How the cluster scales, for people.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScalingInfo {
-    pub provider: Provider,
-    pub policy: options::Policy,
-    pub min: u32,
-    pub max: u32,
-    /// The limit of subscription now, in thousandths.
-    pub limit_millis: u64,
-    /// What the hosts told last.
-    pub loads: BTreeMap<NodeName, HostLoad>,
-}
-
 /// What a control node sees at the moment.
 pub(crate) struct ClusterView<'a> {
     pub(crate) state: &'a ControlState,
     pub(crate) loads: &'a BTreeMap<NodeName, HostLoad>,
-    pub(crate) around: &'a Arguments,
+    pub(crate) scheduler: &'a Arguments,
 }
 
 impl Planner {
     /// `configured` are the hosts of the configuration; a kernel has so many replicas.
     pub fn new(options: Options, configured: Vec<NodeName>, replicas: usize) -> Self {
-        let desk = PlannerState::new(policy(&options, &configured, replicas));
+        Self::with_plugins(options, configured, replicas, None, None)
+    }
+
+    /// As [`Self::new`], with a policy or a provider in the place of the one that the options name. The admin API then still names the
+    /// policy of the options, and calls the provider `command`.
+    pub fn with_plugins(
+        mut options: Options,
+        configured: Vec<NodeName>,
+        replicas: usize,
+        policy: Option<PolicyFactory>,
+        provider: Option<Arc<dyn HostProvider>>,
+    ) -> Self {
+        if provider.is_some() {
+            options.hosts.provider = Provider::Command;
+        }
+        let keeps_journal = policy.is_none() && options.policy == nbos_control::Policy::Own;
+        let policy = policy.unwrap_or_else(|| configured_policy(&options));
+        let bounds = bounds(&options, &configured, replicas);
+        let state = PlannerState::new(policy(bounds));
         Self(Arc::new(Shared {
             options,
             configured,
-            replicas,
+            bounds,
+            policy,
+            keeps_journal,
+            provider,
             began: Instant::now(),
-            desk: Mutex::new(desk),
+            state: Mutex::new(state),
             wake: Notify::new(),
         }))
     }
 
     /// Forgets everything: a policy that failed in the middle of a step is not to be trusted. What is written in the control state it learns again.
     pub(crate) fn begin(&self) {
-        let Shared {
-            options,
-            configured,
-            replicas,
-            desk,
-            ..
-        } = &*self.0;
-        *desk.lock() = PlannerState::new(policy(options, configured, *replicas));
+        *self.0.state.lock() = PlannerState::new((self.0.policy)(self.0.bounds));
+    }
+
+    fn provider(&self, mesh: &Mesh) -> Option<Arc<dyn HostProvider>> {
+        let configured = || scaling::configured_provider(&self.0.options.hosts, mesh);
+        self.0.provider.clone().or_else(configured)
     }
 
     pub(crate) fn info(&self, loads: BTreeMap<NodeName, HostLoad>) -> ScalingInfo {
@@ -131,7 +143,7 @@ impl Planner {
             policy: self.0.options.policy,
             min: hosts.min,
             max: hosts.max,
-            limit_millis: self.0.desk.lock().policy.limit().millis(),
+            limit_millis: self.0.state.lock().policy.limit().millis(),
             loads,
         }
     }
@@ -145,83 +157,83 @@ impl Planner {
     /// Hosts for a new kernel's replicas, the preferred executor first.
     pub(crate) fn place(
         &self,
-        sight: &ClusterView<'_>,
+        cluster: &ClusterView<'_>,
         kernel: KernelId,
         spec: &KernelSpec,
     ) -> Result<Vec<NodeName>, NotPlaced> {
-        let mut desk = self.0.desk.lock();
-        self.look_around(&mut desk, sight);
-        desk.wanted.insert(kernel, Instant::now());
+        let mut state = self.0.state.lock();
+        self.observe(&mut state, cluster);
+        state.wanted.insert(kernel, Instant::now());
         let event = Event::KernelWanted {
-            kernel: KernelNo(desk.observer.kernels.of(&kernel)),
+            kernel: KernelNo(state.observer.kernels.of(&kernel)),
             need: Need {
                 gpus: spec.gpus,
                 vram: spec.vram,
                 memory: spec.memory,
             },
         };
-        let answer = self.step(&mut desk, &event);
-        if !desk.orders.is_empty() {
+        let answer = self.step(&mut state, &event);
+        if !state.orders.is_empty() {
             self.0.wake.notify_one();
         }
         answer.unwrap_or_else(|| Ok(Vec::new()))
     }
 
     /// A cell waits for GPUs that none of its kernel's hosts has.
-    pub(crate) fn hear(&self, sight: &ClusterView<'_>, relocate: &Relocate) {
-        let mut desk = self.0.desk.lock();
-        if !sight.state.kernels.contains_key(&relocate.kernel) {
+    pub(crate) fn hear(&self, cluster: &ClusterView<'_>, relocate: &Relocate) {
+        let mut state = self.0.state.lock();
+        if !cluster.state.kernels.contains_key(&relocate.kernel) {
             return;
         }
-        self.look_around(&mut desk, sight);
-        desk.waits.insert(relocate.kernel, Instant::now());
+        self.observe(&mut state, cluster);
+        state.waits.insert(relocate.kernel, Instant::now());
         let event = Event::CellWaits {
-            kernel: KernelNo(desk.observer.kernels.of(&relocate.kernel)),
+            kernel: KernelNo(state.observer.kernels.of(&relocate.kernel)),
             gpus: relocate.gpus,
         };
-        self.step(&mut desk, &event);
+        self.step(&mut state, &event);
         self.0.wake.notify_one();
     }
 
     /// Tells the policy what is new and that time goes by; gives what is to be done.
-    fn look(&self, sight: &ClusterView<'_>) -> Vec<Order> {
-        let mut desk = self.0.desk.lock();
-        self.look_around(&mut desk, sight);
-        let silent = desk.waits.iter().filter(|(_, heard)| heard.elapsed() > STILL_WAITS);
+    fn look(&self, cluster: &ClusterView<'_>) -> Vec<Order> {
+        let mut state = self.0.state.lock();
+        self.observe(&mut state, cluster);
+        let silent = state.waits.iter().filter(|(_, heard)| heard.elapsed() > STILL_WAITS);
         for kernel in silent.map(|(kernel, _)| *kernel).collect::<Vec<_>>() {
-            desk.waits.remove(&kernel);
-            if let Some(kernel) = desk.observer.kernels.known(&kernel) {
+            state.waits.remove(&kernel);
+            if let Some(kernel) = state.observer.kernels.known(&kernel) {
                 self.step(
-                    &mut desk,
+                    &mut state,
                     &Event::CellGaveUp {
                         kernel: KernelNo(kernel),
                     },
                 );
             }
         }
-        let late = desk
+        let late = state
             .wanted
             .iter()
-            .filter(|(kernel, asked)| sight.state.kernels.contains_key(*kernel) || asked.elapsed() > STILL_WANTED);
+            .filter(|(kernel, asked)| cluster.state.kernels.contains_key(*kernel) || asked.elapsed() > STILL_WANTED);
         for kernel in late.map(|(kernel, _)| *kernel).collect::<Vec<_>>() {
-            desk.wanted.remove(&kernel);
-            if !sight.state.kernels.contains_key(&kernel) {
-                let number = KernelNo(desk.observer.kernels.of(&kernel));
-                self.step(&mut desk, &Event::KernelClosed { kernel: number });
-                desk.observer.kernels.release(&kernel);
+            state.wanted.remove(&kernel);
+            if !cluster.state.kernels.contains_key(&kernel) {
+                let number = KernelNo(state.observer.kernels.of(&kernel));
+                self.step(&mut state, &Event::KernelClosed { kernel: number });
+                state.observer.kernels.release(&kernel);
             }
         }
-        self.step(&mut desk, &Event::Tick);
-        std::mem::take(&mut desk.orders)
+        self.step(&mut state, &Event::Tick);
+        std::mem::take(&mut state.orders)
     }
 
     /// What the policy has learned.
     fn learned(&self) -> Option<Learned> {
-        let mut desk = self.0.desk.lock();
-        desk.recalled = true;
-        let experience = desk.policy.experience()?;
+        let mut state = self.0.state.lock();
+        state.recalled = true;
+        let experience = state.policy.experience()?;
         Some(Learned::new(experience, |kernel| {
-            desk.observer.kernels.name(kernel.0).copied()
+            state.observer.kernels.name(kernel.0).copied()
         }))
     }
 
@@ -236,11 +248,11 @@ impl Planner {
 
     /// A move did not begin.
     fn failed(&self, kernel: &KernelId) {
-        let mut desk = self.0.desk.lock();
-        desk.observer.forget(kernel);
-        if let Some(kernel) = desk.observer.kernels.known(kernel) {
+        let mut state = self.0.state.lock();
+        state.observer.forget(kernel);
+        if let Some(kernel) = state.observer.kernels.known(kernel) {
             self.step(
-                &mut desk,
+                &mut state,
                 &Event::MoveFailed {
                     kernel: KernelNo(kernel),
                 },
@@ -250,59 +262,56 @@ impl Planner {
 
     /// Begins a journal, or goes on with one.
     pub(crate) fn journal(&self, request: &JournalRequest) -> JournalPage {
-        let mut desk = self.0.desk.lock();
-        if let JournalRequest::Begin = request
-            && self.0.options.policy == options::Policy::Own
-        {
-            let own = own_options(&self.0.options);
-            let bounds = bounds(&self.0.options, &self.0.configured, self.0.replicas);
+        let mut state = self.0.state.lock();
+        if *request == JournalRequest::Begin && self.0.keeps_journal {
             // A policy that knows nothing yet, so that another one can follow it from the first step.
-            *desk = PlannerState::new(Box::new(Own::new(bounds, own)));
-            desk.recorder = Some(Recorder::new(bounds, own, unix_us()));
+            *state = PlannerState::new((self.0.policy)(self.0.bounds));
+            state.recorder = Some(Recorder::new(self.0.bounds, own_options(&self.0.options), now_us()));
         }
-        recorder::page(desk.recorder.as_mut(), request)
+        recorder::page(state.recorder.as_mut(), request)
     }
 
-    fn look_around(&self, desk: &mut PlannerState, sight: &ClusterView<'_>) {
-        let events = desk.observer.observe(&Seen {
-            state: sight.state,
-            loads: sight.loads,
-            standing: &|host| sight.around.standing(host),
+    fn observe(&self, state: &mut PlannerState, cluster: &ClusterView<'_>) {
+        let events = state.observer.observe(&Seen {
+            state: cluster.state,
+            loads: cluster.loads,
+            standing: &|host| cluster.scheduler.standing(host),
             configured: &self.0.configured,
         });
         for event in events {
             if let Event::CellStarted { kernel, .. } = event
-                && let Some(kernel) = desk.observer.kernels.name(kernel.0).copied()
+                && let Some(kernel) = state.observer.kernels.name(kernel.0).copied()
             {
-                desk.waits.remove(&kernel);
+                state.waits.remove(&kernel);
             }
-            self.step(desk, &event);
+            self.step(state, &event);
         }
-        if let Some(learned) = sight.state.learned.as_ref().filter(|_| !desk.recalled) {
-            desk.recalled = true;
-            let experience = learned.experience(|kernel| desk.observer.kernels.known(kernel).map(KernelNo));
+        if let Some(learned) = cluster.state.learned.as_ref().filter(|_| !state.recalled) {
+            state.recalled = true;
+            let experience = learned.experience(|kernel| state.observer.kernels.known(kernel).map(KernelNo));
             let experience = Box::new(experience);
-            self.step(desk, &Event::Recall { experience });
+            self.step(state, &Event::Recall { experience });
         }
     }
 
     /// One step; what it orders is put on the list. Gives the answer to a question for a kernel's place.
-    fn step(&self, desk: &mut PlannerState, event: &Event) -> Option<Result<Vec<NodeName>, NotPlaced>> {
+    fn step(&self, state: &mut PlannerState, event: &Event) -> Option<Result<Vec<NodeName>, NotPlaced>> {
         let now = Micros::try_from(self.0.began.elapsed().as_micros()).unwrap_or(Micros::MAX);
         let mut actions = Vec::new();
-        desk.policy.step(now, event, &mut actions);
-        if let Some(recorder) = &mut desk.recorder {
+        state.policy.step(now, event, &mut actions);
+        if let Some(recorder) = &mut state.recorder {
             recorder.step(now, event, &actions);
         }
         let mut answer = None;
         for action in actions {
             match action {
-                Action::Place { hosts, .. } => answer = Some(Ok(desk.names(&hosts))),
+                Action::Place { hosts, .. } => answer = Some(Ok(state.names(&hosts))),
                 Action::Refuse { refusal, .. } => answer = Some(Err(refusal)),
                 other => {
                     // Orders are given again until they are seen to be carried out.
-                    if let Some(order) = Order::of(other, &desk.observer).filter(|order| !desk.orders.contains(order)) {
-                        desk.orders.push(order);
+                    if let Some(order) = Order::of(other, &state.observer).filter(|order| !state.orders.contains(order))
+                    {
+                        state.orders.push(order);
                     }
                 }
             }
@@ -332,17 +341,15 @@ impl PlannerState {
     }
 }
 
-fn policy(options: &Options, configured: &[NodeName], replicas: usize) -> Box<dyn Policy> {
-    let bounds = bounds(options, configured, replicas);
+fn configured_policy(options: &Options) -> PolicyFactory {
+    let own = own_options(options);
+    let documented = DocumentedOptions {
+        max_subscription: options.max_subscription,
+        ..DocumentedOptions::default()
+    };
     match options.policy {
-        options::Policy::Own => Box::new(Own::new(bounds, own_options(options))),
-        options::Policy::Documented => Box::new(Documented::new(
-            bounds,
-            DocumentedOptions {
-                max_subscription: options.max_subscription,
-                ..DocumentedOptions::default()
-            },
-        )),
+        nbos_control::Policy::Own => Arc::new(move |bounds| Box::new(Own::new(bounds, own))),
+        nbos_control::Policy::Documented => Arc::new(move |bounds| Box::new(Documented::new(bounds, documented))),
     }
 }
 
@@ -371,5 +378,29 @@ fn bounds(options: &Options, configured: &[NodeName], replicas: usize) -> Bounds
             GpuOptions::Nvml => GPUS_OF_A_MACHINE,
         },
         start_within: hosts.within.saturating_mul(1_000_000),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Eager;
+
+    impl Policy for Eager {
+        fn step(&mut self, _: Micros, _: &Event, actions: &mut Vec<Action>) {
+            actions.push(Action::AddHosts { count: 7 });
+        }
+    }
+
+    #[test]
+    fn a_plugged_in_policy_decides_also_after_a_restart_and_a_request_for_a_journal() {
+        let eager: PolicyFactory = Arc::new(|_| Box::new(Eager));
+        let planner = Planner::with_plugins(Options::default(), Vec::new(), 3, Some(eager), None);
+        planner.begin();
+        assert_eq!(planner.journal(&JournalRequest::Begin).journal, None);
+        let mut state = planner.0.state.lock();
+        planner.step(&mut state, &Event::Tick);
+        assert_eq!(state.orders, [Order::AddHosts(7)]);
     }
 }

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use nbos_control::{ControlState, Duty, HostLoad, HostPhase, KernelRecord};
 use nbos_mesh::NodeName;
 use nbos_policy::{Capacity, Event, HostId, Hosts, KernelNo, Need, Origin, Vrams};
 use nbos_protocol::KernelId;
 
 use super::numbers::Numbers;
-use crate::load::HostLoad;
-use crate::scaled::HostPhase;
-use crate::state::{ControlState, Duty, KernelRecord};
 
 /// Whether a host answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,7 @@
+use nbos_control::{Command, ScaleCommand};
 use nbos_protocol::KernelSpec;
 
 use super::*;
-use crate::scaled::ScaleCommand;
-use crate::state::Command;
 
 const H1: HostId = HostId(0);
 

@@ -2,22 +2,14 @@
 
 use std::collections::VecDeque;
 
+use nbos_control::JournalRequest;
 use nbos_policy::{Action, Bounds, Entry, Event, Journal, JournalPage, Micros, OwnOptions, fingerprint};
-use serde::{Deserialize, Serialize};
 
 /// Steps that are kept until they are read. A busy cluster makes some hundred a second, readers come every second.
 const MOST: usize = 100_000;
 
 /// Steps on a page: below the mesh's largest message.
 const PAGE: usize = 2_000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum JournalRequest {
-    /// The policy starts anew, and everything that it hears and orders is kept.
-    Begin,
-    /// What came after so many steps; those before are not kept any longer.
-    After(u64),
-}
 
 pub(super) struct Recorder {
     journal: Journal,

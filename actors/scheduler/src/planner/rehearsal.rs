@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nbos_control::{Command, ControlState};
 use nbos_mesh::NodeName;
 use nbos_policy::{Bounds, Event, KernelNo, Micros, Own, OwnOptions, Policy};
 
 use super::observe::{Observer, Seen, Standing};
 use super::orders::Order;
-use crate::state::{Command, ControlState};
 
 pub(crate) struct Rehearsal {
     observer: Observer,

@@ -79,7 +79,8 @@ fn log(
 ) -> (JoinHandle<()>, watch::Receiver<String>) {
     let (said, last) = watch::channel(String::new());
     let host = host.clone();
-    let copies = tokio::spawn(async move {
+    // The task outlives the command: what that left running would die of a closed pipe.
+    let copies = nbos_supervision::spawn(async move {
         let Some(from) = from else { return };
         let mut lines = BufReader::new(from).lines();
         while let Ok(Some(line)) = lines.next_line().await {

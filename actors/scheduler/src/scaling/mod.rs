@@ -1,10 +1,13 @@
-//! Hosts that are ordered and retired, and who starts and stops them.
+//! Starts and stops the hosts that the policy orders and retires.
 //!
 //! Nothing of it is kept in memory alone: what is ordered, started and retired is in the control state, and the next leader goes on from
-//! there. `command` runs a provider's commands.
+//! there. `provisioning` calls a [`HostProvider`]; `command` runs the commands of the provider of that name.
 
 mod command;
 mod provider;
+mod provisioning;
 
 pub use command::is_command;
-pub(crate) use provider::{Commands, propose};
+pub(crate) use provider::configured_provider;
+pub use provider::{HostProvider, Provided, ProviderFuture};
+pub(crate) use provisioning::Provisioning;

@@ -1,131 +1,108 @@
-//! Has a provider start the hosts that are ordered and stop those that retire, on the control group's leader.
+//! Providers of hosts: the trait, and the two that `cluster.toml` can name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
-use nbos_mesh::{NodeName, PeerState};
-use tokio::task::JoinSet;
+use futures_util::future::BoxFuture;
+use nbos_control::Provider;
+use nbos_mesh::{Mesh, NodeName, PeerState};
 
 use super::command;
-use crate::actor::Arguments;
-use crate::options::{Hosts, Provider};
-use crate::protocol::Reply;
-use crate::scaled::{HostPhase, ScaleCommand};
-use crate::state::{Command, ControlState, Outcome};
+use crate::options::Hosts;
 
-/// A command that failed is run again after this.
-const RETRY: Duration = Duration::from_secs(10);
+/// Starts and stops the machines of hosts that the policy adds, within `min` and `max` of `[scheduler] hosts`.
+///
+/// The leading control node calls it, for several hosts at once. A call is repeated ten seconds after it has failed or has taken longer
+/// than `[scheduler] hosts.within`, and by the next leader. So a second `start` with one name must not start a second host.
+///
+/// ```
+/// use std::net::SocketAddr;
+///
+/// use nbos_protocol::NodeName;
+/// use nbos_scheduler::{HostProvider, Provided, ProviderFuture};
+///
+/// struct Cloud;
+///
+/// impl HostProvider for Cloud {
+///     fn start<'a>(&'a self, host: &'a NodeName, mesh: SocketAddr) -> ProviderFuture<'a> {
+///         Box::pin(async move {
+///             println!("boot a machine that runs `nbos node --name {host} --mesh {mesh}`");
+///             Ok(Provided::At("10.0.0.7:7601".parse()?))
+///         })
+///     }
+///
+///     fn stop<'a>(&'a self, _host: &'a NodeName, _mesh: SocketAddr) -> ProviderFuture<'a> {
+///         Box::pin(async { Ok(Provided::Done) })
+///     }
+/// }
+/// ```
+pub trait HostProvider: Send + Sync + 'static {
+    /// Starts a node of this name with the role `host`. The other nodes look for it at `mesh`, unless the answer names another address.
+    fn start<'a>(&'a self, host: &'a NodeName, mesh: SocketAddr) -> ProviderFuture<'a>;
 
-/// The commands of one time of leading. They end with it: the next leader runs them again.
-#[derive(Default)]
-pub(crate) struct Commands {
-    commands: JoinSet<Ran>,
-    running: BTreeSet<NodeName>,
-    /// Hosts whose command failed, and when.
-    failed: BTreeMap<NodeName, Instant>,
+    /// Stops a host that has no replicas any more, or that never came up.
+    fn stop<'a>(&'a self, host: &'a NodeName, mesh: SocketAddr) -> ProviderFuture<'a>;
 }
 
-/// A command that ended.
-struct Ran {
-    host: NodeName,
-    phase: HostPhase,
-    outcome: Result<Option<SocketAddr>, command::Error>,
+/// A call of a [`HostProvider`]. Its error goes to the node's log.
+pub type ProviderFuture<'a> = BoxFuture<'a, Result<Provided, Box<dyn Error + Send + Sync>>>;
+
+/// How far a provider has got with a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Provided {
+    /// The host was started or stopped.
+    Done,
+    /// The host was started, and has this mesh address.
+    At(SocketAddr),
+    /// The work goes on elsewhere. The provider is called again within half a second.
+    Pending,
+}
+
+pub(crate) fn configured_provider(hosts: &Hosts, mesh: &Mesh) -> Option<Arc<dyn HostProvider>> {
+    match hosts.provider {
+        Provider::None => None,
+        Provider::Process => Some(Arc::new(Processes(mesh.clone()))),
+        Provider::Command => Some(Arc::new(Commands(hosts.clone()))),
+    }
+}
+
+/// The provider `process`. `nbos up` reads the orders from the admin API and carries them out, so this only notices a host's end.
+struct Processes(Mesh);
+
+impl HostProvider for Processes {
+    fn start<'a>(&'a self, _: &'a NodeName, _: SocketAddr) -> ProviderFuture<'a> {
+        Box::pin(async { Ok(Provided::Pending) })
+    }
+
+    fn stop<'a>(&'a self, host: &'a NodeName, _: SocketAddr) -> ProviderFuture<'a> {
+        let has_ended = self.0.peer_state(host) == PeerState::Down;
+        Box::pin(async move { Ok(if has_ended { Provided::Done } else { Provided::Pending }) })
+    }
+}
+
+/// The provider `command`.
+struct Commands(Hosts);
+
+impl HostProvider for Commands {
+    fn start<'a>(&'a self, host: &'a NodeName, mesh: SocketAddr) -> ProviderFuture<'a> {
+        self.run(self.0.start.as_deref(), host, mesh)
+    }
+
+    fn stop<'a>(&'a self, host: &'a NodeName, mesh: SocketAddr) -> ProviderFuture<'a> {
+        self.run(self.0.stop.as_deref(), host, mesh)
+    }
 }
 
 impl Commands {
-    pub(crate) async fn look(&mut self, around: &Arguments, hosts: &Hosts) {
-        match hosts.provider {
-            Provider::None => {}
-            Provider::Process => {
-                let state = around.view.borrow().clone();
-                forget_the_ended(around, &state).await;
-            }
-            Provider::Command => self.run_commands(around, hosts).await,
-        }
-    }
-
-    /// Starts what is ordered and stops what retires, each host by a command of its own.
-    async fn run_commands(&mut self, around: &Arguments, hosts: &Hosts) {
-        while let Some(ended) = self.commands.try_join_next() {
-            match ended {
-                Ok(ran) => self.ended(around, ran).await,
-                Err(error) => tracing::error!(%error, "a provider's command was lost"),
-            }
-        }
-        // What has just ended is in it.
-        let state = around.view.borrow().clone();
-        if self.commands.is_empty() {
-            self.running.clear();
-        }
-        let within = Duration::from_secs(hosts.within);
-        self.failed.retain(|_, at| at.elapsed() < RETRY);
-        for (host, record) in &state.scaled.hosts {
-            let template = match record.phase {
-                HostPhase::Ordered => hosts.start.clone(),
-                HostPhase::Retiring => hosts.stop.clone(),
-                HostPhase::Started => None,
-            };
-            let Some(template) = template.filter(|_| !self.failed.contains_key(host)) else {
-                continue;
-            };
-            if self.running.insert(host.clone()) {
-                tracing::info!(%host, mesh = %record.mesh, phase = ?record.phase, "provider's command begins");
-                let (host, phase, mesh) = (host.clone(), record.phase, record.mesh);
-                self.commands.spawn(async move {
-                    let outcome = command::run(&template, &host, mesh, within).await;
-                    Ran { host, phase, outcome }
-                });
-            }
-        }
-    }
-
-    async fn ended(&mut self, around: &Arguments, ran: Ran) {
-        let Ran { host, phase, outcome } = ran;
-        self.running.remove(&host);
-        match outcome {
-            Ok(mesh) => {
-                tracing::info!(%host, ?phase, "provider's command ended");
-                let command = match phase {
-                    HostPhase::Retiring => ScaleCommand::Forget { host: host.clone() },
-                    HostPhase::Ordered | HostPhase::Started => ScaleCommand::Started {
-                        host: host.clone(),
-                        mesh,
-                    },
-                };
-                if !propose(around, Command::Scale(command)).await {
-                    self.failed.insert(host, Instant::now());
-                }
-            }
-            Err(error) => {
-                tracing::error!(%host, ?phase, %error, "provider's command failed");
-                self.failed.insert(host, Instant::now());
-            }
-        }
-    }
-}
-
-/// `nbos up` stops what retires; a host that has gone is forgotten.
-async fn forget_the_ended(around: &Arguments, state: &ControlState) {
-    for (host, record) in &state.scaled.hosts {
-        let gone = around.mesh.peer_state(host) == PeerState::Down;
-        if record.phase == HostPhase::Retiring && gone {
-            propose(around, Command::Scale(ScaleCommand::Forget { host: host.clone() })).await;
-        }
-    }
-}
-
-/// True when the group has taken it. Whatever it has not is decided anew at the next look.
-pub(crate) async fn propose(around: &Arguments, command: Command) -> bool {
-    match around.propose(command).await {
-        Reply::Outcome(Outcome::Refused(refusal)) => {
-            tracing::warn!(%refusal, "scaling refused");
-            false
-        }
-        Reply::TryAgain { why } => {
-            tracing::warn!(why, "scaling not agreed on yet");
-            false
-        }
-        _ => true,
+    fn run<'a>(&'a self, template: Option<&'a str>, host: &'a NodeName, mesh: SocketAddr) -> ProviderFuture<'a> {
+        Box::pin(async move {
+            tracing::info!(%host, %mesh, "provider's command begins");
+            let within = Duration::from_secs(self.0.within);
+            let address = command::run(template.unwrap_or_default(), host, mesh, within).await?;
+            Ok(address.map_or(Provided::Done, Provided::At))
+        })
     }
 }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use nbos_accounts::{Accountant, Accounts};
 use nbos_consensus::{GroupId, GroupOptions};
-use nbos_files::{Files, Machine, Register, Registrar};
+use nbos_control::{ControlHandle, ControlMachine, Extent};
+use nbos_files::{Files, IndexClient, IndexService, Machine};
 use nbos_mesh::{Mesh, NodeName};
 use nbos_objects::Objects;
-use nbos_scheduler::{ControlHandle, ControlMachine, Extent, Planner, Scheduler};
+use nbos_scheduler::{Planner, Scheduler};
 use nbos_supervision::{Options, SupervisorHandle};
 
 use super::Boot;
@@ -34,7 +35,9 @@ impl Boot<'_> {
             } else {
                 Extent::WithoutPeople
             };
-            return Ok(ControlHandle::remote(mesh.clone(), nodes, extent));
+            let (handle, follower) = ControlHandle::supervised(mesh.clone(), nodes, extent);
+            self.root.add(follower).await?;
+            return Ok(handle);
         };
         let handle = ControlHandle::local(mesh.clone(), nodes, view.clone()).fed_by(&group);
         let hosts = self.config.with_role(Role::Host);
@@ -47,7 +50,13 @@ impl Boot<'_> {
             users: Arc::new(self.config.users.clone()),
             idle: self.config.idle,
             loads: nbos_scheduler::Loads::default(),
-            planner: Planner::new(self.config.scheduler.clone(), hosts, self.config.cluster.replicas),
+            planner: Planner::with_plugins(
+                self.config.scheduler.clone(),
+                hosts,
+                self.config.cluster.replicas,
+                self.plugins.policy.clone(),
+                self.plugins.provider.clone(),
+            ),
         };
         self.root.add(Scheduler::child(arguments)).await?;
         Ok(handle)
@@ -97,11 +106,14 @@ impl Boot<'_> {
         &self,
         mesh: &Mesh,
         consensus: &mut ControlGroups,
-    ) -> anyhow::Result<Option<Register>> {
+    ) -> anyhow::Result<Option<IndexClient>> {
         if self.kernels().projects.is_none() {
             return Ok(None);
         }
-        let register = Register::new(mesh.clone(), consensus.nodes());
+        let (register, follower) = IndexClient::supervised(mesh.clone(), consensus.nodes());
+        if let Some(follower) = follower {
+            self.root.add(follower).await?;
+        }
         if let Some(group) = consensus
             .join(
                 GroupId::new("files")?,
@@ -115,7 +127,7 @@ impl Boot<'_> {
                 group,
                 register: register.clone(),
             };
-            self.root.add(Registrar::child(arguments)).await?;
+            self.root.add(IndexService::child(arguments)).await?;
         }
         Ok(Some(register))
     }
@@ -125,7 +137,7 @@ impl Boot<'_> {
         Ok(Objects::open_with(&dir, &self.config.objects, mesh, supervisor).await?)
     }
 
-    pub(super) fn files(&self, register: Register, objects: Objects, mesh: &Mesh, control: &ControlHandle) -> Files {
+    pub(super) fn files(&self, register: IndexClient, objects: Objects, mesh: &Mesh, control: &ControlHandle) -> Files {
         let control = control.clone();
         let hosts = Arc::new(move || control.view().hosts.keys().cloned().collect::<Vec<_>>());
         Files::new(

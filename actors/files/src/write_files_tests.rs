@@ -13,8 +13,8 @@ use crate::entry::{Entry, Kind, Piece};
 use crate::index::{Change, Index, Put};
 use crate::mark::Mark;
 use crate::name::Names;
-use crate::place::{Placed, Placer};
 use crate::workers::Workers;
+use crate::write_files::{Placed, Placer};
 
 /// Two hosts with a directory each.
 struct Hosts {

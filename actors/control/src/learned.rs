@@ -12,6 +12,7 @@ const RESTS_EVERY: Duration = Duration::from_secs(3_600);
 
 /// Some hundred bytes, and fifty for each kernel that there is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Learned {
     pub manner: Manner,
     pub demands: BTreeMap<KernelId, Demand>,
@@ -19,7 +20,7 @@ pub struct Learned {
 
 impl Learned {
     /// The policy knows kernels by numbers that are its process's own.
-    pub(crate) fn new(experience: Experience, name: impl Fn(KernelNo) -> Option<KernelId>) -> Self {
+    pub fn new(experience: Experience, name: impl Fn(KernelNo) -> Option<KernelId>) -> Self {
         let Experience { manner, demands } = experience;
         let named = demands
             .into_iter()
@@ -31,14 +32,14 @@ impl Learned {
     }
 
     /// Whether this should replace what was written so long ago.
-    pub(crate) fn is_news(&self, written: Option<&Self>, age: Duration) -> bool {
+    pub fn is_news(&self, written: Option<&Self>, age: Duration) -> bool {
         written.is_none_or(|written| {
             let only_rested = self.manner.has_seen_as_much(&written.manner) && self.demands == written.demands;
             self != written && (!only_rested || age >= RESTS_EVERY)
         })
     }
 
-    pub(crate) fn experience(&self, number: impl Fn(&KernelId) -> Option<KernelNo>) -> Experience {
+    pub fn experience(&self, number: impl Fn(&KernelId) -> Option<KernelNo>) -> Experience {
         let numbered = self
             .demands
             .iter()

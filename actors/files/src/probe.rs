@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nbos_mesh::codec::{self, to_bytes};
+use nbos_consensus::service::read;
+use nbos_mesh::codec::to_bytes;
 use nbos_mesh::{Mesh, NodeName, Post};
-use nbos_protocol::{Code, Refusal};
 use nbos_supervision::{ChildSpec, Restart};
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -24,16 +24,16 @@ const ASK_WITHIN: Duration = Duration::from_secs(1);
 const APART: Duration = Duration::from_secs(60);
 
 /// Answers hosts that ask whether this one sees the directory of a mark.
-pub struct Lookout;
+pub struct SharedDirectoryProbe;
 
-impl Lookout {
+impl SharedDirectoryProbe {
     /// The child of a node's supervisor.
     pub fn child(files: Files) -> ChildSpec {
         ChildSpec::actor("marks", "marks", Restart::Permanent, || Self, files)
     }
 }
 
-impl Actor for Lookout {
+impl Actor for SharedDirectoryProbe {
     type Msg = Post;
     type State = Files;
     type Arguments = Files;
@@ -52,16 +52,8 @@ impl Actor for Lookout {
         let Some(caller) = delivery.reply else {
             return Ok(());
         };
-        match codec::decode::<Mark>(&delivery.body) {
-            Ok(mark) => {
-                let files = files.clone();
-                tokio::task::spawn_blocking(move || caller.send(Ok(to_bytes(&files.sees(&mark)))));
-            }
-            Err(error) => {
-                let why = format!("the mark is not readable: {error}");
-                caller.send(Err(Refusal::new(Code::UnexpectedAnswer, why)));
-            }
-        }
+        let files = files.clone();
+        tokio::task::spawn_blocking(move || caller.send(read(&delivery.body).map(|mark| to_bytes(&files.sees(&mark)))));
         Ok(())
     }
 

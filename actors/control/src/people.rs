@@ -102,7 +102,7 @@ impl ControlState {
     }
 
     /// Why this kernel cannot be one more. A repeated request for a kernel that is there passes.
-    pub(crate) fn one_too_many(&self, id: KernelId, limits: &[Limit]) -> Option<Refusal> {
+    pub fn one_too_many(&self, id: KernelId, limits: &[Limit]) -> Option<Refusal> {
         let mut used = limits.iter().map(|limit| (limit, self.kernels_under(limit)));
         let (limit, used) = used.find(|(limit, used)| *used >= limit.most)?;
         let why = format!("Resource Limit: {} run already; shut one down first", limit.share(used));

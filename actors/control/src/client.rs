@@ -1,30 +1,23 @@
-//! Asks the control nodes, one after the other, until one of them has done it.
+//! The requests that a node makes of the control group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_mesh::codec;
-use nbos_protocol::{Code, EnvironmentSpec, KernelId, KernelSpec, NodeName};
+use nbos_policy::JournalPage;
+use nbos_protocol::time::now_us;
+use nbos_protocol::{Code, EnvironmentSpec, KernelId, KernelSpec, NodeName, Refusal};
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::handle::ControlHandle;
-use crate::left::RemainingReplica;
-use crate::load::HostLoad;
 use crate::moves::Move;
 use crate::people::PeopleCommand;
-use crate::planner::{JournalPage, JournalRequest, ScalingInfo};
-use crate::protocol::{CONTROL_PATH, Reply, Request};
+use crate::scheduling::{GpuModel, HostLoad, JournalRequest, RemainingReplica, ScalingInfo};
 use crate::sessions::SessionChange;
 use crate::state::{Command, ControlState, Duty, KernelRecord, Outcome, SessionRecord};
-use crate::view::Extent;
-
-/// One control node's time to answer: longer than an election, so that a write under way is seldom asked for twice.
-const ASK_WITHIN: Duration = Duration::from_millis(2_500);
-
-/// Pause after all control nodes were asked in vain.
-const ROUND_PAUSE: Duration = Duration::from_millis(50);
+use crate::wire::Request;
 
 /// Longest wait for one attempt to create a kernel; it hides an election.
 const CREATE_WITHIN: Duration = Duration::from_secs(8);
@@ -128,7 +121,7 @@ impl ControlHandle {
     /// Keeps a text for a front end's users, under `SHELF/NAME`.
     pub async fn put_document(&self, name: String, text: Arc<str>, within: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + within;
-        let (key, at_us) = (name.clone(), crate::actor::unix_us());
+        let (key, at_us) = (name.clone(), now_us());
         self.change(Command::PutDocument { name, text, at_us }, deadline)
             .await?;
         let is_there = |state: &ControlState| state.documents.get(&key).is_some_and(|kept| kept.changed_us >= at_us);
@@ -151,7 +144,7 @@ impl ControlHandle {
     ) -> Result<(), Error> {
         let deadline = Instant::now() + within;
         let text = serde_json::to_string(environment).expect("invariant: texts are JSON");
-        let (key, at_us) = (name.clone(), crate::actor::unix_us());
+        let (key, at_us) = (name.clone(), now_us());
         let text = text.into();
         self.change(Command::AddEnvironment { name, text, at_us }, deadline)
             .await?;
@@ -212,50 +205,31 @@ impl ControlHandle {
         within: Duration,
     ) -> Result<BTreeMap<KernelId, RemainingReplica>, Error> {
         let deadline = Instant::now() + within;
-        match self.answer(&Request::Drain { host, duty }, deadline).await? {
-            Reply::Left(left) => Ok(left),
-            Reply::Outcome(outcome) => Err(unexpected(outcome)),
-            _ => Err(nonsense()),
-        }
+        let left: Result<_, Refusal> = self.ask(&Request::Drain { host, duty }, deadline).await?;
+        left.map_err(Error::Refused)
     }
 
     /// How the cluster scales, and what its hosts told last, as one control node knows it.
     pub async fn scaling(&self, within: Duration) -> Result<ScalingInfo, Error> {
-        let asked = self.answer(&Request::Scaling, Instant::now() + within);
+        let asked = self.ask(&Request::Scaling, Instant::now() + within);
         // One control node that hangs would take longer than the caller has.
         let late = |_| Error::Unreachable(format!("no answer within {} ms", within.as_millis()));
-        match tokio::time::timeout(within, asked).await.map_err(late)?? {
-            Reply::Scaling(info) => Ok(info),
-            _ => Err(nonsense()),
-        }
+        tokio::time::timeout(within, asked).await.map_err(late)?
     }
 
     /// What the policy on the control group's leader hears and orders, page by page.
     pub async fn journal(&self, request: JournalRequest, within: Duration) -> Result<JournalPage, Error> {
-        match self.answer(&Request::Journal(request), Instant::now() + within).await? {
-            Reply::Journal(page) => Ok(page),
-            _ => Err(nonsense()),
-        }
+        self.ask(&Request::Journal(request), Instant::now() + within).await
     }
 
     /// Tells the control nodes what this host has to give; again every second.
     pub fn report(&self, load: &HostLoad) {
-        let body = codec::to_bytes(&Request::Load(load.clone()));
-        for node in self.control_nodes.iter() {
-            if let Err(error) = self.mesh.cast(node, CONTROL_PATH, body.clone()) {
-                tracing::debug!(%error, %node, "load not reported");
-            }
-        }
+        self.report_with(load.clone(), Vec::new());
     }
 
-    /// A newer state than `version`, from any control node; `None` when there is none at the moment.
-    pub(crate) async fn newer(&self, version: u64, extent: Extent) -> Result<Option<Arc<ControlState>>, Error> {
-        match self.ask_once(&Request::Watch { version, extent }).await? {
-            Reply::State(state) => Ok(Some(state)),
-            Reply::Same | Reply::TryAgain { .. } => Ok(None),
-            Reply::Outcome(outcome) => Err(unexpected(outcome)),
-            Reply::Large(_) | Reply::Left(_) | Reply::Scaling(_) | Reply::Journal(_) => Err(nonsense()),
-        }
+    /// As [`Self::report`], with each GPU that has not failed, for cells that ask for a model.
+    pub fn report_with(&self, load: HostLoad, models: Vec<GpuModel>) {
+        self.client.tell(&Request::Load(load, models));
     }
 
     async fn change(&self, command: Command, deadline: Instant) -> Result<(), Error> {
@@ -265,46 +239,9 @@ impl ControlHandle {
         }
     }
 
-    async fn ask(&self, request: &Request, deadline: Instant) -> Result<Outcome, Error> {
-        match self.answer(request, deadline).await? {
-            Reply::Outcome(outcome) => Ok(outcome),
-            _ => Err(nonsense()),
-        }
-    }
-
-    async fn answer(&self, request: &Request, deadline: Instant) -> Result<Reply, Error> {
-        loop {
-            let why = match self.ask_once(request).await {
-                Ok(Reply::TryAgain { why }) => why,
-                Ok(reply) => return Ok(reply),
-                Err(error) => error.to_string(),
-            };
-            if Instant::now() + ROUND_PAUSE >= deadline {
-                return Err(Error::Unreachable(why));
-            }
-            tokio::time::sleep(ROUND_PAUSE).await;
-        }
-    }
-
-    /// One round over the control nodes; a node without a leader passes the question on to the next.
-    async fn ask_once(&self, request: &Request) -> Result<Reply, Error> {
-        let body = codec::to_bytes(request);
-        let mut why = "there are no control nodes".to_owned();
-        for node in self.control_nodes.iter() {
-            match self.mesh.call(node, CONTROL_PATH, body.clone(), ASK_WITHIN).await {
-                Ok(answer) => match codec::decode::<Reply>(&answer) {
-                    Ok(Reply::TryAgain { why: reason }) => why = reason,
-                    Ok(Reply::Large(parcel)) => match parcel.fetch(&self.mesh, node).await {
-                        Ok(reply) => return Ok(reply),
-                        Err(reason) => why = reason,
-                    },
-                    Ok(reply) => return Ok(reply),
-                    Err(error) => why = error.to_string(),
-                },
-                Err(error) => why = format!("{node}: {error}"),
-            }
-        }
-        Err(Error::Unreachable(why))
+    async fn ask<A: DeserializeOwned>(&self, request: &Request, deadline: Instant) -> Result<A, Error> {
+        let answer = self.client.ask_until(request, deadline).await;
+        answer.map_err(Error::Unreachable)
     }
 
     /// Waits until this node's view shows a change that the group has made.

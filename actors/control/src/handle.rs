@@ -3,19 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_consensus::service::Client;
 use nbos_consensus::{Group, Status};
 use nbos_mesh::{Mesh, NodeName};
+use nbos_supervision::ChildSpec;
 use tokio::sync::watch;
 
 use crate::state::ControlState;
-use crate::view::Extent;
+use crate::view::{Extent, Update};
+use crate::wire::{CONTROL_PATH, Request};
 
 /// Cheap clone. Reads are local and at most a heartbeat old; writes go to the control group's leader, wherever it is: see `client`.
 #[derive(Clone)]
 pub struct ControlHandle {
-    pub(crate) mesh: Mesh,
-    /// This node first if it is one of them.
-    pub(crate) control_nodes: Arc<[NodeName]>,
+    pub(crate) client: Client,
     state: watch::Receiver<Arc<ControlState>>,
     /// On a control node, what its replica knows of the group.
     replica: Option<watch::Receiver<Status>>,
@@ -23,12 +24,9 @@ pub struct ControlHandle {
 
 impl ControlHandle {
     /// On a control node: `view` is what its own replica has applied.
-    pub fn local(mesh: Mesh, mut control_nodes: Vec<NodeName>, view: watch::Receiver<Arc<ControlState>>) -> Self {
-        let local = mesh.local().clone();
-        control_nodes.sort_by_key(|node| (*node != local, node.clone()));
+    pub fn local(mesh: Mesh, control_nodes: Vec<NodeName>, view: watch::Receiver<Arc<ControlState>>) -> Self {
         Self {
-            mesh,
-            control_nodes: control_nodes.into(),
+            client: Client::new(mesh, CONTROL_PATH, control_nodes),
             state: view,
             replica: None,
         }
@@ -41,12 +39,21 @@ impl ControlHandle {
         self
     }
 
-    /// On any other node: follows the control nodes.
+    /// On any other node: follows the control nodes without a supervisor, as long as the view has a reader.
     pub fn remote(mesh: Mesh, control_nodes: Vec<NodeName>, extent: Extent) -> Self {
         let (publish, view) = watch::channel(Arc::default());
         let handle = Self::local(mesh, control_nodes, view);
-        tokio::spawn(crate::view::follow(handle.clone(), extent, publish));
+        nbos_supervision::spawn(follow(handle.client.clone(), extent, publish));
         handle
+    }
+
+    /// As [`Self::remote`], but the loop that follows the control nodes is a child for the node's supervisor.
+    pub fn supervised(mesh: Mesh, control_nodes: Vec<NodeName>, extent: Extent) -> (Self, ChildSpec) {
+        let (publish, view) = watch::channel(Arc::default());
+        let handle = Self::local(mesh, control_nodes, view);
+        let client = handle.client.clone();
+        let follower = move || follow(client.clone(), extent, publish.clone());
+        (handle, ChildSpec::task("control-view", follower))
     }
 
     /// The newest state this node has seen.
@@ -56,18 +63,30 @@ impl ControlHandle {
 
     /// How long ago this node was last in touch with a majority of the control nodes. The view may lack what was agreed since.
     pub fn silence(&self) -> Duration {
-        let mut silences: Vec<_> = self.control_nodes.iter().map(|node| self.mesh.silence(node)).collect();
+        let mesh = self.client.mesh();
+        let mut silences: Vec<_> = self.client.nodes().iter().map(|node| mesh.silence(node)).collect();
         silences.sort_unstable();
         let of_majority = silences.get(silences.len() / 2).copied().unwrap_or_default();
         let replica = self.replica.as_ref();
         replica.map_or(of_majority, |status| {
-            leader_silence(&self.mesh, &status.borrow()).max(of_majority)
+            leader_silence(mesh, &status.borrow()).max(of_majority)
         })
     }
 
     /// Wakes at every change.
     pub fn watch(&self) -> watch::Receiver<Arc<ControlState>> {
         self.state.clone()
+    }
+}
+
+/// Ends when the view has no reader any more.
+async fn follow(client: Client, extent: Extent, publish: watch::Sender<Arc<ControlState>>) {
+    let request = || Request::Watch(publish.borrow().position(extent));
+    let learn =
+        |update: Option<Update>| update.is_some_and(|update| publish.send_if_modified(|view| update.apply(view)));
+    tokio::select! {
+        () = client.follow(request, learn) => {}
+        () = publish.closed() => {}
     }
 }
 

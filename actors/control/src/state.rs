@@ -16,6 +16,7 @@ use crate::moves::{Move, Step, Undone, Why};
 use crate::people::{People, PeopleCommand};
 use crate::scaled::{ScaleCommand, ScaledHosts};
 use crate::sessions::SessionChange;
+use crate::view::History;
 
 /// Everything the control group agrees on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +39,8 @@ pub struct ControlState {
     pub foreign: BTreeSet<KernelId>,
     /// Format 3 of the snapshots ends before it.
     pub people: Arc<People>,
+    #[serde(skip)]
+    pub(crate) history: History,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::{ControlState, Duty, KernelRecord, Outcome, Placement, refused};
 
 /// Moves at once in the whole cluster. Each one starts a Python process and ships a log.
-const MAX_MOVES: usize = 8;
+pub const MAX_MOVES: usize = 8;
 
 /// A replica under way.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -280,7 +280,3 @@ pub enum Step {
     /// The group consists of those that stay.
     Finish,
 }
-
-#[cfg(test)]
-#[path = "moves_tests.rs"]
-mod tests;

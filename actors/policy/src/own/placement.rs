@@ -190,5 +190,5 @@ impl Own {
 }
 
 #[cfg(test)]
-#[path = "place_tests.rs"]
+#[path = "placement_tests.rs"]
 mod tests;

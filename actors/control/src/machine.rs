@@ -11,7 +11,8 @@ use tokio::sync::watch;
 
 use crate::documents::Documents;
 use crate::people::People;
-use crate::state::{Command, ControlState};
+use crate::state::{Command, ControlState, Outcome};
+use crate::view::History;
 
 /// Of the control group's commands. A change of their structures needs a new number, and code that reads the old one.
 pub(crate) const FORMAT: u8 = 1;
@@ -19,22 +20,13 @@ pub(crate) const FORMAT: u8 = 1;
 /// Of its snapshots.
 const SNAPSHOT_FORMAT: u8 = 4;
 
-pub struct ControlMachine {
-    state: ControlState,
-    publish: watch::Sender<Arc<ControlState>>,
-}
+pub struct ControlMachine(watch::Sender<Arc<ControlState>>);
 
 impl ControlMachine {
     /// The receiver sees every state that this replica has applied.
     pub fn new() -> (Self, watch::Receiver<Arc<ControlState>>) {
-        let (publish, view) = watch::channel(Arc::default());
-        (
-            Self {
-                state: ControlState::default(),
-                publish,
-            },
-            view,
-        )
+        let (publish, view) = watch::channel(with_new_history(ControlState::default()));
+        (Self(publish), view)
     }
 }
 
@@ -45,23 +37,30 @@ impl nbos_consensus::StateMachine for ControlMachine {
 
     fn try_apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
         let command = stored::decode::<Command>(FORMAT, command).map_err(|error| error.to_string())?;
-        let version = self.state.version;
-        let outcome = self.state.apply(command);
-        if self.state.version != version {
-            self.publish.send_replace(Arc::new(self.state.clone()));
-        }
+        let mut outcome = Outcome::Done;
+        self.0.send_if_modified(|state| {
+            let version = state.version;
+            // The state is copied only if a reader still has it, and then without its people and documents.
+            outcome = Arc::make_mut(state).apply_and_keep(command);
+            state.version != version
+        });
         Ok(to_bytes(&outcome))
     }
 
     fn snapshot(&self) -> Bytes {
-        stored::encode(SNAPSHOT_FORMAT, &self.state)
+        stored::encode(SNAPSHOT_FORMAT, &**self.0.borrow())
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
-        self.state = read(snapshot).map_err(|error| error.to_string())?;
-        self.publish.send_replace(Arc::new(self.state.clone()));
+        let state = read(snapshot).map_err(|error| error.to_string())?;
+        self.0.send_replace(with_new_history(state));
         Ok(())
     }
+}
+
+fn with_new_history(state: ControlState) -> Arc<ControlState> {
+    let history = History::new(uuid::Uuid::new_v4().as_u64_pair().0);
+    Arc::new(ControlState { history, ..state })
 }
 
 /// Format 1 ends before the documents, format 2 before the foreign kernels, and format 3 before the people.

@@ -11,15 +11,15 @@ use crate::state::{ControlState, Outcome, refused};
 /// Longest text. A layout with a dozen open notebooks has some 10 KiB.
 pub const MAX_DOCUMENT: usize = 128 * 1024;
 
-/// Room of a shelf. All nodes get the whole control state whenever it changes.
+/// Room of a shelf. Every gateway has all shelves in memory.
 pub(crate) const MAX_SHELF: usize = 512 * 1024;
 
 /// Counted for each document besides its name and text, so that empty ones are bounded too.
 const OVERHEAD: usize = 256;
 
-/// Names look like `SHELF/NAME`.
+/// Names look like `SHELF/NAME`. Copies share the documents until one of them changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Documents(BTreeMap<String, Document>);
+pub struct Documents(Arc<BTreeMap<String, Document>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Document {
@@ -38,8 +38,13 @@ impl Documents {
         }
     }
 
+    /// Whether a document is on a user's own shelf.
+    pub(crate) fn is_personal(name: &str) -> bool {
+        name.starts_with('~')
+    }
+
     pub(crate) fn forget_users(&mut self) {
-        self.0.retain(|name, _| !name.starts_with('~'));
+        Arc::make_mut(&mut self.0).retain(|name, _| !Self::is_personal(name));
     }
 
     pub fn get(&self, name: &str) -> Option<&Document> {
@@ -59,7 +64,7 @@ impl Documents {
     /// A shelf that is full loses what was changed longest ago.
     pub(crate) fn put(&mut self, name: String, text: Arc<str>, at_us: u64) {
         let shelf = name.split('/').next().unwrap_or_default().to_owned();
-        let before = self.0.remove(&name);
+        let before = self.remove(&name);
         let created_us = before.as_ref().map_or(at_us, |before| before.created_us);
         // Clocks differ, and the writer waits until it sees this time or a later one.
         let changed_us = before.map_or(at_us, |before| at_us.max(before.changed_us));
@@ -69,18 +74,18 @@ impl Documents {
             let Some(oldest) = oldest.map(|(name, _)| format!("{shelf}/{name}")) else {
                 break;
             };
-            self.0.remove(&oldest);
+            self.remove(&oldest);
         }
         let document = Document {
             text,
             created_us,
             changed_us,
         };
-        self.0.insert(name, document);
+        Arc::make_mut(&mut self.0).insert(name, document);
     }
 
-    pub(crate) fn remove(&mut self, name: &str) {
-        self.0.remove(name);
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Document> {
+        Arc::make_mut(&mut self.0).remove(name)
     }
 
     /// Room that the documents of a shelf take.

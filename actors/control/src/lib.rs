@@ -1,0 +1,38 @@
+//! The cluster's database: hosts, kernels and their replicas, sessions, people, environments and JupyterLab's documents.
+//!
+//! [`ControlState`] is the state of the control group, and each [`Command`] is an entry of its log. [`ControlHandle`] is every node's way
+//! to read the state and to ask for changes. A node without a replica follows the changes (`view`). The scheduler (`nbos-scheduler`)
+//! answers the requests, because some of them need its decisions.
+
+mod client;
+mod documents;
+mod environments;
+mod error;
+mod foreign;
+mod handle;
+mod learned;
+mod machine;
+mod migrate;
+mod moves;
+mod people;
+mod scaled;
+mod scheduling;
+mod sessions;
+mod state;
+mod view;
+#[doc(hidden)]
+pub mod wire;
+
+pub use documents::{Document, Documents, MAX_DOCUMENT};
+pub use error::Error;
+pub use handle::ControlHandle;
+pub use learned::Learned;
+pub use machine::ControlMachine;
+pub use moves::{MAX_MOVES, Mark, Move, Phase, Step, Undone, Why};
+pub use nbos_policy::JournalPage;
+pub use people::{People, PeopleCommand, TokenHash, TokenRecord};
+pub use scaled::{HostPhase, NAME_PREFIX, ScaleCommand, ScaledHost, ScaledHosts};
+pub use scheduling::{GpuModel, HostLoad, JournalRequest, Policy, Provider, RemainingReplica, ScalingInfo};
+pub use sessions::SessionChange;
+pub use state::{Command, ControlState, Duty, HostRecord, KernelRecord, Outcome, Placement, SessionRecord};
+pub use view::Extent;

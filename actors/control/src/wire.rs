@@ -1,0 +1,67 @@
+//! What nodes ask of the control nodes. Only the scheduler uses this module, and it changes with the messages between nodes.
+
+use nbos_consensus::Group;
+use nbos_consensus::service::{AGREE_WITHIN, Answer, WATCH_PATIENCE};
+use nbos_mesh::{Mesh, NodeName, codec};
+use nbos_protocol::{Code, KernelId, KernelSpec, Refusal};
+use serde::{Deserialize, Serialize};
+
+use crate::handle::leader_silence;
+use crate::machine::FORMAT;
+use crate::scheduling::{GpuModel, HostLoad, JournalRequest};
+use crate::state::{Command, Duty, Outcome};
+use crate::view::{Position, Update, View};
+
+/// Mesh path of the scheduler on a control node.
+pub const CONTROL_PATH: &str = "control";
+
+/// The answer is an [`Outcome`] where no other is named.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Place a kernel and record it.
+    Create { id: KernelId, spec: KernelSpec },
+    /// Find a host for a kernel in another language and record it.
+    CreateForeign { id: KernelId, spec: KernelSpec },
+    /// Record a change that needs no decision.
+    Change(Command),
+    /// What the host that sends it has to give, and each of its GPUs that has not failed; a cast.
+    Load(HostLoad, Vec<GpuModel>),
+    /// Move a replica of a kernel, chosen here as far as it is not named.
+    Move {
+        kernel: KernelId,
+        from: Option<NodeName>,
+        to: Option<NodeName>,
+    },
+    /// Empty a host, or let it serve again; answered with what is still there, or with a refusal.
+    Drain { host: NodeName, duty: Duty },
+    /// Answered with a `ScalingInfo`.
+    Scaling,
+    /// Answered with a `JournalPage` of the policy on the leader.
+    Journal(JournalRequest),
+    /// Answered with an `Update` as soon as there is a newer version, or with none after a while.
+    Watch(Position),
+}
+
+/// Has the control group apply a command. An error says why the outcome is not known.
+pub async fn propose(group: &Group, command: &Command) -> Result<Outcome, Refusal> {
+    let command = nbos_consensus::stored::encode(FORMAT, command);
+    let answer = group.propose(command, AGREE_WITHIN).await?;
+    codec::decode(&answer).map_err(|error| Refusal::new(error.code(), error.to_string()))
+}
+
+/// Answers [`Request::Watch`] on a control node.
+pub async fn watch(mesh: &Mesh, group: &Group, mut view: View, position: Position) -> Answer {
+    if leader_silence(mesh, &group.status()) > WATCH_PATIENCE {
+        // The follower asks the next control node, whose view may be newer.
+        return Err(Refusal::new(
+            Code::NoLeader,
+            "this control node does not hear the leader",
+        ));
+    }
+    let newer = view.wait_for(|state| state.version > position.version);
+    let update = match tokio::time::timeout(WATCH_PATIENCE, newer).await {
+        Ok(Ok(state)) => Some(Update::new(&state, position)),
+        Ok(Err(_)) | Err(_) => None,
+    };
+    Ok(codec::to_bytes(&update))
+}

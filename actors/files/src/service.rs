@@ -1,0 +1,54 @@
+//! Answers for the index on a control node.
+
+use futures_util::future::BoxFuture;
+use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, Service, WATCH_PATIENCE, read};
+use nbos_consensus::{Group, stored};
+use nbos_mesh::Mesh;
+use nbos_mesh::codec::to_bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::client::IndexClient;
+use crate::index::Put;
+use crate::machine::FORMAT;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum FilesRequest {
+    /// Takes changes of files in; answered with `Taken`.
+    Put(Put),
+    /// Answered with `News` as soon as there are changes after this version, or when there were none for a while.
+    Watch { version: u64 },
+}
+
+/// The service of the index.
+pub type IndexService = Service<Arguments>;
+
+#[expect(non_upper_case_globals, reason = "released programs spawn the actor by its name")]
+pub const IndexService: IndexService = Service::ACTOR;
+
+#[derive(Clone)]
+pub struct Arguments {
+    pub mesh: Mesh,
+    pub group: Group,
+    pub register: IndexClient,
+}
+
+impl Handler for Arguments {
+    const PATH: &str = "files";
+
+    fn replica(&self) -> (&Mesh, &Group) {
+        (&self.mesh, &self.group)
+    }
+
+    fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Answer> {
+        Box::pin(async move {
+            match read(request)? {
+                FilesRequest::Put(put) => Ok(self.group.propose(stored::encode(FORMAT, &put), AGREE_WITHIN).await?),
+                FilesRequest::Watch { version } => {
+                    let mirror = &self.register.mirror;
+                    mirror.reach(version + 1, WATCH_PATIENCE).await;
+                    Ok(to_bytes(&mirror.read().news(version)))
+                }
+            }
+        })
+    }
+}
