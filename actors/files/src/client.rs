@@ -39,11 +39,8 @@ impl IndexClient {
             mirror: Arc::default(),
             _follower: None,
         };
-        let copy = index.clone();
-        (
-            index,
-            follows.then(|| ChildSpec::task("files-view", move || copy.clone().follow())),
-        )
+        let follower = follows.then(|| ChildSpec::task_with("files-view", index.clone(), Self::follow));
+        (index, follower)
     }
 
     /// Has the control nodes take changes in. An error says why none of them could.

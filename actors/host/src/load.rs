@@ -18,7 +18,11 @@ pub(crate) async fn report(gpus: Gpus, control: ControlHandle) {
             (Ok(devices), Ok(line)) => {
                 let rests = line.requests == 0 && devices.iter().all(|device| device.state == DeviceState::Free);
                 if !(std::mem::take(&mut told_rest) && rests) {
-                    control.report(&load(&devices, line, Memory::of_host()));
+                    let unfailed = devices.iter().filter(|device| device.state != DeviceState::Failed);
+                    control.report_with(
+                        load(&devices, line, Memory::of_host()),
+                        unfailed.map(GpuModel::from).collect(),
+                    );
                     told_rest = rests;
                 }
             }
@@ -48,11 +52,6 @@ fn load(devices: &[GpuInfo], line: Line, memory: Memory) -> HostLoad {
         waiting: line.requests,
         waiting_gpus: line.devices,
         cells: cells(devices),
-        models: devices
-            .iter()
-            .filter(|device| device.state != DeviceState::Failed)
-            .map(GpuModel::from)
-            .collect(),
     }
 }
 

@@ -42,21 +42,13 @@ pub use vrams::Vrams;
 /// ```
 /// use nbos_policy::{Action, Event, Micros, Own, Policy};
 ///
-/// /// Moves a replica only when that is needed, never in advance.
-/// struct Settled(Own);
+/// /// Never gives a host back.
+/// struct Hoarder(Own);
 ///
-/// impl Policy for Settled {
+/// impl Policy for Hoarder {
 ///     fn step(&mut self, now: Micros, event: &Event, actions: &mut Vec<Action>) {
-///         let mut proposed = Vec::new();
-///         self.0.step(now, event, &mut proposed);
-///         for action in proposed {
-///             match action {
-///                 Action::Move { kernel, why: nbos_policy::Why::Foresight, .. } => {
-///                     self.0.step(now, &Event::MoveFailed { kernel }, actions);
-///                 }
-///                 other => actions.push(other),
-///             }
-///         }
+///         self.0.step(now, event, actions);
+///         actions.retain(|action| !matches!(action, Action::DrainHost { .. }));
 ///     }
 /// }
 /// ```

@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use nbos_control::{Policy, Provider};
-use nbos_gpu::GpuOptions;
 use nbos_policy::Ratio;
+use nbos_protocol::GpuOptions;
 use serde::Deserialize;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -75,12 +75,6 @@ impl Documented {
             *limited -= fitting.min(*limited);
         }
         reasons.retain(|_, count| *count > 0);
-        NotPlaced {
-            need: *need,
-            replicas,
-            limit: self.limit.now(),
-            fitting,
-            reasons,
-        }
+        NotPlaced::new(*need, replicas, self.limit.now(), fitting, reasons)
     }
 }

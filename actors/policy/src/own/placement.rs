@@ -179,13 +179,7 @@ impl Own {
             };
             *reasons.entry(reason).or_default() += 1;
         }
-        NotPlaced {
-            need: *need,
-            replicas,
-            limit: self.options.max_subscription,
-            fitting,
-            reasons,
-        }
+        NotPlaced::new(*need, replicas, self.options.max_subscription, fitting, reasons)
     }
 }
 

@@ -15,14 +15,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbos_control::{ControlState, HostLoad, JournalPage, JournalRequest, Learned, Provider, ScalingInfo};
-use nbos_gpu::GpuOptions;
 use nbos_mesh::{Mesh, NodeName};
 use nbos_policy::{
     Action, Bounds, Documented, DocumentedOptions, Event, HostId, KernelNo, Micros, Need, NotPlaced, Own, OwnOptions,
     Policy,
 };
 use nbos_protocol::time::now_us;
-use nbos_protocol::{KernelId, KernelSpec, Relocate};
+use nbos_protocol::{GpuOptions, KernelId, KernelSpec, Relocate};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -28,7 +28,7 @@ use crate::options::Hosts;
 /// impl HostProvider for Cloud {
 ///     fn start<'a>(&'a self, host: &'a NodeName, mesh: SocketAddr) -> ProviderFuture<'a> {
 ///         Box::pin(async move {
-///             println!("boot a machine that runs `nbos node --name {host} --mesh {mesh}`");
+///             println!("boot a machine that runs `nbos node {host} --mesh {mesh}`");
 ///             Ok(Provided::At("10.0.0.7:7601".parse()?))
 ///         })
 ///     }
