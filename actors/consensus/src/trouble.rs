@@ -21,12 +21,7 @@ pub(crate) async fn show(mut trouble: watch::Receiver<Option<Error>>, tree: Tree
                     Code::LogLost => Status::Restarting,
                     _ => Status::Failed,
                 };
-                tree.note(
-                    &path,
-                    "log",
-                    status,
-                    Some(&Refusal::new(error.code(), error.to_string()).to_string()),
-                );
+                tree.note(&path, "log", status, Some(&Refusal::from(error.clone()).to_string()));
                 if matches!(
                     error.subcode(),
                     Some(Subcode::LogWentBack | Subcode::ControlGroupDiffers)

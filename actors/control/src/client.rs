@@ -52,13 +52,9 @@ impl ControlHandle {
 
     async fn try_to_create(&self, id: KernelId, spec: KernelSpec) -> Result<KernelRecord, Error> {
         let deadline = Instant::now() + CREATE_WITHIN;
-        match self.ask(&Request::Create { id, spec }, deadline).await? {
-            Outcome::Kernel(record) => {
-                self.seen(deadline, |state| state.kernels.contains_key(&id)).await?;
-                Ok(*record)
-            }
-            other => Err(unexpected(other)),
-        }
+        let record = self.ask_for_kernel(&Request::Create { id, spec }, deadline).await?;
+        self.seen(deadline, |state| state.kernels.contains_key(&id)).await?;
+        Ok(record)
     }
 
     /// Creates a kernel of a kernelspec that is installed on hosts; it is not replicated. `NB0602` when no host can take it.
@@ -69,13 +65,10 @@ impl ControlHandle {
         within: Duration,
     ) -> Result<KernelRecord, Error> {
         let deadline = Instant::now() + within;
-        match self.ask(&Request::CreateForeign { id, spec }, deadline).await? {
-            Outcome::Kernel(record) => {
-                self.seen(deadline, |state| state.foreign.contains(&id)).await?;
-                Ok(*record)
-            }
-            other => Err(unexpected(other)),
-        }
+        let request = Request::CreateForeign { id, spec };
+        let record = self.ask_for_kernel(&request, deadline).await?;
+        self.seen(deadline, |state| state.foreign.contains(&id)).await?;
+        Ok(record)
     }
 
     /// Removes a kernel and its sessions; `NB0603` when there is none.
@@ -167,15 +160,12 @@ impl ControlHandle {
         gpus: u32,
         within: Duration,
     ) -> Result<(), Error> {
-        self.change(
-            Command::RegisterHost {
-                host,
-                incarnation,
-                gpus,
-            },
-            Instant::now() + within,
-        )
-        .await
+        let command = Command::RegisterHost {
+            host,
+            incarnation,
+            gpus,
+        };
+        self.change(command, Instant::now() + within).await
     }
 
     /// Begins to move a replica of a kernel: that on `from` to `to`, or what and where the scheduler thinks best. The state tells how it
@@ -191,10 +181,9 @@ impl ControlHandle {
         within: Duration,
     ) -> Result<Move, Error> {
         let deadline = Instant::now() + within;
-        match self.ask(&Request::Move { kernel, from, to }, deadline).await? {
-            Outcome::Kernel(record) => record.moving.ok_or_else(nonsense),
-            other => Err(unexpected(other)),
-        }
+        let request = Request::Move { kernel, from, to };
+        let record = self.ask_for_kernel(&request, deadline).await?;
+        record.moving.ok_or_else(nonsense)
     }
 
     /// Takes a host out of service, or back into it; gives what is still on it. `NB0615` when there is no such host.
@@ -235,7 +224,16 @@ impl ControlHandle {
     async fn change(&self, command: Command, deadline: Instant) -> Result<(), Error> {
         match self.ask(&Request::Change(command), deadline).await? {
             Outcome::Done => Ok(()),
-            other => Err(unexpected(other)),
+            Outcome::Refused(refusal) => Err(Error::Refused(refusal)),
+            Outcome::Kernel(_) => Err(nonsense()),
+        }
+    }
+
+    async fn ask_for_kernel(&self, request: &Request, deadline: Instant) -> Result<KernelRecord, Error> {
+        match self.ask(request, deadline).await? {
+            Outcome::Kernel(record) => Ok(*record),
+            Outcome::Refused(refusal) => Err(Error::Refused(refusal)),
+            Outcome::Done => Err(nonsense()),
         }
     }
 
@@ -252,13 +250,6 @@ impl ControlHandle {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Error::Unreachable("this node does not see the change yet".to_owned())),
         }
-    }
-}
-
-fn unexpected(outcome: Outcome) -> Error {
-    match outcome {
-        Outcome::Refused(refusal) => Error::Refused(refusal),
-        Outcome::Done | Outcome::Kernel(_) => nonsense(),
     }
 }
 

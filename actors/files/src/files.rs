@@ -55,17 +55,17 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Files(Arc<Inner>);
+pub struct Files(pub(crate) Arc<Inner>);
 
-struct Inner {
-    index: IndexClient,
-    objects: Objects,
-    mesh: Mesh,
+pub(crate) struct Inner {
+    pub(crate) index: IndexClient,
+    pub(crate) objects: Objects,
+    pub(crate) mesh: Mesh,
     names: Names,
-    links: Links,
+    pub(crate) links: Links,
     marks: Marks,
-    workers: Workers,
-    had: Had,
+    pub(crate) workers: Workers,
+    pub(crate) had: Had,
     folders: Mutex<BTreeMap<PathBuf, Arc<Folder>>>,
     shared: Shared,
     /// All hosts of the cluster.
@@ -247,12 +247,7 @@ impl Files {
             };
             files.map(change).collect()
         };
-        if changes.is_empty() {
-            return;
-        }
-        let id = uuid::Uuid::new_v4().as_u64_pair().0;
-        let mark = Mark::default();
-        if let Err(why) = self.0.index.put(Put { id, mark, changes }).await {
+        if let Err(why) = self.change(changes).await {
             tracing::warn!(why, session, "files of a deleted session are kept");
         }
     }
@@ -310,18 +305,6 @@ impl Files {
         }
     }
 
-    pub(crate) fn index(&self) -> &IndexClient {
-        &self.0.index
-    }
-
-    pub(crate) fn workers(&self) -> &Workers {
-        &self.0.workers
-    }
-
-    pub(crate) fn mesh(&self) -> &Mesh {
-        &self.0.mesh
-    }
-
     /// Whether this host sees the very directory of a mark.
     pub(crate) fn sees(&self, mark: &Mark) -> bool {
         self.0.marks.see(mark, &self.0.names) == Sight::Same
@@ -361,10 +344,6 @@ impl Files {
             index.get(name).map(|known| known.entry.clone()),
             self.0.had.version(name),
         )
-    }
-
-    pub(crate) fn had(&self) -> &Had {
-        &self.0.had
     }
 
     /// Bytes of the files below a directory, these left out.
@@ -478,7 +457,7 @@ impl Files {
             wanted.iter().map(|file| (self.0.names.path(&file.0), file)).collect();
         let last: RefCell<Option<(BlobId, Bytes)>> = RefCell::new(None);
         let content = |piece: &Piece| self.content(piece, &last);
-        let placer = match Placer::new(folder, self.links(), folders, &self.0.workers, &content) {
+        let placer = match Placer::new(folder, self.0.links, folders, &self.0.workers, &content) {
             Ok(placer) => placer,
             Err(error) => {
                 let all = wanted.into_iter().map(|(name, _)| (name, Some(error.to_string())));
@@ -528,14 +507,6 @@ impl Files {
         let is_up = |host: &NodeName| matches!(self.0.mesh.peer_state(host), PeerState::Up { .. });
         let (up, away): (Vec<_>, Vec<_>) = others.partition(is_up);
         [up, away].concat()
-    }
-
-    pub(crate) fn links(&self) -> Links {
-        self.0.links
-    }
-
-    pub(crate) fn objects(&self) -> &Objects {
-        &self.0.objects
     }
 
     pub(crate) fn path(&self, name: &Name) -> PathBuf {

@@ -62,7 +62,7 @@ impl Files {
     pub async fn leftovers(&self, folder: &Path, notes: CellNotes) -> Option<String> {
         let (here, at) = (self.clone(), folder.to_owned());
         let (mark, paths) = blocking(move || {
-            let since = notes.take(&at, |session| here.workers().is_writing(session))?;
+            let since = notes.take(&at, |session| here.0.workers.is_writing(session))?;
             let mut paths = here.with_contents(&at, std::slice::from_ref(&at));
             paths.retain(|path| here.is_left_over(path, since));
             Some((here.mark(&at).ok()?, paths))
@@ -84,12 +84,12 @@ impl Files {
 
     fn is_left_over(&self, path: &Path, since: i64) -> bool {
         let known = self.known(&self.name(path)).0.unwrap_or_default();
-        match self.links().entry(path).and_then(|at| Entry::at(&at)) {
+        match self.0.links.entry(path).and_then(|at| Entry::at(&at)) {
             Ok(Some(found)) if found.kind == Kind::Gone => known.has_content(),
             Ok(Some(found)) => {
                 let is_same = known.stamp.is(found.stamp) && known.kind != Kind::Gone;
                 let is_new =
-                    found.stamp.changed >= since && !self.workers().may_have_written(path, found.stamp.changed);
+                    found.stamp.changed >= since && !self.0.workers.may_have_written(path, found.stamp.changed);
                 found.has_content() && is_new && !is_same
             }
             Ok(None) | Err(_) => false,

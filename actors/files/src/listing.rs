@@ -8,14 +8,14 @@ use crate::files::Files;
 impl Files {
     /// What the index has below a directory.
     pub(crate) fn paths_below(&self, folder: &Path) -> Vec<PathBuf> {
-        let index = self.index().mirror.read();
+        let index = self.0.index.mirror.read();
         let below = index.below(&self.name(folder));
         below.map(|(name, _)| self.path(name)).collect()
     }
 
     /// The names of the folders that the index has directly in a directory.
     pub fn folders_in(&self, folder: &Path) -> Vec<Vec<u8>> {
-        let index = self.index().mirror.read();
+        let index = self.0.index.mirror.read();
         let below = index.below(&self.name(folder));
         let folders = below.filter(|(_, known)| known.entry.kind == Kind::Folder);
         let paths = folders.map(|(name, _)| self.path(name));
@@ -26,6 +26,6 @@ impl Files {
 
     /// Whether the index has a file.
     pub fn knows(&self, path: &Path) -> bool {
-        self.index().mirror.read().get(&self.name(path)).is_some()
+        self.0.index.mirror.read().get(&self.name(path)).is_some()
     }
 }

@@ -39,7 +39,7 @@ impl Actor for SharedDirectoryProbe {
     type Arguments = Files;
 
     async fn pre_start(&self, myself: ActorRef<Post>, files: Files) -> Result<Files, ActorProcessingErr> {
-        files.mesh().register(PATH, myself.get_derived());
+        files.0.mesh.register(PATH, myself.get_derived());
         Ok(files)
     }
 
@@ -58,7 +58,7 @@ impl Actor for SharedDirectoryProbe {
     }
 
     async fn post_stop(&self, _: ActorRef<Post>, files: &mut Files) -> Result<(), ActorProcessingErr> {
-        files.mesh().unregister(PATH);
+        files.0.mesh.unregister(PATH);
         Ok(())
     }
 }

@@ -208,7 +208,7 @@ impl Files {
         for path in paths.into_iter().filter(is_inside) {
             let name = self.name(&path);
             let (known, had) = self.known(&name);
-            let found = match self.links().entry(&path) {
+            let found = match self.0.links.entry(&path) {
                 _ if sqlite::is_index(&path) => Ok(Some(Entry::default())),
                 Err(error) if is_missing(&error) => Ok(Some(Entry::default())),
                 at => at.and_then(|at| Entry::at(&at)),
@@ -217,7 +217,7 @@ impl Files {
                 continue;
             };
             // An older version that no writer on this host has touched must not take the place of the newest.
-            let is_old = |known| entry.is(&known) || self.had().is_untouched(&name, &entry);
+            let is_old = |known| entry.is(&known) || self.0.had.is_untouched(&name, &entry);
             if known.map_or(entry.kind == Kind::Gone, is_old) {
                 continue;
             }
@@ -262,7 +262,7 @@ impl Files {
             Writer::Runs => chunks.for_running_cell(all_room - room),
         };
         let jobs = jobs(&files).into_iter().map(|parts| {
-            let (chunks, waits, links) = (chunks.clone(), Arc::clone(waits), self.links());
+            let (chunks, waits, links) = (chunks.clone(), Arc::clone(waits), self.0.links);
             async move {
                 let (content, pieces) = blocking(move || read(&parts, links)).await;
                 let Some((id, content)) = content else {
@@ -291,7 +291,7 @@ impl Files {
             }
         }
         if writer == Writer::Runs {
-            let links = self.links();
+            let links = self.0.links;
             let is_as_read = move |file: &Unread| {
                 let found = links.entry(&file.path).and_then(|at| Entry::at(&at));
                 found.is_ok_and(|found| found.is_some_and(|found| found.is(&file.entry)))

@@ -39,7 +39,7 @@ impl Files {
                 quorums: vec![files.peers().into_iter().take(COPIES).collect()],
                 priority: FetchPriority::Background,
             };
-            let chunks = Chunks::new(files.objects().clone(), peers, STORE_WITHIN);
+            let chunks = Chunks::new(files.0.objects.clone(), peers, STORE_WITHIN);
             let waits: Waits =
                 Arc::new(|failure: Refusal| tracing::info!(%failure, "a file is on this host only for now"));
             for _ in 0..ATTEMPTS {
@@ -71,7 +71,7 @@ impl Files {
             if !fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir()) {
                 continue;
             }
-            let entries = self.links().existing(&path).and_then(|dir| fs::read_dir(&dir));
+            let entries = self.0.links.existing(&path).and_then(|dir| fs::read_dir(&dir));
             for entry in entries.into_iter().flatten().flatten() {
                 if found == MOST_FOUND {
                     break;

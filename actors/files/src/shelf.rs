@@ -51,18 +51,18 @@ impl Files {
 
     /// Forgets the packages of projects that have run no cell for long.
     pub(crate) async fn clear_shelves(&self) {
-        let changes = expired(&self.index().mirror.read(), today());
+        let changes = expired(&self.0.index.mirror.read(), today());
         if let Err(why) = self.change(changes).await {
             tracing::info!(why, "packages of old projects are kept");
         }
     }
 
-    async fn change(&self, changes: Vec<Change>) -> Result<(), String> {
+    pub(crate) async fn change(&self, changes: Vec<Change>) -> Result<(), String> {
         if changes.is_empty() {
             return Ok(());
         }
         let (id, mark) = (uuid::Uuid::new_v4().as_u64_pair().0, Mark::default());
-        match self.index().put(Put { id, mark, changes }).await?.refused {
+        match self.0.index.put(Put { id, mark, changes }).await?.refused {
             0 => Ok(()),
             _ => Err("the cluster keeps no more than 200 000 files".to_owned()),
         }
@@ -72,7 +72,7 @@ impl Files {
 impl Shelf {
     /// A cell is about to run. Returns a number that changes whenever the packages do; `None` where there are none.
     pub fn visit(&self) -> Option<u64> {
-        let index = self.files.index().mirror.read();
+        let index = self.files.0.index.mirror.read();
         let own = &index.get(&self.name)?.entry;
         if own.kind == Kind::Folder && own.stamp.changed < today() {
             let (files, used) = (self.files.clone(), used(&self.name, today()));
@@ -85,7 +85,7 @@ impl Shelf {
     }
 
     pub fn labels(&self) -> Vec<Vec<u8>> {
-        let index = self.files.index().mirror.read();
+        let index = self.files.0.index.mirror.read();
         index
             .below(&self.name)
             .filter_map(|(_, known)| label(&known.entry))
@@ -99,14 +99,14 @@ impl Shelf {
     /// Why it cannot be had, for the user.
     pub async fn chunk(&self, name: &str) -> Result<Bytes, String> {
         let id = BlobId::from_hex(name).filter(|id| {
-            let index = self.files.index().mirror.read();
+            let index = self.files.0.index.mirror.read();
             index
                 .below(&self.name)
                 .flat_map(|(_, known)| known.entry.pieces())
                 .any(|piece| piece.chunk == *id)
         });
         let id = id.ok_or("the project has another version of it by now")?;
-        let (objects, peers) = (self.files.objects(), self.files.peers());
+        let (objects, peers) = (&self.files.0.objects, self.files.peers());
         objects
             .fetch(&[id], &peers, FETCH_WITHIN, |_| ())
             .await
@@ -119,7 +119,7 @@ impl Shelf {
     /// # Errors
     /// Why the project does not have it, for the user.
     pub async fn put(&self, package: Package, chunks: &Chunks, waits: &Waits) -> Result<(), String> {
-        let changes = shelving(&self.files.index().mirror.read(), &self.name, package, today())?;
+        let changes = shelving(&self.files.0.index.mirror.read(), &self.name, package, today())?;
         let ids: Vec<BlobId> = changes
             .iter()
             .flat_map(|change| change.entry.pieces())

@@ -1,7 +1,7 @@
 //! The scheduler: serves the control state and decides placements. One a control node; any of them may serve, since
 //! the group orders what they propose.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,21 +9,21 @@ use futures_util::future::{BoxFuture, join_all};
 use nbos_consensus::Group;
 use nbos_consensus::service::{Answer, Handler, Service, read};
 use nbos_control::wire::{self, CONTROL_PATH, Request};
-use nbos_control::{Command, ControlState, Duty, HostLoad, Outcome, Why};
+use nbos_control::{Command, ControlState, Duty, KernelRecord, Outcome, Why};
 use nbos_mesh::codec::to_bytes;
 use nbos_mesh::{Mesh, NodeName, PeerState};
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::{Limit, Resource, Users};
-use nbos_protocol::{Code, KernelId, KernelSpec, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest};
+use nbos_protocol::{Code, KernelId, KernelSpec, Refusal, ReplicaInfo};
 use nbos_supervision::SpawnTask as _;
 use ractor::{Actor, ActorCell, ActorProcessingErr};
 use tokio::sync::watch;
 
-use crate::choice::{Cluster, Need, When, Wish, choose};
+use crate::choice::{Cluster, When, Wish, choose, need};
 use crate::idle::{self, Idle};
 use crate::left::left;
 use crate::load::Loads;
-use crate::planner::{self, ClusterView, Planner, Standing};
+use crate::planner::{self, Planner, Standing};
 use crate::relocator::Relocator;
 use crate::{mover, rehome};
 
@@ -79,7 +79,7 @@ impl Handler for Arguments {
         Box::pin(async move {
             Actor::spawn_linked(None, Relocator, self.clone(), actor.clone()).await?;
             self.planner.begin();
-            actor.spawn_task(mover::keep_moving(self.clone()));
+            actor.spawn_task(mover::keep_moving(self.clone(), actor.clone()));
             actor.spawn_task(planner::dispatch(self.clone(), actor.clone()));
             actor.spawn_task(rehome::keep_rehoming(self.clone()));
             if self.idle.delete_after > 0 {
@@ -123,10 +123,7 @@ impl Arguments {
         if let Some(refusal) = state.one_too_many(id, &self.kernel_limits(&spec)) {
             return Ok(Outcome::Refused(refusal));
         }
-        let hosts = match self
-            .planner
-            .place(&self.cluster_view(&state, &self.loads.newest()), id, &spec)
-        {
+        let hosts = match self.planner.place(self, &state, id, &spec) {
             Ok(hosts) => hosts,
             // Hosts that are missing may be on their way: who asks is told why not now, and asks again.
             Err(why) => return Ok(Outcome::Refused(Refusal::new(why.code(), why.to_string()))),
@@ -140,19 +137,6 @@ impl Arguments {
     /// The newest state that this node's replica has applied.
     pub(crate) fn state(&self) -> Arc<ControlState> {
         Arc::clone(&self.view.borrow())
-    }
-
-    /// What this node sees now.
-    pub(crate) fn cluster_view<'a>(
-        &'a self,
-        state: &'a ControlState,
-        loads: &'a BTreeMap<NodeName, HostLoad>,
-    ) -> ClusterView<'a> {
-        ClusterView {
-            state,
-            loads,
-            scheduler: self,
-        }
     }
 
     pub(crate) fn standing(&self, host: &NodeName) -> Standing {
@@ -183,12 +167,12 @@ impl Arguments {
                 format!("kernel {kernel} is not known here"),
             ));
         };
-        let infos = self.infos_of(&state, kernel).await;
+        let infos = self.infos_of(record).await;
         let newest = infos.iter().max_by_key(|info| info.epoch);
         let wish = Wish {
             from,
             to,
-            need: Need::of(record),
+            need: need(&record.spec),
             when,
             executor: newest.and_then(|info| info.executor.clone()),
             pinned: newest.into_iter().flat_map(homes).collect(),
@@ -221,29 +205,19 @@ impl Arguments {
         Ok(to_bytes(&Ok::<_, Refusal>(left)))
     }
 
-    async fn infos_of(&self, state: &ControlState, kernel: KernelId) -> Vec<ReplicaInfo> {
-        let replicas = state
-            .kernels
-            .get(&kernel)
-            .into_iter()
-            .flat_map(|record| &record.replicas);
-        let up = replicas.filter(|placement| self.is_up(&placement.host));
-        let asked = up.map(|placement| mover::ask(self, kernel, &placement.host, &ReplicaRequest::Info, INFO_WITHIN));
-        let answers = join_all(asked).await;
-        let infos = answers.into_iter().filter_map(|reply| match reply? {
-            ReplicaReply::Info(info) => Some(*info),
-            _ => None,
-        });
-        infos.collect()
+    async fn infos_of(&self, kernel: &KernelRecord) -> Vec<ReplicaInfo> {
+        let up = kernel.replicas.iter().filter(|placement| self.is_up(&placement.host));
+        let asked = up.map(|placement| mover::info(self, kernel.id, &placement.host, INFO_WITHIN));
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Has something decided by what is known here now.
     pub(crate) fn seen<T>(&self, state: &ControlState, decide: impl FnOnce(&Cluster<'_>) -> T) -> T {
-        let loads = self.loads.newest();
         let up: BTreeSet<NodeName> = state.hosts.keys().filter(|host| self.is_up(host)).cloned().collect();
         decide(&Cluster {
             state,
-            loads: &loads,
+            loads: &self.loads.newest(),
+            models: &self.loads.models(),
             up: &up,
         })
     }

@@ -3,15 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use nbos_control::{ControlState, Duty, HostLoad, KernelRecord, Placement};
+use nbos_control::{ControlState, Duty, GpuModel, HostLoad, KernelRecord, Placement};
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, Refusal};
+use nbos_policy::Need;
+use nbos_protocol::{Code, KernelSpec, Refusal};
 
 /// What is known of the cluster.
 pub(crate) struct Cluster<'a> {
     pub(crate) state: &'a ControlState,
     /// As the hosts told it last; one that has not is taken for full.
     pub(crate) loads: &'a BTreeMap<NodeName, HostLoad>,
+    pub(crate) models: &'a BTreeMap<NodeName, Vec<GpuModel>>,
     /// Hosts that answer.
     pub(crate) up: &'a BTreeSet<NodeName>,
 }
@@ -31,21 +33,11 @@ pub(crate) struct Wish {
     pub(crate) is_optional: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Need {
-    pub(crate) gpus: u32,
-    pub(crate) vram: u64,
-    pub(crate) memory: u64,
-}
-
-impl Need {
-    pub(crate) fn of(kernel: &KernelRecord) -> Self {
-        let spec = &kernel.spec;
-        Self {
-            gpus: spec.gpus,
-            vram: spec.vram,
-            memory: spec.memory,
-        }
+pub(crate) fn need(spec: &KernelSpec) -> Need {
+    Need {
+        gpus: spec.gpus,
+        vram: spec.vram,
+        memory: spec.memory,
     }
 }
 
@@ -68,10 +60,8 @@ pub(crate) fn choose(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) 
         return Err(refusal);
     }
     if kernel.moving.is_some() {
-        return Err(Refusal {
-            code: Code::AlreadyMoving,
-            message: format!("a replica of kernel {} is moving already", kernel.id),
-        });
+        let why = format!("a replica of kernel {} is moving already", kernel.id);
+        return Err(Refusal::new(Code::AlreadyMoving, why));
     }
     let replica = replica(cluster, kernel, wish)?;
     let target = target(cluster, kernel, wish).or_else(|refusal| {
@@ -151,13 +141,10 @@ fn target(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<N
     if let Some(to) = wish.to.as_ref().filter(|to| !cluster.state.hosts.contains_key(*to)) {
         reasons.push(format!("{to} is not registered"));
     }
-    fit.into_iter().min_by_key(rank).cloned().ok_or_else(|| Refusal {
-        code: Code::NoHostForReplica,
-        message: format!(
-            "no host can take a replica of kernel {}: {}",
-            kernel.id,
-            reasons.join(", ")
-        ),
+    fit.into_iter().min_by_key(rank).cloned().ok_or_else(|| {
+        let (id, reasons) = (kernel.id, reasons.join(", "));
+        let why = format!("no host can take a replica of kernel {id}: {reasons}");
+        Refusal::new(Code::NoHostForReplica, why)
     })
 }
 

@@ -59,11 +59,12 @@ impl Scene {
     fn choose(&self, wish: Wish) -> Result<(u64, NodeName), Refusal> {
         let kernel = self.state.kernels.values().next().expect("a kernel");
         let cluster = Cluster {
+            models: &BTreeMap::new(),
             state: &self.state,
             loads: &self.loads,
             up: &self.up,
         };
-        let need = Need::of(kernel);
+        let need = need(&kernel.spec);
         choose(&cluster, kernel, &Wish { need, ..wish })
     }
 }
@@ -122,6 +123,7 @@ fn the_target_has_most_free_gpus_then_fewest_replicas() {
         .find(|kernel| kernel.spec.gpus == 1)
         .expect("the first");
     let cluster = Cluster {
+        models: &BTreeMap::new(),
         state: &scene.state,
         loads: &scene.loads,
         up: &scene.up,
@@ -251,14 +253,11 @@ fn a_cell_that_names_a_model_is_sent_to_it_or_told_what_there_is() {
     let mut models: BTreeMap<_, _> = small.collect();
     models.insert(host(4), vec![gpu("NVIDIA A100", 80, false), gpu("Tesla T4", 16, true)]);
     models.insert(host(5), vec![gpu("NVIDIA A100", 40, true)]);
-    let cluster = &Cluster {
+    let cluster = Cluster {
+        models: &models,
         state: &scene.state,
         loads: &scene.loads,
         up: &scene.up,
-    };
-    let cluster = crate::supply::Supply {
-        cluster,
-        models: &models,
     };
     let kernel = scene.state.kernels.values().next().expect("a kernel");
     let wish = |count, gigabytes: u64, model: &str| {

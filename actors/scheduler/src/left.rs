@@ -2,19 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use nbos_control::{KernelRecord, RemainingReplica};
+use nbos_control::RemainingReplica;
 use nbos_protocol::NodeName;
 
-use crate::choice::{Cluster, Need, Wish, choose};
+use crate::choice::{Cluster, Wish, choose, need};
 
 /// What is still on a draining host, and how it stands with it.
 pub(crate) fn left(cluster: &Cluster<'_>, host: &NodeName) -> BTreeMap<nbos_protocol::KernelId, RemainingReplica> {
     let kernels = cluster.state.kernels.values();
     let here = kernels.filter(|kernel| kernel.placements().any(|placement| placement.host == *host));
     here.map(|kernel| {
+        let away = Wish {
+            from: Some(host.clone()),
+            need: need(&kernel.spec),
+            ..Wish::default()
+        };
         let left = match &kernel.moving {
             Some(moving) => RemainingReplica::Moving(moving.phase),
-            None => match choose(cluster, kernel, &away_from(kernel, host.clone())) {
+            None => match choose(cluster, kernel, &away) {
                 Ok(_) => RemainingReplica::Waits,
                 Err(refusal) => RemainingReplica::Stays(refusal),
             },
@@ -22,12 +27,4 @@ pub(crate) fn left(cluster: &Cluster<'_>, host: &NodeName) -> BTreeMap<nbos_prot
         (kernel.id, left)
     })
     .collect()
-}
-
-fn away_from(kernel: &KernelRecord, host: NodeName) -> Wish {
-    Wish {
-        from: Some(host),
-        need: Need::of(kernel),
-        ..Wish::default()
-    }
 }

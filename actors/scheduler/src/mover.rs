@@ -1,7 +1,7 @@
 //! Carries out the moves that the control state names, on the control group's leader. Nothing of a move is kept in memory alone: each
 //! step is found again from the control state and from what the replicas say, by the next leader, too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -10,8 +10,10 @@ use nbos_control::{Command, KernelRecord, Mark, Move, Phase, Placement, Step, Wh
 use nbos_mesh::{NodeName, PeerState};
 use nbos_protocol::time::now_us;
 use nbos_protocol::{ExecutionState, KernelId, Known, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, replica_path};
+use nbos_supervision::SpawnTask as _;
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
+use ractor::ActorCell;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::actor::Arguments;
@@ -29,13 +31,13 @@ fn pause(since: Instant) -> Duration {
 }
 
 /// A replica answers from memory.
-const INFO_WITHIN: Duration = Duration::from_millis(500);
+pub(crate) const INFO_WITHIN: Duration = Duration::from_millis(500);
 
 /// One change of a group's members, election included.
 const RESHAPE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Above what a hand-over may take at the replica.
-const HANDOVER_WITHIN: Duration = Duration::from_secs(35);
+pub(crate) const HANDOVER_WITHIN: Duration = Duration::from_secs(35);
 
 /// This node's view shows what the group has agreed on within a heartbeat.
 const SEEN_WITHIN: Duration = Duration::from_secs(1);
@@ -43,41 +45,24 @@ const SEEN_WITHIN: Duration = Duration::from_secs(1);
 /// A replica on its way back that does not answer for so long, though its host does, is not waited for.
 const SILENT: Duration = Duration::from_secs(10);
 
-/// Runs until it is aborted; then its moves stop where they are.
-pub(crate) async fn keep_moving(scheduler: Arguments) {
+/// Runs as long as its scheduler, `actor`, does; then its moves stop where they are.
+pub(crate) async fn keep_moving(scheduler: Arguments, actor: ActorCell) {
     let mut view = scheduler.view.clone();
-    let mut tasks: JoinSet<(KernelId, u64)> = JoinSet::new();
-    let mut running: BTreeSet<(KernelId, u64)> = BTreeSet::new();
+    // By the new replica's id.
+    let mut running: BTreeMap<u64, JoinHandle<()>> = BTreeMap::new();
     loop {
-        while let Some(ended) = tasks.try_join_next() {
-            match ended {
-                Ok(key) => drop(running.remove(&key)),
-                // Which one panicked is not known: all are looked at again.
-                Err(error) => {
-                    tracing::error!(%error, "a move failed");
-                    tasks.abort_all();
-                    running.clear();
-                }
-            }
-        }
+        running.retain(|_, mover| !mover.is_finished());
         if scheduler.leads() {
             let state = view.borrow_and_update().clone();
             for (kernel, moving) in state.moves() {
-                let key = (kernel, moving.to.replica);
-                if running.insert(key) {
-                    let scheduler = scheduler.clone();
-                    tasks.spawn(async move {
-                        Mover {
-                            scheduler,
-                            kernel,
-                            replica: key.1,
-                            progress: Mutex::new(Progress::new(now_us())),
-                        }
-                        .run()
-                        .await;
-                        key
-                    });
-                }
+                let mover = || Mover {
+                    scheduler: scheduler.clone(),
+                    kernel,
+                    replica: moving.to.replica,
+                    progress: Mutex::new(Progress::new(now_us())),
+                };
+                let start = || actor.spawn_task(mover().run());
+                running.entry(moving.to.replica).or_insert_with(start);
             }
         }
         // A closed channel ends with the node.
@@ -99,7 +84,7 @@ struct Mover {
 }
 
 impl Mover {
-    async fn run(&self) {
+    async fn run(self) {
         let mut silent_since = None;
         let mut waits_since = Instant::now();
         while let Some((record, moving)) = self.current() {
@@ -324,10 +309,8 @@ impl Mover {
 
     /// What this replica knows, and no other that its host may still run.
     async fn info(&self, placement: &Placement) -> Option<ReplicaInfo> {
-        match self.ask(placement, &ReplicaRequest::Info, INFO_WITHIN).await? {
-            ReplicaReply::Info(info) => Some(*info).filter(|info| info.replica == placement.replica),
-            _ => None,
-        }
+        let info = info(&self.scheduler, self.kernel, &placement.host, INFO_WITHIN).await;
+        info.filter(|info| info.replica == placement.replica)
     }
 
     async fn ask(&self, of: &Placement, request: &ReplicaRequest, within: Duration) -> Option<ReplicaReply> {
@@ -336,6 +319,19 @@ impl Mover {
 
     fn is_down(&self, host: &NodeName) -> bool {
         self.scheduler.mesh.peer_state(host) == PeerState::Down && host != self.scheduler.mesh.local()
+    }
+}
+
+/// What a kernel's replica on a host knows.
+pub(crate) async fn info(
+    scheduler: &Arguments,
+    id: KernelId,
+    host: &NodeName,
+    within: Duration,
+) -> Option<ReplicaInfo> {
+    match ask(scheduler, id, host, &ReplicaRequest::Info, within).await? {
+        ReplicaReply::Info(info) => Some(*info),
+        _ => None,
     }
 }
 

@@ -273,6 +273,7 @@ fn a_lost_host_is_left_and_a_drained_one_too() {
     let loads = BTreeMap::new();
     let up = (0..HOSTS).map(host).collect();
     let cluster = Cluster {
+        models: &BTreeMap::new(),
         state: &world.state,
         loads: &loads,
         up: &up,

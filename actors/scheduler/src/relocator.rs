@@ -7,7 +7,6 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::actor::Arguments;
 use crate::choice::When;
-use crate::supply::Supply;
 
 pub(crate) struct Relocator;
 
@@ -34,15 +33,15 @@ impl Actor for Relocator {
                 return Ok(());
             }
         };
-        let (state, models) = (scheduler.state(), &scheduler.loads.models());
+        let state = scheduler.state();
         let wish = GpuWish::new(relocate.gpus, GpuKind::new(relocate.vram, model));
         let is_particular = |kernel: &&KernelRecord| wish.kind != GpuKind::new(kernel.spec.vram, None);
         if let Some(caller) = delivery.reply {
             caller.send(Ok(codec::to_bytes(
-                &scheduler.seen(&state, |cluster| Supply { cluster, models }.supplies(&wish)),
+                &scheduler.seen(&state, |cluster| cluster.supplies(&wish)),
             )));
         } else if let Some(kernel) = state.kernels.get(&relocate.kernel).filter(is_particular) {
-            if let Some(to) = scheduler.seen(&state, |cluster| Supply { cluster, models }.host_for(kernel, &wish))
+            if let Some(to) = scheduler.seen(&state, |cluster| cluster.host_for(kernel, &wish))
                 && scheduler.leads()
             {
                 // A move that does not begin is asked for again while the cell waits.
@@ -52,10 +51,7 @@ impl Actor for Relocator {
                 tracing::debug!(kernel = %kernel.id, %wish, ?reply, "replica sent to a host with such gpus");
             }
         } else {
-            let loads = scheduler.loads.newest();
-            scheduler
-                .planner
-                .hear(&scheduler.cluster_view(&state, &loads), &relocate);
+            scheduler.planner.hear(scheduler, &state, &relocate);
         }
         Ok(())
     }

@@ -8,25 +8,14 @@ use nbos_protocol::{Code, GpuWish, Refusal};
 
 use crate::choice::Cluster;
 
-/// A cluster with the GPUs that its hosts have told.
-pub(crate) struct Supply<'a> {
-    pub(crate) cluster: &'a Cluster<'a>,
-    pub(crate) models: &'a BTreeMap<NodeName, Vec<GpuModel>>,
-}
-
-impl Supply<'_> {
+impl Cluster<'_> {
     /// Whether a cell has a reason to wait for these GPUs. A host that has not told its models yet may have them.
     pub(crate) fn supplies(&self, wish: &GpuWish) -> Result<(), Refusal> {
         let may_have = |host| match self.models.contains_key(host) {
             true => self.has(host, wish, |_| true),
-            false => self
-                .cluster
-                .state
-                .hosts
-                .get(host)
-                .is_some_and(|it| it.gpus >= wish.count),
+            false => self.state.hosts.get(host).is_some_and(|it| it.gpus >= wish.count),
         };
-        if self.cluster.up.iter().any(may_have) {
+        if self.up.iter().any(may_have) {
             return Ok(());
         }
         let mut most: BTreeMap<(&str, u64), usize> = BTreeMap::new();
@@ -54,22 +43,12 @@ impl Supply<'_> {
     /// has any, the one with the shortest line. Ties are broken by name.
     pub(crate) fn host_for(&self, kernel: &KernelRecord, wish: &GpuWish) -> Option<NodeName> {
         let is_own = |host: &NodeName| kernel.placements().any(|placement| placement.host == *host);
-        let serves = |host: &&NodeName| {
-            self.cluster
-                .state
-                .hosts
-                .get(*host)
-                .is_some_and(|it| it.duty == Duty::Serving)
-        };
-        let suitable = self.cluster.up.iter().filter(|host| self.has(host, wish, |_| true));
+        let serves = |host: &&NodeName| self.state.hosts.get(*host).is_some_and(|it| it.duty == Duty::Serving);
+        let suitable = self.up.iter().filter(|host| self.has(host, wish, |_| true));
         let suitable = suitable.filter(|host| is_own(host) || serves(host));
         let rank = |host: &&NodeName| {
             let is_busy = !self.has(host, wish, |gpu| gpu.is_free);
-            (
-                is_busy,
-                !is_own(host),
-                self.cluster.loads.get(*host).map(|load| load.waiting),
-            )
+            (is_busy, !is_own(host), self.loads.get(*host).map(|load| load.waiting))
         };
         suitable.min_by_key(rank).filter(|host| !is_own(host)).cloned()
     }

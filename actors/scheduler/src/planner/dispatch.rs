@@ -6,14 +6,14 @@ use futures_util::future::join_all;
 use nbos_control::{Command, Duty, KernelRecord, Outcome, ScaleCommand};
 use nbos_mesh::NodeName;
 use nbos_policy::Why;
-use nbos_protocol::{KernelId, ReplicaReply, ReplicaRequest};
+use nbos_protocol::{KernelId, ReplicaInfo, ReplicaReply, ReplicaRequest};
 use nbos_supervision::SpawnTask as _;
 use ractor::ActorCell;
 
 use super::orders::Order;
 use crate::actor::{Arguments, homes};
 use crate::choice::When;
-use crate::mover;
+use crate::mover::{self, HANDOVER_WITHIN, INFO_WITHIN};
 use crate::scaling::Provisioning;
 
 /// Between two looks, when nothing changes meanwhile.
@@ -24,12 +24,6 @@ const LEARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Changes that come in a row are looked at together.
 const PAUSE: Duration = Duration::from_millis(10);
-
-/// A replica answers from memory.
-const INFO_WITHIN: Duration = Duration::from_millis(500);
-
-/// Above what a hand-over may take at the replica.
-const HANDOVER_WITHIN: Duration = Duration::from_secs(35);
 
 /// Runs on every control node as long as its scheduler, `actor`, does.
 pub(crate) async fn dispatch(scheduler: Arguments, actor: ActorCell) {
@@ -45,9 +39,7 @@ pub(crate) async fn dispatch(scheduler: Arguments, actor: ActorCell) {
             _ = view.changed() => tokio::time::sleep(PAUSE).await,
         }
         let state = view.borrow_and_update().clone();
-        let orders = scheduler
-            .planner
-            .look(&scheduler.cluster_view(&state, &scheduler.loads.newest()));
+        let orders = scheduler.planner.look(&scheduler, &state);
         if !scheduler.leads() {
             // The leader's policy orders the same; this one must not take its own moves for under way.
             scheduler.planner.drop_moves(&orders);
@@ -125,17 +117,14 @@ async fn dismiss(scheduler: Arguments, host: NodeName) {
     let state = scheduler.state();
     let is_there = |record: &&KernelRecord| record.placements().any(|placement| placement.host == host);
     let kernels = state.kernels.values().filter(is_there).map(|record| record.id);
-    let asked = kernels.map(|kernel| mover::ask(&scheduler, kernel, &host, &ReplicaRequest::Info, INFO_WITHIN));
-    let is_home = |reply: Option<ReplicaReply>| match reply {
-        Some(ReplicaReply::Info(info)) => homes(&info).any(|home| home == host),
-        _ => false,
-    };
+    let asked = kernels.map(|kernel| mover::info(&scheduler, kernel, &host, INFO_WITHIN));
+    let is_home = |info: ReplicaInfo| homes(&info).any(|home| home == host);
     let has_foreign = state
         .foreign
         .iter()
         .filter_map(|kernel| state.kernels.get(kernel))
         .any(|record| is_there(&record));
-    if has_foreign || join_all(asked).await.into_iter().any(is_home) {
+    if has_foreign || join_all(asked).await.into_iter().flatten().any(is_home) {
         tracing::info!(%host, "host stays: a session has something there that cannot move");
         return;
     }

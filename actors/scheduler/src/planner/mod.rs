@@ -17,8 +17,7 @@ use std::time::{Duration, Instant};
 use nbos_control::{ControlState, HostLoad, JournalPage, JournalRequest, Learned, Provider, ScalingInfo};
 use nbos_mesh::{Mesh, NodeName};
 use nbos_policy::{
-    Action, Bounds, Documented, DocumentedOptions, Event, HostId, KernelNo, Micros, Need, NotPlaced, Own, OwnOptions,
-    Policy,
+    Action, Bounds, Documented, DocumentedOptions, Event, HostId, KernelNo, Micros, NotPlaced, Own, OwnOptions, Policy,
 };
 use nbos_protocol::time::now_us;
 use nbos_protocol::{GpuOptions, KernelId, KernelSpec, Relocate};
@@ -29,6 +28,7 @@ use self::observe::{Observer, Seen};
 use self::orders::Order;
 use self::recorder::Recorder;
 use crate::actor::Arguments;
+use crate::choice::need;
 use crate::options::Options;
 use crate::scaling::{self, HostProvider};
 
@@ -81,13 +81,6 @@ struct PlannerState {
     orders: Vec<Order>,
     /// Whether the policy knows what was learned before it began.
     recalled: bool,
-}
-
-/// What a control node sees at the moment.
-pub(crate) struct ClusterView<'a> {
-    pub(crate) state: &'a ControlState,
-    pub(crate) loads: &'a BTreeMap<NodeName, HostLoad>,
-    pub(crate) scheduler: &'a Arguments,
 }
 
 impl Planner {
@@ -156,20 +149,17 @@ impl Planner {
     /// Hosts for a new kernel's replicas, the preferred executor first.
     pub(crate) fn place(
         &self,
-        cluster: &ClusterView<'_>,
+        scheduler: &Arguments,
+        control: &ControlState,
         kernel: KernelId,
         spec: &KernelSpec,
     ) -> Result<Vec<NodeName>, NotPlaced> {
         let mut state = self.0.state.lock();
-        self.observe(&mut state, cluster);
+        self.observe(&mut state, scheduler, control);
         state.wanted.insert(kernel, Instant::now());
         let event = Event::KernelWanted {
             kernel: KernelNo(state.observer.kernels.of(&kernel)),
-            need: Need {
-                gpus: spec.gpus,
-                vram: spec.vram,
-                memory: spec.memory,
-            },
+            need: need(spec),
         };
         let answer = self.step(&mut state, &event);
         if !state.orders.is_empty() {
@@ -179,12 +169,12 @@ impl Planner {
     }
 
     /// A cell waits for GPUs that none of its kernel's hosts has.
-    pub(crate) fn hear(&self, cluster: &ClusterView<'_>, relocate: &Relocate) {
+    pub(crate) fn hear(&self, scheduler: &Arguments, control: &ControlState, relocate: &Relocate) {
         let mut state = self.0.state.lock();
-        if !cluster.state.kernels.contains_key(&relocate.kernel) {
+        if !control.kernels.contains_key(&relocate.kernel) {
             return;
         }
-        self.observe(&mut state, cluster);
+        self.observe(&mut state, scheduler, control);
         state.waits.insert(relocate.kernel, Instant::now());
         let event = Event::CellWaits {
             kernel: KernelNo(state.observer.kernels.of(&relocate.kernel)),
@@ -195,9 +185,9 @@ impl Planner {
     }
 
     /// Tells the policy what is new and that time goes by; gives what is to be done.
-    fn look(&self, cluster: &ClusterView<'_>) -> Vec<Order> {
+    fn look(&self, scheduler: &Arguments, control: &ControlState) -> Vec<Order> {
         let mut state = self.0.state.lock();
-        self.observe(&mut state, cluster);
+        self.observe(&mut state, scheduler, control);
         let silent = state.waits.iter().filter(|(_, heard)| heard.elapsed() > STILL_WAITS);
         for kernel in silent.map(|(kernel, _)| *kernel).collect::<Vec<_>>() {
             state.waits.remove(&kernel);
@@ -213,10 +203,10 @@ impl Planner {
         let late = state
             .wanted
             .iter()
-            .filter(|(kernel, asked)| cluster.state.kernels.contains_key(*kernel) || asked.elapsed() > STILL_WANTED);
+            .filter(|(kernel, asked)| control.kernels.contains_key(*kernel) || asked.elapsed() > STILL_WANTED);
         for kernel in late.map(|(kernel, _)| *kernel).collect::<Vec<_>>() {
             state.wanted.remove(&kernel);
-            if !cluster.state.kernels.contains_key(&kernel) {
+            if !control.kernels.contains_key(&kernel) {
                 let number = KernelNo(state.observer.kernels.of(&kernel));
                 self.step(&mut state, &Event::KernelClosed { kernel: number });
                 state.observer.kernels.release(&kernel);
@@ -270,11 +260,11 @@ impl Planner {
         recorder::page(state.recorder.as_mut(), request)
     }
 
-    fn observe(&self, state: &mut PlannerState, cluster: &ClusterView<'_>) {
+    fn observe(&self, state: &mut PlannerState, scheduler: &Arguments, control: &ControlState) {
         let events = state.observer.observe(&Seen {
-            state: cluster.state,
-            loads: cluster.loads,
-            standing: &|host| cluster.scheduler.standing(host),
+            state: control,
+            loads: &scheduler.loads.newest(),
+            standing: &|host| scheduler.standing(host),
             configured: &self.0.configured,
         });
         for event in events {
@@ -285,7 +275,7 @@ impl Planner {
             }
             self.step(state, &event);
         }
-        if let Some(learned) = cluster.state.learned.as_ref().filter(|_| !state.recalled) {
+        if let Some(learned) = control.learned.as_ref().filter(|_| !state.recalled) {
             state.recalled = true;
             let experience = learned.experience(|kernel| state.observer.kernels.known(kernel).map(KernelNo));
             let experience = Box::new(experience);

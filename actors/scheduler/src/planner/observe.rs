@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use nbos_control::{ControlState, Duty, HostLoad, HostPhase, KernelRecord};
+use nbos_control::{ControlState, Duty, HostLoad, HostPhase};
 use nbos_mesh::NodeName;
 use nbos_policy::{Capacity, Event, HostId, Hosts, KernelNo, Need, Origin, Vrams};
 use nbos_protocol::KernelId;
 
 use super::numbers::Numbers;
+use crate::choice::need;
 
 /// Whether a host answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,7 +142,7 @@ impl Observer {
                 .iter()
                 .map(|placement| HostId(self.hosts.of(&placement.host)));
             let home = Home {
-                need: need(record),
+                need: need(&record.spec),
                 hosts: hosts.take(nbos_policy::MAX_REPLICAS).collect(),
                 moving: record.moving.is_some(),
             };
@@ -190,14 +191,6 @@ impl Observer {
             });
         }
         self.cells = now;
-    }
-}
-
-pub(super) fn need(record: &KernelRecord) -> Need {
-    Need {
-        gpus: record.spec.gpus,
-        vram: record.spec.vram,
-        memory: record.spec.memory,
     }
 }
 
