@@ -2,37 +2,34 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbos_accounts::Accounts;
+use nbos_contents::Homes;
 use nbos_files::Files;
+use nbos_lab::{Lab, LabFiles};
 use nbos_mesh::Mesh;
 use nbos_protocol::Refusal;
+use nbos_protocol::time::now_us;
 use nbos_protocol::users::Users;
 use nbos_scheduler::ControlHandle;
-use nbos_supervision::{ChildSpec, Restart, Supervisor, SupervisorHandle, Tree};
+use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
+use nbos_web::Error;
 use parking_lot::Mutex;
-use ractor::Actor;
-use tokio::runtime::Handle;
 
 use crate::app::App;
 use crate::audit::{Audit, AuditOptions};
-use crate::auth::Door;
+use crate::auth::{Authenticator, Authenticators};
 use crate::bridge::{BridgeContext, Bridges, Endpoint, EndpointArguments, Registry};
-use crate::clock::unix_micros;
 use crate::cluster::Cluster;
-use crate::contents::Homes;
 use crate::defaults::KernelDefaults;
-use crate::error::Error;
-use crate::events::{Feed, Watcher, WatcherArguments};
-use crate::http::{Http, HttpArguments};
-use crate::keeper::Keeper;
+use crate::events::{self, Feed};
+use crate::http::{Http, HttpArguments, Threads};
 use crate::metrics::Metrics;
 use crate::options::Options;
-use crate::pages::{Lab, LabFiles};
+use crate::output_saver::OutputSaver;
 use crate::prices::Prices;
-use crate::room::Room;
 use crate::tls::Tls;
 
 /// Name of the gateway's supervisor under its node's.
@@ -67,6 +64,16 @@ pub struct GatewayOptions {
     pub audit_file: PathBuf,
 }
 
+/// The further settings of a gateway, which all have defaults.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct GatewayExtras {
+    /// The GPUs that new kernels have without asking.
+    pub kernel_defaults: KernelDefaults,
+    /// Ways to log in beside the gateway's own, in the order in which they are asked.
+    pub authenticators: Vec<Arc<dyn Authenticator>>,
+}
+
 /// Starts gateways.
 pub struct Gateway;
 
@@ -75,6 +82,7 @@ pub struct GatewayHandle {
     address: SocketAddr,
     registry: Arc<Registry>,
     metrics: Arc<Metrics>,
+    threads: Threads,
     parent: SupervisorHandle,
 }
 
@@ -87,13 +95,13 @@ impl Gateway {
         options: GatewayOptions,
         mesh: Mesh,
         control: ControlHandle,
-        tree: &Tree,
+        _tree: &Tree,
         parent: &SupervisorHandle,
     ) -> Result<GatewayHandle, Error> {
-        Self::start_with(options, KernelDefaults::default(), mesh, control, tree, parent).await
+        Self::start_with(options, GatewayExtras::default(), mesh, control, parent).await
     }
 
-    /// As [`Self::start`], for a gateway whose new kernels have GPUs without asking.
+    /// As [`Self::start`], with further settings.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -112,10 +120,9 @@ impl Gateway {
             audit,
             audit_file,
         }: GatewayOptions,
-        defaults: KernelDefaults,
+        extras: GatewayExtras,
         mesh: Mesh,
         control: ControlHandle,
-        tree: &Tree,
         parent: &SupervisorHandle,
     ) -> Result<GatewayHandle, Error> {
         let tls = options.tls.as_ref().map(Tls::server).transpose()?;
@@ -123,67 +130,80 @@ impl Gateway {
             let error = Error::PlainHttp(listen);
             tracing::warn!(code = %error.code(), %error, "the token and all code cross the network unencrypted");
         }
-        let listener = TcpListener::bind(listen).map_err(|source| Error::Bind { addr: listen, source })?;
-        let address = listener
-            .local_addr()
-            .map_err(|source| Error::Bind { addr: listen, source })?;
+        let unusable = |source| Error::Bind { addr: listen, source };
+        let listener = TcpListener::bind(listen).map_err(unusable)?;
+        let address = listener.local_addr().map_err(unusable)?;
         let (options, metrics, registry) = (Arc::new(options), Arc::<Metrics>::default(), Arc::<Registry>::default());
-        let supervisor = Arc::new(OnceLock::new());
+        let audit = Audit::open(audit_file, audit).map_err(|error| Error::Server(error.to_string()))?;
+        let supervisor = parent.nest(NAME, nbos_supervision::Options::one_for_one()).await;
+        let supervisor = supervisor.map_err(|error| supervision(&error))?;
         let cluster = Arc::new(Cluster::new(mesh.clone(), control.clone()));
-        let homes = Arc::new(Homes::new(&options, &users, &token, &closed, disk_reserve));
-        let keeper = Keeper::new(Arc::clone(&cluster), Arc::clone(&homes), files.clone());
+        let mut contents = nbos_contents::Options::default();
+        (contents.root, contents.homes) = (options.notebooks.clone(), users.homes.clone());
+        (contents.max_bytes, contents.trash) = (options.max_contents_bytes, options.trash);
+        (contents.closed, contents.reserve, contents.files) = (closed, disk_reserve, files);
+        contents.token.clone_from(&token);
+        let homes = Arc::new(Homes::new(contents));
+        let mut pages = nbos_lab::Options::default();
+        pages.files = if options.lab { lab } else { LabFiles::default() };
+        pages.terminals = options.terminals;
+        (pages.ping_interval, pages.pong_timeout) = (options.ping_interval(), options.pong_timeout());
+        let output_saver = Arc::new(OutputSaver {
+            cluster: Arc::clone(&cluster),
+            homes: Arc::clone(&homes),
+        });
         let context = BridgeContext {
             mesh: mesh.clone(),
-            control: control.clone(),
+            control,
             options: Arc::clone(&options),
             metrics: Arc::clone(&metrics),
             registry: Arc::clone(&registry),
-            keeper: keeper.clone(),
+            output_saver: Arc::clone(&output_saver),
         };
-        let feed = Feed::new();
+        let authenticators = Authenticators::new(
+            &token,
+            extras.authenticators,
+            &options,
+            Arc::clone(&users),
+            Arc::clone(&cluster),
+        );
         let app = Arc::new(App {
-            door: Door::new(&token, &options, Arc::clone(&users), Arc::clone(&cluster)),
-            audit: Audit::open(audit_file, audit).map_err(|error| Error::Server(error.to_string()))?,
+            authenticators,
+            audit,
             users,
             accounts,
             prices,
-            lab: Lab::new(if options.lab { lab } else { LabFiles::default() }),
-            terminals: Default::default(),
+            lab: Arc::new(Lab::new(pages, cluster.control.clone())),
             homes,
-            keeper,
-            files,
-            room: Room::new(options.max_contents_bytes),
+            output_saver,
             options,
-            defaults,
+            defaults: extras.kernel_defaults,
             cluster,
-            bridges: Bridges::new(context, Arc::clone(&supervisor), Handle::current()),
-            feed: feed.clone(),
+            bridges: Bridges::new(context, supervisor.clone()),
+            feed: Feed::new(),
             metrics: Arc::clone(&metrics),
-            started_us: unix_micros(),
+            started_us: now_us(),
         });
-        let endpoint = EndpointArguments {
-            mesh: mesh.clone(),
-            registry: Arc::clone(&registry),
-        };
-        let watcher = WatcherArguments { mesh, control, feed };
+        let threads = Threads::default();
         let http = HttpArguments {
             address,
             listener: Arc::new(Mutex::new(Some(listener))),
             tls,
             app,
+            threads: threads.clone(),
         };
-        let own = Own {
-            tree: tree.clone(),
-            path: join(parent.path(), NAME),
-            supervisor,
-        };
-        let spec = own.child(endpoint, watcher, http);
-        parent.add(spec).await.map_err(|error| supervision(&error))?;
+        for child in children(mesh, http) {
+            if let Err(error) = supervisor.add(child).await {
+                let _ = parent.remove(NAME).await;
+                return Err(supervision(&error));
+            }
+        }
         tracing::info!(%address, "gateway listens");
         Ok(GatewayHandle {
             address,
             registry,
             metrics,
+            threads,
             parent: parent.clone(),
         })
     }
@@ -195,58 +215,29 @@ impl GatewayHandle {
         self.address
     }
 
-    /// Asks every client to connect again (close code 1012), then stops the server.
+    /// Asks every client to connect again (close code 1012), then stops the server and waits for its threads.
     pub async fn stop(&self) -> Result<(), Error> {
         self.registry.all().iter().for_each(crate::bridge::BridgeRef::shut_down);
         let deadline = Instant::now() + GOODBYE;
         while self.metrics.connections.get() > 0 && Instant::now() < deadline {
             tokio::time::sleep(GOODBYE_PAUSE).await;
         }
-        self.parent.remove(NAME).await.map_err(|error| supervision(&error))
+        let removed = self.parent.remove(NAME).await;
+        self.threads.end().await;
+        removed.map_err(|error| supervision(&error))
     }
 }
 
-/// The gateway's own supervisor, and where its handle is kept.
-#[derive(Clone)]
-struct Own {
-    tree: Tree,
-    path: String,
-    supervisor: Arc<OnceLock<SupervisorHandle>>,
-}
-
-impl Own {
-    fn child(self, endpoint: EndpointArguments, watcher: WatcherArguments, http: HttpArguments) -> ChildSpec {
-        ChildSpec::new(NAME, "gateway", Restart::Permanent, move |parent| {
-            let (own, endpoint, watcher, http) = (self.clone(), endpoint.clone(), watcher.clone(), http.clone());
-            async move {
-                let options = nbos_supervision::Options::one_for_one();
-                let supervisor = Supervisor::start(&own.tree, Some(parent), &own.path, options).await?;
-                supervisor.add(permanent("endpoint", || Endpoint, endpoint)).await?;
-                supervisor.add(permanent("events", || Watcher, watcher)).await?;
-                supervisor.add(permanent("http", || Http, http)).await?;
-                // The handle finds the supervisor by its path, so the first one stays good.
-                let cell = supervisor.cell();
-                let _ = own.supervisor.set(supervisor);
-                Ok(cell)
-            }
-        })
-    }
-}
-
-fn permanent<A>(name: &'static str, actor: fn() -> A, arguments: A::Arguments) -> ChildSpec
-where
-    A: Actor,
-    A::Arguments: Clone + Sync,
-{
-    ChildSpec::actor(name, name, Restart::Permanent, actor, arguments)
-}
-
-fn join(path: &str, name: &str) -> String {
-    if path.is_empty() {
-        name.to_owned()
-    } else {
-        format!("{path}/{name}")
-    }
+/// The children that a gateway always has, in the order of their start. Bridges come and go beside them.
+fn children(mesh: Mesh, http: HttpArguments) -> [ChildSpec; 3] {
+    let watched = (mesh.clone(), Arc::clone(&http.app.cluster), http.app.feed.clone());
+    let registry = Arc::clone(http.app.bridges.registry());
+    let endpoint = EndpointArguments { mesh, registry };
+    [
+        ChildSpec::actor("endpoint", "endpoint", Restart::Permanent, || Endpoint, endpoint),
+        ChildSpec::task_with("events", watched, events::watch),
+        ChildSpec::actor("http", "http", Restart::Permanent, || Http, http),
+    ]
 }
 
 fn supervision(error: &nbos_supervision::Error) -> Error {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use nbos_scheduler::{HostProvider, PolicyFactory};
+use nbos_gateway::Authenticator;
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle};
 
 use super::Context;
@@ -16,6 +17,7 @@ pub(super) struct Plugins {
     pub(super) actors: Vec<MakeChild>,
     pub(super) policy: Option<PolicyFactory>,
     pub(super) provider: Option<Arc<dyn HostProvider>>,
+    pub(super) authenticators: Vec<Arc<dyn Authenticator>>,
 }
 
 impl Plugins {

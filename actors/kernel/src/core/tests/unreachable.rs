@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use nbos_protocol::{Code, Epoch, ReplicaReply, ReplicaRequest};
+use nbos_protocol::{Code, ReplicaReply, ReplicaRequest};
 use nbos_python::ChildEvent;
 
 use super::solo::Solo;
 use crate::core::Liveness;
-use crate::state::{Command, Executor, ExecutorChanged};
+use crate::state::Command;
 
 /// Gateways give up after a minute.
 const MINUTE: u64 = 60;
@@ -96,17 +96,7 @@ fn a_cell_whose_result_may_still_be_kept_is_not_reported_as_failed() {
 #[test]
 fn a_standby_that_cannot_take_over_takes_no_cells() {
     let mut kernel = Solo::new();
-    let other = Executor {
-        replica: 2,
-        incarnation: 1,
-        life: 1,
-    };
-    kernel.proposed.push(Arc::new(Command::ExecutorChanged(ExecutorChanged {
-        epoch: Epoch(1),
-        executor: other,
-        cell: None,
-    })));
-    kernel.commit();
+    kernel.role_goes_to(2);
     kernel.python_starts();
     assert!(matches!(kernel.submit("a", 0), Some(ReplicaReply::Redirect { .. })));
     kernel.peers(Liveness::Down);
