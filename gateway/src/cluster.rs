@@ -12,9 +12,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_control::{ControlHandle, ControlState};
 use nbos_mesh::{Mesh, PeerState};
 use nbos_protocol::{Code, NodeName, Refusal};
-use nbos_scheduler::{ControlHandle, ControlState};
 use nbos_web::{CONTROL_WITHIN, ControlView, Error};
 use tokio::sync::watch;
 

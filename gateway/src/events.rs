@@ -5,10 +5,10 @@ use std::mem::replace;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_control::{ControlState, Duty, HostPhase, KernelRecord};
 use nbos_mesh::{Mesh, NodeName, PeerState};
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{DeviceState, GpuInfo, Health, KernelId, ReplicaInfo};
-use nbos_scheduler::{ControlState, Duty, HostPhase, KernelRecord};
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
@@ -247,7 +247,7 @@ mod tests {
     use nbos_protocol::KernelSpec;
     use std::net::SocketAddr;
 
-    use nbos_scheduler::{Command, ScaleCommand};
+    use nbos_control::{Command, ScaleCommand};
 
     use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use nbos_control::{Duty, KernelRecord, Move, RemainingReplica};
 use nbos_protocol::time::iso8601;
 use nbos_protocol::{Awaited, ExecutionState, KernelId, NodeName, Pinned, ReplicaInfo, Role, Work, WorkItem, admin};
-use nbos_scheduler::{Duty, KernelRecord, Move, RemainingReplica};
 use serde_json::{Value, json};
 
 /// Jupyter's kernel model. Clients ignore keys they do not know.
@@ -165,8 +165,8 @@ fn state(leading: Option<&ReplicaInfo>) -> ExecutionState {
 
 #[cfg(test)]
 mod tests {
+    use nbos_control::Placement;
     use nbos_protocol::{CellSeq, Epoch, KernelSpec};
-    use nbos_scheduler::Placement;
 
     use super::*;
 

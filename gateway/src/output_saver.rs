@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nbos_contents::{ApiPath, Homes, OutputSource};
+use nbos_control::KernelRecord;
 use nbos_protocol::KernelId;
-use nbos_scheduler::KernelRecord;
 use nbos_web::Error;
 
 use crate::cluster::{CELLS_WITHIN, Cluster};

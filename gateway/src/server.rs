@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use nbos_accounts::Accounts;
 use nbos_contents::Homes;
+use nbos_control::ControlHandle;
 use nbos_files::Files;
 use nbos_lab::{Lab, LabFiles};
 use nbos_mesh::Mesh;
 use nbos_protocol::Refusal;
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::Users;
-use nbos_scheduler::ControlHandle;
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
 use nbos_web::Error;
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, Service, read};
+use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, read};
 use nbos_consensus::{Group, stored};
 use nbos_mesh::Mesh;
 use nbos_mesh::codec::to_bytes;
@@ -25,10 +25,9 @@ pub(crate) enum AccountsRequest {
 }
 
 /// The service of the accounts.
-pub type Accountant = Service<Arguments>;
+pub struct Accountant;
 
-#[expect(non_upper_case_globals, reason = "released programs spawn the actor by its name")]
-pub const Accountant: Accountant = Service::ACTOR;
+nbos_consensus::named_service!(Accountant, Arguments);
 
 #[derive(Clone)]
 pub struct Arguments {

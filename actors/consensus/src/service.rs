@@ -8,16 +8,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use nbos_mesh::{Mesh, NodeName, Post, codec};
+use nbos_mesh::{Mesh, NodeName, codec};
 use nbos_protocol::{Code, Refusal};
-use nbos_supervision::{ChildSpec, Restart, SpawnTask as _};
-use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
+use nbos_supervision::{Restart, SpawnTask as _};
+use ractor::ActorCell;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 pub use crate::client::Client;
 use crate::client::Packed;
 use crate::group::Group;
+#[doc(hidden)]
+pub use {
+    nbos_mesh::Post,
+    nbos_supervision::ChildSpec,
+    ractor::{Actor, ActorProcessingErr, ActorRef},
+};
 
 /// Longest wait for the group. It is below the client's own limit, so that the client hears why.
 pub const AGREE_WITHIN: Duration = Duration::from_secs(2);
@@ -129,6 +135,42 @@ impl<M: Handler> Actor for Service<M> {
         handler.replica().0.unregister(M::PATH);
         Ok(())
     }
+}
+
+/// Lets a unit struct stand for `Service<$handler>`. Released programs name our three services by such structs; a new one needs none.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! named_service {
+    ($name:ident, $handler:ty) => {
+        const _: () = {
+            use $crate::service::{Actor, ActorProcessingErr as Error, ActorRef, ChildSpec, Post, Service};
+
+            impl $name {
+                /// The child of a control node's supervisor.
+                pub fn child(arguments: $handler) -> ChildSpec {
+                    Service::child(arguments)
+                }
+            }
+
+            impl Actor for $name {
+                type Msg = Post;
+                type State = <Service<$handler> as Actor>::State;
+                type Arguments = $handler;
+
+                async fn pre_start(&self, myself: ActorRef<Post>, handler: $handler) -> Result<Self::State, Error> {
+                    Service::<$handler>::ACTOR.pre_start(myself, handler).await
+                }
+
+                async fn handle(&self, me: ActorRef<Post>, post: Post, state: &mut Self::State) -> Result<(), Error> {
+                    Service::<$handler>::ACTOR.handle(me, post, state).await
+                }
+
+                async fn post_stop(&self, myself: ActorRef<Post>, state: &mut Self::State) -> Result<(), Error> {
+                    Service::<$handler>::ACTOR.post_stop(myself, state).await
+                }
+            }
+        };
+    };
 }
 
 /// Decodes a request.

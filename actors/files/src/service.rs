@@ -1,7 +1,7 @@
 //! Answers for the index on a control node.
 
 use futures_util::future::BoxFuture;
-use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, Service, WATCH_PATIENCE, read};
+use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, WATCH_PATIENCE, read};
 use nbos_consensus::{Group, stored};
 use nbos_mesh::Mesh;
 use nbos_mesh::codec::to_bytes;
@@ -20,10 +20,9 @@ pub(crate) enum FilesRequest {
 }
 
 /// The service of the index.
-pub type IndexService = Service<Arguments>;
+pub struct IndexService;
 
-#[expect(non_upper_case_globals, reason = "released programs spawn the actor by its name")]
-pub const IndexService: IndexService = Service::ACTOR;
+nbos_consensus::named_service!(IndexService, Arguments);
 
 #[derive(Clone)]
 pub struct Arguments {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use nbos_control::ControlHandle;
 use nbos_kernel::{Holder, Holders};
-use nbos_scheduler::ControlHandle;
 
 /// Names kernels by their users and notebooks, for cells that wait for their GPUs.
 pub fn holders(control: ControlHandle) -> Holders {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_control::ControlHandle;
 use nbos_gpu::{Claim, Gpus, lent_twice};
 use nbos_mesh::Mesh;
 use nbos_protocol::{HOST_PATH, HostReply, HostRequest, Refusal, Subcode};
-use nbos_scheduler::ControlHandle;
 
 /// A host that does not answer is asked so often. If it is down, it asks this one when it starts.
 const ATTEMPTS: u32 = 10;

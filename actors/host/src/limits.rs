@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use nbos_control::ControlHandle;
 use nbos_kernel::KernelLimits;
 use nbos_protocol::users::{Resource, Users};
-use nbos_scheduler::ControlHandle;
 
 /// Counts the kernels under each of a person's limits.
 pub fn kernel_limits(control: ControlHandle, users: Users) -> KernelLimits {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nbos_control::{ControlHandle, GpuModel, HostLoad};
 use nbos_gpu::memory::Memory;
 use nbos_gpu::{DeviceState, GpuInfo, Gpus, Line};
 use nbos_protocol::KernelId;
-use nbos_scheduler::{ControlHandle, GpuModel, HostLoad};
 
 /// A decision that is a second old is checked by the ledger anyway.
 const EVERY: Duration = Duration::from_secs(1);

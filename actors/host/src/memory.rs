@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_control::ControlHandle;
 use nbos_gpu::Gpus;
 use nbos_gpu::memory::Memory;
 use nbos_kernel::ReplicaHandle;
 use nbos_mesh::NodeName;
 use nbos_protocol::{KernelId, ReplicaInfo};
-use nbos_scheduler::ControlHandle;
 use nbos_supervision::SupervisorHandle;
 
 use crate::contexts::{self, Idle};

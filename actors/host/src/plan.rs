@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use nbos_control::{ControlState, KernelRecord, Placement};
 use nbos_kernel::Identity;
 use nbos_mesh::NodeName;
 use nbos_protocol::{KernelId, Member, Membership};
-use nbos_scheduler::{ControlState, KernelRecord, Placement};
 
 /// A change to what runs here.
 #[derive(Debug)]
@@ -108,8 +108,8 @@ fn to_members(placements: &[Placement]) -> Vec<Member> {
 
 #[cfg(test)]
 mod tests {
+    use nbos_control::{Command, Step, Why};
     use nbos_protocol::KernelSpec;
-    use nbos_scheduler::{Command, Step, Why};
 
     use super::*;
 

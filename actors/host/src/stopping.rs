@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_control::{ControlHandle, Duty};
 use nbos_kernel::{PlannedStop, ReplicaHandle};
 use nbos_mesh::NodeName;
 use nbos_protocol::KernelId;
-use nbos_scheduler::{ControlHandle, Duty};
 use nbos_supervision::SupervisorHandle;
 
 use crate::plan::placed;

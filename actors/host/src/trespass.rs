@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use nbos_control::ControlHandle;
 use nbos_gpu::{DeviceState, GpuInfo};
 use nbos_isolation::Helper;
 use nbos_kernel::HostServices;
 use nbos_protocol::KernelId;
-use nbos_scheduler::ControlHandle;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use nbos_consensus::Group;
-use nbos_consensus::service::{Answer, Handler, Service, read};
+use nbos_consensus::service::{Answer, Handler, read};
 use nbos_control::wire::{self, CONTROL_PATH, Request};
 use nbos_control::{Command, ControlState, Duty, KernelRecord, Outcome, Why};
 use nbos_mesh::codec::to_bytes;
@@ -35,10 +35,9 @@ const LOST_AFTER: Duration = Duration::from_millis(2_500);
 const INFO_WITHIN: Duration = Duration::from_millis(300);
 
 /// The service of the control group.
-pub type Scheduler = Service<Arguments>;
+pub struct Scheduler;
 
-#[expect(non_upper_case_globals, reason = "released programs spawn the actor by its name")]
-pub const Scheduler: Scheduler = Service::ACTOR;
+nbos_consensus::named_service!(Scheduler, Arguments);
 
 /// The outcome of a request. An error says why this node has none now, and the client asks the next one.
 pub(crate) type Attempt = Result<Outcome, Refusal>;

@@ -1,8 +1,8 @@
 //! `/lab/api/settings`: the schemas of all settings, each with what the users set.
 
 use actix_web::{HttpResponse, web};
+use nbos_control::{Document, Documents, MAX_DOCUMENT};
 use nbos_protocol::time::iso8601;
-use nbos_scheduler::{Document, Documents, MAX_DOCUMENT};
 use nbos_web::{Body, CONTROL_WITHIN, Caller, Error};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

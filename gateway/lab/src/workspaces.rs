@@ -1,8 +1,8 @@
 //! `/lab/api/workspaces`: which documents are open, and how their windows lie.
 
 use actix_web::{HttpResponse, web};
+use nbos_control::{Document, Documents, MAX_DOCUMENT};
 use nbos_protocol::time::iso8601;
-use nbos_scheduler::{Document, Documents, MAX_DOCUMENT};
 use nbos_web::{Body, CONTROL_WITHIN, Caller, Error};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};

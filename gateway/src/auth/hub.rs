@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use nbos_client::Client;
-use nbos_scheduler::TokenHash;
+use nbos_control::TokenHash;
 use nbos_web::{Error, Proof};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;

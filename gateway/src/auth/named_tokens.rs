@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use nbos_control::TokenHash;
 use nbos_protocol::users::{UserRole, Users};
-use nbos_scheduler::TokenHash;
 use nbos_web::{Error, Proof};
 
 use super::{Authentication, Authenticator, Credentials, Identity};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nbos_control::ControlHandle;
 use nbos_mesh::{Mesh, NodeName, PeerState, codec};
 use nbos_protocol::{
     Channel, HeaderFields, JupyterMessage, KernelEvent, KernelId, Refusal, ReplicaReply, ReplicaRequest, replica_path,
 };
-use nbos_scheduler::ControlHandle;
 use nbos_supervision::SpawnTask;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use nbos_control::ControlState;
 use nbos_protocol::{
     EnvironmentInfo, EnvironmentSpec, EnvironmentState, HostReply, HostRequest, KernelId, NodeName, admin,
 };
-use nbos_scheduler::ControlState;
 use nbos_web::Error;
 
 use super::Cluster;

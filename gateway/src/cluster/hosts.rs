@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use nbos_control::{Duty, HostPhase, JournalPage, JournalRequest, RemainingReplica};
 use nbos_mesh::PeerState;
 use nbos_protocol::{
     Code, GpuFault, GpuInfo, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, NodeName, Refusal, admin,
 };
-use nbos_scheduler::{Duty, HostPhase, JournalPage, JournalRequest, RemainingReplica};
 use nbos_web::Error;
 use serde_json::Value;
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use nbos_control::KernelRecord;
 use nbos_protocol::time::now_us;
 use nbos_protocol::{
     Code, HostReply, HostRequest, KernelId, NodeName, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, ShownCell,
     replica_path,
 };
-use nbos_scheduler::KernelRecord;
 use nbos_web::Error;
 
 use super::{ASK_HOST_WITHIN, CONTROL_WITHIN, Cluster};

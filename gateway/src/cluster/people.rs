@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
 use nbos_protocol::Subcode;
-use nbos_scheduler::{PeopleCommand, TokenHash, TokenRecord};
 use nbos_web::Error;
 
 use super::kernels::VIEW_WITHIN;

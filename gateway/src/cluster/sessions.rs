@@ -1,7 +1,7 @@
 //! Sessions: which notebook has which kernel.
 
+use nbos_control::{SessionChange, SessionRecord};
 use nbos_protocol::Code;
-use nbos_scheduler::{SessionChange, SessionRecord};
 use nbos_web::Error;
 
 use super::{CONTROL_WITHIN, Cluster};

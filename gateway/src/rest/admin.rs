@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use actix_web::{HttpResponse, web};
 use futures_util::stream;
+use nbos_control::{Duty, JournalRequest};
 use nbos_mesh::NodeName;
 use nbos_protocol::{GpuFault, KernelId};
-use nbos_scheduler::{Duty, JournalRequest};
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde_json::json;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use actix_web::{HttpResponse, web};
-use nbos_scheduler::ControlState;
+use nbos_control::ControlState;
 use nbos_web::Error;
 use serde_json::{Value, json};
 

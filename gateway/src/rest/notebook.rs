@@ -1,7 +1,7 @@
 //! Which notebook a kernel runs, for people who look for theirs. Pure.
 
+use nbos_control::{ControlState, KernelRecord};
 use nbos_protocol::admin::Notebook;
-use nbos_scheduler::{ControlState, KernelRecord};
 
 /// jupyter_server tells a kernel so which file it was started for. It keeps sessions itself, so a gateway behind it hears of notebooks
 /// in this way alone, and only with `--GatewayClient.allowed_envs=JPY_SESSION_NAME`.

@@ -1,8 +1,8 @@
 //! `/api/cluster/kernels/{id}/shares`: who besides its owner may use a kernel.
 
 use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_control::PeopleCommand;
 use nbos_protocol::users::Access;
-use nbos_scheduler::PeopleCommand;
 use nbos_web::{Body, Error};
 use serde::Deserialize;
 use serde_json::json;

@@ -2,11 +2,11 @@
 
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::usage::NamedToken;
 use nbos_protocol::users::{NAME_RULE, UserRole, is_user_name};
 use nbos_protocol::{Code, KernelSpec, Refusal};
-use nbos_scheduler::{PeopleCommand, TokenHash, TokenRecord};
 use nbos_web::{Body, Error, token_id};
 use serde::Deserialize;
 use serde_json::json;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use nbos_control::{ControlState, KernelRecord};
 use nbos_protocol::users::Access;
 use nbos_protocol::{Channel, Code, KernelId, Refusal};
-use nbos_scheduler::{ControlState, KernelRecord};
 use nbos_web::{Caller, Error};
 use tokio::sync::watch;
 

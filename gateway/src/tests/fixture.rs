@@ -7,13 +7,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use nbos_control::{Command, ControlHandle, ControlState, SessionRecord};
 use nbos_mesh::codec::to_bytes;
 use nbos_mesh::{Delivery, Mesh, MeshOptions, NodeName, Secret, codec};
 use nbos_protocol::{
     CellOutput, Channel, Cursor, Epoch, EventBody, ExecutionState, GATEWAY_PATH, JupyterMessage, KernelEvent, KernelId,
     KernelSpec, ReplicaReply, ReplicaRequest, replica_path,
 };
-use nbos_scheduler::{Command, ControlHandle, ControlState, SessionRecord};
 use nbos_supervision::{Supervisor, SupervisorHandle, Tree};
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};

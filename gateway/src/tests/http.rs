@@ -1,7 +1,7 @@
 use actix_web::http::Method;
+use nbos_control::Command;
 use nbos_mesh::NodeName;
 use nbos_protocol::{Code, KernelId, KernelSpec};
-use nbos_scheduler::Command;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

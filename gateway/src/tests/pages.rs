@@ -1,5 +1,5 @@
+use nbos_control::Command;
 use nbos_protocol::Code;
-use nbos_scheduler::Command;
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, TOKEN, run};

@@ -2,8 +2,8 @@
 
 use actix_web::http::Method;
 use futures_util::future::join_all;
+use nbos_control::{Command, PeopleCommand, SessionRecord, TokenRecord};
 use nbos_protocol::users::{Access, UserRole};
-use nbos_scheduler::{Command, PeopleCommand, SessionRecord, TokenRecord};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 

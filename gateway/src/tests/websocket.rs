@@ -1,8 +1,8 @@
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
+use nbos_control::Command;
 use nbos_mesh::NodeName;
 use nbos_protocol::{Code, JupyterMessage, KernelId, Refusal, ReplicaReply};
-use nbos_scheduler::Command;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;

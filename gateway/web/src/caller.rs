@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use actix_web::{FromRequest, HttpMessage, HttpRequest, dev};
+use nbos_control::{ControlState, KernelRecord, TokenHash};
 use nbos_protocol::users::{Access, Person};
-use nbos_scheduler::{ControlState, KernelRecord, TokenHash};
 
 use crate::Error;
 

@@ -7,9 +7,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nbos_control::{ControlHandle, ControlState};
 use nbos_mesh::{Mesh, NodeName};
 use nbos_protocol::{Code, Refusal};
-use nbos_scheduler::{ControlHandle, ControlState};
 
 use crate::Error;
 
@@ -70,7 +70,7 @@ fn is_current(state: &ControlState, node: &NodeName, incarnation: u64, age: Dura
 
 #[cfg(test)]
 mod tests {
-    use nbos_scheduler::Command;
+    use nbos_control::Command;
 
     use super::*;
 

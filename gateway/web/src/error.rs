@@ -200,8 +200,8 @@ fn status_of_code(code: Code) -> StatusCode {
     }
 }
 
-impl From<nbos_scheduler::Error> for Error {
-    fn from(error: nbos_scheduler::Error) -> Self {
+impl From<nbos_control::Error> for Error {
+    fn from(error: nbos_control::Error) -> Self {
         Self::Refused(Refusal::new(error.code(), error.to_string()))
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use nbos_control::{ControlHandle, ControlState};
 use nbos_mesh::{Mesh, NodeName};
-use nbos_scheduler::{ControlHandle, ControlState};
 
 /// Keeps the mesh's list of peers for as long as the control state changes. A restart finds the list again.
 pub(crate) async fn follow(mesh: Mesh, control: ControlHandle, configured: BTreeMap<NodeName, SocketAddr>) {
@@ -52,7 +52,7 @@ fn peers(configured: &BTreeMap<NodeName, SocketAddr>, state: &ControlState) -> B
 
 #[cfg(test)]
 mod tests {
-    use nbos_scheduler::{Command, ScaleCommand};
+    use nbos_control::{Command, ScaleCommand};
 
     use super::*;
 

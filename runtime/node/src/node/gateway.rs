@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use nbos_control::ControlHandle;
 use nbos_files::Files;
 use nbos_gateway::{Gateway, GatewayExtras, GatewayOptions};
 use nbos_mesh::Mesh;
-use nbos_scheduler::ControlHandle;
 
 use super::{Boot, NodePaths};
 use crate::state_dir::StateDir;

@@ -5,9 +5,9 @@ use std::ops::Deref;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use nbos_control::ControlHandle;
 use nbos_mesh::{Mesh, NodeName, PeerState};
 use nbos_protocol::{Code, Refusal};
-use nbos_scheduler::ControlHandle;
 use nbos_supervision::Tree;
 use tokio::sync::watch;
 

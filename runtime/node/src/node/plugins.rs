@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use nbos_scheduler::{HostProvider, PolicyFactory};
 use nbos_gateway::Authenticator;
+use nbos_scheduler::{HostProvider, PolicyFactory};
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle};
 
 use super::Context;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use nbos_control::{Command, ControlState, KernelRecord, Mark, Move, Outcome, Phase, Placement, Step, Why};
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
 use nbos_protocol::{KernelId, KernelSpec, ReplicaInfo, Role};
-use nbos_scheduler::{Command, ControlState, KernelRecord, Mark, Move, Outcome, Phase, Placement, Step, Why};
 
 use super::disks::Disk;
 use super::hosts::What;
