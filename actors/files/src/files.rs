@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_isolation::Links;
@@ -18,16 +18,16 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::client::IndexClient;
 use crate::entry::{Entry, Kind, Piece};
 use crate::had::Had;
 use crate::index::{Change, Clash, Known, Put};
-use crate::lookout::Shared;
 use crate::mark::{Mark, Marks, Sight};
 use crate::name::{Name, Names};
-use crate::place::{Placed, Placer};
+use crate::probe::Shared;
 use crate::publish::shown;
-use crate::register::Register;
 use crate::workers::Workers;
+use crate::write_files::{Placed, Placer};
 
 /// Largest directories come over a slow link in this time.
 const FETCH_WITHIN: Duration = Duration::from_secs(600);
@@ -55,17 +55,17 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Files(Arc<Inner>);
+pub struct Files(pub(crate) Arc<Inner>);
 
-struct Inner {
-    register: Register,
-    objects: Objects,
-    mesh: Mesh,
+pub(crate) struct Inner {
+    pub(crate) index: IndexClient,
+    pub(crate) objects: Objects,
+    pub(crate) mesh: Mesh,
     names: Names,
-    links: Links,
+    pub(crate) links: Links,
     marks: Marks,
-    workers: Workers,
-    had: Had,
+    pub(crate) workers: Workers,
+    pub(crate) had: Had,
     folders: Mutex<BTreeMap<PathBuf, Arc<Folder>>>,
     shared: Shared,
     /// All hosts of the cluster.
@@ -98,7 +98,7 @@ struct Lacks {
 impl Files {
     /// `projects` has the directories of sessions that were given none.
     pub fn new(
-        register: Register,
+        index: IndexClient,
         objects: Objects,
         mesh: Mesh,
         projects: PathBuf,
@@ -106,7 +106,7 @@ impl Files {
         links: Links,
     ) -> Self {
         Self(Arc::new(Inner {
-            register,
+            index,
             objects,
             mesh,
             names: Names { projects },
@@ -127,7 +127,7 @@ impl Files {
         if here.lacks.lock().are_due() {
             return false;
         }
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let upto = here.upto.load(Ordering::Acquire);
         if upto < index.version() {
             let below = self.name(folder).below();
@@ -148,8 +148,10 @@ impl Files {
         }
     }
 
+    /// Starts work that has to outlive its caller, because it must not stop half-way. Each step of such work has a deadline.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-        self.0.runtime.spawn(task)
+        let _entered = self.0.runtime.enter();
+        nbos_supervision::spawn(task)
     }
 
     async fn bring_now(&self, folder: &Path) {
@@ -182,7 +184,7 @@ impl Files {
 
     /// As [`Self::bring`], once this host knows the index of this version.
     pub async fn follow(&self, folder: &Path, version: u64) {
-        if !self.0.register.mirror.reach(version, REACH_WITHIN).await {
+        if !self.0.index.mirror.reach(version, REACH_WITHIN).await {
             tracing::warn!(version, "this host does not hear of changes of files");
         }
         self.bring(folder).await;
@@ -207,7 +209,7 @@ impl Files {
         });
         let name = self.name(folder);
         let below = name.below();
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let away = index
             .staying(&name)
             .into_iter()
@@ -226,7 +228,7 @@ impl Files {
 
     /// The files below a directory that are on one host alone, by their paths from there, with that host.
     pub fn staying(&self, folder: &Path) -> Vec<(String, String)> {
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let staying = index.staying(&self.name(folder)).into_iter();
         let staying = staying.map(|(name, host)| (shown(&self.0.names.path(name), folder), host.to_owned()));
         staying.take(MOST_STAYING).collect()
@@ -236,7 +238,7 @@ impl Files {
     pub async fn forget(&self, session: &str) {
         let folder = self.name(&self.0.names.projects.join(session));
         let changes: Vec<Change> = {
-            let index = self.0.register.mirror.read();
+            let index = self.0.index.mirror.read();
             let files = index.below(&folder).filter(|(_, known)| known.entry.kind != Kind::Gone);
             let change = |(name, _): (&Name, &Known)| Change {
                 name: name.clone(),
@@ -245,12 +247,7 @@ impl Files {
             };
             files.map(change).collect()
         };
-        if changes.is_empty() {
-            return;
-        }
-        let id = uuid::Uuid::new_v4().as_u64_pair().0;
-        let mark = Mark::default();
-        if let Err(why) = self.0.register.put(Put { id, mark, changes }).await {
+        if let Err(why) = self.change(changes).await {
             tracing::warn!(why, session, "files of a deleted session are kept");
         }
     }
@@ -275,7 +272,7 @@ impl Files {
 
     /// Which version of the index this host knows.
     pub fn version(&self) -> u64 {
-        self.0.register.mirror.read().version()
+        self.0.index.mirror.read().version()
     }
 
     /// A session's process works in a directory.
@@ -289,14 +286,13 @@ impl Files {
 
     /// A cell of the session runs from now on, or its files are known.
     pub fn writes(&self, session: &str, writes: bool) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
+        let now = i64::try_from(nbos_protocol::time::now().as_nanos()).unwrap_or(i64::MAX);
         self.0.workers.write(session, writes.then_some(now));
     }
 
     /// Chunks of files, which have to be kept.
     pub fn chunks(&self) -> BTreeSet<BlobId> {
-        self.0.register.mirror.read().chunks().collect()
+        self.0.index.mirror.read().chunks().collect()
     }
 
     /// Drops chunks that no file has any more, on a node that keeps no sessions.
@@ -307,18 +303,6 @@ impl Files {
                 tracing::warn!(%error, "objects not dropped");
             }
         }
-    }
-
-    pub(crate) fn register(&self) -> &Register {
-        &self.0.register
-    }
-
-    pub(crate) fn workers(&self) -> &Workers {
-        &self.0.workers
-    }
-
-    pub(crate) fn mesh(&self) -> &Mesh {
-        &self.0.mesh
     }
 
     /// Whether this host sees the very directory of a mark.
@@ -355,20 +339,16 @@ impl Files {
 
     /// What the index has at a name, and the version that this host has there.
     pub(crate) fn known(&self, name: &Name) -> (Option<Entry>, u64) {
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         (
             index.get(name).map(|known| known.entry.clone()),
             self.0.had.version(name),
         )
     }
 
-    pub(crate) fn had(&self) -> &Had {
-        &self.0.had
-    }
-
     /// Bytes of the files below a directory, these left out.
     pub(crate) fn bytes_besides(&self, folder: &Path, names: BTreeSet<&Name>) -> u64 {
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let files = index
             .below(&self.name(folder))
             .filter(|(name, _)| !names.contains(name));
@@ -380,7 +360,7 @@ impl Files {
 
     /// Has the control nodes take changes in. Returns what the user is to be told.
     pub(crate) async fn put(&self, folder: &Path, put: Put) -> Result<Vec<String>, String> {
-        let taken = self.0.register.put(put.clone()).await?;
+        let taken = self.0.index.put(put.clone()).await?;
         for change in put.changes {
             self.0.had.note(change.name, taken.version, &change.entry);
         }
@@ -424,7 +404,7 @@ impl Files {
     fn wanted(&self, folder: &Path, here: &Folder) -> (u64, Vec<(Name, Known)>) {
         let below = self.name(folder).below();
         let lacks = here.lacks.lock();
-        let index = self.0.register.mirror.read();
+        let index = self.0.index.mirror.read();
         let news = index.since(here.upto.load(Ordering::Acquire));
         let news = news.filter(|(name, _)| below.contains(*name));
         let again = lacks.files.keys().filter_map(|name| Some((name, index.get(name)?)));
@@ -468,7 +448,7 @@ impl Files {
             .map(|(name, _)| (name, Some(why.to_owned())))
             .collect();
         let folders = {
-            let index = self.0.register.mirror.read();
+            let index = self.0.index.mirror.read();
             let below = index.below(&self.name(folder));
             let folders = below.filter(|(_, known)| known.entry.kind == Kind::Folder);
             folders.map(|(name, _)| self.0.names.path(name)).collect()
@@ -477,7 +457,7 @@ impl Files {
             wanted.iter().map(|file| (self.0.names.path(&file.0), file)).collect();
         let last: RefCell<Option<(BlobId, Bytes)>> = RefCell::new(None);
         let content = |piece: &Piece| self.content(piece, &last);
-        let placer = match Placer::new(folder, self.links(), folders, &self.0.workers, &content) {
+        let placer = match Placer::new(folder, self.0.links, folders, &self.0.workers, &content) {
             Ok(placer) => placer,
             Err(error) => {
                 let all = wanted.into_iter().map(|(name, _)| (name, Some(error.to_string())));
@@ -527,14 +507,6 @@ impl Files {
         let is_up = |host: &NodeName| matches!(self.0.mesh.peer_state(host), PeerState::Up { .. });
         let (up, away): (Vec<_>, Vec<_>) = others.partition(is_up);
         [up, away].concat()
-    }
-
-    pub(crate) fn links(&self) -> Links {
-        self.0.links
-    }
-
-    pub(crate) fn objects(&self) -> &Objects {
-        &self.0.objects
     }
 
     pub(crate) fn path(&self, name: &Name) -> PathBuf {

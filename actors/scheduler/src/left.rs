@@ -2,19 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use nbos_protocol::{NodeName, Refusal};
+use nbos_control::RemainingReplica;
+use nbos_protocol::NodeName;
 
-use crate::choice::{Cluster, Need, Wish, choose};
-use crate::state::KernelRecord;
+use crate::choice::{Cluster, Wish, choose, need};
 
 /// What is still on a draining host, and how it stands with it.
 pub(crate) fn left(cluster: &Cluster<'_>, host: &NodeName) -> BTreeMap<nbos_protocol::KernelId, RemainingReplica> {
     let kernels = cluster.state.kernels.values();
     let here = kernels.filter(|kernel| kernel.placements().any(|placement| placement.host == *host));
     here.map(|kernel| {
+        let away = Wish {
+            from: Some(host.clone()),
+            need: need(&kernel.spec),
+            ..Wish::default()
+        };
         let left = match &kernel.moving {
             Some(moving) => RemainingReplica::Moving(moving.phase),
-            None => match choose(cluster, kernel, &away_from(kernel, host.clone())) {
+            None => match choose(cluster, kernel, &away) {
                 Ok(_) => RemainingReplica::Waits,
                 Err(refusal) => RemainingReplica::Stays(refusal),
             },
@@ -22,23 +27,4 @@ pub(crate) fn left(cluster: &Cluster<'_>, host: &NodeName) -> BTreeMap<nbos_prot
         (kernel.id, left)
     })
     .collect()
-}
-
-/// A replica on a draining host.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum RemainingReplica {
-    /// A replica of its kernel, this one or another, is on its way.
-    Moving(crate::moves::Phase),
-    /// It is to be next.
-    Waits,
-    /// No other host can take it now.
-    Stays(Refusal),
-}
-
-fn away_from(kernel: &KernelRecord, host: NodeName) -> Wish {
-    Wish {
-        from: Some(host),
-        need: Need::of(kernel),
-        ..Wish::default()
-    }
 }

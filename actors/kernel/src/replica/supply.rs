@@ -55,13 +55,13 @@ impl State {
         }
     }
 
-    fn relocate(&self, wish: &GpuWish, waited_us: Micros) -> Relocate {
-        Relocate {
+    fn relocate(&self, wish: &GpuWish, waited_us: Micros) -> (Relocate, Option<String>) {
+        let relocate = Relocate {
             kernel: self.identity.kernel,
             gpus: wish.count,
             vram: wish.kind.memory.max(self.identity.spec.vram),
-            model: wish.kind.model.clone(),
             waited_us,
-        }
+        };
+        (relocate, wish.kind.model.clone())
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use nbos_consensus::Health;
-use nbos_files::{Files, Lookout};
+use nbos_files::{Files, SharedDirectoryProbe};
 use nbos_host::{Lender, NodeActor, PlannedStops};
 use nbos_mesh::{Mesh, MeshOptions, NodeName};
 use nbos_python::Guard;
@@ -80,7 +80,7 @@ impl Boot<'_> {
             (false, _) => None,
         };
         if let Some(files) = &files {
-            self.root.add(Lookout::child(files.clone())).await?;
+            self.root.add(SharedDirectoryProbe::child(files.clone())).await?;
         }
         let gateway = match self.table.gateway.filter(|_| self.table.has(Role::Gateway)) {
             Some(listen) => Some(self.gateway(listen, &mesh, &control, files).await?),

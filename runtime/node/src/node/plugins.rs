@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use nbos_gateway::Authenticator;
 use nbos_gpu::GpuDevice;
+use nbos_scheduler::{HostProvider, PolicyFactory};
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle};
 
 use super::Context;
@@ -17,6 +18,8 @@ pub(super) struct Plugins {
     pub(super) actors: Vec<MakeChild>,
     /// The host lends these in place of those that its `gpus` key names.
     pub(super) gpus: Option<Vec<Arc<dyn GpuDevice>>>,
+    pub(super) policy: Option<PolicyFactory>,
+    pub(super) provider: Option<Arc<dyn HostProvider>>,
     pub(super) authenticators: Vec<Arc<dyn Authenticator>>,
 }
 

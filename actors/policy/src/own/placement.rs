@@ -179,16 +179,10 @@ impl Own {
             };
             *reasons.entry(reason).or_default() += 1;
         }
-        NotPlaced {
-            need: *need,
-            replicas,
-            limit: self.options.max_subscription,
-            fitting,
-            reasons,
-        }
+        NotPlaced::new(*need, replicas, self.options.max_subscription, fitting, reasons)
     }
 }
 
 #[cfg(test)]
-#[path = "place_tests.rs"]
+#[path = "placement_tests.rs"]
 mod tests;
