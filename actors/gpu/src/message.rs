@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ractor::RpcReplyPort;
 
-use crate::hardware::Look;
+use crate::hardware::Reading;
 use crate::ledger::View;
 use crate::{Error, Health, Lease, LeaseId, LeaseRequest, Line, Place, Refusal};
 
@@ -66,13 +66,11 @@ pub(crate) struct LedgerView {
 #[derive(Debug)]
 pub(crate) enum Device {
     /// A lease has ended: report `Cleared` when the device is clear; stay silent when not, the ledger asks again.
-    Clear {
-        lease: LeaseId,
-    },
+    Clear { lease: LeaseId },
     /// Report whether the device works.
     Check,
     Look {
-        reply: RpcReplyPort<Result<Look, Error>>,
+        reply: RpcReplyPort<Result<Reading, Error>>,
     },
 }
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nbos_control::{ControlHandle, GpuModel, HostLoad};
 use nbos_gpu::memory::Memory;
 use nbos_gpu::{DeviceState, GpuInfo, Gpus, Line};
 use nbos_protocol::KernelId;
-use nbos_scheduler::{ControlHandle, GpuModel, HostLoad};
 
 /// A decision that is a second old is checked by the ledger anyway.
 const EVERY: Duration = Duration::from_secs(1);
@@ -18,7 +18,11 @@ pub(crate) async fn report(gpus: Gpus, control: ControlHandle) {
             (Ok(devices), Ok(line)) => {
                 let rests = line.requests == 0 && devices.iter().all(|device| device.state == DeviceState::Free);
                 if !(std::mem::take(&mut told_rest) && rests) {
-                    control.report(&load(&devices, line, Memory::of_host()));
+                    let unfailed = devices.iter().filter(|device| device.state != DeviceState::Failed);
+                    control.report_with(
+                        load(&devices, line, Memory::of_host()),
+                        unfailed.map(GpuModel::from).collect(),
+                    );
                     told_rest = rests;
                 }
             }
@@ -48,11 +52,6 @@ fn load(devices: &[GpuInfo], line: Line, memory: Memory) -> HostLoad {
         waiting: line.requests,
         waiting_gpus: line.devices,
         cells: cells(devices),
-        models: devices
-            .iter()
-            .filter(|device| device.state != DeviceState::Failed)
-            .map(GpuModel::from)
-            .collect(),
     }
 }
 

@@ -29,14 +29,14 @@ pub struct GpuReservation {
 /// schedules may move a replica to a host that has; the cell's election asks that host as soon as the replica there is a member.
 ///
 /// As a call it moves nothing. It asks whether any host has such GPUs, and the answer is a `Result<(), Refusal>`.
+///
+/// The message is the pair of this and an `Option<String>`: the model of the GPUs, if the cell names one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relocate {
     pub kernel: KernelId,
     pub gpus: u32,
     /// Bytes of memory that each of them must have.
     pub vram: u64,
-    /// Their model, if the cell names one.
-    pub model: Option<String>,
     /// How long the cell has stood in line.
     pub waited_us: u64,
 }

@@ -1,21 +1,23 @@
 //! Carries out the moves that the control state names, on the control group's leader. Nothing of a move is kept in memory alone: each
 //! step is found again from the control state and from what the replicas say, by the next leader, too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_control::{Command, KernelRecord, Mark, Move, Phase, Placement, Step, Why};
 use nbos_mesh::{NodeName, PeerState};
+use nbos_protocol::time::now_us;
 use nbos_protocol::{ExecutionState, KernelId, Known, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, replica_path};
+use nbos_supervision::SpawnTask as _;
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
+use ractor::ActorCell;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use crate::actor::{Arguments, unix_us};
-use crate::moves::{Mark, Move, Phase, Step, Why};
+use crate::actor::Arguments;
 use crate::progress::Progress;
-use crate::state::{Command, KernelRecord, Placement};
 
 /// Between two looks at the moves under way, when nothing changes meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -29,13 +31,13 @@ fn pause(since: Instant) -> Duration {
 }
 
 /// A replica answers from memory.
-const INFO_WITHIN: Duration = Duration::from_millis(500);
+pub(crate) const INFO_WITHIN: Duration = Duration::from_millis(500);
 
 /// One change of a group's members, election included.
 const RESHAPE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Above what a hand-over may take at the replica.
-const HANDOVER_WITHIN: Duration = Duration::from_secs(35);
+pub(crate) const HANDOVER_WITHIN: Duration = Duration::from_secs(35);
 
 /// This node's view shows what the group has agreed on within a heartbeat.
 const SEEN_WITHIN: Duration = Duration::from_secs(1);
@@ -43,41 +45,24 @@ const SEEN_WITHIN: Duration = Duration::from_secs(1);
 /// A replica on its way back that does not answer for so long, though its host does, is not waited for.
 const SILENT: Duration = Duration::from_secs(10);
 
-/// Runs until it is aborted; then its moves stop where they are.
-pub(crate) async fn keep_moving(around: Arguments) {
-    let mut view = around.view.clone();
-    let mut tasks: JoinSet<(KernelId, u64)> = JoinSet::new();
-    let mut running: BTreeSet<(KernelId, u64)> = BTreeSet::new();
+/// Runs as long as its scheduler, `actor`, does; then its moves stop where they are.
+pub(crate) async fn keep_moving(scheduler: Arguments, actor: ActorCell) {
+    let mut view = scheduler.view.clone();
+    // By the new replica's id.
+    let mut running: BTreeMap<u64, JoinHandle<()>> = BTreeMap::new();
     loop {
-        while let Some(ended) = tasks.try_join_next() {
-            match ended {
-                Ok(key) => drop(running.remove(&key)),
-                // Which one panicked is not known: all are looked at again.
-                Err(error) => {
-                    tracing::error!(%error, "a move failed");
-                    tasks.abort_all();
-                    running.clear();
-                }
-            }
-        }
-        if around.leads() {
+        running.retain(|_, mover| !mover.is_finished());
+        if scheduler.leads() {
             let state = view.borrow_and_update().clone();
             for (kernel, moving) in state.moves() {
-                let key = (kernel, moving.to.replica);
-                if running.insert(key) {
-                    let around = around.clone();
-                    tasks.spawn(async move {
-                        Mover {
-                            around,
-                            kernel,
-                            replica: key.1,
-                            progress: Mutex::new(Progress::new(unix_us())),
-                        }
-                        .run()
-                        .await;
-                        key
-                    });
-                }
+                let mover = || Mover {
+                    scheduler: scheduler.clone(),
+                    kernel,
+                    replica: moving.to.replica,
+                    progress: Mutex::new(Progress::new(now_us())),
+                };
+                let start = || actor.spawn_task(mover().run());
+                running.entry(moving.to.replica).or_insert_with(start);
             }
         }
         // A closed channel ends with the node.
@@ -91,7 +76,7 @@ pub(crate) async fn keep_moving(around: Arguments) {
 
 /// One move.
 struct Mover {
-    around: Arguments,
+    scheduler: Arguments,
     kernel: KernelId,
     /// The new replica's id.
     replica: u64,
@@ -99,7 +84,7 @@ struct Mover {
 }
 
 impl Mover {
-    async fn run(&self) {
+    async fn run(self) {
         let mut silent_since = None;
         let mut waits_since = Instant::now();
         while let Some((record, moving)) = self.current() {
@@ -112,7 +97,7 @@ impl Mover {
                 Some(step) => {
                     self.advance(moving.phase, step).await;
                     waits_since = Instant::now();
-                    *self.progress.lock() = Progress::new(unix_us());
+                    *self.progress.lock() = Progress::new(now_us());
                 }
                 None => tokio::time::sleep(pause(waits_since)).await,
             }
@@ -121,10 +106,10 @@ impl Mover {
 
     /// The move as it is now; none when the move is over or another leader carries it out.
     fn current(&self) -> Option<(KernelRecord, Move)> {
-        if !self.around.leads() {
+        if !self.scheduler.leads() {
             return None;
         }
-        let state = self.around.view.borrow().clone();
+        let state = self.scheduler.state();
         let record = state.kernels.get(&self.kernel)?;
         let moving = record
             .moving
@@ -141,8 +126,8 @@ impl Mover {
             step,
         };
         // Whatever came of it: the state says how it goes on.
-        let _ = self.around.propose(command).await;
-        let mut view = self.around.view.clone();
+        let _ = self.scheduler.propose(command).await;
+        let mut view = self.scheduler.view.clone();
         let moved = view.wait_for(|state| {
             let record = state.kernels.get(&self.kernel);
             let moving = record.and_then(|record| record.moving.as_ref());
@@ -178,8 +163,8 @@ impl Mover {
             let info = self.info(&moving.to).await;
             match &info {
                 Some(info) if is_there(moving, info, mark) => return Some(Ok(())),
-                Some(info) if moving.has_copy(info, mark) => self.progress.lock().loads(unix_us()),
-                Some(info) => self.progress.lock().lacks(info.lacks, unix_us()),
+                Some(info) if moving.has_copy(info, mark) => self.progress.lock().loads(now_us()),
+                Some(info) => self.progress.lock().lacks(info.lacks, now_us()),
                 None => {}
             }
             if let Some(why) = self.hopeless(moving) {
@@ -262,7 +247,7 @@ impl Mover {
         if self.is_down(to) {
             return Some(format!("host {to} was lost"));
         }
-        if !self.progress.lock().is_stuck(unix_us()) {
+        if !self.progress.lock().is_stuck(now_us()) {
             return None;
         }
         Some(match moving.phase {
@@ -324,30 +309,41 @@ impl Mover {
 
     /// What this replica knows, and no other that its host may still run.
     async fn info(&self, placement: &Placement) -> Option<ReplicaInfo> {
-        match self.ask(placement, &ReplicaRequest::Info, INFO_WITHIN).await? {
-            ReplicaReply::Info(info) => Some(*info).filter(|info| info.replica == placement.replica),
-            _ => None,
-        }
+        let info = info(&self.scheduler, self.kernel, &placement.host, INFO_WITHIN).await;
+        info.filter(|info| info.replica == placement.replica)
     }
 
     async fn ask(&self, of: &Placement, request: &ReplicaRequest, within: Duration) -> Option<ReplicaReply> {
-        ask(&self.around, self.kernel, &of.host, request, within).await
+        ask(&self.scheduler, self.kernel, &of.host, request, within).await
     }
 
     fn is_down(&self, host: &NodeName) -> bool {
-        self.around.mesh.peer_state(host) == PeerState::Down && host != self.around.mesh.local()
+        self.scheduler.mesh.peer_state(host) == PeerState::Down && host != self.scheduler.mesh.local()
+    }
+}
+
+/// What a kernel's replica on a host knows.
+pub(crate) async fn info(
+    scheduler: &Arguments,
+    id: KernelId,
+    host: &NodeName,
+    within: Duration,
+) -> Option<ReplicaInfo> {
+    match ask(scheduler, id, host, &ReplicaRequest::Info, within).await? {
+        ReplicaReply::Info(info) => Some(*info),
+        _ => None,
     }
 }
 
 /// Asks a replica of a kernel.
 pub(crate) async fn ask(
-    around: &Arguments,
+    scheduler: &Arguments,
     kernel: KernelId,
     host: &NodeName,
     request: &ReplicaRequest,
     within: Duration,
 ) -> Option<ReplicaReply> {
-    let asked = around.mesh.ask(host, &replica_path(kernel), request, within).await;
+    let asked = scheduler.mesh.ask(host, &replica_path(kernel), request, within).await;
     if let Err(error @ nbos_mesh::Error::Unreadable { .. }) = &asked {
         tracing::warn!(%kernel, %error, "a replica's answer is lost");
     }

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use nbos_control::{Duty, GpuModel, KernelRecord};
 use nbos_mesh::NodeName;
 use nbos_protocol::{Code, GpuWish, Refusal};
 
 use crate::choice::Cluster;
-use crate::load::GpuModel;
-use crate::state::{Duty, KernelRecord};
 
 impl Cluster<'_> {
     /// Whether a cell has a reason to wait for these GPUs. A host that has not told its models yet may have them.
     pub(crate) fn supplies(&self, wish: &GpuWish) -> Result<(), Refusal> {
-        let may_have = |host| match self.loads.contains_key(host) {
+        let may_have = |host| match self.models.contains_key(host) {
             true => self.has(host, wish, |_| true),
             false => self.state.hosts.get(host).is_some_and(|it| it.gpus >= wish.count),
         };
@@ -20,11 +19,11 @@ impl Cluster<'_> {
             return Ok(());
         }
         let mut most: BTreeMap<(&str, u64), usize> = BTreeMap::new();
-        for load in self.loads.values() {
-            for gpu in &load.models {
+        for models in self.models.values() {
+            for gpu in models {
                 let is_alike = |other: &&GpuModel| (&other.name, other.memory) == (&gpu.name, gpu.memory);
                 let most = most.entry((&gpu.name, gpu.memory)).or_default();
-                *most = load.models.iter().filter(is_alike).count().max(*most);
+                *most = models.iter().filter(is_alike).count().max(*most);
             }
         }
         let each = most
@@ -55,7 +54,7 @@ impl Cluster<'_> {
     }
 
     fn has(&self, host: &NodeName, wish: &GpuWish, counts: impl Fn(&GpuModel) -> bool) -> bool {
-        let gpus = self.loads.get(host).into_iter().flat_map(|load| &load.models);
+        let gpus = self.models.get(host).into_iter().flatten();
         gpus.filter(|gpu| counts(gpu) && wish.kind.admits(&gpu.name, gpu.memory))
             .count()
             >= wish.count as usize

@@ -146,8 +146,8 @@ async fn rows(app: &App, selection: Selection, by: By) -> Result<Vec<MeasuredRow
         By::Kernel => Detail::Kernel,
     };
     let mut rows: BTreeMap<String, MeasuredRow> = BTreeMap::new();
-    for (key, sum) in app.accounts.sums(selection, detail).await.map_err(Error::Refused)? {
-        let detail = key.detail.as_deref().unwrap_or(UNNAMED);
+    for (key, total) in app.accounts.totals(selection, detail).await.map_err(Error::Refused)? {
+        let (sum, detail) = (total.sum, key.detail.as_deref().unwrap_or(UNNAMED));
         let mut names = match by {
             By::User => vec![key.person.name],
             By::Group => app.users.groups_of(&key.person),
@@ -165,7 +165,7 @@ async fn rows(app: &App, selection: Selection, by: By) -> Result<Vec<MeasuredRow
             row.held.gpu_seconds += gpu_seconds;
             row.held.waited_seconds += sum.waited_us as f64 / 1e6;
             row.held.cost += app.prices.cost(key.host.as_str(), gpu_seconds);
-            row.in_use_seconds += sum.gpu_us.saturating_sub(sum.rested_us) as f64 / 1e6;
+            row.in_use_seconds += sum.gpu_us.saturating_sub(total.rested_us) as f64 / 1e6;
         }
     }
     let mut rows: Vec<MeasuredRow> = rows.into_values().collect();
