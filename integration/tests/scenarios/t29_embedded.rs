@@ -241,7 +241,8 @@ async fn a_node_that_cannot_start_says_why_and_leaves_nothing() {
 async fn run_serves_a_program_that_prepares_everything_itself() {
     let dir = tempfile::tempdir().expect("a directory");
     let state = StateDir::open(dir.path()).expect("the state");
-    let config = ClusterConfig::single_node().expect("a configuration");
+    let mut config = ClusterConfig::single_node().expect("a configuration");
+    config.nodes[0].gpus = Some(GpuOptions::Simulated(1));
     let python = PythonEnv::prepare(&state, None, &[], &mut |_| {}).expect("a Python");
     let secrets = Secrets::open(&state, None).expect("secrets");
     let url = format!("http://{}", config.nodes[0].gateway.expect("a gateway"));
@@ -373,7 +374,7 @@ async fn every_child_of_the_tree_can_fail_and_the_node_works_on() {
     };
     let tasks = || node.runtime().metrics().num_alive_tasks();
     let (paths, tasks_before) = (running(), tasks());
-    let mut failures = 0;
+    let mut failed = BTreeSet::new();
     for path in &paths {
         // Processes and groups are only noted in the tree.
         if tree.kill(path).is_err() {
@@ -381,22 +382,22 @@ async fn every_child_of_the_tree_can_fail_and_the_node_works_on() {
         }
         eprintln!("{path} has failed");
         let child = || flat(tree.snapshot()).into_iter().find(|child| child.path == *path);
-        let is_back = |child: &Option<TreeNode>| {
-            child
-                .as_ref()
-                .is_some_and(|child| child.status == Status::Running && child.restarts > 0)
+        // A kernel's bridge is not restarted: the next client brings a new one.
+        let is_back = |child: &Option<TreeNode>| match child {
+            Some(child) => child.status == Status::Running && child.restarts > 0,
+            None => path.contains("/bridge-"),
         };
         settles("it is restarted", child, is_back).await;
-        failures += 1;
-        assert_eq!(result(client, &kernel, cell).await, failures.to_string(), "{path}");
+        failed.insert(path.clone());
+        assert_eq!(result(client, &kernel, cell).await, failed.len().to_string(), "{path}");
         settles("no loop runs twice", tasks, |tasks| *tasks <= tasks_before).await;
     }
-    assert!(failures >= 25, "only {failures} of {paths:#?} are actors");
-    settles("all children run", || &paths - &running(), BTreeSet::is_empty).await;
+    assert!(failed.len() >= 40, "only {failed:#?} are actors");
+    settles("all children run", || &failed - &running(), BTreeSet::is_empty).await;
     assert_eq!(result(client, &new_kernel(client).await, "6 * 7").await, "42");
     let leases = async || {
         let usage = client.admin("usage/records").await.ok()?;
-        (usage.as_array()?.len() > failures).then_some(())
+        (usage.as_array()?.len() > failed.len()).then_some(())
     };
     eventually("all leases are in the accounts", LONG, leases).await;
     node.stop().await.expect("the node stops");
