@@ -120,7 +120,7 @@ async fn garbage_gets_one_line_with_its_code() {
         (&later, "NB0204 "),
         // The beginning of a valid frame, then silence.
         (b"NBO", "NB0206 "),
-        (b"NBOS\x04\x00", "NB0206 "),
+        (b"NBOS\x05\x00", "NB0206 "),
     ] {
         let (answer, error) = poke(&far, bytes).await;
         assert!(

@@ -41,7 +41,6 @@ pub struct Guard {
 
 enum Order {
     Line(String),
-    Silence(Duration),
     /// The process may run for as long as this node does, or is not limited any more.
     Armed(u32, bool),
     Close,
@@ -98,11 +97,6 @@ impl Guard {
             }
         };
         tokio::time::timeout(within, closing).await.is_ok()
-    }
-
-    /// Sets how long the node may be silent before a process of [`Guard::arm`] is stopped.
-    pub async fn set_timing(&self, timing: Timing) {
-        self.order(Order::Silence(timing.silence())).await;
     }
 
     /// Kill this process group when the node is gone.
@@ -203,15 +197,11 @@ impl Guard {
 async fn feed(mut input: ChildStdin, inbox: &mut mpsc::Receiver<Order>) {
     let mut beat = tokio::time::interval(BEAT);
     beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut armed, mut silence) = (BTreeSet::new(), Timing::default().silence());
+    let (mut armed, silence) = (BTreeSet::new(), Timing::default().silence());
     loop {
         let lines = tokio::select! {
             order = inbox.recv() => match order {
                 Some(Order::Line(line)) => line,
-                Some(Order::Silence(time)) => {
-                    silence = time;
-                    continue;
-                }
                 Some(Order::Armed(pid, is_armed)) => {
                     armed.retain(|other| *other != pid);
                     armed.extend(is_armed.then_some(pid));

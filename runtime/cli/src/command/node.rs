@@ -7,8 +7,6 @@ use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_protocol::{Code, Refusal};
-
 use super::start::{environment, fetch_pages, log_to_stderr, python};
 use crate::config::{Ports, Role, Source, load};
 use crate::node::{self, NodePaths};
@@ -58,13 +56,8 @@ impl Node {
         if let Some(mesh) = self.mesh.filter(|_| config.node(&self.name).is_none()) {
             config.add_host(&self.name, mesh);
         }
-        if config.node(&self.name).is_none() {
-            let known: Vec<_> = config.nodes.iter().map(|node| node.name.as_str()).collect();
-            let (name, known) = (&self.name, known.join(", "));
-            let why = format!("the configuration has no [[node]] called `{name}`; it has {known}");
-            return Err(Refusal::new(Code::UnknownNode, why).into());
-        }
-        if config.node(&self.name).is_some_and(|node| node.has(Role::Host)) {
+        let table = config.node_called(&self.name)?;
+        if table.has(Role::Host) {
             super::helper::expect(&config).await?;
         }
         let state = StateDir::open(&self.state_dir)?;
@@ -83,8 +76,7 @@ impl Node {
             }
             None => python(&state, self.python.as_deref(), &config.python)?,
         };
-        let serves = config.node(&self.name).is_some_and(|node| node.has(Role::Gateway));
-        if serves && config.gateway.lab && !self.supervised {
+        if table.has(Role::Gateway) && config.gateway.lab && !self.supervised {
             fetch_pages(&state, &python);
         }
         let paths = NodePaths {

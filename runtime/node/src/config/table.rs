@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use nbos_protocol::{Code, GpuOptions};
+use nbos_protocol::{Code, GpuOptions, Refusal};
 use serde::{Deserialize, Deserializer};
 
 use super::environment::EnvironmentTable;
@@ -61,6 +61,19 @@ pub struct ClusterConfig {
 impl ClusterConfig {
     pub fn node(&self, name: &str) -> Option<&NodeTable> {
         self.nodes.iter().find(|node| node.name == name)
+    }
+
+    /// As [`Self::node`], for a name that a user has given.
+    ///
+    /// # Errors
+    /// `NB0124`, with the names that there are.
+    pub fn node_called(&self, name: &str) -> Result<&NodeTable, Refusal> {
+        self.node(name).ok_or_else(|| {
+            let known: Vec<_> = self.nodes.iter().map(|node| node.name.as_str()).collect();
+            let known = known.join(", ");
+            let why = format!("the configuration has no [[node]] called `{name}`; it has {known}");
+            Refusal::new(Code::UnknownNode, why)
+        })
     }
 
     /// A host that scaling ordered.

@@ -14,6 +14,7 @@ use nbos_supervision::{ChildSpec, Options, SupervisorHandle, Tree};
 use super::{Context, NodePaths, Plugins};
 use crate::config::{ClusterConfig, NodeTable, Role, Settings};
 use crate::control_groups::ControlGroups;
+use crate::peers;
 use crate::secrets::Secrets;
 
 pub(super) struct Boot<'a> {
@@ -42,13 +43,9 @@ impl Boot<'_> {
     pub(super) async fn start(&self, guard: Guard) -> anyhow::Result<Parts> {
         let mesh = self.mesh().await?;
         mesh.set_patience(self.settings.cells.patience());
-        self.root
-            .add(ChildSpec::task_with(
-                "farewell",
-                (mesh.clone(), guard.clone()),
-                |(mesh, guard)| crate::peers::keep_farewell(mesh, guard),
-            ))
-            .await?;
+        let farewell = |(mesh, guard)| peers::keep_farewell(mesh, guard);
+        let farewell = ChildSpec::task_with("farewell", (mesh.clone(), guard.clone()), farewell);
+        self.root.add(farewell).await?;
         self.root.add(NodeActor::child(mesh.clone(), self.tree.clone())).await?;
         let mut consensus = self.consensus(&mesh).await?;
         let groups = consensus.groups.clone();
@@ -56,11 +53,8 @@ impl Boot<'_> {
         self.accountant(&mesh, &mut consensus, &control).await?;
         let register = self.register(&mesh, &mut consensus).await?;
         let followed = (mesh.clone(), control.clone(), self.peers());
-        self.root
-            .add(ChildSpec::task_with("peers", followed, |(mesh, control, peers)| {
-                crate::peers::follow(mesh, control, peers)
-            }))
-            .await?;
+        let follow = |(mesh, control, configured)| peers::follow(mesh, control, configured);
+        self.root.add(ChildSpec::task_with("peers", followed, follow)).await?;
         let (mut lender, mut stops) = (None, None);
         let files = match (self.table.has(Role::Host), register) {
             (true, register) => {
@@ -70,7 +64,7 @@ impl Boot<'_> {
             }
             // A gateway alone has no kernels, but what people upload there.
             (false, Some(register)) if self.table.has(Role::Gateway) => {
-                let supervisor = self.supervisor("objects", Options::one_for_one()).await?;
+                let supervisor = self.root.nest("objects", Options::one_for_one()).await?;
                 let files = self.files(register, self.objects(&mesh, &supervisor).await?, &mesh, &control);
                 supervisor
                     .add(ChildSpec::task_with("tidy-files", files.clone(), Files::keep_tidy))
@@ -117,18 +111,5 @@ impl Boot<'_> {
         nodes
             .map(|node| (NodeName::from(node.name.as_str()), node.mesh))
             .collect()
-    }
-
-    pub(super) async fn supervisor(&self, name: &str, options: Options) -> anyhow::Result<SupervisorHandle> {
-        self.below(self.root, name, options).await
-    }
-
-    pub(super) async fn below(
-        &self,
-        parent: &SupervisorHandle,
-        name: &str,
-        options: Options,
-    ) -> anyhow::Result<SupervisorHandle> {
-        Ok(parent.nest(name, options).await?)
     }
 }

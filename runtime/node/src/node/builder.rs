@@ -12,7 +12,7 @@ use nbos_supervision::ChildSpec;
 use tokio::sync::{oneshot, watch};
 
 use super::handle::NodeThread;
-use super::life::{Plan, table_of};
+use super::life::Plan;
 use super::{Context, Node, NodePaths, Plugins};
 use crate::config::{self, ClusterConfig, Loaded, Ports, Role, Settings, Source};
 use crate::plugin::policy::Bounds;
@@ -152,7 +152,7 @@ impl Builder {
     fn run(self, stop: Stop, started: oneshot::Sender<Context>) -> anyhow::Result<()> {
         let (config, settings) = self.configuration.0?;
         let name = match (self.name, &config.nodes[..]) {
-            (Some(name), _) => table_of(&config, &name)?.name.clone(),
+            (Some(name), _) => config.node_called(&name)?.name.clone(),
             (None, [only]) => only.name.clone(),
             (None, _) => {
                 let why = "the configuration has several nodes; choose one with `Builder::name`";

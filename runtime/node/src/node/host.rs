@@ -29,16 +29,16 @@ impl Boot<'_> {
         guard: Guard,
         register: Option<Register>,
     ) -> anyhow::Result<(Option<Files>, Lender, PlannedStops)> {
-        let host = self.supervisor("host", Options::one_for_one()).await?;
-        let gpu_supervisor = self.below(&host, "gpus", Options::one_for_one()).await?;
-        let object_supervisor = self.below(&host, "objects", Options::one_for_one()).await?;
+        let host = self.root.nest("host", Options::one_for_one()).await?;
+        let gpu_supervisor = host.nest("gpus", Options::one_for_one()).await?;
+        let object_supervisor = host.nest("objects", Options::one_for_one()).await?;
         let mut often = Options::one_for_one();
         often.intensity = Intensity {
             max_restarts: REPLICA_RESTARTS,
             ..often.intensity
         };
-        let replicas = self.below(&host, "replicas", often).await?;
-        let foreign = self.below(&host, "foreign", often).await?;
+        let replicas = host.nest("replicas", often).await?;
+        let foreign = host.nest("foreign", often).await?;
         let warm = self.warm(&host, &guard).await?;
         let pythons = self.pythons(&host, &warm, control, &guard).await?;
         let objects = self.objects(mesh, &object_supervisor).await?;

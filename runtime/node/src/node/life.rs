@@ -12,7 +12,7 @@ use nbos_python::Guard;
 use nbos_supervision::{Options, Supervisor, Tree};
 
 use super::{Boot, Context, NodePaths, Plugins};
-use crate::config::{ClusterConfig, NodeTable, Settings};
+use crate::config::{ClusterConfig, Settings};
 use crate::secrets::Secrets;
 use crate::socket_dir;
 use crate::stop::Stop;
@@ -37,7 +37,7 @@ impl Plan {
     /// Runs the node until its stop fires or it fails. In both cases its actors and processes have ended afterwards.
     pub(super) fn live(self, on_started: OnStarted) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(async move {
-            let table = table_of(&self.config, &self.name)?;
+            let table = self.config.node_called(&self.name)?;
             if table.gateway.is_some() {
                 self.secrets.check_token(&self.config)?;
             }
@@ -69,13 +69,6 @@ impl Plan {
             Ok(stopped?)
         })
     }
-}
-
-pub(super) fn table_of<'a>(config: &'a ClusterConfig, name: &str) -> Result<&'a NodeTable, Refusal> {
-    let unknown = || format!("the configuration has no [[node]] called `{name}`");
-    config
-        .node(name)
-        .ok_or_else(|| Refusal::new(Code::UnknownNode, unknown()))
 }
 
 async fn serve(boot: &Boot<'_>, guard: &Guard, on_started: OnStarted) -> anyhow::Result<()> {

@@ -17,7 +17,7 @@ use crate::control_groups::{self, ControlGroups};
 
 impl Boot<'_> {
     pub(super) async fn consensus(&self, mesh: &Mesh) -> anyhow::Result<ControlGroups> {
-        let supervisor = self.supervisor("consensus", Options::one_for_one()).await?;
+        let supervisor = self.root.nest("consensus", Options::one_for_one()).await?;
         let dir = self.paths.dir.join("consensus");
         ControlGroups::open(self.config, &dir, mesh, (self.tree, supervisor)).await
     }
