@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nbos::Node;
 use nbos::client::{Client, Event, Execute, Framing, Host, KernelSession, StartOptions};
@@ -112,6 +112,8 @@ async fn the_guard_ends_the_cell_of_an_embedder_that_is_killed() {
 async fn start(state: &Path) -> Node {
     let mut config = ClusterConfig::single_node().expect("a configuration");
     config.nodes[0].gpus = Some(GpuOptions::Simulated(1));
+    // Processes that start ahead would change the number of tasks at any time.
+    config.kernel.pool = nbos_python::PoolPolicy::Minimum { size: 0 };
     config.kernel.take_files = Some(true);
     config.gateway.notebooks = Some(state.with_file_name("notebooks"));
     fs::create_dir_all(state.with_file_name("notebooks")).expect("a directory");
@@ -166,7 +168,7 @@ fn held(state: &Path) -> BTreeSet<String> {
 
 /// Waits for a condition, and shows the last state if it does not come.
 async fn settles<T: std::fmt::Debug>(what: &str, mut look: impl FnMut() -> T, is_right: impl Fn(&T) -> bool) {
-    let began = std::time::Instant::now();
+    let began = Instant::now();
     loop {
         let seen = look();
         if is_right(&seen) {
@@ -373,7 +375,15 @@ async fn every_child_of_the_tree_can_fail_and_the_node_works_on() {
             .collect::<BTreeSet<_>>()
     };
     let tasks = || node.runtime().metrics().num_alive_tasks();
-    let (paths, tasks_before) = (running(), tasks());
+    let mut since = (0, Instant::now());
+    let steady_for = || {
+        if since.0 != tasks() {
+            since = (tasks(), Instant::now());
+        }
+        since.1.elapsed()
+    };
+    settles("the node is at rest", steady_for, |time| time.as_millis() >= 300).await;
+    let (paths, tasks_before) = (running(), since.0);
     let mut failed = BTreeSet::new();
     for path in &paths {
         // Processes and groups are only noted in the tree.
