@@ -358,7 +358,7 @@ fn flat(node: TreeNode) -> Vec<TreeNode> {
 
 /// ractor ends an actor that has panicked and one that is killed in the same way, without `post_stop`.
 #[tokio::test]
-async fn every_child_of_the_tree_can_fail_and_the_node_works_on() {
+async fn heavy_every_child_of_the_tree_can_fail_and_the_node_works_on() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = start(&dir.path().join("state")).await;
     let (client, tree) = (node.client(), node.tree());

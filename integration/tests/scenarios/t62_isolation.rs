@@ -136,6 +136,10 @@ async fn users_are_apart(walled: &Walled) -> Cells {
     ada
 }
 
+fn is_stopped(pid: u32) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.contains(") T "))
+}
+
 #[tokio::test]
 async fn each_user_has_an_account_a_home_and_temporary_files() {
     let Some(walled) = Walled::start(1, "user", "").await else {
@@ -208,11 +212,14 @@ async fn a_session_and_its_files_go_to_another_host_and_links_lead_the_node_nowh
         json!([true, false])
     );
 
-    // The guard of a node that hangs has no right to her process either.
+    // The guard of a node that hangs has no right to her process either, so the helper pauses it.
     let process = pid(&mut ada).await;
     begin_to_sleep(&mut ada).await;
     walled.signal(&host, Signal::SIGSTOP);
-    ends("the cell of a node that hangs", process).await;
+    holds("the cell of a node that hangs is paused", SHORT, async || {
+        is_stopped(process)
+    })
+    .await;
     walled.signal(&host, Signal::SIGCONT);
 }
 
@@ -252,13 +259,12 @@ async fn heavy_the_helper_pauses_the_processes_of_a_cell_whose_node_hangs() {
     let (kernel, mut cells) = walled.session(&walled.admin(), "python3").await;
     let left = daemon(&mut cells).await;
     let executor = kernel.executor().await;
-    let is_stopped = || fs::read_to_string(format!("/proc/{left}/stat")).is_ok_and(|stat| stat.contains(") T "));
     begin_to_sleep(&mut cells).await;
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     walled.signal(&executor, Signal::SIGSTOP);
-    holds("the daemon is stopped", LONG, async || is_stopped()).await;
+    holds("the daemon is stopped", LONG, async || is_stopped(left)).await;
     walled.signal(&executor, Signal::SIGCONT);
-    holds("the daemon goes on", LONG, async || !is_stopped()).await;
+    holds("the daemon goes on", LONG, async || !is_stopped(left)).await;
     assert!(is_alive(left));
     assert_eq!(kernel.record().await.state, "busy");
 }
