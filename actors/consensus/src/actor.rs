@@ -37,7 +37,7 @@ pub(crate) struct Running {
     replica: Arc<Replica>,
     /// None while the replica is dormant.
     raft: Option<Raft>,
-    /// They end with openraft, so also when the replica becomes dormant.
+    /// These tasks end with openraft, so also when the replica becomes dormant.
     tasks: Vec<JoinHandle<()>>,
 }
 

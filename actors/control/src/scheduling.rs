@@ -1,4 +1,4 @@
-//! What nodes tell the scheduler and hear from it. None of it is in the control log.
+//! The reports that nodes send the scheduler, and its answers. None of them is in the control log.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::moves::Phase;
 
-/// What a host has to give at the moment, as it tells the control nodes every second or two.
+/// The free resources of a host at the moment, as it tells the control nodes every second or two.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostLoad {
     /// GPUs of the host that work.

@@ -44,7 +44,7 @@ pub struct Position {
     extent: Extent,
 }
 
-/// What a follower lacks.
+/// The part of the state that a follower lacks.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Update {
     Whole {

@@ -1,4 +1,4 @@
-//! What nodes ask of the control nodes. Only the scheduler uses this module, and it changes with the messages between nodes.
+//! The requests of nodes to the control nodes. Only the scheduler uses this module, and it changes with the messages between nodes.
 
 use nbos_consensus::Group;
 use nbos_consensus::service::{AGREE_WITHIN, Answer, WATCH_PATIENCE};
@@ -24,7 +24,7 @@ pub enum Request {
     CreateForeign { id: KernelId, spec: KernelSpec },
     /// Record a change that needs no decision.
     Change(Command),
-    /// What the host that sends it has to give, and each of its GPUs that has not failed; a cast.
+    /// The free resources of the sending host, and each of its GPUs that has not failed; a cast.
     Load(HostLoad, Vec<GpuModel>),
     /// Move a replica of a kernel, chosen here as far as it is not named.
     Move {

@@ -322,7 +322,7 @@ impl Mover {
     }
 }
 
-/// What a kernel's replica on a host knows.
+/// The report of a kernel's replica on a host.
 pub(crate) async fn info(
     scheduler: &Arguments,
     id: KernelId,

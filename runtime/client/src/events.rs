@@ -1,4 +1,4 @@
-//! What happens in a cluster, as a stream of typed events.
+//! The events of a cluster, as a stream of typed values.
 
 use std::fmt;
 use std::pin::Pin;

@@ -192,7 +192,7 @@ pub(crate) enum ChildCommand {
     },
     /// Other sessions need the GPUs on which this one has copies of its memory.
     Vacate,
-    /// They need all that the process has there: it is to leave its GPUs as it is. Answered with `Suspension`.
+    /// Other sessions need all that the process has there, so it is to leave its GPUs as it is. Answered with `Suspension`.
     Suspend,
     /// The session goes on in another process. What this one found in these groups is not the session's: it reports them again when it runs a
     /// cell, and nothing until then.

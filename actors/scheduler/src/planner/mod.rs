@@ -61,7 +61,7 @@ struct Shared {
     policy: PolicyFactory,
     /// A journal can be replayed only with the policy `"own"`.
     keeps_journal: bool,
-    /// It replaces the provider of the options.
+    /// This provider replaces that of the options.
     provider: Option<Arc<dyn HostProvider>>,
     began: Instant,
     state: Mutex<PlannerState>,
