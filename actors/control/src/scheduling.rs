@@ -58,7 +58,7 @@ impl From<&GpuInfo> for GpuModel {
 pub enum RemainingReplica {
     /// A replica of its kernel, this one or another, is on its way.
     Moving(Phase),
-    /// It is to be next.
+    /// This replica is to move next.
     Waits,
     /// No other host can take it now.
     Stays(Refusal),
@@ -73,7 +73,7 @@ pub struct ScalingInfo {
     pub max: u32,
     /// The limit of subscription now, in thousandths.
     pub limit_millis: u64,
-    /// What the hosts told last.
+    /// The last report of each host.
     pub loads: BTreeMap<NodeName, HostLoad>,
 }
 
@@ -123,6 +123,6 @@ impl Provider {
 pub enum JournalRequest {
     /// The policy starts anew, and everything that it hears and orders is kept.
     Begin,
-    /// What came after so many steps; those before are not kept any longer.
+    /// The steps after this many; the scheduler then drops the earlier ones.
     After(u64),
 }

@@ -23,7 +23,7 @@ pub struct Package {
     pub name: String,
     /// Unix time in nanoseconds: the later of two counts.
     pub when: i64,
-    /// What another process needs to unpack it. The node does not read it.
+    /// The facts that another process needs to unpack the package. The node does not read them.
     pub label: String,
     /// Name and size of each chunk; the process has sent them before.
     pub chunks: Vec<(String, u32)>,

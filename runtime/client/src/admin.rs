@@ -36,7 +36,7 @@ impl Client {
             .json()
     }
 
-    /// What came after so many steps of the journal.
+    /// The steps of the journal after this many.
     pub async fn journal(&self, after: u64) -> Result<JournalPage, Error> {
         self.read(&format!("/api/cluster/journal?after={after}")).await
     }

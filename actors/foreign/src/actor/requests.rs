@@ -114,7 +114,7 @@ impl State {
                 }
             }
             Some(_) => self.backlog.push_back((channel, message)),
-            // It could not be started: the cell is told why.
+            // The process could not be started, so the cell is told why.
             None => self.fail_cells(),
         }
         ReplicaReply::Accepted
@@ -164,7 +164,7 @@ impl State {
             host,
             state: self.state(),
             last_activity_us: self.last_activity,
-            // What such a kernel has at work in the background is not known, so it never counts as idle.
+            // The node does not know the background work of such a kernel, so the kernel never counts as idle.
             idle_since_us: None,
             asleep: false,
             connections: self.outbox.connections(),

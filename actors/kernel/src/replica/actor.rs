@@ -375,7 +375,7 @@ impl State {
             ChildEvent::Vacated { indices } => self.services.gpus.vacated(indices.clone()),
             ChildEvent::Delta(delta) => {
                 if delta.groups.iter().all(|group| group.chunks().next().is_none()) {
-                    // What was sent for it was cut by an interrupt: nothing of that is to be replicated.
+                    // Chunks that were sent for this change belong to a capture that an interrupt has cut, so none is replicated.
                     self.chunks.forget_progress();
                 }
                 self.name_files(delta);

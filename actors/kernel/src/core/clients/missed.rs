@@ -14,7 +14,7 @@ pub(super) const MAY_BE_MISSING: &str = "[NB0515] output lost: not all that this
 #[derive(Clone, Copy)]
 pub(in crate::core) enum Has<'a> {
     Nothing,
-    /// Those before this time.
+    /// The outputs before this time.
     Until(&'a str),
     Unknown,
 }
