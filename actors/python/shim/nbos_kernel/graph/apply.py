@@ -31,6 +31,7 @@ from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.codes import SOURCES, Unmarked
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, absent, is_absent
+from nbos_kernel.objects.segments import Cutter
 from nbos_kernel.packages import environment
 from nbos_kernel.packages.parcel import KEY_PREFIX as PACKAGE
 from nbos_kernel.settings import collector, history, imports
@@ -306,7 +307,7 @@ class Apply:
         for member in members:
             if member in groups.by_member:
                 groups.remove(groups.by_member[member])
-        walker = Walker(session.namespace, session.codec.by_name, session.codec.singletons, {})
+        walker = Walker(session.namespace, session.codec.by_name, session.codec.singletons, {}, cutter=Cutter(session.chunks))
         facts = None
         for member in members:
             if is_class(member):
@@ -323,7 +324,7 @@ class Apply:
             return
         facts.classes.update({tid: rebuild.class_by_id(tid) for tid in made_here})
         made = Group(group["key"], members, facts)
-        made.cost = made.last = guess(group["size"], sum(buffer["size"] for buffer in group["buffers"]))
+        made.cost = made.last = guess(group["size"], sum(buffer["size"] for buffer in group["buffers"]), facts)
         made.received, made.layouts = body.fingerprint(), group["buffers"][body.pieces :]
         made.pinned_names, made.pins = session.pinned_below(made.names, pins), pins
         groups.add(made)

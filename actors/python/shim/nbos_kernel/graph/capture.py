@@ -3,7 +3,8 @@
 The look after a cell is part of every cell, so it is as small as what the cell can have done. A cell that reaches only
 plain variables (``plain``) costs a look at those that it names; nothing else is read. Any other costs a look at what
 its code can touch and at the state beside the variables, and a look at all variables while that is cheap
-(`FULL_PASS`). What is left is looked at by the idle kernel right after the reply, and before a planned move.
+(`FULL_PASS`). A large group that the cell has only read is
+spared (``reading``). What is left is looked at by the idle kernel right after the reply, and before a planned move.
 """
 
 from __future__ import annotations
@@ -18,11 +19,13 @@ from typing import Any
 from IPython.core.inputtransformer2 import TransformerManager
 
 from nbos_kernel.graph import histories, reach, static
+from nbos_kernel.graph.appendix import Spared
 from nbos_kernel.graph.background import Background
 from nbos_kernel.graph.groups import NOTHING, is_variable
 from nbos_kernel.graph.look import Look
 from nbos_kernel.graph.names import Names
 from nbos_kernel.graph.plain import Plain
+from nbos_kernel.graph.reading import Reading
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
@@ -60,6 +63,7 @@ class Capture:
         # There is time to look closely; as long as it takes.
         self._deep = self._whole = False
         self._plain = Plain(session)
+        self._reading = Reading(session)
         # Of the cell that was captured last.
         self.was_plain = False
         self._background = Background()
@@ -77,6 +81,7 @@ class Capture:
         """A new cell; its statements are added to the plan as IPython runs them."""
         self._plan, self._before, self._before_reads = Plan(), set(), set()
         self._plain.begin()
+        self._reading.begin()
         self._session.deferred.begin()
         # What began since the last cell was begun by something that has everything looked at.
         self._beside_cells = self._beside_cells and self._background.runs()
@@ -126,6 +131,7 @@ class Capture:
             session.places.before(self._scope())
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
+        self._reading.planned(self._plan, self._before, hot, is_open=self._everything() or self.narrow)
 
     # After a cell.
 
@@ -142,7 +148,10 @@ class Capture:
             plain = not self._everything() and self._plain.ended(self._plan.names | self._before_reads, names[1], names[2])
             self.was_plain = plain
             delta = self._begin_look(check, plain)
-            self._variables(delta, names, plain)
+            spared = self._reading.ended(names[1], is_open=self._everything() or bool(names[2]))
+            if not plain and (spared is None or not spared.is_proved):
+                self._session.groups.doubts += 1
+            self._variables(delta, names, plain, spared)
         if plain:
             self._step(self._input, delta)
             if self._session.work.is_of_another():
@@ -195,6 +204,8 @@ class Capture:
         Returns the keys of the groups that are left to look at; None when this part was interrupted."""
         session, groups = self._session, self._session.groups
         delta = self._begin_look(give_way)
+        if self.look_at_everything or self._beside_cells or self.has_processes():
+            groups.doubts += 1
         self._plan, self._deep = Plan(everything=True), True
         try:
             places = self._look_at_places()
@@ -208,7 +219,8 @@ class Capture:
             return self._end_look(delta), None
         finally:
             self._deep = False
-        left = [key for key, group in groups.by_key.items() if group.held is NOTHING or type(group.held) is ModuleType]
+        doubtful = (it for it in groups.by_key.values() if it.base is None or not it.base.is_fresh(groups.doubts, it.cost))
+        left = [group.key for group in doubtful if group.held is NOTHING or type(group.held) is ModuleType]
         return self._end_look(delta), left
 
     def idle_groups(self, keys: Iterable[str], give_way: Callable[[], None]) -> tuple[Delta, bool]:
@@ -221,7 +233,8 @@ class Capture:
         try:
             current, rebound, gone = self._session.bindings.look()
             members = [member for key in keys if key in by_key for member in by_key[key].members]
-            Look(session, delta, current, give_way=True).run([*rebound, *members], gone)
+            with collector.held():
+                Look(session, delta, current, give_way=True).run([*rebound, *members], gone)
         except Interrupted:
             return self._end_look(delta), False
         finally:
@@ -366,7 +379,7 @@ class Capture:
         # A name that an old function reads and that is new has no group yet; rebound has it.
         return touched | rebound | (self._unverified & current)
 
-    def _variables(self, delta: Delta, names: Names, plain: bool = False) -> None:
+    def _variables(self, delta: Delta, names: Names, plain: bool = False, spared: Spared | None = None) -> None:
         session, (current, _, gone) = self._session, names
         places = set() if plain else self._look_at_places()
         touched = self._touched(names, plain)
@@ -375,7 +388,7 @@ class Capture:
         touched |= places
         look = Look(session, delta, current)
         try:
-            look.run(touched, gone)
+            look.run(touched, gone, spared)
             self._unverified = look.again
         except Exception as error:  # noqa: BLE001
             self._give_up(error, delta, current, touched)

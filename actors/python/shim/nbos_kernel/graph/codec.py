@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import concurrent.futures
+import functools
 import pickle
 import struct
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from nbos_kernel.graph.groups import is_class
 from nbos_kernel.graph.pickler import (
     ByNamePickler,
     ClassPart,
+    Persistent,
+    Reference,
     StatePickler,
     StateUnpickler,
     Variable,
@@ -22,7 +26,9 @@ from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.kinds import classes
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder
+from nbos_kernel.objects.segments import Cutter, Loaded
 from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.objects.survey import private_objects
 from nbos_kernel.wire.frames import Buffer
 from nbos_kernel.wire.streams import Body, Payload, Sink, Source
 
@@ -33,6 +39,18 @@ SKELETON_LENGTH = struct.Struct("<I")
 # The C pickler takes about 1 KiB of stack a level; memory is only taken as far as it is used.
 DEEP_LIMIT = 100_000
 DEEP_STACK = 512 << 20
+
+
+@dataclass
+class Context:
+    """What a look knows of a group beside its facts. Without it, every object is pickled in the stream."""
+
+    cutter: Cutter
+    # For an appendix: the places of the objects that the pickle before it has, and what its reducers have made.
+    places: dict[int, tuple[int, ...]] = field(default_factory=dict)
+    made: dict[Any, Reference] = field(default_factory=dict)
+    # The pickler of the last stream.
+    pickler: StatePickler | None = None
 
 
 class Codec:
@@ -59,28 +77,37 @@ class Codec:
             self._tagged, self.by_name = tags, {id(obj): tag for tag, obj in tags.items()}
 
     def pickle(
-        self, obj: Any, facts: Facts, name: str = "", *, whole: bool = False, of: Collection[Any] = (), skeletons: bool = False
+        self, obj: Any, facts: Facts, name: str = "", *, of: Collection[Any] = (), skeletons: bool = False, context: Context | None = None
     ) -> tuple[Sink, StatePickler]:
-        """One stream; with `whole` it holds large memory too, with `of` the content (or the skeletons) of these
-        classes. Raises what the pickler could not isolate."""
+        """One stream; with `of` it holds the content of these classes, or their `skeletons` and their large memory too.
+        Raises what the pickler could not isolate."""
         try:
-            return self._pickle(obj, facts, name, Sink(self.check, whole), of, skeletons)
+            return self._pickle(obj, facts, name, of, skeletons, context)
         except (RecursionError, pickle.PicklingError) as error:
             if isinstance(error, RecursionError) or isinstance(error.__cause__, RecursionError):
-                return on_a_deep_stack(lambda: self._pickle(obj, facts, name, Sink(self.check, whole), of, skeletons))
+                return on_a_deep_stack(lambda: self._pickle(obj, facts, name, of, skeletons, context))
             raise
 
-    def _pickle(self, obj: Any, facts: Facts, name: str, sink: Sink, of: Collection[Any], skeletons: bool) -> tuple[Sink, StatePickler]:
+    def _pickle(
+        self, obj: Any, facts: Facts, name: str, of: Collection[Any], skeletons: bool, context: Context | None
+    ) -> tuple[Sink, StatePickler]:
+        sink = Sink(self.check, skeletons)
+        instead: dict[int, Any] = self.by_name if facts.by_name else {}
+        cuttings = {} if context is None else context.cutter.cuttings(facts.cuts)
+        if context is not None and (cuttings or context.places):
+            instead = instead | {key: it for key, it in cuttings.items() if type(it.container) in (list, dict)} | context.places
         pickler = (
-            ByNamePickler(sink, self.namespace, self.singletons, facts, self.by_name)
-            if facts.by_name
+            ByNamePickler(sink, self.namespace, self.singletons, facts, instead)
+            if instead or facts.by_name or (context is not None and context.made)
             else StatePickler(sink, self.namespace, self.singletons, facts)
         )
+        if context is not None:
+            pickler.cuttings, pickler.made, context.pickler = cuttings, dict(context.made), pickler
         pickler.name, pickler.classes, pickler.skeletons = name, set(of), skeletons
         pickler.dump(obj)
         return sink, pickler
 
-    def dump(self, values: dict[str, Any], facts: Facts) -> Payload:
+    def dump(self, values: dict[str, Any], facts: Facts, context: Context | None = None) -> Payload:
         """A payload for members (variables, and classes by member name) and their values."""
         skeletons: list[Buffer] = []
         states: list[Any] = []
@@ -98,21 +125,25 @@ class Codec:
                 variables[member] = Variable(member, value) if len(values) > 1 else value
         pins: dict[tuple[str, str], Pin] = {}
         if made:
-            sink, pickler = self.pickle(made, facts, made[0].__name__, whole=True, of=made, skeletons=True)
+            sink, pickler = self.pickle(made, facts, made[0].__name__, of=made, skeletons=True)
             skeletons, pins = sink.parts, dict(pickler.pins)
         # All methods come first, then the rest of the classes, then what may hold instances of them.
         states.sort(key=lambda part: part.part[2] is not None)
         sink, pickler = self.pickle(
-            (states, variables, [classes.identity(cls) for cls in made]), facts, "".join(variables) if len(values) == 1 else "", of=made
+            (states, variables, [classes.identity(cls) for cls in made]),
+            facts,
+            "".join(variables) if len(values) == 1 else "",
+            of=made,
+            context=context,
         )
         length = sum(memoryview(part).nbytes for part in skeletons)
         return Payload([SKELETON_LENGTH.pack(length), *skeletons, *sink.parts], sink.buffers, pins | pickler.pins)
 
-    def dump_isolated(self, values: dict[str, Any], facts: Facts) -> Payload:
+    def dump_isolated(self, values: dict[str, Any], facts: Facts, context: Context) -> Payload:
         """As `dump`, but a member that cannot be pickled even with its leaves replaced becomes a
         placeholder as a whole: the others must not go down with it."""
         try:
-            return self.dump(values, facts)
+            return self.dump(values, facts, context)
         except Exception as whole:
             sound: dict[str, Any] = {}
             for member, value in values.items():
@@ -125,7 +156,7 @@ class Codec:
                     sound[member] = stand_in(value, member, str(error) or type(error).__name__)
             if len(sound) == 1 and next(iter(sound.values())) is next(iter(values.values())):
                 raise whole
-            return self.dump(sound, facts)
+            return self.dump(sound, facts, context)
 
     def skeletons(self, body: Body) -> None:
         """First pass of loading: make the classes, empty."""
@@ -140,10 +171,20 @@ class Codec:
         source, buffers = body.open()
         (length,) = SKELETON_LENGTH.unpack(source.read(SKELETON_LENGTH.size))
         source.read(length)
-        if salvage is None:
-            _, variables, made = self._load(source, buffers)
-        else:
-            _, variables, made = Salvager(source, self.tags(), buffers, salvage).load()
+
+        def unpickler(persistent: Persistent) -> Any:
+            return StateUnpickler(source, persistent, buffers) if salvage is None else Salvager(source, persistent, buffers, salvage)
+
+        Loaded.cuts = []
+        try:
+            first = unpickler(Persistent(self.tags()))
+            _, variables, made = first.load()
+            if source.read(SKELETON_LENGTH.size):  # an appendix, which has no skeletons
+                persistent = Persistent(self.tags())
+                persistent.resolve = _resolver(first.memo.copy())
+                variables.update(unpickler(persistent).load()[1])
+        finally:
+            Loaded.segments = {}
         return variables, made
 
     def dump_value(self, value: Any) -> Payload:
@@ -157,7 +198,17 @@ class Codec:
         return self._load(*body.open())
 
     def _load(self, source: Source, buffers: Iterator[Any]) -> Any:
-        return StateUnpickler(source, self.tags(), buffers).load()
+        return StateUnpickler(source, Persistent(self.tags()), buffers).load()
+
+
+def _resolver(memo: dict[int, Any]) -> Callable[..., Any]:
+    """Finds the object at the place of a `Reference`."""
+
+    @functools.cache
+    def private(container: int, segment: int) -> list[Any]:
+        return list(private_objects(*Loaded.segments[id(memo[container])][segment]))
+
+    return lambda number, *inside: private(number, inside[0])[inside[1]] if inside else memo[number]
 
 
 def on_a_deep_stack(call: Callable[[], Result]) -> Result:

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
+from nbos_kernel.graph.base import Base
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.objects.pins import Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
@@ -43,10 +44,11 @@ def key_of(members: Iterable[str]) -> str:
     return min(members, key=lambda member: (not is_variable(member), member))
 
 
-def guess(stream: int, beside: int) -> float:
+def guess(stream: int, beside: int, facts: Facts) -> float:
     """Seconds that a look at a group of so many bytes takes, until it was measured: 100 MB/s of pickles, 5 GB/s of
-    raw memory, and what a small object takes."""
-    return 60e-6 + stream / 100e6 + beside / 5e9
+    raw memory, 4 µs for each mutable object, and what a small object takes."""
+    segments = sum(segment.size for cut in facts.cuts.values() for segment in cut.segments)
+    return 60e-6 + (stream + segments) / 100e6 + beside / 5e9 + 4e-6 * len(facts.tokens)
 
 
 @dataclass
@@ -71,6 +73,8 @@ class Group:
     pins: list[Pin] = field(default_factory=list)
     # Names whose value, as a whole, is a pinned object: (name, pin).
     pinned_names: list[tuple[str, Pin]] = field(default_factory=list)
+    # Of a large group: its last look, on which a cell that only reads can build.
+    base: Base | None = None
     names: list[str] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -82,7 +86,7 @@ class Group:
 
     def unsent(self) -> None:
         """Others do not have its content."""
-        self.fingerprint, self.received, self.held, self.flat = b"unsent", None, NOTHING, None
+        self.fingerprint, self.received, self.held, self.flat, self.base = b"unsent", None, NOTHING, None, None
 
     @property
     def needed(self) -> bool:
@@ -103,6 +107,8 @@ class Groups:
         self.unknown: dict[str, Group] = {}
         # Seconds that a look at all of them would take.
         self.cost = 0.0
+        # Counts the times that code has run which may have changed any group.
+        self.doubts = 0
 
     def add(self, group: Group) -> None:
         if group.key in self.by_key:
@@ -132,6 +138,14 @@ class Groups:
         for token in group.facts.tokens:
             if owner.get(token) is group:
                 del owner[token]
+
+    def rename(self, group: Group, members: Iterable[str]) -> None:
+        """The group has these members now, and keeps its key."""
+        for member in group.members:
+            del self.by_member[member]
+        group.members = in_order(members)
+        group.names = list(filter(is_variable, group.members))
+        self.by_member.update(dict.fromkeys(group.members, group))
 
     def measured(self, group: Group, seconds: float) -> None:
         """A look at it took so long. Other processes make single looks slow; what two of them agree on counts."""

@@ -8,16 +8,15 @@ cannot be captured costs its own group at most; a look that is interrupted leave
 from __future__ import annotations
 
 import operator
-import pickle
 import sys
 import time
 from collections.abc import Callable, Iterable
 from types import ModuleType
 from typing import Any
 
-from xxhash import xxh3_128_digest
-
-from nbos_kernel.graph.codec import stand_in
+from nbos_kernel.graph.appendix import Appendices, Spared
+from nbos_kernel.graph.base import LARGE, Base
+from nbos_kernel.graph.codec import Context, stand_in
 from nbos_kernel.graph.groups import (
     CLASS_PREFIX,
     NOTHING,
@@ -33,6 +32,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.pins import BOOK
+from nbos_kernel.objects.segments import Cutter, remember
 from nbos_kernel.settings.places import is_place
 from nbos_kernel.settings.torch_options import neutral
 from nbos_kernel.wire.chunks import Interrupted
@@ -46,9 +46,9 @@ from nbos_kernel.wire.delta import (
 )
 from nbos_kernel.wire.streams import Payload
 
-# Containers up to this length are compared item by item with what was in them; of larger ones a digest is kept.
+# Containers up to this length are compared item by item with what was in them.
 SNAPSHOT = 1 << 17
-Content = bytes | tuple[tuple[Any, ...], tuple[Any, ...]]
+Content = tuple[tuple[Any, ...], tuple[Any, ...]]
 
 INTERRUPTED = "NB0906: its replication was interrupted; it is sent after the next cell that touches it, or when the kernel is idle"
 
@@ -62,6 +62,7 @@ class Look:
         self._delta = delta
         self._current = current
         self._give_way = give_way
+        self._cutter = Cutter(session.chunks, session.codec.check)
         self._changed: list[tuple[Group, int, Packed]] = []
         self._old: dict[str, Group] = {}
         self._nans: frozenset[int] | None = None
@@ -71,9 +72,15 @@ class Look:
         # Names that are pinned although they could be replicated: the next look must try again.
         self.again: set[str] = set()
 
-    def run(self, touched: Iterable[str], gone: list[str]) -> None:
+    def run(self, touched: Iterable[str], gone: list[str], spared: Spared | None = None) -> None:
         """Raises `Interrupted` when it gave way; what it found until then is in the delta."""
         try:
+            if spared is not None:
+                with neutral():
+                    appendices = Appendices(self._session, spared, self._cutter)
+                    touched = appendices.run(touched)
+                self._changed += [(group, RANK_VARIABLES, packed) for group, packed in appendices.changed]
+                self._dirty.update(group.key for group, _ in appendices.changed)
             touched = self._unsettled(touched)
             if touched:
                 with neutral():
@@ -135,6 +142,8 @@ class Look:
     def _same_shape(self, group: Group) -> bool:
         session = self._session
         start = time.perf_counter()
+        remember(group.facts.cuts)
+        context = Context(self._cutter)
         try:
             values = {member: self._value(member, group.facts.classes) for member in group.members}
             walker = self._walker({})
@@ -149,10 +158,10 @@ class Look:
                 return False
             if any(class_member(tracker_id) not in session.groups.by_member for tracker_id in facts.classes):
                 return False  # made here while the group was loaded: no other host has it
-            payload = session.codec.dump(values, facts)
+            payload = session.codec.dump(values, facts, context)
             before, layouts_before = group.fingerprint or group.received, group.layouts
             fingerprint = payload.fingerprint()
-            layouts = [session.chunks.put(buffer) for buffer in payload.buffers]
+            layouts = self._cutter.layouts(payload.buffers)
             changed = layouts != layouts_before or (fingerprint != before and fingerprint != group.received)
             packed = pack(payload, layouts, session.chunks) if changed else None
         except Interrupted:
@@ -161,6 +170,7 @@ class Look:
             return False  # the other way pins it
         except Exception:  # noqa: BLE001 - the other way isolates what is wrong with it
             return False
+        earlier = group.base if not changed and facts.tokens == known.tokens else None
         group.facts, group.fingerprint, group.layouts = facts, fingerprint, layouts
         for name in group.names:
             session.bindings.note(name, id(values[name]))
@@ -172,9 +182,20 @@ class Look:
             self._dirty.add(group.key)
             self._changed.append((group, _rank(values), packed))
         _quick(group, values)
+        self._set_base(group, payload, context, packed, earlier)
         took = time.perf_counter() - start
         session.groups.measured(group, 0.0 if group.held is not NOTHING else took if group.flat is None else _cost(group.flat))
         return True
+
+    def _set_base(self, group: Group, payload: Payload, context: Context, packed: Packed | None, earlier: Base | None) -> None:
+        """After a look at all of a group. `earlier` is its base if it has the same objects and bytes as then."""
+        remember(group.facts.cuts)
+        before, group.base = group.base, None
+        if group.held is NOTHING and _guess(group, payload) >= LARGE and context.pickler is not None:
+            if packed is None and before is not None and before.fingerprint == group.fingerprint:
+                packed = before.packed
+            group.base = Base(group, payload, packed, context.pickler, earlier)
+            group.base.looked(self._session.groups.doubts)
 
     def _still_flat(self, group: Group, value: Any) -> bool:
         """The quick way for a container of values that cannot change: the same one with the same content?"""
@@ -196,7 +217,9 @@ class Look:
         session = self._session
         if self._nans is None:
             self._nans = nans_of(session.namespace)
-        return Walker(session.namespace, session.codec.by_name, session.codec.singletons, owner, self._nans, session.codec.check)
+        return Walker(
+            session.namespace, session.codec.by_name, session.codec.singletons, owner, self._nans, session.codec.check, self._cutter
+        )
 
     @staticmethod
     def _walk(walker: Walker, values: dict[str, Any]) -> Facts:
@@ -246,6 +269,7 @@ class Look:
             group = groups.by_member.get(member)
             if group is not None and group.key not in old:
                 old[group.key] = group
+                remember(group.facts.cuts)
                 groups.remove(group)
                 work.extend(group.members)
                 classes.update({class_member(tracker_id): cls for tracker_id, cls in group.facts.classes.items()})
@@ -289,12 +313,12 @@ class Look:
 
     def _capture(self, group: Group, values: dict[str, Any], broken: dict[str, str]) -> list[Group]:
         """Pickle a new group. Returns the groups that came of it: more than one when it had to be pinned."""
-        session = self._session
+        session, context = self._session, Context(self._cutter)
         try:
             sound = {m: stand_in(v, m, broken[m]) if m in broken and not is_class(m) else v for m, v in values.items()}
-            payload = session.codec.dump_isolated(sound, group.facts)
+            payload = session.codec.dump_isolated(sound, group.facts, context)
             group.fingerprint = payload.fingerprint()
-            group.layouts = [session.chunks.put(buffer) for buffer in payload.buffers]
+            group.layouts = self._cutter.layouts(payload.buffers)
             self._pins(group, payload)
             before = self._old.get(group.key)
             unchanged = before is not None and before.same(group) and before.key not in self._dirty
@@ -310,7 +334,9 @@ class Look:
             return self._stand_ins(group, values, why)
         _quick(group, values)
         if group.held is NOTHING:
-            group.cost = group.last = guess(payload.size, sum(map(len, payload.buffers))) if group.flat is None else _cost(group.flat)
+            group.cost = group.last = _guess(group, payload) if group.flat is None else _cost(group.flat)
+        group.base = before.base if unchanged and before is not None else None
+        self._set_base(group, payload, context, packed, None)
         session.groups.add(group)
         if packed is not None:
             self._changed.append((group, _rank(values), packed))
@@ -375,6 +401,10 @@ class Look:
             self.again.update(there)
 
 
+def _guess(group: Group, payload: Payload) -> float:
+    return guess(payload.size, sum(map(len, payload.buffers)), group.facts)
+
+
 def _walk_one(walker: Walker, member: str, value: Any) -> Facts:
     how: Callable[[str, Any], Facts] = walker.notebook_class if is_class(member) else walker.place if is_place(member) else walker.variable
     return how(member, value)
@@ -391,7 +421,7 @@ def _quick(group: Group, values: dict[str, Any]) -> None:
         elif type(value) is ModuleType:
             if not (facts.tokens or facts.uses or facts.by_name):
                 group.held = value
-        elif len(facts.tokens) == 1 and facts.tokens[0] == id(value) and not facts.by_name:
+        elif len(facts.tokens) == 1 and facts.tokens[0] == id(value) and not facts.by_name and not facts.types:
             group.flat = _content(value)
 
 
@@ -401,23 +431,16 @@ def _stays(held: Any) -> bool:
 
 
 def _content(value: Any) -> Content | None:
-    """What a list, set or dictionary of values that cannot change consists of; None for any other."""
+    """What a short list, set or dictionary of values that cannot change consists of; None for any other."""
     kind = type(value)
-    if not (kind is list or kind is set or kind is dict) or not ATOMS.issuperset(map(type, value)):
+    if not (kind is list or kind is set or kind is dict) or len(value) > SNAPSHOT or not ATOMS.issuperset(map(type, value)):
         return None
     if kind is dict and not ATOMS.issuperset(map(type, value.values())):
         return None
-    if len(value) <= SNAPSHOT:
-        return tuple(value), tuple(value.values()) if kind is dict else ()
-    try:
-        return xxh3_128_digest(pickle.dumps(value, 5))
-    except Exception:  # noqa: BLE001 - a code object, for one
-        return None
+    return tuple(value), tuple(value.values()) if kind is dict else ()
 
 
 def _is_still(value: Any, content: Content) -> bool:
-    if isinstance(content, bytes):
-        return _content(value) == content
     items, values = content
     if len(value) != len(items) or not all(map(operator.is_, value, items)):
         return False
@@ -426,7 +449,7 @@ def _is_still(value: Any, content: Content) -> bool:
 
 def _cost(content: Content) -> float:
     """Seconds that the quick comparison takes, about."""
-    return 1e-3 if isinstance(content, bytes) else 1.5e-6 + 20e-9 * (len(content[0]) + len(content[1]))
+    return 1.5e-6 + 20e-9 * (len(content[0]) + len(content[1]))
 
 
 def _rank(values: dict[str, Any]) -> int:

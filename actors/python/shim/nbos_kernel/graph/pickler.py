@@ -2,7 +2,7 @@
 
 The payload of a group is ``u32le skeleton length | skeletons | state``. The skeletons are a pickled
 list (empty for most groups), the state is one pickle of ``(variables, class states)``: one pickle, so
-that aliases survive.
+that aliases survive. A further pickle may follow, the appendix (``appendix``).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import functools
 import inspect
 import pickle
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import CodeType
 from typing import TYPE_CHECKING, Any
 
@@ -43,6 +43,7 @@ from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
 from nbos_kernel.objects.kind import Kind, known
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, Recipe, absent, pin_of, recipe_of
+from nbos_kernel.objects.segments import Cutting, Stored
 from nbos_kernel.objects.singletons import Singletons
 
 if TYPE_CHECKING:
@@ -74,11 +75,24 @@ class ClassPart:
         self.part = part
 
 
+class Reference:
+    """Stands, in an appendix, for an object of the pickle before it.
+
+    `place` is the object's number in the memo of that pickle. For a private object of a segment it is the number of the container, that
+    of the segment, and the object's place among the private ones.
+    """
+
+    __slots__ = ("place",)
+
+    def __init__(self, *place: int) -> None:
+        self.place = place
+
+
 class StatePickler(cloudpickle_package.Pickler):
     """cloudpickle with the notebook's rules."""
 
     def __init__(self, sink: Any, namespace: dict[str, Any], singletons: Singletons, facts: Facts) -> None:
-        super().__init__(sink, protocol=5, buffer_callback=sink.take)
+        super().__init__(sink, protocol=5, buffer_callback=functools.partial(_take, sink))
         self.pins: dict[tuple[str, str], Pin] = {}
         self.name = ""
         self.namespace = namespace
@@ -90,6 +104,8 @@ class StatePickler(cloudpickle_package.Pickler):
         self.skeletons = False
         # Objects that reducers made and that must be the same each time they are asked for.
         self.made: dict[Any, Any] = {}
+        # The containers that travel in segments, by their identities.
+        self.cuttings: dict[int, Cutting] = {}
         self._singletons = singletons
         self._facts = facts
         self._plain: set[type] = set()
@@ -262,6 +278,15 @@ class StatePickler(cloudpickle_package.Pickler):
         return (rebuild.singleton, (cls.__module__, name)) if name is not None else None
 
 
+def _take(sink: Any, buffer: pickle.PickleBuffer) -> bool:
+    """The buffer callback. The mark of a stored segment never stays in the stream."""
+    view = memoryview(buffer)
+    if type(view.obj) is not Stored:
+        return bool(sink.take(buffer))
+    sink.buffers.append(view)
+    return False
+
+
 def _constructed(cls: type, reduced: tuple[Any, ...]) -> Any:
     """A reduce value that calls ``cls.__new__``, made so that no code of the notebook runs and nothing
     raises where it is loaded."""
@@ -329,28 +354,47 @@ class _OfPlaceholder(Kind):
 
 
 class ByNamePickler(StatePickler):
-    """For the few groups that reach an object of builtin type that travels by name (the namespace
-    itself, ``sys.path``): asking for every list and dict costs too much for the others."""
+    """For the few groups in which an object of builtin type is not pickled as it is: one that travels by name (the namespace itself,
+    ``sys.path``), in segments, or as a reference. Asking for every list and dict costs too much for the others."""
 
-    def __init__(self, sink: Any, namespace: dict[str, Any], singletons: Singletons, facts: Facts, by_name: dict[int, str]) -> None:
+    def __init__(self, sink: Any, namespace: dict[str, Any], singletons: Singletons, facts: Facts, instead: dict[int, Any]) -> None:
+        """`instead` has the persistent ids, by the identities of the objects."""
         super().__init__(sink, namespace, singletons, facts)
-        self._by_name = by_name
-
+        self._instead = instead
         self._nans: dict[int, float] = {}
 
-    def persistent_id(self, obj: Any) -> str | None:
-        found = self._by_name.get(id(obj))
-        if found is None and type(obj) is float and obj != obj:
-            self._nans[id(obj)] = obj
-            return f"nan:{list(self._nans).index(id(obj))}"
+    def persistent_id(self, obj: Any) -> Any:
+        found = self._instead.get(id(obj))
+        if found is None:
+            if type(obj) is Reference:
+                return obj.place
+            if type(obj) is float and obj != obj and self._facts.by_name:
+                self._nans[id(obj)] = obj
+                return f"nan:{list(self._nans).index(id(obj))}"
         return found
 
 
-class StateUnpickler(pickle.Unpickler):
-    def __init__(self, file: Any, named: dict[str, Any], buffers: Iterator[Any]) -> None:
-        super().__init__(file, buffers=buffers)
+class Persistent:
+    """Loads what `ByNamePickler` has left out."""
+
+    def __init__(self, named: dict[str, Any]) -> None:
         self._named = named
         self._nans: dict[str, float] = {}
+        # Gives the object at the place of a `Reference`.
+        self.resolve: Callable[..., Any] | None = None
+
+    def __call__(self, pid: Any) -> Any:
+        if type(pid) is str:
+            return self._nans.setdefault(pid, float("nan")) if pid.startswith("nan:") else self._named[pid]
+        if type(pid) is tuple and self.resolve is not None:
+            return self.resolve(*pid)
+        return pid  # a container, made of its segments
+
+
+class StateUnpickler(pickle.Unpickler):
+    def __init__(self, file: Any, persistent: Persistent, buffers: Iterator[Any]) -> None:
+        super().__init__(file, buffers=buffers)
+        self._persistent = persistent
 
     def find_class(self, module: str, name: str) -> Any:
         if name == "_builtin_type":
@@ -363,5 +407,5 @@ class StateUnpickler(pickle.Unpickler):
                 raise
             return absent(name, "object", str(error), Recipe(rebuild.singleton, (module, name)))
 
-    def persistent_load(self, pid: str) -> Any:
-        return self._nans.setdefault(pid, float("nan")) if pid.startswith("nan:") else self._named[pid]
+    def persistent_load(self, pid: Any) -> Any:
+        return self._persistent(pid)

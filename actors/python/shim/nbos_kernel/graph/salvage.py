@@ -8,7 +8,7 @@ object's `Recipe`. So the session can change what holds the object, and a host o
 from __future__ import annotations
 
 import pickle
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from nbos_kernel.compat import stdlib
@@ -26,10 +26,9 @@ class Salvager(_Base):
 
     dispatch = dict(_Base.dispatch)
 
-    def __init__(self, file: Any, named: dict[str, Any], buffers: Iterator[Any], name: str) -> None:
+    def __init__(self, file: Any, persistent: Callable[[Any], Any], buffers: Iterator[Any], name: str) -> None:
         super().__init__(file, buffers=buffers)
-        self._named = named
-        self._nans: dict[str, float] = {}
+        self.persistent_load = persistent
         self._name = name
         # How each object was made, with the object, so that no other one gets its identity.
         self.recipes: dict[int, tuple[Any, Recipe]] = {}
@@ -43,9 +42,6 @@ class Salvager(_Base):
             if not self._name.isidentifier():
                 raise  # Python itself would trip over a placeholder among its warning filters, handlers or hooks
             return self.lost(error, Recipe(rebuild.singleton, (module, name)))
-
-    def persistent_load(self, pid: str) -> Any:
-        return self._nans.setdefault(pid, float("nan")) if pid.startswith("nan:") else self._named[pid]
 
     def lost(self, error: BaseException, recipe: Recipe) -> Placeholder:
         """What stands for an object that could not be made. It is not the pinned object that it needs: its home must not

@@ -115,7 +115,8 @@ class Session:
     def learn(self, group: Group) -> None:
         """Before a cell touches a group that came from elsewhere: what are our own bytes for it?"""
         try:
-            group.fingerprint = self.codec.dump(self.values(group), group.facts).fingerprint()
+            # Segments are too many to pickle ahead. One that comes out differently here is sent once more.
+            group.fingerprint = group.received if group.facts.cuts else self.codec.dump(self.values(group), group.facts).fingerprint()
             self.groups.unknown.pop(group.key, None)
         except Exception:  # noqa: BLE001 - not knowing them, it is sent once more
             group.fingerprint = None

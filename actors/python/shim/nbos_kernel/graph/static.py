@@ -45,6 +45,7 @@ class Plan:
     # Attributes that the cell's own code sets or deletes, and dotted names in its strings when it has calls that take such.
     stores: set[str] = field(default_factory=set)
     texts: set[str] = field(default_factory=set)
+    statements: list[ast.stmt] = field(default_factory=list)
 
 
 def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
@@ -54,6 +55,7 @@ def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
     names: set[str] = set()
     code_names(code, names)
     plan.names |= names
+    plan.statements += nodes
     code_stores(code, plan.stores)
     if not names.isdisjoint(_BY_TEXT):
         _code_texts(code, plan.texts)

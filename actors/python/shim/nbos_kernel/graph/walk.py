@@ -26,7 +26,9 @@ from nbos_kernel.objects.classify import (
 )
 from nbos_kernel.objects.kind import Known, Sharing, known
 from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.objects.segments import Cut, Cutter
 from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.objects.survey import MANY
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
 
 Made = TypeVar("Made")
@@ -49,7 +51,7 @@ _CONTAINERS: dict[type, str] = {
 class Facts:
     """What was found below one variable or class."""
 
-    __slots__ = ("tokens", "reads", "classes", "arrays", "by_name", "stand_ins", "uses", "speaks")
+    __slots__ = ("tokens", "reads", "classes", "arrays", "by_name", "stand_ins", "uses", "speaks", "types", "cuts", "addresses")
 
     def __init__(self) -> None:
         self.tokens: list[int] = []
@@ -60,6 +62,9 @@ class Facts:
         self.uses: set[str] = set()  # places whose content the objects below depend on: modules that travel by value
         self.speaks = False  # an object below has a `__del__`
         self.by_name = False  # reaches an object of builtin type that travels by name (the namespace, sys.path)
+        self.types: set[type] = set()  # of the objects below, but for atoms and builtin containers; `object` stands for any
+        self.cuts: dict[int, Cut] = {}  # the containers below that travel in segments, whose private objects are no tokens
+        self.addresses: set[int] = set()  # the tokens that are memory, and no objects
 
     def merge(self, other: Facts) -> None:
         self.tokens += other.tokens
@@ -70,6 +75,9 @@ class Facts:
         self.uses |= other.uses
         self.by_name |= other.by_name
         self.speaks |= other.speaks
+        self.types |= other.types
+        self.cuts |= other.cuts
+        self.addresses |= other.addresses
 
 
 # Their length is known without running code of the notebook.
@@ -97,12 +105,15 @@ class Walker:
         owner: dict[int, Any],
         nans: frozenset[int] | None = None,
         check: Callable[[], None] | None = None,
+        cutter: Cutter | None = None,
     ) -> None:
+        """Without a `cutter` it meets every object of a large container, too."""
         self.namespace = namespace
         self.facts: dict[str, Facts] = {}
         self.met: list[Any] = []  # known groups, not walked yet, that share an object with a walked member
         # Asked every few thousand objects; it may raise to give up.
         self._check = check
+        self._cutter = cutter
         self._by_name = by_name
         self._singletons = singletons
         self._owner = owner
@@ -170,7 +181,7 @@ class Walker:
 
     def _walk(self, stack: list[Any]) -> None:
         self._stack, facts = stack, self.found
-        atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.lies_at
+        atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self._share
         frozen: set[int] = set()
         classes: set[type] = set()
         steps = 0
@@ -184,20 +195,22 @@ class Walker:
                 continue
             container = containers.get(cls)
             if container is None:
+                facts.types.add(cls)
                 kind = known(cls)
                 if kind.sharing is _NOTHING:
                     continue
             if id(obj) in by_name:
                 facts.by_name = True
+                facts.types.add(object)
             elif container is _LIST:
-                if share(id(obj)) and obj:
+                if share(id(obj)) and obj and not (len(obj) >= MANY and cls is list and self.cuts(obj)):
                     types_in = set(map(type, obj))
                     if not atoms.issuperset(types_in):
                         stack.extend(obj)
                     if float in types_in and self._has_nan(obj):
                         self._nan(obj)
             elif container is _DICT:
-                if share(id(obj)) and obj:
+                if share(id(obj)) and obj and not (len(obj) >= MANY and cls is dict and self.cuts(obj)):
                     self._values(obj.values())
                     self._values(obj)
             elif container is _TUPLE:  # no token of its own, but visited once for each member
@@ -272,22 +285,44 @@ class Walker:
 
     def elements(self, values: list[Any]) -> None:
         """The objects in memory that lies beside Python's objects."""
-        self.push(*self.keep(values))
+        if not ATOMS.issuperset(map(type, values)):
+            self._stack += self.keep(values)
         if self._has_nan(values):
             self._nan(values)
 
+    def cuts(self, container: Any, values: Callable[[], list[Any]] | None = None) -> bool:
+        """It has a large list or dictionary, or an array with these `values`. False when that does not travel in segments."""
+        if self._cutter is None:
+            return False
+        if self._nans is None:
+            self._nans = nans_of(self.namespace)
+        cutting = self._cutter.cut(container, values, self._nans)
+        if cutting is None:
+            return False
+        self.found.cuts[id(container)] = cutting.cut
+        self.found.types |= cutting.cut.types - {object}
+        for objects in cutting.left_out():
+            self.elements(objects)
+        if values is not None and any(segment.ids for segment in cutting.cut.segments):
+            self.lies_at(id(container) + 1)  # frames that have the array as a copy still share the objects in it
+        return True
+
     def meet(self, obj: Any) -> bool:
         """It shares this mutable object; False when another visit has been there."""
-        return self.lies_at(id(obj))
+        return self._share(id(obj))
 
     def ahead(self, obj: Any) -> None:
         """It shares this object, which is to be looked at only if something else leads to it as well."""
         self._keep.append(obj)
-        if self.lies_at(id(obj)):
+        if self.meet(obj):
             self._ahead.add(id(obj))
 
     def lies_at(self, memory: int) -> bool:
         """As `meet`, for memory that is known by its address."""
+        self.found.addresses.add(memory)
+        return self._share(memory)
+
+    def _share(self, memory: int) -> bool:
         member = self._member
         other = self._seen.get(memory)
         if other is not None:

@@ -49,7 +49,7 @@ class Array(Kind):
                 walker.push(base)  # numpy leaves an array between only if it is of another class: it has attributes
         if lender is not None:
             walker.push(lender)
-        if root.dtype.hasobject:
+        if root.dtype.hasobject and not arrays.is_cut(walker, root):
             walker.elements(arrays.elements_of(root))
         if array.dtype.metadata:
             walker.push(array.dtype)
@@ -76,7 +76,8 @@ class Array(Kind):
                 return borrowed
         layout = (arrays.class_of(array), array.dtype, array.shape, arrays.order_of(array), bool(array.flags.writeable))
         if array.dtype.hasobject:
-            return arrays.own_objects, layout, (arrays.elements_in_order(array), arrays.state_of(array)), None, None, arrays.set_objects
+            elements = pickler.cuttings.get(id(array)) or arrays.elements_in_order(array)
+            return arrays.own_objects, layout, (elements, arrays.state_of(array)), None, None, arrays.set_objects
         return arrays.own, (pickle.PickleBuffer(arrays.bytes_of(array)), *layout), arrays.state_of(array), None, None, arrays.set_state
 
     def digest(self, array: Any) -> Found:

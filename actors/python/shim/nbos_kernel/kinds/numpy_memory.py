@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import warnings
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy
 
 from nbos_kernel.objects.pins import absent
+from nbos_kernel.objects.segments import Loaded
+from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
+
+if TYPE_CHECKING:
+    from nbos_kernel.graph.walk import Walker
 
 # What an array has of the mapped file that it lies in.
 LENDER_ATTRIBUTES = ("_mmap",)
@@ -84,6 +89,12 @@ def elements_in_order(array: Any) -> list[Any]:
     return elements
 
 
+def is_cut(walker: Walker, root: Any) -> bool:
+    """Has the walk cut an array of objects into segments, if it is large."""
+    is_simple = root.size >= MANY and root.dtype == object and root.base is None
+    return is_simple and walker.cuts(root, lambda: elements_in_order(root))
+
+
 # What payloads call.
 
 
@@ -122,8 +133,12 @@ def own_objects(cls: Any, dtype: Any, shape: tuple[int, ...], order: Any, writea
 def set_objects(array: Any, state: tuple[list[Any], Any]) -> None:
     elements, attributes = state
     flat = in_memory_order(array.view(numpy.ndarray)).reshape(-1)
-    for index, element in enumerate(elements):
-        flat[index] = element
+    if flat.dtype == object:
+        flat[:] = numpy.fromiter(elements, object, len(elements))
+        Loaded.moved(elements, array)
+    else:
+        for index, element in enumerate(elements):
+            flat[index] = element
     set_state(array, attributes)
 
 

@@ -49,7 +49,7 @@ class NDFrame(Kind):
                 root, _ = arrays.root_of(memory)
                 walker.found.arrays[id(root)] += 1
                 walker.copies(root)
-                if memory.dtype.hasobject:
+                if memory.dtype.hasobject and not arrays.is_cut(walker, root):
                     walker.elements(arrays.elements_of(memory))
         own = [value for name, value in frame.__dict__.items() if name not in ("_mgr", "_attrs", "_flags")]
         walker.push(*manager.axes, frame.attrs, *own)  # the names of the axes can be changed
