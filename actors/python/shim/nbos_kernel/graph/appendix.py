@@ -15,7 +15,7 @@ from typing import Any
 
 from nbos_kernel.graph.base import LARGE, Base
 from nbos_kernel.graph.codec import Context
-from nbos_kernel.graph.groups import Group, class_member, in_order
+from nbos_kernel.graph.groups import Group, class_member, in_order, walk_one
 from nbos_kernel.graph.pickler import Reference
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker
@@ -119,10 +119,13 @@ class Appendices:
             for name in joined:
                 if (group := variables[name].group) is not None:
                     shared.shares(group, {})
-            met = [group for name in joined for group in meetings[name] if not rebound.issuperset(group.members)]
-            if (shared.group is not None and met) or any(group is it for group in met for it, _ in self._bases):
+            met = {group.key: group for name in joined for group in meetings[name] if not rebound.issuperset(group.members)}
+            if any(group.key in met for group, _ in self._bases):
                 raise _Refused
             if shared.group is not None:
+                tokens = {token for name in joined for token in variables[name].facts.tokens}
+                if any(self._has_any(group, tokens) for group in met.values()):
+                    raise _Refused
                 by_key.setdefault(shared.group.key, []).extend(joined)
         for group, base in self._bases:
             self._check(group, base, by_key.get(group.key, []))
@@ -131,6 +134,12 @@ class Appendices:
             if time.perf_counter() - start > 4 * LARGE:
                 base.doubt()  # each reading cell would pay for it again
         return {member for group, _ in self._bases for member in group.members}
+
+    def _has_any(self, group: Group, tokens: set[int]) -> bool:
+        """A token that a group is known for may be the identity of an object that is gone, and that a new one has now."""
+        codec = self._session.codec
+        walker = Walker(self._session.namespace, codec.by_name, codec.singletons, {}, cutter=self._cutter)
+        return any(not tokens.isdisjoint(walk_one(walker, *it).tokens) for it in self._session.values(group).items())
 
     def _forget_tokens(self) -> None:
         """Those of the last appendices: their objects are walked again, and some may be gone."""
@@ -162,7 +171,7 @@ class Appendices:
         if names or base.appended:
             if base.packed is None or any(pin.why != HISTORY for pin in base.pins):
                 raise _Refused
-            if not all(map(self._cutter.has, base.packed.buffers)):
+            if not all(map(self._cutter.store.has, base.packed.buffers)):
                 raise _Refused
 
     def _append(self, group: Group, base: Base, variables: dict[str, _Variable]) -> None:
@@ -176,7 +185,7 @@ class Appendices:
         if not known or not places.keys().isdisjoint(BOOK.owned_ids()):
             raise _Refused
         payload = self._dump(base, {name: session.namespace[name] for name in variables}, facts, places)
-        layouts = self._cutter.layouts(payload.buffers)
+        layouts = self._cutter.store.layouts(payload.buffers)
         assert base.packed is not None and base.fingerprint is not None
         fingerprint = base.fingerprint + payload.fingerprint() if variables else base.fingerprint
         if fingerprint != group.fingerprint or base.layouts + layouts != group.layouts:
@@ -207,7 +216,9 @@ class Appendices:
         whole.merge(facts)
         whole.arrays += base.arrays
         whole.tokens += places
-        context = Context(self._cutter, places, {key: Reference(number) for key, number in base.made.items() if number is not None})
+        context = Context(
+            self._cutter, base.numbers, places, {key: Reference(number) for key, number in base.made.items() if number is not None}
+        )
         payload = self._session.codec.dump(values, whole, context)
         assert context.pickler is not None
         if any(key in base.made for key in context.pickler.made.keys() - context.made.keys()):

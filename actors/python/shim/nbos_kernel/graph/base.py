@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 # A group is large if a look at it takes so many seconds, by its size.
 LARGE = 0.005
+# Seconds that each mutable object adds to that.
+PER_OBJECT = 4e-6
 # The idle kernel trusts a look for so many seconds, and for so many times what a look takes, while only reading cells run.
 _TRUSTED, _TRUSTED_LOOKS = 60.0, 100
 # Up to so many identities are searched for in a segment one by one.
@@ -51,7 +53,8 @@ class Base:
         else:
             memo = pickler.memo.copy()
             self._containers = {key: memo[id(it)][0] for key, it in pickler.cuttings.items() if id(it) in memo}
-            self.numbers = self._containers | {token: memo[token][0] for token in group.facts.tokens if token in memo}
+            self.numbers = {key: number for key, number in self._containers.items() if pickler.cuttings[key].is_replaced}
+            self.numbers.update((token, memo[token][0]) for token in group.facts.tokens if token in memo)
             self.made = {key: memo[id(it)][0] if id(it) in memo else None for key, it in pickler.made.items()}
         self._segments = {number: group.facts.cuts[key].segments for key, number in self._containers.items() if key in group.facts.cuts}
 

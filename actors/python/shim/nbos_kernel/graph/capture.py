@@ -110,7 +110,7 @@ class Capture:
         reached = session.groups.closure(names, reads) | names | reads
         return session.deferred.behind(reached, self._everything() or not reads.isdisjoint(DYNAMIC))
 
-    def planned(self) -> None:
+    def planned(self, *, has_gpus: bool = False) -> None:
         """The plan has grown and its code is about to run: note what that code can reach as things
         are now, and what the groups that came from elsewhere look like in our own bytes."""
         session = self._session
@@ -131,6 +131,8 @@ class Capture:
             session.places.before(self._scope())
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
+        if has_gpus:
+            self._reading.with_gpus()
         self._reading.planned(self._plan, self._before, hot, is_open=self._everything() or self.narrow)
 
     # After a cell.

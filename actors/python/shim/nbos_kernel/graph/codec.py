@@ -46,7 +46,8 @@ class Context:
     """What a look knows of a group beside its facts. Without it, every object is pickled in the stream."""
 
     cutter: Cutter
-    # For an appendix: the places of the objects that the pickle before it has, and what its reducers have made.
+    # For an appendix: the numbers of the objects in the pickle before it, the places of those in segments, and what its reducers have made.
+    numbers: dict[int, int] = field(default_factory=dict)
     places: dict[int, tuple[int, ...]] = field(default_factory=dict)
     made: dict[Any, Reference] = field(default_factory=dict)
     # The pickler of the last stream.
@@ -95,14 +96,15 @@ class Codec:
         instead: dict[int, Any] = self.by_name if facts.by_name else {}
         cuttings = {} if context is None else context.cutter.cuttings(facts.cuts)
         if context is not None and (cuttings or context.places):
-            instead = instead | {key: it for key, it in cuttings.items() if type(it.container) in (list, dict)} | context.places
+            instead = instead | {key: it for key, it in cuttings.items() if it.is_replaced} | context.places
         pickler = (
             ByNamePickler(sink, self.namespace, self.singletons, facts, instead)
-            if instead or facts.by_name or (context is not None and context.made)
+            if instead or facts.by_name or (context is not None and context.numbers)
             else StatePickler(sink, self.namespace, self.singletons, facts)
         )
         if context is not None:
-            pickler.cuttings, pickler.made, context.pickler = cuttings, dict(context.made), pickler
+            pickler.cuttings, pickler.numbers, pickler.made = cuttings, context.numbers, dict(context.made)
+            context.pickler = pickler
         pickler.name, pickler.classes, pickler.skeletons = name, set(of), skeletons
         pickler.dump(obj)
         return sink, pickler

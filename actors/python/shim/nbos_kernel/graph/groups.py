@@ -6,15 +6,15 @@ mutable objects, with the fingerprint of the bytes that were last sent or receiv
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
 from nbos_kernel.graph.base import Base
-from nbos_kernel.graph.walk import Facts
+from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.objects.pins import Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
-from nbos_kernel.settings.places import PLACE_PREFIX
+from nbos_kernel.settings.places import PLACE_PREFIX, is_place
 from nbos_kernel.wire.chunks import Layout
 
 CLASS_PREFIX = "@class:"
@@ -44,11 +44,16 @@ def key_of(members: Iterable[str]) -> str:
     return min(members, key=lambda member: (not is_variable(member), member))
 
 
+def walk_one(walker: Walker, member: str, value: Any) -> Facts:
+    how: Callable[[str, Any], Facts] = walker.notebook_class if is_class(member) else walker.place if is_place(member) else walker.variable
+    return how(member, value)
+
+
 def guess(stream: int, beside: int, facts: Facts) -> float:
     """Seconds that a look at a group of so many bytes takes, until it was measured: 100 MB/s of pickles, 5 GB/s of
-    raw memory, 4 µs for each mutable object, and what a small object takes."""
-    segments = sum(segment.size for cut in facts.cuts.values() for segment in cut.segments)
-    return 60e-6 + (stream + segments) / 100e6 + beside / 5e9 + 4e-6 * len(facts.tokens)
+    raw memory, 0.2 µs for each object in a segment, and what a small object takes."""
+    segments = sum(it.size / 100e6 + 0.2e-6 * len(it.ids) for cut in facts.cuts.values() for it in cut.segments)
+    return 60e-6 + stream / 100e6 + beside / 5e9 + segments
 
 
 @dataclass

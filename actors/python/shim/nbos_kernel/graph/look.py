@@ -10,12 +10,12 @@ from __future__ import annotations
 import operator
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from types import ModuleType
 from typing import Any
 
 from nbos_kernel.graph.appendix import Appendices, Spared
-from nbos_kernel.graph.base import LARGE, Base
+from nbos_kernel.graph.base import LARGE, PER_OBJECT, Base
 from nbos_kernel.graph.codec import Context, stand_in
 from nbos_kernel.graph.groups import (
     CLASS_PREFIX,
@@ -27,6 +27,7 @@ from nbos_kernel.graph.groups import (
     is_class,
     is_variable,
     key_of,
+    walk_one,
 )
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
@@ -103,7 +104,8 @@ class Look:
         if len(self._changed) > 1:  # new names come elsewhere in the order that the namespace has here
             places = {name: place for place, name in enumerate(list(self._session.namespace))}
             self._changed.sort(key=lambda it: min((places.get(name, -1) for name in it[0].names), default=-1))
-        for group, rank, packed in self._changed:
+        # A group with a new appendix may have been looked at after all.
+        for group, rank, packed in {id(it[0]): it for it in self._changed}.values():
             if groups.by_key.get(group.key) is group:
                 delta.add(group.key, group.names, rank, packed)
         if BOOK.owns_any():
@@ -161,7 +163,7 @@ class Look:
             payload = session.codec.dump(values, facts, context)
             before, layouts_before = group.fingerprint or group.received, group.layouts
             fingerprint = payload.fingerprint()
-            layouts = self._cutter.layouts(payload.buffers)
+            layouts = self._cutter.store.layouts(payload.buffers)
             changed = layouts != layouts_before or (fingerprint != before and fingerprint != group.received)
             packed = pack(payload, layouts, session.chunks) if changed else None
         except Interrupted:
@@ -191,7 +193,7 @@ class Look:
         """After a look at all of a group. `earlier` is its base if it has the same objects and bytes as then."""
         remember(group.facts.cuts)
         before, group.base = group.base, None
-        if group.held is NOTHING and _guess(group, payload) >= LARGE and context.pickler is not None:
+        if group.held is NOTHING and context.pickler is not None and _guess(group, payload) + PER_OBJECT * len(group.facts.tokens) >= LARGE:
             if packed is None and before is not None and before.fingerprint == group.fingerprint:
                 packed = before.packed
             group.base = Base(group, payload, packed, context.pickler, earlier)
@@ -225,7 +227,7 @@ class Look:
     def _walk(walker: Walker, values: dict[str, Any]) -> Facts:
         facts: Facts | None = None
         for member, value in values.items():
-            found = _walk_one(walker, member, value)
+            found = walk_one(walker, member, value)
             if facts is None:
                 facts = found
             else:
@@ -278,7 +280,7 @@ class Look:
             except KeyError:
                 continue
             try:
-                facts = _walk_one(walker, member, value)
+                facts = walk_one(walker, member, value)
             except Interrupted:
                 raise
             except Exception as error:  # noqa: BLE001 - objects of the notebook are asked in there
@@ -318,7 +320,7 @@ class Look:
             sound = {m: stand_in(v, m, broken[m]) if m in broken and not is_class(m) else v for m, v in values.items()}
             payload = session.codec.dump_isolated(sound, group.facts, context)
             group.fingerprint = payload.fingerprint()
-            group.layouts = self._cutter.layouts(payload.buffers)
+            group.layouts = self._cutter.store.layouts(payload.buffers)
             self._pins(group, payload)
             before = self._old.get(group.key)
             unchanged = before is not None and before.same(group) and before.key not in self._dirty
@@ -403,11 +405,6 @@ class Look:
 
 def _guess(group: Group, payload: Payload) -> float:
     return guess(payload.size, sum(map(len, payload.buffers)), group.facts)
-
-
-def _walk_one(walker: Walker, member: str, value: Any) -> Facts:
-    how: Callable[[str, Any], Facts] = walker.notebook_class if is_class(member) else walker.place if is_place(member) else walker.variable
-    return how(member, value)
 
 
 def _quick(group: Group, values: dict[str, Any]) -> None:

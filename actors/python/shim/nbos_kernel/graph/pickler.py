@@ -106,6 +106,8 @@ class StatePickler(cloudpickle_package.Pickler):
         self.made: dict[Any, Any] = {}
         # The containers that travel in segments, by their identities.
         self.cuttings: dict[int, Cutting] = {}
+        # In an appendix: the objects of the pickle before it, with their numbers there.
+        self.numbers: dict[int, int] = {}
         self._singletons = singletons
         self._facts = facts
         self._plain: set[type] = set()
@@ -366,6 +368,8 @@ class ByNamePickler(StatePickler):
     def persistent_id(self, obj: Any) -> Any:
         found = self._instead.get(id(obj))
         if found is None:
+            if id(obj) in self.numbers:
+                return (self.numbers[id(obj)],)
             if type(obj) is Reference:
                 return obj.place
             if type(obj) is float and obj != obj and self._facts.by_name:

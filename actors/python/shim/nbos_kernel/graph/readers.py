@@ -8,6 +8,8 @@ import functools
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any
 
+from nbos_kernel.objects.classify import is_a
+
 _ANY = 1 << 30
 
 
@@ -21,13 +23,13 @@ _BUILTINS = frozenset(
 )
 # Methods of builtin containers, texts, arrays, frames and tensors, and of what these return. Each has the number of arguments that it may
 # be given by position: numpy takes a further one for the array to write into.
-_METHODS = _table(
+METHODS = _table(
     (
         _ANY,
         """abs astype between capitalize clone contains copy corr count cov cpu decode describe detach diff dim double drop drop_duplicates
         dropna duplicated element_size encode endswith equals fillna find flatten float format get groupby head idxmax idxmin index info
-        is_contiguous isdigit isin isna isnull item items join keys len long lower lstrip memory_usage nlargest notna notnull nsmallest numel
-        nunique permute ravel replace reset_index reshape rstrip sample select_dtypes set_index size sort_index sort_values split
+        is_contiguous isdigit isin isna isnull item items join keys len long lower lstrip memory_usage nlargest notna notnull nsmallest
+        numel nunique permute ravel replace reset_index reshape rstrip sample select_dtypes set_index size sort_index sort_values split
         splitlines squeeze startswith strip tail title to_dict to_frame to_list to_string tolist topk transpose unique unsqueeze upper
         value_counts values""",
     ),
@@ -54,6 +56,8 @@ _INFERRING = frozenset(
     """batch_decode buffers children eval forward generate modules named_buffers named_children named_modules named_parameters
     num_parameters numpy parameters predict to""".split()
 )
+# The version counters of tensors show what the functions of these modules write.
+_OF_TORCH = frozenset({"torch", "torch.amp", "torch.linalg", "torch.nn.functional"})
 # Nodes that do nothing but what the objects that they are given do.
 _HARMLESS = (
     *(ast.Expr, ast.Assign, ast.Pass, ast.If, ast.For, ast.Break, ast.Continue, ast.Assert, ast.Constant, ast.JoinedStr),
@@ -118,13 +122,12 @@ class Syntax:
             name, module = function.attr, self._module(function.value)
             if module is None:
                 self.methods.add(name)
-                if given > _METHODS.get(name, -1):
+                if given > METHODS.get(name, -1):
                     self._infer(name in _INFERRING)
             elif given <= _FUNCTIONS.get(module, {}).get(name, -1):
                 self._called.add(id(function.value))
             else:
-                # The version counters of tensors show what these do.
-                self._infer(module.partition(".")[0] == "torch" and not name.endswith("_"))
+                self._infer(module in _OF_TORCH and not name.endswith("_"))
         else:
             raise Writes
 
@@ -134,10 +137,10 @@ class Syntax:
         self.infers = True
 
     def _may_infer(self, value: Any) -> bool:
-        """A function of a library may do anything to the model that it is given."""
+        """A function or a class of a library may do anything to the model that it is given."""
         if type(value) is FunctionType:
             return value.__globals__ is self._namespace
-        return callable(value) and type(value) not in (BuiltinFunctionType, MethodType, functools.partial)
+        return callable(value) and not is_a(value, type, BuiltinFunctionType, MethodType, functools.partial)
 
     def _is_builtin(self, name: str) -> bool:
         return name in _BUILTINS and name not in self._namespace and name not in self.stored

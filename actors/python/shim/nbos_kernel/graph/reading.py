@@ -18,7 +18,7 @@ from typing import Any
 
 from nbos_kernel.graph.appendix import Spared
 from nbos_kernel.graph.groups import Group
-from nbos_kernel.graph.readers import Syntax, Writes
+from nbos_kernel.graph.readers import METHODS, Syntax, Writes
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.snapshot import Snapshot, Unknown
 from nbos_kernel.graph.static import Plan
@@ -28,6 +28,7 @@ from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.segments import Cut
 from nbos_kernel.objects.survey import is_record, is_value
 from nbos_kernel.settings import collector
+from nbos_kernel.settings.torch_options import neutral
 
 _INERT = frozenset(
     "builtins.bytearray builtins.dict_keys builtins.dict_values builtins.dict_items builtins.slice collections.Counter numpy.ndarray "
@@ -69,11 +70,17 @@ class Reading:
             try:
                 self._spared = self._plan(plan, large.values(), hot)
             except Writes:
-                pass
+                self._snapshots = {}
         if self._spared is None:
             for group in large.values():
                 if group.base is not None and group.base.replaced:
                     group.base = None  # the cell may count on their memory being free
+
+    def with_gpus(self) -> None:
+        """The cell has GPUs. Tensors move there and back, so the addresses that the last looks found are no longer theirs."""
+        for group in self._session.groups.by_key.values():
+            if group.facts.addresses:
+                group.base = None
 
     def ended(self, rebound: set[str], *, is_open: bool) -> Spared | None:
         spared, snapshots, session = self._spared, self._snapshots, self._session
@@ -81,12 +88,14 @@ class Reading:
         if spared is None or is_open or not session.shell.last_execution_succeeded:
             return None
         spared.rebound = rebound
+        with neutral():
+            unchanged = {key for key, snapshot in snapshots.items() if snapshot.holds()}
         spared.groups = [
             group
             for group in spared.groups
             if session.groups.by_key.get(group.key) is group
             and spared.before.keys() >= rebound.intersection(group.members)
-            and (spared.is_proved or snapshots[group.key].holds())
+            and (spared.is_proved or group.key in unchanged)
         ]
         spared.is_proved = spared.is_proved and not session.history.loose()  # an output without a name may be an alias, too
         return spared
@@ -96,14 +105,14 @@ class Reading:
         syntax = Syntax(plan.statements, session.namespace)
         of_hooks: set[str] = set()
         hooked = groups.closure(hot, of_hooks)
-        large = [group for group in large if hooked.isdisjoint(group.members)]
+        large = [group for group in large if hooked.isdisjoint(group.members) and not syntax.stored.issuperset(group.members)]
         is_proved = not syntax.infers and not of_hooks and all(self._is_inert(name, syntax) for name in syntax.variables)
         if not is_proved:
             reads = set(of_hooks)
             groups.closure(plan.names, reads)
             if not reads.isdisjoint(_WRITING):
                 raise Writes
-            with collector.held():
+            with collector.held(), neutral():
                 large = [group for group in large if self._snapshot(group)]
         before = {name: session.namespace[name] for group in large for name in syntax.stored.intersection(group.names)}
         return Spared(large, before=before, is_proved=is_proved)
@@ -128,7 +137,7 @@ class Reading:
         if _are_inert(group.facts.types, syntax):
             return True
         try:
-            return _are_inert(_Glance(session, group.facts.cuts).variable(name, value).types, syntax)
+            return _are_inert(_Glance(session, group.facts.cuts, syntax).variable(name, value).types, syntax)
         except Unknown:
             return False
 
@@ -136,9 +145,10 @@ class Reading:
 class _Glance(Walker):
     """Finds the classes below one variable, and takes those in segments from the last look."""
 
-    def __init__(self, session: Session, cuts: dict[int, Cut]) -> None:
+    def __init__(self, session: Session, cuts: dict[int, Cut], syntax: Syntax) -> None:
         super().__init__(session.namespace, session.codec.by_name, session.codec.singletons, {})
-        self._cuts = cuts
+        self._cuts, self._syntax = cuts, syntax
+        self._checked = 0
 
     def cuts(self, container: Any, values: Callable[[], list[Any]] | None = None) -> bool:
         if id(container) not in self._cuts:
@@ -147,8 +157,10 @@ class _Glance(Walker):
         return True
 
     def _share(self, memory: int) -> bool:
-        if len(self._seen) > _MOST:
+        types = self.found.types
+        if len(self._seen) > _MOST or (len(types) > self._checked and not _are_inert(types, self._syntax)):
             raise Unknown
+        self._checked = len(types)
         return super()._share(memory)
 
 
@@ -165,8 +177,8 @@ def _is_inert_class(cls: type) -> bool:
 
 
 def _allows(cls: type, syntax: Syntax) -> bool:
-    """Whether the cell gets no method of the class without calling it: it could hand that to ``sorted``."""
-    return not any(name.startswith("_") or _is_method(getattr(cls, name, None)) for name in syntax.attributes)
+    """Whether the cell gets no method of the class that may write without calling it: it could hand that to ``sorted``."""
+    return not any(name.startswith("_") or _is_method(getattr(cls, name, None)) for name in syntax.attributes - METHODS.keys())
 
 
 def _is_method(attribute: Any) -> bool:

@@ -12,12 +12,14 @@ import functools
 import gc
 import sys
 import types
+import weakref
 from itertools import chain, compress
 from operator import is_
 from typing import Any
 
 from nbos_kernel.graph.groups import Group, is_class
 from nbos_kernel.graph.session import Session
+from nbos_kernel.kinds.instances import attributes_of
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.survey import is_value
 
@@ -28,7 +30,19 @@ _COMPARED = 64 << 10
 _TABLES = (dict, collections.OrderedDict, collections.defaultdict)
 _SIZED = frozenset({*_TABLES, list, set, collections.deque})
 # Compiled classes whose state is what they refer to.
-_VISIBLE = _SIZED | {object, tuple, frozenset, types.FunctionType, types.CellType, types.SimpleNamespace, functools.partial}
+_VISIBLE = _SIZED | {
+    object,
+    int,
+    float,
+    str,
+    tuple,
+    frozenset,
+    types.FunctionType,
+    types.CellType,
+    types.SimpleNamespace,
+    functools.partial,
+    weakref.ref,
+}
 # Objects of these classes cannot change, and have no token. The objects that they refer to can.
 _HOLDERS = frozenset({tuple, frozenset, types.MethodType})
 _COMPILED = (types.BuiltinFunctionType, types.WrapperDescriptorType, types.MethodDescriptorType)
@@ -59,8 +73,15 @@ class Snapshot:
             new = unseen.intersection(found)
             unseen -= new
             inner = set(compress(found, map(_HOLDERS.__contains__, map(type, found.values())))) - holders
-            holders |= inner
-            level = self._add(list(map(found.__getitem__, new | inner)))
+            objects = list(map(found.__getitem__, new | inner))
+            # An instance may have got its dictionary only after the walk, and Python may show the collector the values alone.
+            tables = {
+                id(it): it for it in map(attributes_of, compress(objects, map(_has_attributes, map(type, objects)))) if it is not None
+            }
+            objects += (it for key, it in tables.items() if key not in holders)
+            holders |= inner | tables.keys()
+            unseen -= tables.keys()
+            level = self._add(objects)
         if not unseen.isdisjoint(base.numbers):
             raise Unknown  # only a kind knows the way to it
         self._before = self._state()
@@ -110,6 +131,10 @@ def _sort(cls: type) -> str:
     ):
         return "hidden"
     return "table" if issubclass(cls, dict) else "sized" if cls in _SIZED else "plain"
+
+
+def _has_attributes(cls: type) -> bool:
+    return cls.__dictoffset__ != 0 and cls not in _SIZED
 
 
 def _is_own(method: Any, cls: type) -> bool:

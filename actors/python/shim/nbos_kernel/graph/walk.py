@@ -26,7 +26,7 @@ from nbos_kernel.objects.classify import (
 )
 from nbos_kernel.objects.kind import Known, Sharing, known
 from nbos_kernel.objects.pins import Placeholder
-from nbos_kernel.objects.segments import Cut, Cutter
+from nbos_kernel.objects.segments import TABLES, Cut, Cutter
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
@@ -128,6 +128,8 @@ class Walker:
         self._member = ""
         self.found = Facts()
         self._stack: list[Any] = []
+        # For kinds: things that are no tokens, and that the walk of this member has gone through.
+        self.passed: set[Any] = set()
 
     def find(self, member: str) -> str:
         parent = self._parent
@@ -175,7 +177,7 @@ class Walker:
 
     def _start(self, member: str) -> Facts:
         self._parent[member] = member
-        self._member = member
+        self._member, self.passed = member, set()
         self.found = self.facts[member] = Facts()
         return self.found
 
@@ -239,6 +241,8 @@ class Walker:
                     kind.walk(self, obj)
                 elif kind.children is not None:
                     self._below(kind, obj)
+                elif cls in TABLES and len(obj) >= MANY and not getattr(obj, "__dict__", None) and self.cuts(obj):
+                    stack.append(getattr(obj, "default_factory", None))
                 else:
                     stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not cls]
 
@@ -300,11 +304,13 @@ class Walker:
         if cutting is None:
             return False
         self.found.cuts[id(container)] = cutting.cut
-        self.found.types |= cutting.cut.types - {object}
+        for cls in cutting.cut.types - {object}:
+            self.found.types.add(cls)
+            self.has_class(cls)
         for objects in cutting.left_out():
             self.elements(objects)
         if values is not None and any(segment.ids for segment in cutting.cut.segments):
-            self.lies_at(id(container) + 1)  # frames that have the array as a copy still share the objects in it
+            self._share(id(container) + 1)  # frames that have the array as a copy still share the objects in it
         return True
 
     def meet(self, obj: Any) -> bool:

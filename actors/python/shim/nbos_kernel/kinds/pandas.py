@@ -39,18 +39,9 @@ class NDFrame(Kind):
             walker.push(*gc.get_referents(frame))
             return
         for block in getattr(manager, "arrays", ()):
-            is_array = isinstance(block, numpy.ndarray)
-            if not is_array and not type(block).__module__.startswith("pandas."):
-                walker.push(block)  # an array class of the notebook, or of another library
-                continue
-            if not is_array:
+            if not isinstance(block, numpy.ndarray) and _is_known(block):
                 walker.meet(block)  # what is written through `frame["x"].array` is in all frames that have it
-            for memory in _arrays_in(block):  # `frame["x"].array` is the frame's own column, copy-on-write or not
-                root, _ = arrays.root_of(memory)
-                walker.found.arrays[id(root)] += 1
-                walker.copies(root)
-                if memory.dtype.hasobject and not arrays.is_cut(walker, root):
-                    walker.elements(arrays.elements_of(memory))
+            _walk_values(walker, block)
         own = [value for name, value in frame.__dict__.items() if name not in ("_mgr", "_attrs", "_flags")]
         walker.push(*manager.axes, frame.attrs, *own)  # the names of the axes can be changed
 
@@ -106,6 +97,18 @@ class Index(Kind):
                 ("<codes>", tuple(tuple(c.tolist()) for c in index.codes)),
             ]
         return f"{kind} {index.dtype} {index.name!r} {frequency} {len(index)}", [("<values>", list(index))]
+
+
+class CopiedIndex(Kind):
+    """From pandas 3 on. A frame that is made from another one has views of its indexes, which behave as copies."""
+
+    types = ("pandas.Index",)
+
+    def walk(self, walker: Walker, index: Any) -> None:
+        own = vars(index)
+        if "_data" in own:
+            _walk_values(walker, own["_data"])
+        walker.push(*(value for name, value in own.items() if name not in ("_data", "_id", "_references", "_cache")))
 
 
 class OlderIndex(Kind):
@@ -184,6 +187,24 @@ class Flags(Kind):
     def reduce(self, pickler: StatePickler, flags: Any) -> Any:
         frame = flags._obj()
         return (flags_of, (frame,)) if frame is not None and frame.flags is flags else pickler.ordinary(flags)
+
+
+def _is_known(values: Any) -> bool:
+    """False for an array class of the notebook, or of another library."""
+    return isinstance(values, numpy.ndarray) or type(values).__module__.startswith("pandas.")
+
+
+def _walk_values(walker: Walker, values: Any) -> None:
+    """The values of a block or an index, under copy-on-write."""
+    if not _is_known(values):
+        walker.push(values)
+        return
+    for memory in _arrays_in(values):  # `frame["x"].array` is the frame's own column, copy-on-write or not
+        root, _ = arrays.root_of(memory)
+        walker.found.arrays[id(root)] += 1
+        walker.copies(root)
+        if memory.dtype.hasobject and not arrays.is_cut(walker, root):
+            walker.elements(arrays.elements_of(memory))
 
 
 def _arrays_in(block: Any) -> list[Any]:

@@ -53,7 +53,7 @@ class Tensor(Kind):
             _share(walker, storage, pointer)
         if not _is_spoiled(tensor) and (received := getattr(tensor.grad_fn, "nbos_pin", None)) is not None:
             walker.found.stand_ins.append(Placeholder(received))
-        walker.push(*walker.keep(_below(tensor)))
+        walker.push(*walker.keep(_below(tensor, walker.passed)))
 
     def reduce(self, pickler: StatePickler, tensor: Any) -> Any:
         if not _is_ours(tensor):
@@ -297,8 +297,8 @@ def _share(walker: Walker, storage: Any, pointer: int) -> None:
             walker.push(lender)
 
 
-def _below(tensor: Any) -> list[Any]:
-    """What hangs from a tensor, for the walk."""
+def _below(tensor: Any, passed: set[Any]) -> list[Any]:
+    """What hangs from a tensor, for the walk. The outputs of a model have most steps of their histories in common."""
     below = [tensor.__dict__]
     hooks = tensor._backward_hooks
     if hooks:
@@ -309,7 +309,7 @@ def _below(tensor: Any) -> list[Any]:
     if after:
         below.append(after)
     if tensor.grad_fn is not None:
-        below += [] if history.is_used_up(tensor.grad_fn) else history.leaves(tensor.grad_fn)
+        below += [] if tensor.grad_fn in passed or history.is_used_up(tensor.grad_fn) else history.leaves(tensor.grad_fn, passed)
     elif tensor.grad is not None:
         below.append(tensor.grad)
     return below

@@ -25,9 +25,10 @@ _USED_UP = (
 )
 
 
-def steps(last: Any) -> Iterator[Any]:
-    """The steps of a history, the latest first."""
-    seen, work = {last}, [last]
+def steps(last: Any, seen: set[Any]) -> Iterator[Any]:
+    """The steps of a history that are not in `seen`, the latest first."""
+    work = [] if last in seen else [last]
+    seen.add(last)
     for step in islice(work, _MOST_STEPS):
         yield step
         for earlier, _ in step.next_functions:
@@ -36,9 +37,9 @@ def steps(last: Any) -> Iterator[Any]:
                 work.append(earlier)
 
 
-def leaves(last: Any) -> list[Any]:
-    """The tensors that gradients flow into."""
-    return [leaf for step in steps(last) if (leaf := getattr(step, "variable", None)) is not None]
+def leaves(last: Any, seen: set[Any]) -> list[Any]:
+    """The tensors that gradients flow into. Steps in `seen` are passed over, and added to it."""
+    return [leaf for step in steps(last, seen) if (leaf := getattr(step, "variable", None)) is not None]
 
 
 def saved_values(last: Any, seen: set[Any]) -> Iterator[Any]:
@@ -58,7 +59,7 @@ def saved_values(last: Any, seen: set[Any]) -> Iterator[Any]:
 
 
 def is_used_up(last: Any) -> bool:
-    return any(map(_is_freed, islice(steps(last), _LAST_STEPS)))
+    return any(map(_is_freed, islice(steps(last, set()), _LAST_STEPS)))
 
 
 def _is_freed(step: Any) -> bool:

@@ -6,6 +6,7 @@ follow the items: an insertion changes one segment, and the others keep their ch
 
 from __future__ import annotations
 
+import collections
 import pickle
 import weakref
 from array import array
@@ -17,12 +18,13 @@ from typing import Any
 from xxhash import xxh3_128_digest
 
 from nbos_kernel.objects import survey
-from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.survey import Irregular, Survey
 from nbos_kernel.stored import stored
 from nbos_kernel.wire.chunks import Chunks, Layout
 
+# Dictionaries of exactly these classes are cut.
+TABLES = (dict, collections.defaultdict, collections.Counter)
 # Bytes of a segment. They grow with the container, because each delta of the group lists all of its chunks.
 _SMALLEST, _LARGEST, _SEGMENTS = 128 << 10, 2 << 20, 512
 # A smaller pickle stays in the stream (bytes).
@@ -84,6 +86,10 @@ class _Part:
     records: set[type] = field(default_factory=set)
     data: bytes | None = None
 
+    def others(self) -> list[Any]:
+        """The outside objects, but for the classes of its instances."""
+        return [it for it in self.outside.values() if type(it) is not type or it not in self.records]
+
 
 class Stored(bytes):
     """Takes the place of a segment's pickle among the buffers of a payload."""
@@ -91,13 +97,35 @@ class Stored(bytes):
     layout: Layout
 
 
+class Store:
+    """The chunks, as one look uses them."""
+
+    def __init__(self, chunks: Chunks, check: Callable[[], None] | None) -> None:
+        self.chunks = chunks
+        self.check = check or (lambda: None)
+        self._room = _KEPT
+
+    def has(self, layout: Layout | None) -> bool:
+        return layout is not None and all(map(self.chunks.knows, layout["chunks"]))
+
+    def may_keep(self, size: int) -> bool:
+        self._room -= size
+        return self._room >= 0
+
+    def layouts(self, buffers: list[memoryview]) -> list[Layout]:
+        """Puts the buffers of a payload."""
+        return [buffer.obj.layout if type(buffer.obj) is Stored else self.chunks.put(buffer) for buffer in buffers]
+
+
 class Cutting:
     """A container as one look has cut it. The pickler writes it in place of the container."""
 
-    def __init__(self, cutter: Cutter, container: Any, values: list[Any], keys: list[Any] | None) -> None:
-        self.container = container
+    def __init__(self, store: Store, container: Any, values: list[Any], keys: list[Any] | None) -> None:
+        self._container = container
+        # An array is pickled as usual, with the cutting in place of the list of its elements.
+        self.is_replaced = keys is not None or type(container) is list
         self.cut = Cut([])
-        self._cutter, self._values, self._keys = cutter, values, keys
+        self._store, self._values, self._keys = store, values, keys
         self._parts: list[_Part] = []
 
     def left_out(self) -> Iterator[list[Any]]:
@@ -107,14 +135,14 @@ class Cutting:
                 content = self._content(part.start, part.segment.count)
                 yield from (content,) if self._keys is None else content
             elif part.outside:
-                yield list(part.outside.values())
+                yield part.others()
 
     def run(self, old: list[Segment], nans: frozenset[int]) -> None:
         anchors = self._values if self._keys is None else self._keys
         last: Segment | None = None
         for before, start, end in _ranges(old, anchors):
             while start < end:
-                self._cutter.check()
+                self._store.check()
                 count = end - start
                 if before is None or count > before.count:
                     wanted = _wanted(before or last, len(anchors))
@@ -128,9 +156,7 @@ class Cutting:
                 last.anchor = tuple(map(id, anchors[start : start + _ANCHOR]))
                 self._parts.append(part)
                 self.cut.segments.append(last)
-                self.cut.types |= part.records | _types_in(
-                    it for it in part.outside.values() if type(it) is not type or it not in part.records
-                )
+                self.cut.types |= part.records | _types_in(part.others())
                 start += count
 
     def _content(self, start: int, count: int) -> Any:
@@ -143,32 +169,29 @@ class Cutting:
         data, depth = None, None
         if before is not None and before.depth is not None and before.count == count:
             try:
-                data = survey.dumps(content)
+                data = survey.dumps(content, {}, set())
             except Irregular:
                 pass  # its new objects may be outside
             else:
                 if xxh3_128_digest(data) == before.digest and not any(it in data for it in _NANS):
                     depth = before.depth
         if self._keys is not None and depth is None:
-            survey.check_keys(content[0])
+            survey.check_keys(content[0], nans)
         found = Survey(items, nans, depth=depth)
         if data is None or found.outside:
             data = survey.dumps(content, found.outside, found.records)
-        if len(data) > count * SHARED_BYTES:
-            plainly, found = len(found.outside), Survey(items, nans, texts=True)
-            if len(found.outside) != plainly:
-                data = survey.dumps(content, found.outside, found.records)
         segment = Segment(count, (), xxh3_128_digest(data), len(data), None, found.ids, None if found.outside else found.depth)
         same = before is not None and before.ids == found.ids
         segment.span = before.span if before is not None and same else (min(found.ids, default=0), max(found.ids, default=0))
-        if before is not None and before.digest == segment.digest and self._cutter.has(before.layout):
+        if before is not None and before.digest == segment.digest and self._store.has(before.layout):
             segment.layout = before.layout
-        keep = segment.layout is None and self._cutter.may_keep(len(data))
+        keep = segment.layout is None and self._store.may_keep(len(data))
         return _Part(segment, start, found.outside, found.records, data if keep else None)
 
     def reduced(self) -> Any:
         state = [self._piece(part) for part in self._parts]
-        return list if self._keys is None else dict, (), state, None, None, fill
+        cls = list if self._keys is None else type(self._container)
+        return cls, (self._container.default_factory,) if cls is collections.defaultdict else (), state, None, None, fill
 
     def _piece(self, part: _Part) -> tuple[Any, Any]:
         segment = part.segment
@@ -182,7 +205,7 @@ class Cutting:
                 segment.digest = xxh3_128_digest(data)  # a thread may have changed an item
             if len(data) < _INLINE:
                 return data, outside
-            segment.layout = self._cutter.chunks.put(data)
+            segment.layout = self._store.chunks.put(data)
         mark = Stored(b"\0")
         mark.layout = segment.layout
         return pickle.PickleBuffer(mark), outside
@@ -192,17 +215,20 @@ class Cutter:
     """Cuts the large containers of one look, each once."""
 
     def __init__(self, chunks: Chunks, check: Callable[[], None] | None = None) -> None:
-        self.chunks = chunks
-        self.check = check or (lambda: None)
+        # No cutting refers back to the cutter: in a cycle, the copies of containers would outlive the look.
+        self.store = Store(chunks, check)
         self._made: dict[int, tuple[Any, Cutting | None]] = {}
-        self._room = _KEPT
 
     def cut(self, container: Any, values: Callable[[], list[Any]] | None, nans: frozenset[int]) -> Cutting | None:
         """`values` gives those of an array in a new list. None when no segment comes of it."""
         if id(container) not in self._made:
             # One call copies it, so that no thread changes it meanwhile.
-            copy = container.copy() if values is None else values()
-            made = Cutting(self, container, list(copy.values()), list(copy)) if type(copy) is dict else Cutting(self, container, copy, None)
+            copy = values() if values is not None else container[:] if type(container) is list else dict(container)
+            made = (
+                Cutting(self.store, container, list(copy.values()), list(copy))
+                if type(copy) is dict
+                else Cutting(self.store, container, copy, None)
+            )
             del copy  # the survey counts references
             old = _CUTS.get(id(container))
             made.run([] if old is None else old.segments, nans)
@@ -215,17 +241,6 @@ class Cutter:
     def cuttings(self, containers: Iterable[int]) -> dict[int, Cutting]:
         """Of the containers with these identities."""
         return {key: made for key in containers if (made := self._made.get(key, (None, None))[1]) is not None}
-
-    def has(self, layout: Layout | None) -> bool:
-        return layout is not None and all(map(self.chunks.knows, layout["chunks"]))
-
-    def may_keep(self, size: int) -> bool:
-        self._room -= size
-        return self._room >= 0
-
-    def layouts(self, buffers: list[memoryview]) -> list[Layout]:
-        """Puts the buffers of a payload."""
-        return [buffer.obj.layout if type(buffer.obj) is Stored else self.chunks.put(buffer) for buffer in buffers]
 
 
 def _wanted(like: Segment | None, items: int) -> int:
@@ -270,9 +285,10 @@ def _types_in(objects: Iterable[Any]) -> set[type]:
     """As `Cut.types`, for the outside objects of a segment."""
     work = list(objects)
     for it in islice(work, _IRREGULAR):
-        if type(it) in (list, tuple, set, frozenset, dict) and len(it) < survey.MANY:
-            work += (*it, *it.values()) if type(it) is dict else it
-        elif not survey.is_value(type(it)):
+        kind: Any = type(it)
+        if kind in (list, tuple, set, frozenset, dict) and len(it) < survey.MANY:
+            work += (*it, *it.values()) if kind is dict else it
+        elif not survey.is_value(kind):
             return {object}
     return {object} if len(work) > _IRREGULAR else set()
 
@@ -308,11 +324,12 @@ def fill(container: Any, pieces: list[tuple[Any, Any]]) -> None:
     cut, loaded = Cut([]), []
     for data, rest in pieces:
         content = rest if data is None else survey.loads(data, rest)
-        items = content[1] if type(container) is dict else content
-        if type(container) is dict:
-            container.update(zip(*content))
-        else:
+        if type(container) is list:
+            items = content
             container += items
+        else:
+            items = content[1]
+            dict.update(container, zip(*content))
         cut.segments.append(Segment(len(items)))
         loaded.append((items, rest))
     _CUTS[id(container)], Loaded.segments[id(container)] = cut, loaded

@@ -39,6 +39,7 @@ _VALUES = frozenset(
     | {datetime.date, datetime.datetime, datetime.time, datetime.timedelta, datetime.timezone}
 )
 _NUMPY_VALUES = frozenset("bool int8 int16 int32 int64 uint8 uint16 uint32 uint64 float16 float32 float64 str_".split())
+_TEXTS = frozenset({str, bytes})
 _CONTAINERS = frozenset({dict, list, tuple, set, frozenset, bytearray})
 # Instances of a class with one of these are more than their attributes, or run code when they are pickled, loaded or freed.
 _SPECIAL = frozenset(
@@ -74,8 +75,8 @@ class Survey:
     The caller has the items in exactly two lists, `items` and a copy of the whole container. Raises `Irregular`.
     """
 
-    def __init__(self, items: list[Any], nans: frozenset[int], *, texts: bool = False, depth: int | None = None) -> None:
-        """`texts`: long texts are looked for too. `depth`: the items are known to have so many levels, and nothing but values below."""
+    def __init__(self, items: list[Any], nans: frozenset[int], depth: int | None = None) -> None:
+        """With `depth` the items are known to have so many levels, and nothing but values below."""
         # The identities of the private objects, in the order of `private_objects`.
         self.ids = array("Q")
         self.outside: dict[int, Any] = {}
@@ -88,7 +89,7 @@ class Survey:
             kinds = set(map(type, level))
             if float in kinds and not nans.isdisjoint(map(id, level)):
                 self._leave_out(it for it in level if id(it) in nans)
-            if texts and not kinds.isdisjoint((str, bytes)):
+            if not kinds.isdisjoint(_TEXTS) and max(map(len, compress(level, map(_TEXTS.__contains__, map(type, level))))) >= SHARED_BYTES:
                 self._leave_out(it for it in level if _is_long(it) and sys.getrefcount(it) > holders + _TEXT_HOLDERS)
             level, kinds = _without_values(level, kinds)
             if not level:
@@ -99,7 +100,7 @@ class Survey:
             if self.depth > _DEEPEST:
                 raise Irregular
             if self.depth != depth:
-                level, holders = _below(level, self._attributes), _ALONE + 1
+                level, holders = _below(level, self._attributes, nans), _ALONE + 1
         if not self._attributes.isdisjoint(self.outside):
             raise Irregular  # a pickle would give the instance a copy of the dictionary that it shares
 
@@ -135,14 +136,18 @@ def private_objects(items: list[Any], outside: list[Any]) -> Iterator[Any]:
     while level:
         level = [it for it in _without_values(level, set(map(type, level)))[0] if id(it) not in others]
         yield from level
-        level = _below(level, set())
+        level = _below(level, set(), frozenset())
 
 
-def check_keys(keys: Iterable[Any]) -> None:
-    """Raises `Irregular` unless these keys consist of values: any other may be asked for its hash before it is loaded whole."""
+def check_keys(keys: Iterable[Any], nans: frozenset[int]) -> None:
+    """Raises `Irregular` unless these keys consist of values: any other may be asked for its hash before it is loaded whole.
+    Not-a-number is a key only as the very same object."""
     level = list(keys)
     for _ in range(_DEEPEST):
-        level, kinds = _without_values(level, set(map(type, level)))
+        kinds = set(map(type, level))
+        if float in kinds and not nans.isdisjoint(map(id, level)):
+            break
+        level, kinds = _without_values(level, kinds)
         if not level:
             return
         if not kinds <= {tuple, frozenset}:
@@ -159,7 +164,7 @@ def _without_values(level: list[Any], kinds: set[type]) -> tuple[list[Any], set[
     return list(compress(level, map(others.__contains__, map(type, level)))) if others else [], others
 
 
-def _below(level: list[Any], attributes: set[int]) -> list[Any]:
+def _below(level: list[Any], attributes: set[int], nans: frozenset[int]) -> list[Any]:
     """The next level. The identities of the dictionaries of instances are added to `attributes`."""
     kinds = set(map(type, level))
 
@@ -171,25 +176,29 @@ def _below(level: list[Any], attributes: set[int]) -> list[Any]:
     tables, rows, records = of(dict), of(list, tuple), of(*(kinds - _CONTAINERS))
     if sum(map(len, chain(tables, rows))) > _WIDEST:
         raise Irregular
-    check_keys(chain.from_iterable(chain(tables, of(set, frozenset))))
+    check_keys(chain.from_iterable(chain(tables, of(set, frozenset))), nans)
     attributes.update(map(id, map(vars, records)))
     return [*chain.from_iterable(map(dict.values, tables)), *chain.from_iterable(rows), *map(vars, records)]
 
 
 def _is_long(value: Any) -> bool:
-    return type(value) in (str, bytes) and len(value) >= SHARED_BYTES
+    return type(value) in _TEXTS and len(value) >= SHARED_BYTES
 
 
 def _may_be_copied(it: Any) -> bool:
     return type(it) is tuple and len(it) <= _SHORT and all(map(is_value, map(type, it)))
 
 
-def dumps(content: Any, outside: Iterable[int] = (), records: Iterable[type] = ()) -> bytes:
-    """The pickle of a segment. `outside` are identities. Raises `Irregular`."""
-    file, numbers = io.BytesIO(), {identity: number for number, identity in enumerate(outside)}
+def dumps(content: Any, outside: dict[int, Any], records: set[type]) -> bytes:
+    """The pickle of a segment, with `outside` and `records` of its survey. Raises `Irregular`."""
+    file, numbered = io.BytesIO(), {identity: (number, it) for number, (identity, it) in enumerate(outside.items())}
+    # The pickle begins by putting the outside objects into its memo. Only numbers are never looked up there.
+    for number in range(len(outside)):
+        file.write(pickle.BININT + number.to_bytes(4, "little") + pickle.BINPERSID + pickle.MEMOIZE + pickle.POP)
+    nans = {identity: number for identity, (number, it) in numbered.items() if type(it) is float}
+    pickler = _Referring(file, nans.get) if nans else _Pickler(file, 5)
+    pickler.records, pickler.memo = records, numbered
     try:
-        pickler = _Referring(file, numbers.get) if numbers else _Pickler(file, 5)
-        pickler.records = set(records)
         pickler.dump(content)
     except (RuntimeError, pickle.PicklingError) as error:  # too deep, or changed by a thread meanwhile
         raise Irregular from error
@@ -206,7 +215,7 @@ class _Pickler(pickle.Pickler):
     def reducer_override(self, obj: Any) -> Any:
         """Asked for all but the builtin containers, numbers and texts. No hook of another class may run."""
         cls: Any = type(obj)
-        if is_value(cls) or cls in self.records or (cls is type and is_value(obj)) or _makes_numpy_values(obj):
+        if cls in self.records or is_value(cls) or (cls is type and is_value(obj)) or _makes_numpy_values(obj):
             return NotImplemented
         raise Irregular
 

@@ -180,7 +180,7 @@ class Kernel(TurnKernel):
                 raise Failed("NB0911: what this session has on GPUs was put aside, and does not come back to those of this cell")
             self._offload.bring_back(len(shown()))
         try:
-            self._capture.planned()
+            self._capture.planned(has_gpus=bool(self._devices))
         except Exception:  # noqa: BLE001 - code that cannot be analysed can still run
             plan.everything = True
 

@@ -54,6 +54,25 @@ class Listed(Setting):
             there[:] = items if value else self._own
 
 
+class Finders(Listed):
+    """``sys.meta_path``. The finder of transformers leads to thousands of objects, and runs no code of the notebook."""
+
+    _is_hot = True
+
+    def look(self, scope: Scope) -> None:
+        before = list(map(id, self._now))
+        super().look(scope)
+        others = any(type(it) is not int and not type(it).__module__.startswith("transformers.") for it in self._now)
+        self._is_hot = others or before != list(map(id, self._now))
+
+    def hot(self, member: str, scope: Scope) -> bool:
+        return self._is_hot or scope.reaches(("meta_path",))
+
+    def install(self, member: str, value: Any) -> None:
+        super().install(member, value)
+        self._is_hot = True
+
+
 class AbstractBases(Setting):
     """``Sequence.register(Mine)``: classes of the notebook that count as subclasses of a library's abstract class."""
 
@@ -169,7 +188,7 @@ class Signals(Setting):
 def registries() -> list[Setting]:
     return [
         Listed("gc.callbacks", lambda: gc.callbacks),
-        Listed("sys.meta_path", lambda: sys.meta_path),
+        Finders("sys.meta_path", lambda: sys.meta_path),
         Listed("sys.path_hooks", lambda: sys.path_hooks),
         ModuleTable(),
         AbstractBases(),
