@@ -10,6 +10,7 @@ mod endpoint;
 mod event;
 mod outbox;
 pub(crate) mod own;
+mod own_cell;
 mod pending;
 mod queue;
 mod repeats;

@@ -64,6 +64,6 @@ impl Cluster {
     }
 }
 
-fn unexpected_answer() -> Error {
+pub(crate) fn unexpected_answer() -> Error {
     Error::Refused(Refusal::new(Code::UnexpectedAnswer, ANSWER_DOES_NOT_FIT))
 }

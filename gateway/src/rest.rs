@@ -2,6 +2,7 @@
 
 mod admin;
 mod environments;
+mod history;
 mod kernels;
 mod kernelspecs;
 mod login;

@@ -9,6 +9,7 @@ pub mod model;
 mod outbox;
 mod replica;
 mod state;
+mod variables;
 
 pub use self::core::PlannedStop;
 pub use outbox::Outbox;

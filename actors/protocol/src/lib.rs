@@ -8,6 +8,7 @@ mod environment;
 mod events;
 mod gpu;
 mod gpu_options;
+pub mod history;
 mod host;
 mod id;
 mod info;
@@ -19,8 +20,10 @@ mod node;
 mod refusal;
 mod replica;
 mod search;
+mod session;
 mod spec;
 mod subcode;
+pub mod table;
 pub mod time;
 mod tree;
 pub mod usage;
@@ -48,6 +51,7 @@ pub use replica::{
     ShownCell, replica_path,
 };
 pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
+pub use session::{SessionReply, SessionRequest};
 pub use spec::KernelSpec;
 pub use subcode::Subcode;
 pub use tree::{Status, TreeNode};

@@ -66,6 +66,8 @@ subcodes! {
     PlannedStop = "NB0419" of ExecutorLost,
     /// a cell held GPUs without using them
     GpusUnused = "NB0423" of GpuMemoryLeft,
+    /// the history cannot be changed while a cell runs
+    SessionBusy = "NB0460" of HandoverLate,
     /// the gateway cannot check named tokens
     TokenNotCheckable = "NB0554" of NoControlNode,
     /// an authenticator does not answer

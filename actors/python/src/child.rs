@@ -186,7 +186,10 @@ impl Uploads {
 }
 
 async fn pump_orders(mut write: OwnedWriteHalf, mut inbox: mpsc::Receiver<Order>, chunks: Chunks) -> String {
-    while let Some(order) = inbox.recv().await {
+    while let Some(mut order) = inbox.recv().await {
+        if let Order::Apply(apply) = &mut order {
+            apply.groups.iter_mut().for_each(crate::about::detach);
+        }
         if let Err(error) = side::write(&mut write, &order, &chunks).await {
             return format!("its side channel broke: {error}");
         }

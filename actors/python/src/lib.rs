@@ -4,6 +4,7 @@
 //! keeps some started ahead, forked by the zygote; the [`Guard`] ends them when the node cannot. Sockets are made new for every process: a
 //! ZMQ client that outlives its peer loses messages silently. Kernels in other languages use the same [`Driver`].
 
+pub mod about;
 mod boot;
 mod buffers;
 mod change;

@@ -124,6 +124,8 @@ struct GroupHeader {
     size: u64,
     #[serde(default)]
     buffers: Vec<BufferHeader>,
+    #[serde(default, skip_serializing)]
+    about: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -353,6 +355,7 @@ impl GroupHeader {
             rank: group.rank,
             size: group.inline.len() as u64,
             buffers: buffers.collect(),
+            about: String::new(),
         }
     }
 
@@ -376,13 +379,14 @@ impl GroupHeader {
                 })
             })
             .collect::<Result<_, _>>()?;
-        Ok(Group {
+        let group = Group {
             key: self.key,
             names: self.names,
             rank: self.rank,
             inline: body.split_to(size),
             buffers,
-        })
+        };
+        Ok(crate::about::attach(group, &self.about))
     }
 }
 

@@ -7,10 +7,12 @@ use futures_util::future::join_all;
 use nbos_control::KernelRecord;
 use nbos_protocol::time::now_us;
 use nbos_protocol::{
-    Code, HostReply, HostRequest, KernelId, NodeName, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, ShownCell,
-    replica_path,
+    Code, HostReply, HostRequest, KernelId, NodeName, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest, Role,
+    SessionReply, SessionRequest, ShownCell, replica_path,
 };
 use nbos_web::Error;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::{ASK_HOST_WITHIN, CONTROL_WITHIN, Cluster};
 
@@ -25,6 +27,13 @@ const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
 /// A kernel may take this long to answer for the first time before its silence means failing over.
 const STARTING_FOR_US: u64 = 60_000_000;
+
+/// A replica's reply, as far as the search for the executor is concerned.
+enum Heard<R> {
+    Redirect(NodeName),
+    Busy,
+    Final(Result<R, Refusal>),
+}
 
 impl Cluster {
     /// The kernel that a path names; waits a moment for one that this node has not heard of yet.
@@ -96,9 +105,42 @@ impl Cluster {
         request: &ReplicaRequest,
         within: Duration,
     ) -> Result<ReplicaReply, Error> {
+        let read = |reply| match reply {
+            ReplicaReply::Redirect { executor } => Heard::Redirect(executor),
+            ReplicaReply::Refused(refusal) => Heard::Final(Err(refusal)),
+            ReplicaReply::Busy => Heard::Busy,
+            reply => Heard::Final(Ok(reply)),
+        };
+        self.ask_in_rounds(record, request, within, read).await
+    }
+
+    /// The same for a question about the stored session.
+    pub(crate) async fn ask_session(
+        &self,
+        record: &KernelRecord,
+        request: &SessionRequest,
+        within: Duration,
+    ) -> Result<SessionReply, Error> {
+        let read = |reply| match reply {
+            SessionReply::Redirect { executor } => Heard::Redirect(executor),
+            SessionReply::Refused(refusal) => Heard::Final(Err(refusal)),
+            SessionReply::Busy => Heard::Busy,
+            reply => Heard::Final(Ok(reply)),
+        };
+        self.ask_in_rounds(record, &(SessionRequest::TAG, request), within, read)
+            .await
+    }
+
+    async fn ask_in_rounds<R: DeserializeOwned>(
+        &self,
+        record: &KernelRecord,
+        request: &(impl Serialize + Sync),
+        within: Duration,
+        read: impl Fn(R) -> Heard<R>,
+    ) -> Result<R, Error> {
         let deadline = Instant::now() + within;
         let mut named: Option<NodeName> = None;
-        loop {
+        'rounds: loop {
             let mut hosts: Vec<&NodeName> = record.placements().map(|placement| &placement.host).collect();
             hosts.sort_by_key(|host| (named.as_ref() != Some(*host), !self.is_up(host)));
             for host in hosts {
@@ -109,14 +151,14 @@ impl Cluster {
                 if !self.is_up(host) {
                     continue;
                 }
-                match self.ask_replica(record.id, host, request, left).await {
-                    Ok(ReplicaReply::Redirect { executor }) => {
-                        named = Some(executor);
-                        break;
-                    }
-                    Ok(ReplicaReply::Refused(refusal)) => return Err(Error::Refused(refusal)),
-                    Ok(ReplicaReply::Busy) | Err(_) => {}
-                    Ok(reply) => return Ok(reply),
+                match self.ask_replica(record.id, host, request, left).await.map(&read) {
+                    Ok(Heard::Redirect(executor)) => match named.replace(executor) {
+                        // The first redirect is the ordinary way to the executor. More of them mean that it changes.
+                        None => continue 'rounds,
+                        Some(_) => break,
+                    },
+                    Ok(Heard::Final(answer)) => return answer.map_err(Error::Refused),
+                    Ok(Heard::Busy) | Err(_) => {}
                 }
             }
             tokio::time::sleep(ROUND_PAUSE).await;
@@ -169,13 +211,13 @@ impl Cluster {
         }
     }
 
-    async fn ask_replica(
+    async fn ask_replica<R: DeserializeOwned>(
         &self,
         kernel: KernelId,
         host: &NodeName,
-        request: &ReplicaRequest,
+        request: &(impl Serialize + Sync),
         within: Duration,
-    ) -> Result<ReplicaReply, nbos_mesh::Error> {
+    ) -> Result<R, nbos_mesh::Error> {
         let asked = self.mesh.ask(host, &replica_path(kernel), request, within).await;
         if let Err(error @ nbos_mesh::Error::Unreadable { .. }) = &asked {
             tracing::warn!(%kernel, %error, "a replica's answer is lost");

@@ -8,7 +8,9 @@ use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
-use super::{admin, environments, kernels, kernelspecs, login, middleware, sessions, shares, status, tokens, usage};
+use super::{
+    admin, environments, history, kernels, kernelspecs, login, middleware, sessions, shares, status, tokens, usage,
+};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -94,6 +96,12 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/api/cluster/kernels",                 web::to(admin::kernels)),
         row(Kernel(Read), Method::GET,    "/api/cluster/kernels/{id}",            web::to(admin::kernel)),
         row(Kernel(Own),  Method::POST,   "/api/cluster/kernels/{id}/handover",   web::to(admin::handover)),
+        row(Kernel(Run),  Method::GET,    "/api/cluster/kernels/{id}/history",    web::to(history::list)),
+        row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/history",    web::to(history::forget)),
+        row(Kernel(Run),  Method::GET,    "/api/cluster/kernels/{id}/variables",  web::to(history::variables)),
+        row(Kernel(Run),  Method::POST,   "/api/cluster/kernels/{id}/checkout",   web::to(history::checkout)),
+        row(Kernel(Own),  Method::PUT,    "/api/cluster/kernels/{id}/marks/{name}", web::to(history::mark)),
+        row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/marks/{name}", web::to(history::forget_one)),
         row(Admin,        Method::POST,   "/api/cluster/kernels/{id}/migrate",    web::to(admin::migrate)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/drain",      web::to(admin::drain)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/gpus/{index}/fault", web::to(admin::fault)),

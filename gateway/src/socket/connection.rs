@@ -202,8 +202,8 @@ impl Connection {
     /// Hands a message to the bridge; while too many are on their way the socket is not read.
     fn forward(&mut self, inbound: Inbound, context: &mut Context<Self>) {
         self.app.metrics.messages_in.count();
-        if self.access == Access::Read && !guest::only_reads(&inbound) {
-            return guest::refuse(&inbound, self.kernel, &self.queue);
+        if let Some(why) = guest::objection(self.access, &inbound) {
+            return guest::refuse(&inbound, why, self.kernel, &self.queue);
         }
         if inbound.fields.msg_type == "execute_request" {
             self.app.audit.cell(&self.caller, self.kernel, &inbound.message);

@@ -6,6 +6,7 @@ use nbos_control::{ControlState, KernelRecord};
 use nbos_protocol::users::Access;
 use nbos_protocol::{Channel, Code, KernelId, Refusal};
 use nbos_web::{Caller, Error};
+use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::bridge::{ClientQueue, Failure, Importance, own};
@@ -19,8 +20,17 @@ pub(super) fn session(caller: &Caller, kernel: &KernelRecord, asked: &str) -> St
     }
 }
 
+/// The reason why a user with this right may not send this message.
+pub(super) fn objection(access: Access, inbound: &Inbound) -> Option<&'static str> {
+    match access {
+        Access::Read if !only_reads(inbound) => Some("this kernel is shared with you to read only"),
+        Access::Run if marks_or_forgets(inbound) => Some("only the owner of this kernel may use %mark and %forget"),
+        Access::Read | Access::Run | Access::Own => None,
+    }
+}
+
 /// Completions, inspections and widgets' messages run user code too, so a reader may ask only what a front end needs to connect.
-pub(super) fn only_reads(inbound: &Inbound) -> bool {
+fn only_reads(inbound: &Inbound) -> bool {
     inbound.channel != Channel::Stdin
         && matches!(
             inbound.fields.msg_type.as_str(),
@@ -28,10 +38,18 @@ pub(super) fn only_reads(inbound: &Inbound) -> bool {
         )
 }
 
-/// A reader's cell ends with the reason; other messages have no place to show one.
-pub(super) fn refuse(inbound: &Inbound, kernel: KernelId, queue: &ClientQueue) {
+/// Only the owner decides which states are kept. A replica takes these magics only where they begin a line.
+fn marks_or_forgets(inbound: &Inbound) -> bool {
+    let content: Value = serde_json::from_slice(&inbound.message.content).unwrap_or_default();
+    let mut lines = content["code"].as_str().unwrap_or_default().lines();
+    let is_magic = |line: &str| matches!(line.split_whitespace().next(), Some("%mark" | "%forget"));
+    inbound.fields.msg_type == "execute_request" && lines.any(is_magic)
+}
+
+/// A refused cell ends with the reason; other messages have no place to show one.
+pub(super) fn refuse(inbound: &Inbound, why: &str, kernel: KernelId, queue: &ClientQueue) {
     if inbound.fields.msg_type == "execute_request" {
-        let refusal = Refusal::new(Code::Forbidden, "this kernel is shared with you to read only");
+        let refusal = Refusal::new(Code::Forbidden, why);
         for (channel, message) in own::failed_execute(&kernel.to_string(), &inbound.message, &Failure::Refused(refusal))
         {
             queue.push(channel, message, Importance::Needed);

@@ -9,7 +9,7 @@ use std::fs;
 use super::t00_tidy::{files, root};
 
 /// The enums that the page must list. Several enums may have one name, so each comes with a variant that only this one has.
-const LISTED: [(&str, &str); 18] = [
+const LISTED: [(&str, &str); 19] = [
     ("Kind", "Ping"),
     ("NodeRequest", "Tree"),
     ("NodeReply", "Tree"),
@@ -26,6 +26,7 @@ const LISTED: [(&str, &str); 18] = [
     ("Answer", "Hurry"),
     ("ReplicaRequest", "Submit"),
     ("ReplicaReply", "Accepted"),
+    ("SessionRequest", "History"),
     ("EventBody", "Iopub"),
     ("Command", "CellStarted"),
 ];

@@ -35,6 +35,7 @@ mod step;
 mod stopping;
 mod subshell_cells;
 mod turn;
+mod views;
 mod vigil;
 
 use std::sync::Arc;

@@ -202,6 +202,7 @@ impl Actor for Replica {
         match message {
             Message::Event(event) => state.step(event),
             Message::Delivery(delivery) => state.deliver(delivery),
+            Message::Question(request, responder) => state.answer_session(request, responder),
             Message::Child(flow) => {
                 if state.is_process(flow.id) {
                     state.child_event(flow.event);
@@ -300,6 +301,9 @@ impl State {
         let (request, kind) = match decoded.or_else(|error| codec::decode(&delivery.body).map_err(|_| error)) {
             Ok(decoded) => decoded,
             Err(error) => {
+                if let Some(question) = super::questions::question_in(&delivery.body) {
+                    return self.take_question(question, responder);
+                }
                 let why = format!("the request is not readable: {error}");
                 return responder.send(Err(Refusal::new(Code::RequestUnreadable, why)));
             }

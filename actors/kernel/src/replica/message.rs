@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use nbos_mesh::{Delivery, NodeName};
+use nbos_mesh::{Delivery, NodeName, Responder};
 use nbos_objects::BlobId;
-use nbos_protocol::{Cursor, Membership, ReplicaInfo};
+use nbos_protocol::{Cursor, Membership, ReplicaInfo, SessionRequest};
 use nbos_python::{ChildId, Flow};
 use ractor::RpcReplyPort;
 
@@ -13,6 +13,8 @@ use crate::core::{Event, PlannedStop, Suspension};
 pub(super) enum Message {
     /// A request that came over the mesh.
     Delivery(Delivery),
+    /// A gateway's question that has waited until the log here was up to date.
+    Question(SessionRequest, Responder),
     /// Something the core is to decide about.
     Event(Event),
     /// The Python child's doings.

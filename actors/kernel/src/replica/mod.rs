@@ -15,6 +15,7 @@ mod peers;
 mod perform;
 mod process;
 mod progress;
+mod questions;
 mod sleep;
 mod span;
 mod spill;

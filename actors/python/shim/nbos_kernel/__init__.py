@@ -70,6 +70,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``session``          what is known of the session; ``background``  its threads and tasks beside the cells
   - ``capture``          all of it after a cell; ``scrub``  the same while the kernel is idle; ``unsent``  a delta that may be lost
   - ``apply``            all of it on a standby; ``deferred``  what arrives later; ``replaced``  the objects that an apply replaces
+  - ``about``            the types and shapes of a delta's variables, for listings
   - ``postponed``        what a standby does not load, because it would ask for a GPU
 - ``audit/``     ``auditor``  compares what a delta makes in ``scratch``, another process, by ``digest``
 - ``saves/``     save points: ``loops``  has ``save`` and ``steps``; ``checkpoints``  the same for loops of libraries

@@ -7,6 +7,7 @@ mod files;
 mod guard;
 mod handover;
 mod helper;
+mod history;
 mod hosts;
 mod kernel;
 mod kernel_id;
@@ -55,6 +56,12 @@ enum Command {
     Hosts(hosts::Hosts),
     Kernels(kernels::Kernels),
     Kernel(kernel::Kernel),
+    History(history::History),
+    Vars(history::Vars),
+    Undo(history::Undo),
+    Checkout(history::Checkout),
+    Mark(history::Mark),
+    Forget(history::Forget),
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
@@ -132,6 +139,12 @@ impl Command {
             Self::Hosts(hosts) => Box::pin(hosts.run()).await,
             Self::Kernels(kernels) => Box::pin(kernels.run()).await,
             Self::Kernel(kernel) => Box::pin(kernel.run()).await,
+            Self::History(history) => Box::pin(history.run()).await,
+            Self::Vars(vars) => Box::pin(vars.run()).await,
+            Self::Undo(undo) => Box::pin(undo.run()).await,
+            Self::Checkout(checkout) => Box::pin(checkout.run()).await,
+            Self::Mark(mark) => Box::pin(mark.run()).await,
+            Self::Forget(forget) => Box::pin(forget.run()).await,
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
             Self::Drain(drain) => Box::pin(drain.run()).await,

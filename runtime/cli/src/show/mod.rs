@@ -13,9 +13,10 @@ mod people;
 mod python_progress;
 mod sim;
 mod status;
-mod table;
 mod trace;
 mod tree;
+
+use nbos_protocol::table;
 
 pub(crate) use self::cell_progress::{CellProgress, Shown};
 pub(crate) use self::environments::{environments, failures, states as environment_states};

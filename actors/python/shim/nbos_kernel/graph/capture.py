@@ -17,7 +17,7 @@ from typing import Any
 
 from IPython.core.inputtransformer2 import TransformerManager
 
-from nbos_kernel.graph import histories, reach, static
+from nbos_kernel.graph import about, histories, reach, static
 from nbos_kernel.graph.background import Background
 from nbos_kernel.graph.groups import NOTHING, is_variable
 from nbos_kernel.graph.look import Look
@@ -322,6 +322,7 @@ class Capture:
         self._session.chunks.check = _no_check  # a few megabytes at most
         delta.deleted[:0], self._session.undeleted = self._session.undeleted, []
         delta.fit(self._session.chunks)
+        about.describe(delta, self._session.namespace)
         delta.pinned = self._pinned()
         return delta
 

@@ -1,7 +1,7 @@
 //! Columns as wide as their widest cell.
 
 /// A table with a header line; numbers are no wider than words here, so everything is left-aligned.
-pub(super) fn table<const N: usize>(header: [&str; N], rows: &[[String; N]]) -> String {
+pub fn table<const N: usize>(header: [&str; N], rows: &[[String; N]]) -> String {
     let header = header.map(str::to_owned);
     let rows: Vec<_> = rows
         .iter()
@@ -27,7 +27,7 @@ pub(super) fn table<const N: usize>(header: [&str; N], rows: &[[String; N]]) -> 
 }
 
 /// Users choose the names of files, threads and notebooks; such a text must not break a line or steer the terminal.
-pub(super) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     // These characters end a line, or turn the direction in which the rest of it is shown.
     let is_layout = |c| matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.replace(|c: char| c.is_control() || is_layout(c), "?")
