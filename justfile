@@ -128,6 +128,14 @@ bench-save-points:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench save_points
 
+# measures undo, forks and listings beside Kishu, in a release build, three minutes; writes docs/internals/results/history.md
+bench-history:
+    python3 -m venv target/python-history
+    target/python-history/bin/pip install --quiet numpy websocket-client
+    -target/python-history/bin/pip install --quiet kishu==0.3.4
+    cargo build --release -p nbos
+    target/python-history/bin/python -B integration/benches/history/main.py target/release/nbos
+
 # measures how fast the scheduling policy decides and simulates, two minutes; writes docs/internals/results/policy.md
 bench-policy:
     cargo bench -p nbos-integration --bench policy

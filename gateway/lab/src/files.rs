@@ -50,8 +50,11 @@ pub(crate) async fn theme(
     send(&request, themes, &path, UNTIL_CHANGED).await
 }
 
-/// The gateway's own extension, which `page` names.
-const RUNNING_CELLS: (&str, &str) = ("nbos/running_cells.js", include_str!("running_cells.js"));
+/// The gateway's own extensions, which `page` names.
+const OWN: [(&str, &str); 2] = [
+    ("nbos/running_cells.js", include_str!("running_cells.js")),
+    ("nbos-history/history.js", include_str!("history.js")),
+];
 
 /// `GET /lab/extensions/{path}`, which begins with the extension's name.
 pub(crate) async fn extension(
@@ -60,11 +63,11 @@ pub(crate) async fn extension(
     lab: web::Data<Lab>,
 ) -> Result<HttpResponse, Error> {
     let installed = lab.installed()?;
-    if *path == *RUNNING_CELLS.0 {
+    if let Some((_, script)) = OWN.into_iter().find(|(own, _)| *path == **own) {
         return Ok(HttpResponse::Ok()
             .content_type("text/javascript; charset=utf-8")
             .insert_header((CACHE_CONTROL, UNTIL_CHANGED))
-            .body(RUNNING_CELLS.1));
+            .body(script));
     }
     let found = installed.extensions.iter().find_map(|extension| {
         let rest = path.strip_prefix(&extension.name)?.strip_prefix('/')?;

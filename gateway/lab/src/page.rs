@@ -128,9 +128,12 @@ fn for_notebook(config: &mut Value, lab: &Installed, page: &str) {
 
 /// What jupyterlab_server puts into its page, as far as JupyterLab reads it. There is no token in it: the cookie is enough.
 fn config(lab: &Installed, asked: &PageAddress) -> Value {
-    let own = json!({"name": "nbos", "load": "running_cells.js", "extension": "./running-cells"});
+    let own = [
+        json!({"name": "nbos", "load": "running_cells.js", "extension": "./running-cells"}),
+        json!({"name": "nbos-history", "load": "history.js", "extension": "./history"}),
+    ];
     let installed = lab.extensions.iter().map(|extension| &extension.entry);
-    let extensions: Vec<&Value> = installed.chain([&own]).collect();
+    let extensions: Vec<&Value> = installed.chain(&own).collect();
     let mut config = json!({
         "appName": "JupyterLab",
         "appNamespace": "lab",

@@ -84,7 +84,8 @@ fn a_browser_logs_in_once() {
         assert_eq!(config["quitButton"], false);
         assert_eq!(config["federated_extensions"][0]["name"], "@some/widgets");
         assert_eq!(config["federated_extensions"][1]["name"], "nbos");
-        assert_eq!(config["federated_extensions"].as_array().unwrap().len(), 2);
+        assert_eq!(config["federated_extensions"][2]["name"], "nbos-history");
+        assert_eq!(config["federated_extensions"].as_array().unwrap().len(), 3);
 
         let link = ask(fixture, "GET", &format!("/?token={TOKEN}&x=1"), HTML, "").await;
         assert_eq!((link.status, header(&link, "location")), (302, "/?x=1"));
@@ -148,6 +149,8 @@ fn files_are_sent_compressed_and_none_from_elsewhere() {
         );
         let own = with_token(fixture, "GET", "/lab/extensions/nbos/running_cells.js", "").await;
         assert!(own.text.contains("_JUPYTERLAB.nbos"));
+        let history = with_token(fixture, "GET", "/lab/extensions/nbos-history/history.js", "").await;
+        assert!(history.text.contains("_JUPYTERLAB['nbos-history']"));
         let widgets = "/lab/extensions/@some/widgets/static/entry.js";
         assert_eq!(with_token(fixture, "GET", widgets, "").await.text, "widgets");
         for nowhere in [
