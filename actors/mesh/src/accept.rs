@@ -56,7 +56,7 @@ async fn hear(shared: &Shared, mut stream: TcpStream) -> Result<Message, handsha
         let mut first = [0];
         stream.peek(&mut first).await?;
         match first {
-            [farewell::MARK] => farewell::receive(&shared.secret, &mut stream).await.map(Some),
+            [farewell::MARK] => farewell::receive(&shared.secrets(), &mut stream).await.map(Some),
             _ => Ok(None),
         }
     };

@@ -18,6 +18,10 @@ use crate::tls;
 /// Largest frame that a session of `ractor_cluster` takes: four envelopes. A larger one ends the session without an error.
 const MAX_FRAME: u64 = 4 * crate::wire::MAX_ENVELOPE as u64;
 
+/// `ractor_cluster` insists on a cookie, which it cannot change while it runs. The cookie guards nothing: every socket that
+/// `ractor_cluster` gets has passed the mesh's handshake, and its own listener accepts no client.
+const COOKIE: &str = "nbos";
+
 /// A child that starts the whole mesh under a supervisor. The child owns the port, which so outlives restarts but not the node, whatever
 /// handles an embedder keeps.
 pub(crate) fn mesh(shared: Arc<Shared>, listener: TcpListener, tree: Tree, path: String) -> ChildSpec {
@@ -47,7 +51,7 @@ fn node_server(shared: Arc<Shared>) -> ChildSpec {
             async move {
                 let server = NodeServer::new(
                     0,
-                    cookie(&shared),
+                    COOKIE.to_owned(),
                     // With the boot id in its name, a restarted node is a new node to `ractor_cluster`. Otherwise `ractor_cluster` would
                     // let the old and the new session compete.
                     shared.me.to_string(),
@@ -63,11 +67,4 @@ fn node_server(shared: Arc<Shared>) -> ChildSpec {
             }
         },
     )
-}
-
-/// Derives the cookie of `ractor_cluster` from the secret. `ractor_cluster` hashes its cookie with a 32-bit challenge, so it never sees the
-/// secret itself.
-fn cookie(shared: &Shared) -> String {
-    let digest = shared.secret.sign("nbos ractor cookie", &[]);
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -48,13 +48,14 @@ impl Farewell {
 }
 
 /// Reads the message from a connection that begins with [`MARK`]. The caller sets the deadline.
-pub(crate) async fn receive(secret: &Secret, stream: &mut tokio::net::TcpStream) -> Result<Incarnation, Error> {
+pub(crate) async fn receive(secrets: &[Secret], stream: &mut tokio::net::TcpStream) -> Result<Incarnation, Error> {
     let mut theirs = [0; LENGTH];
     stream.read_exact(&mut theirs).await?;
     let mut number = [0; 8];
     number.copy_from_slice(&theirs[1..9]);
     let incarnation = Incarnation(u64::from_le_bytes(number));
-    if bool::from(message(secret, incarnation).ct_eq(&theirs)) {
+    let has_signed = |secret| bool::from(message(secret, incarnation).ct_eq(&theirs));
+    if secrets.iter().any(has_signed) {
         Ok(incarnation)
     } else {
         Err(Error::Garbage)
@@ -100,7 +101,7 @@ mod tests {
             let line = Farewell::new(secret, Incarnation(7), vec![listener.local_addr().unwrap()]).to_string();
             line.parse::<Farewell>().unwrap().send();
             let (mut stream, _) = listener.accept().await.unwrap();
-            assert_eq!(receive(&ours, &mut stream).await.ok(), heard);
+            assert_eq!(receive(std::slice::from_ref(&ours), &mut stream).await.ok(), heard);
         }
     }
 }

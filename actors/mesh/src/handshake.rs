@@ -3,13 +3,14 @@
 //! Frames: magic `NBOS`, protocol version `u16`, length `u16` (little-endian), body. The dialer sends its hello,
 //! the acceptor its own, the dialer proves that it knows the secret, then the acceptor does. A proof is an
 //! HMAC-SHA256 over both hellos (with 32 random bytes each) and the TLS session if there is one, under a label that
-//! names the role, so that neither proof can be reflected or replayed. A refusal is one line of text that begins
-//! with the error code.
+//! names the role, so that neither proof can be reflected or replayed. While the secret is being changed, a node has
+//! two: the dialer then sends a proof for each, and the acceptor answers with one that it shares. A refusal is one line of
+//! text that begins with the error code.
 
 use std::io;
 use std::time::Duration;
 
-use nbos_protocol::Code;
+use nbos_protocol::{Code, Levels};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,11 +20,13 @@ use uuid::Uuid;
 use crate::clock::PeerClock;
 use crate::shared::Shared;
 use crate::socket::{Duplex, Socket};
-use crate::{NodeName, Peer, Timing, codec, socket};
+use crate::{NodeName, Peer, Secret, Timing, codec, socket};
 
 const MAGIC: &[u8; 4] = b"NBOS";
-/// Raised when nodes of different versions no longer understand each other.
-const VERSION: u16 = 5;
+/// The layout of the handshake. A new one needs a stop of all nodes, so other changes get a [`Level`](nbos_protocol::Level) instead.
+const VERSION: u16 = 6;
+/// The bytes of one proof.
+const PROOF: usize = 32;
 /// A hello with two names of the largest size is under 250 bytes.
 const MAX_FRAME: usize = 512;
 /// Longest refusal line. After a refusal, so much of a stranger's input is read before the connection is closed, so that the stranger can
@@ -42,6 +45,7 @@ struct Hello {
     clock: u64,
     /// The times by which the sender ends its cells.
     timing: Timing,
+    levels: Levels,
     nonce: [u8; 32],
 }
 
@@ -86,6 +90,8 @@ pub(crate) enum Error {
     WrongSecret,
     #[error("this node speaks mesh protocol version {VERSION}, not {0}")]
     Version(u16),
+    #[error("the node that dials works at {theirs}, and the node that answers at {ours}")]
+    Levels { ours: Levels, theirs: Levels },
     #[error("too many connections are in their handshake")]
     TooMany,
     #[error("the handshake took too long")]
@@ -108,7 +114,7 @@ impl Error {
         match self {
             Self::Garbage => Code::MeshStrangeConnection,
             Self::WrongSecret => Code::MeshWrongSecret,
-            Self::Version(_) => Code::MeshVersionMismatch,
+            Self::Version(_) | Self::Levels { .. } => Code::MeshVersionMismatch,
             Self::TooMany => Code::MeshTooManyHandshakes,
             Self::TooLate => Code::MeshHandshakeLate,
             Self::Stranger(_) => Code::MeshNotAPeer,
@@ -126,6 +132,7 @@ impl Error {
             Self::Garbage
             | Self::WrongSecret
             | Self::Version(_)
+            | Self::Levels { .. }
             | Self::TooMany
             | Self::TooLate
             | Self::Stranger(_) => Some(format!("{} {self}\n", self.code())),
@@ -204,7 +211,7 @@ async fn accept_on(shared: &Shared, stream: &mut dyn Duplex, binding: &[u8]) -> 
     write_frame(stream, &second).await?;
     let transcript: [&[u8]; 3] = [&first, &second, binding];
     let proof = read_frame(stream).await?;
-    check(shared, "nbos mesh dialer", &transcript, &proof)?;
+    let secret = check(&shared.secrets(), "nbos mesh dialer", &transcript, &proof)?;
     // The names are checked after the proof, so that strangers do not learn them.
     if theirs.to != shared.me.node {
         return Err(Error::Stranger(format!(
@@ -218,10 +225,15 @@ async fn accept_on(shared: &Shared, stream: &mut dyn Duplex, binding: &[u8]) -> 
             theirs.from.node, shared.me.node
         )));
     }
-    write_frame(stream, &shared.secret.sign("nbos mesh acceptor", &transcript)).await?;
+    let ours = *shared.levels.lock();
+    if !ours.overlap(theirs.levels) {
+        let theirs = theirs.levels;
+        return Err(Error::Levels { ours, theirs });
+    }
+    write_frame(stream, &secret.sign("nbos mesh acceptor", &transcript)).await?;
     Ok(Outcome {
         peer: theirs.from,
-        epoch: epoch(shared, &transcript),
+        epoch: epoch(&secret, &transcript),
         clock,
         timing: theirs.timing,
     })
@@ -234,9 +246,12 @@ async fn dial_on(shared: &Shared, stream: &mut dyn Duplex, to: &NodeName, bindin
     let theirs: Hello = codec::decode(&second).map_err(|_| Error::Garbage)?;
     let clock = PeerClock::seen(shared.micros(), theirs.clock);
     let transcript: [&[u8]; 3] = [&first, &second, binding];
-    write_frame(stream, &shared.secret.sign("nbos mesh dialer", &transcript)).await?;
+    let secrets = shared.secrets();
+    let prove = |secret: &Secret| secret.sign("nbos mesh dialer", &transcript);
+    let proofs: Vec<u8> = secrets.iter().flat_map(prove).collect();
+    write_frame(stream, &proofs).await?;
     let proof = read_frame(stream).await?;
-    check(shared, "nbos mesh acceptor", &transcript, &proof)?;
+    let secret = check(&secrets, "nbos mesh acceptor", &transcript, &proof)?;
     if theirs.from.node != *to {
         return Err(Error::Stranger(format!(
             "node `{}` answered in place of `{to}`",
@@ -245,7 +260,7 @@ async fn dial_on(shared: &Shared, stream: &mut dyn Duplex, to: &NodeName, bindin
     }
     Ok(Outcome {
         peer: theirs.from,
-        epoch: epoch(shared, &transcript),
+        epoch: epoch(&secret, &transcript),
         clock,
         timing: theirs.timing,
     })
@@ -260,22 +275,24 @@ fn hello(shared: &Shared, to: &NodeName) -> Result<Vec<u8>, Error> {
         to: to.clone(),
         clock: shared.micros(),
         timing: Timing::of(&shared.options),
+        levels: *shared.levels.lock(),
         nonce,
     };
     Ok(codec::encode(&hello).map_err(io::Error::other)?.to_vec())
 }
 
-fn check(shared: &Shared, role: &str, transcript: &[&[u8]], proof: &[u8]) -> Result<(), Error> {
-    let expected = shared.secret.sign(role, transcript);
-    if bool::from(expected.ct_eq(proof)) {
-        Ok(())
-    } else {
-        Err(Error::WrongSecret)
-    }
+/// The first of this node's secrets that the other side has proved. A side has two at most.
+fn check(secrets: &[Secret], role: &str, transcript: &[&[u8]], proofs: &[u8]) -> Result<Secret, Error> {
+    let is_proved = |secret: &&Secret| {
+        let expected = secret.sign(role, transcript);
+        let mut proofs = proofs.chunks(PROOF).take(2);
+        proofs.any(|proof| bool::from(expected.ct_eq(proof)))
+    };
+    secrets.iter().find(is_proved).cloned().ok_or(Error::WrongSecret)
 }
 
-fn epoch(shared: &Shared, transcript: &[&[u8]]) -> u64 {
-    let digest = shared.secret.sign("nbos mesh session", transcript);
+fn epoch(secret: &Secret, transcript: &[&[u8]]) -> u64 {
+    let digest = secret.sign("nbos mesh session", transcript);
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&digest[..8]);
     u64::from_le_bytes(bytes)

@@ -1,6 +1,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use nbos_protocol::Level;
+
 use super::*;
 use crate::{Incarnation, Options, Secret};
 
@@ -86,6 +88,35 @@ async fn a_wrong_secret_is_told_so_and_proves_nothing() {
 }
 
 #[tokio::test]
+async fn nodes_meet_at_each_step_of_a_change_of_the_secret() {
+    let steps = [("old", None), ("old", Some("new")), ("new", None)];
+    let at = |name, peer, step: usize| {
+        let (node, (secret, next)) = (shared(name, peer, SECRET), steps[step]);
+        let of = |text: &str| Secret::new(text.as_bytes());
+        *node.secrets.lock() = (of(secret), next.map(of));
+        node
+    };
+    for (near, far) in (0..3).flat_map(|near| (0..3).map(move |far| (near, far))) {
+        match meet(&at("b", "a", near), &at("a", "b", far), "a").await {
+            (Ok(dialed), Ok(accepted)) => assert!(near.abs_diff(far) < 2 && dialed.epoch == accepted.epoch),
+            (_, accepted) => assert!(near.abs_diff(far) == 2 && matches!(accepted, Err(Error::WrongSecret))),
+        }
+    }
+}
+
+#[tokio::test]
+async fn nodes_meet_only_with_a_level_in_common() {
+    let (near, far) = (shared("b", "a", SECRET), shared("a", "b", SECRET));
+    *far.levels.lock() = Levels::new(Level::new(2), Level::new(3));
+    for (oldest, newest, meets) in [(1, 1, false), (1, 2, true), (3, 4, true), (4, 5, false)] {
+        *near.levels.lock() = Levels::new(Level::new(oldest), Level::new(newest));
+        let refusal = meet(&near, &far, "a").await.0.err().map(|error| error.to_string());
+        assert_eq!(refusal.is_none(), meets, "{oldest} to {newest}");
+        assert!(refusal.is_none_or(|line| line.contains("NB0204") && line.contains("levels 2 to 3")));
+    }
+}
+
+#[tokio::test]
 async fn strangers_and_mistaken_addresses_are_refused() {
     let far = shared("a", "b", SECRET);
     for (near, to) in [
@@ -120,7 +151,7 @@ async fn garbage_gets_one_line_with_its_code() {
         (&later, "NB0204 "),
         // The beginning of a valid frame, then silence.
         (b"NBO", "NB0206 "),
-        (b"NBOS\x05\x00", "NB0206 "),
+        (b"NBOS\x06\x00", "NB0206 "),
     ] {
         let (answer, error) = poke(&far, bytes).await;
         assert!(
@@ -148,6 +179,7 @@ async fn a_proof_cannot_be_reflected() {
             },
             to: "b".into(),
             clock: 0,
+            levels: Levels::ALL,
             nonce: [7; 32],
         };
         write_frame(&mut stream, &codec::encode(&hello).unwrap()).await.unwrap();

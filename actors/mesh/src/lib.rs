@@ -10,6 +10,7 @@
 
 mod accept;
 mod actors;
+mod admission;
 mod budget;
 mod channel;
 mod clock;

@@ -139,7 +139,7 @@ impl Mesh {
     /// The message that tells the present peers that this process has ended.
     pub fn farewell(&self) -> crate::Farewell {
         let peers = self.0.peers.lock().values().copied().collect();
-        crate::Farewell::new(&self.0.secret, self.incarnation(), peers)
+        crate::Farewell::new(&self.0.secret(), self.incarnation(), peers)
     }
 
     /// This start of this node.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use nbos_protocol::Levels;
 use parking_lot::{Mutex, RwLock};
 use ractor::{ActorRef, ActorStatus, DerivedActorRef};
 use ractor_cluster::NodeServerMessage;
@@ -24,7 +25,9 @@ pub(crate) struct Shared {
     pub options: Options,
     /// The longest wait for the silent host of a running cell.
     pub patience: Mutex<Duration>,
-    pub secret: Secret,
+    /// The secret, and the next one while it is being changed.
+    pub secrets: Mutex<(Secret, Option<Secret>)>,
+    pub levels: Mutex<Levels>,
     pub tls: Option<tls::Context>,
     /// The address on which this node listens.
     pub address: SocketAddr,
@@ -64,7 +67,8 @@ impl Shared {
             me,
             options,
             patience: Mutex::new(Timing::default().patience()),
-            secret,
+            secrets: Mutex::new((secret, None)),
+            levels: Mutex::new(Levels::ALL),
             tls,
             address,
             runtime: Handle::current(),
@@ -93,6 +97,17 @@ impl Shared {
 
     pub(crate) fn number(&self) -> u64 {
         self.next.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// The secret with which this node signs.
+    pub(crate) fn secret(&self) -> Secret {
+        self.secrets.lock().0.clone()
+    }
+
+    /// Every secret that this node accepts.
+    pub(crate) fn secrets(&self) -> Vec<Secret> {
+        let (secret, next) = self.secrets.lock().clone();
+        std::iter::once(secret).chain(next).collect()
     }
 
     pub(crate) fn knows(&self, node: &NodeName) -> bool {

@@ -12,6 +12,7 @@ mod host;
 mod id;
 mod info;
 mod installed;
+mod level;
 mod membership;
 mod message;
 mod meta;
@@ -38,6 +39,7 @@ pub use host::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, NODE_PATH,
 pub use id::{CellSeq, Epoch, KernelId, Version};
 pub use info::{ExecutionState, Pinned, ReplicaInfo, Replicating, Role, Work, WorkItem};
 pub use installed::InstalledKernel;
+pub use level::{Level, Levels};
 pub use membership::{Member, Membership, Replacement};
 pub use message::{HeaderFields, JupyterMessage, execution_state};
 pub use meta::{LentDevice, ReplyMeta, RequestMeta};

@@ -161,7 +161,7 @@ fn garbage_on_the_port_gets_one_line_and_disturbs_no_node() {
             &b"GET / HTTP/1.1\r\n\r\n"[..],
             b"\x00",
             &vec![0xa5; 60_000],
-            b"NBOS\x05\x00\x02\x00\xff\xff",
+            b"NBOS\x06\x00\x02\x00\xff\xff",
         ] {
             let line = poke(plan.addresses["a"], garbage);
             assert!(line.starts_with("NB0202 ") && line.lines().count() == 1, "{line:?}");
