@@ -17,15 +17,18 @@ mod chunks;
 #[cfg_attr(not(feature = "s3"), path = "cold_none.rs")]
 mod cold;
 mod collection;
+mod depot;
 mod dial;
 mod encoding;
 mod error;
+pub mod export;
 mod fetch;
 mod fetch_plan;
 mod group;
 mod handle;
 mod holds;
 mod id;
+mod image;
 mod node;
 mod options;
 mod outcomes;
@@ -42,11 +45,13 @@ mod write_buffer;
 
 pub use chunks::{Chunks, FetchFailure, FetchPriority, Peers};
 pub use collection::{Census, Sweep};
+pub use depot::{DEPOT_PATH, Depot, DepotRequest};
 pub use error::Error;
 pub use group::{Buffer, CHUNK_BYTES, FIRST_DEFERRABLE_RANK, Group};
 pub use handle::{MAX_CHUNK, Objects};
 pub use holds::{Hold, SWEEP_GRACE};
 pub use id::BlobId;
+pub use image::Image;
 pub use options::{Durability, Options, S3};
 pub use stats::Stats;
 

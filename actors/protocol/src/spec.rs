@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::KernelId;
 use crate::users::Person;
 
 /// Environment variables a client may give a kernel, and the resources it asks for.
@@ -33,6 +34,17 @@ impl KernelSpec {
     pub const HOME: &str = "NBOS_HOME";
     pub const MEMORY_LIMIT: &str = "NBOS_MEMORY_LIMIT";
     pub const KERNELSPEC: &str = "NBOS_KERNELSPEC";
+    /// A kernel with this variable begins with another session, and runs no cell before. The value tells two creations apart.
+    pub const ORIGIN: &str = "NBOS_ORIGIN";
+    pub const FORK_OF: &str = "NBOS_FORK_OF";
+    pub const FORK_INDEX: &str = "NBOS_FORK_INDEX";
+    pub const DIRECTORY_OF: &str = "NBOS_DIRECTORY_OF";
+
+    /// The kernel after which the directory is named that a host makes where none is asked for. Forks share that of their source.
+    pub fn directory_of(&self, kernel: KernelId) -> KernelId {
+        let named = self.env.get(Self::DIRECTORY_OF);
+        named.and_then(|id| KernelId::parse(id)).unwrap_or(kernel)
+    }
 
     /// The kernelspec that the client chose. Several of them share the Python that `name` names, and differ in their GPUs.
     pub fn kernelspec(&self) -> &str {

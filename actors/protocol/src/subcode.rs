@@ -66,6 +66,20 @@ subcodes! {
     PlannedStop = "NB0419" of ExecutorLost,
     /// a cell held GPUs without using them
     GpusUnused = "NB0423" of GpuMemoryLeft,
+    /// a kernel in another language cannot be forked or exported
+    NoImage = "NB0465" of NotReplicated,
+    /// a fork or an import has not received its session
+    OriginMissing = "NB0466" of StateNotStored,
+    /// the data of a session went away while it was being copied
+    OriginGone = "NB0467" of StateNotStored,
+    /// an export is damaged
+    ExportDamaged = "NB0468" of BadRequest,
+    /// an export is of a newer version
+    ExportNewer = "NB0469" of BadRequest,
+    /// a session has too many small variables to be copied
+    ImageTooLarge = "NB0470" of StateNotStored,
+    /// an import was not confirmed
+    ImportNotTrusted = "NB0471" of BadRequest,
     /// the gateway cannot check named tokens
     TokenNotCheckable = "NB0554" of NoControlNode,
     /// an authenticator does not answer

@@ -43,7 +43,7 @@ pub struct Client {
 pub(super) struct Answer {
     url: String,
     what: String,
-    body: Bytes,
+    pub(super) body: Bytes,
 }
 
 /// An answer whose body has yet to be read.
@@ -189,12 +189,15 @@ impl Client {
         if let Err(Error::Broken { .. } | Error::Timeout { .. }) = sent {
             self.avoid_current();
         }
-        let opened = sent?;
+        self.unless_refused(sent?, &format!("{method} {path}")).await
+    }
+
+    pub(super) async fn unless_refused(&self, opened: Opened, what: &str) -> Result<Opened, Error> {
         let status = opened.response.status();
         if status.is_success() {
             return Ok(opened);
         }
-        let Answer { url, what, body } = self.read_answer(opened, format!("{method} {path}")).await?;
+        let Answer { url, what, body } = self.read_answer(opened, what.to_owned()).await?;
         Err(Error::Refused {
             url,
             what,
@@ -245,7 +248,7 @@ impl Client {
         }
     }
 
-    async fn read_answer(
+    pub(super) async fn read_answer(
         &self,
         Opened {
             url,
@@ -261,6 +264,18 @@ impl Client {
         };
         let body = body.inspect_err(|_| self.avoid_current())?.to_bytes();
         Ok(Answer { url, what, body })
+    }
+}
+
+impl Opened {
+    /// The caller ends the wait itself.
+    pub(super) fn without_deadline(url: String, response: Response<Incoming>) -> Self {
+        let deadline = Box::pin(std::future::pending());
+        Self {
+            url,
+            response,
+            deadline,
+        }
     }
 }
 
