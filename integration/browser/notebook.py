@@ -1,7 +1,7 @@
 """JupyterLab in a real browser, used as people do: `notebook.py STEP ADDRESS TOKEN DIRECTORY`.
 
 `first` logs in and fills a new notebook; `again` finds it as it was, with its living session; `loses` loses what is behind the page; `simple`
-opens it in Jupyter Notebook; `terminal` keeps a shell through a change of language.
+opens it in Jupyter Notebook; `terminal` keeps a shell through a change of language; `history` undoes cells and forks a notebook.
 Pictures of the page, and what the browser complained about, are left in the directory.
 """
 
@@ -150,6 +150,55 @@ def terminal(page: Page, address: str, token: str) -> None:
     expect(page.locator(".jp-Terminal")).to_have_count(0)
 
 
+def history(page: Page, address: str, token: str) -> None:
+    def choose(menu: str, item: str | re.Pattern[str]) -> None:
+        page.get_by_role("menuitem", name=menu, exact=True).click()
+        page.locator(".lm-Menu-itemLabel", has_text=item).click()
+
+    def variable(name: str) -> Locator:
+        return panel.locator("tr", has=page.get_by_role("cell", name=name, exact=True)).locator("td").nth(2)
+
+    page.goto(f"{address}/lab/workspaces/history?token={token}")
+    page.set_viewport_size({"width": 1300, "height": 760})
+    page.locator(".jp-LauncherCard[data-category=Notebook]").first.click()
+    notebook, panel, undone = Notebook(page), page.locator("#nbos-history"), page.locator(".jp-Cell.nbos-undone")
+    for code in ("import numpy as np; rate = 0.1", "data = np.ones((2000, 64))", "%mark prepared"):
+        notebook.start(code)
+    second = notebook.run("data = data[:10]; note = '<b>bold</b>'")
+    notebook.says("rate = 0.5; print(rate)", "0.5")
+    choose("Kernel", "Show History and Variables")
+    expect(variable("data")).to_have_text("10 × 64")
+    expect(panel).to_contain_text("note = '<b>bold</b>'")
+    texts = notebook.cells.all_inner_texts()
+
+    choose("Kernel", "Undo Last Cell")
+    expect(variable("rate")).to_have_text("0.1")
+    expect(undone).to_have_count(1)
+    second.locator(".jp-InputPrompt").click(button="right")
+    page.locator(".lm-Menu-itemLabel", has_text="Go Back to Before This Cell").click()
+    expect(variable("data")).to_have_text("2000 × 64")
+    expect(undone).to_have_count(2)
+    assert notebook.cells.all_inner_texts() == texts
+    page.screenshot(path="history-light.png")
+    choose("Kernel", "Redo Undone Cell")
+    expect(undone).to_have_count(1)
+
+    panel.get_by_role("option").filter(has_text="prepared").click()
+    expect(variable("data")).to_have_text("2000 × 64")
+    choose("Settings", re.compile("^Theme$"))
+    page.locator(".lm-Menu-itemLabel", has_text=re.compile("^JupyterLab Dark$")).click()
+    expect(page.locator("body")).to_have_attribute("data-jp-theme-light", "false")
+    expect(page.locator("#jupyterlab-splash")).to_have_count(0)
+    page.screenshot(path="history-dark.png")
+
+    choose("Kernel", "Fork into a New Notebook")
+    expect(page.locator("#jp-main-dock-panel .lm-TabBar-tab.lm-mod-current")).to_contain_text("-Copy1.ipynb")
+    Notebook(page).says("rate *= 2; print(rate, len(data))", "0.2 10")
+    page.screenshot(path="history-fork.png")
+    page.locator("#jp-main-dock-panel .lm-TabBar-tab", has_text=re.compile(r"Untitled\d*\.ipynb")).click()
+    notebook.says("print(rate)", "0.1")
+
+
 def loses(page: Page, address: str, token: str) -> None:
     """The page is at h1. It loses the host that runs its cells, its gateway during a cell, and itself during another one."""
     page.on("dialog", lambda dialog: dialog.accept())
@@ -238,7 +287,7 @@ def main(step: str, address: str, token: str, directory: str) -> None:
         page.on("response", lambda answer: print(answer.status, answer.request.method, answer.url, file=log))
         page.on("requestfailed", lambda request: print("failed", request.method, request.url, request.failure, file=log))
         try:
-            {"first": first, "again": again, "loses": loses, "simple": simple, "terminal": terminal}[step](page, address, token)
+            {it.__name__: it for it in (first, again, loses, simple, terminal, history)}[step](page, address, token)
         finally:
             page.screenshot(path=f"{step}-end.png")
             browser.close()

@@ -98,3 +98,13 @@ async fn a_browser_finds_its_notebook_and_its_session_everywhere() {
     browse(&driver, &cluster, "terminal", "h1").await;
     cluster.stop().await;
 }
+
+/// The menu's commands, the side panel in both themes, and the dimmed cells.
+#[tokio::test(flavor = "multi_thread")]
+async fn heavy_a_page_undoes_cells_and_forks_its_notebook() {
+    let Some((driver, mut cluster)) = with_pages().await else {
+        return;
+    };
+    browse(&driver, &cluster, "history", "h1").await;
+    cluster.stop().await;
+}
