@@ -27,6 +27,8 @@ pub struct Point {
     pub marks: Vec<String>,
     /// The size of the session at this point.
     pub bytes: u64,
+    /// The cell or the restart that followed this point has no part in the present state.
+    pub undone: bool,
     /// The cell that ran on this state, if the point was made for one.
     pub cell: Option<PointCell>,
 }
@@ -41,8 +43,6 @@ pub struct PointCell {
     pub id: Option<String>,
     /// The first line of its code.
     pub line: String,
-    /// The session's present state does not have the cell's effect.
-    pub undone: bool,
 }
 
 /// The variables that a listing has. By default these are all variables of the newest stored state.
@@ -105,14 +105,17 @@ pub struct Report {
 }
 
 impl History {
+    pub fn new(points: Vec<Point>) -> Self {
+        Self { points }
+    }
+
     /// One line for each point.
     pub fn table(&self) -> String {
         let row = |point: &Point| {
-            let undone = point.cell.as_ref().is_some_and(|cell| cell.undone);
             [
                 point.id.clone(),
                 point.time.chars().take(19).collect::<String>().replace('T', " "),
-                format!("{}{}", point.what, if undone { " (undone)" } else { "" }),
+                format!("{}{}", point.what, if point.undone { " (undone)" } else { "" }),
                 size(point.bytes),
                 point.marks.join(", "),
                 point.cell.as_ref().map(|cell| cell.line.clone()).unwrap_or_default(),
@@ -120,6 +123,12 @@ impl History {
         };
         let rows: Vec<_> = self.points.iter().map(row).collect();
         table(["POINT", "TIME (UTC)", "STATE", "SIZE", "MARKS", "CODE"], &rows)
+    }
+}
+
+impl PointCell {
+    pub fn new(number: Option<u64>, id: Option<String>, line: String) -> Self {
+        Self { number, id, line }
     }
 }
 

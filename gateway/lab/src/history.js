@@ -105,7 +105,7 @@
 
     const point_row = (notebook, point) => {
       const state = state_of(notebook);
-      const { id, cell, what, marks, time } = point ?? { what: 'Now', marks: [] };
+      const { id, cell, what, marks, time, undone } = point ?? { what: 'Now', marks: [] };
       const text = cell ? `[${cell.number ?? ' '}] ${cell.line}` : what;
       const row = element(
         'div',
@@ -114,8 +114,8 @@
         ...marks.map(mark => element('span', { class: 'nbos-mark' }, mark))
       );
       if (point) {
-        row.title = `${id}: the state ${what}${cell?.undone ? ', which is undone' : ''}`;
-        row.classList.toggle('nbos-undone', Boolean(cell?.undone));
+        row.title = `${id}: the state ${what}${undone ? ', which is undone' : ''}`;
+        row.classList.toggle('nbos-undone', Boolean(undone));
         const clock = new Date(time).toLocaleTimeString([], { timeStyle: 'short' });
         row.append(
           element('time', { class: 'nbos-faint' }, clock),
@@ -190,7 +190,7 @@
     const dim = notebook => {
       const { points } = state_of(notebook);
       for (const widget of notebook.content.widgets) {
-        widget.toggleClass('nbos-undone', Boolean(point_before(points, widget.model)?.cell.undone));
+        widget.toggleClass('nbos-undone', Boolean(point_before(points, widget.model)?.undone));
       }
     };
 

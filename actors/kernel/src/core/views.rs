@@ -1,11 +1,19 @@
 //! Views of the stored session: its points, its variables, and what a cell has changed. They need no Python process and no commit.
 
-use nbos_protocol::history::{Variable, VariablesQuery};
-use nbos_protocol::{Refusal, SessionReply, SessionRequest};
+use nbos_protocol::history::{History, Point as ShownPoint, PointCell, Variable, VariablesQuery};
+use nbos_protocol::time::iso8601;
+use nbos_protocol::{
+    Channel, ExecutionState, JupyterMessage, Origin, Refusal, SessionReply, SessionRequest, Subcode, Version,
+};
 
-use super::Core;
+use super::history::words_of;
 use super::role::Acting;
+use super::{Clients, Core, Micros};
+use crate::state::{Cause, KernelState, Point};
 use crate::variables::Variables;
+
+/// "Run All" sends its cells within a moment, and a listing among them belongs in its place. One that comes later asks about the present.
+const SENT_TOGETHER_US: Micros = 1_000_000;
 
 impl Core {
     /// No living executor is known, so this replica's log may lack what clients have heard of.
@@ -18,18 +26,123 @@ impl Core {
         if let Acting::There(executor) = self.acting() {
             return SessionReply::Redirect { executor };
         }
+        let state = self.log.state();
         match request {
-            SessionRequest::Variables(query) => self
-                .variables(query)
-                .map_or_else(SessionReply::Refused, SessionReply::Variables),
-            _ => SessionReply::Busy,
+            SessionRequest::Variables(query) => {
+                variables(state, query).map_or_else(SessionReply::Refused, SessionReply::Variables)
+            }
+            _ => SessionReply::History(points(state)),
         }
     }
 
-    fn variables(&self, _: &VariablesQuery) -> Result<Vec<Variable>, Refusal> {
+    /// The answer to a cell that consists of `%vars` or `%changes`.
+    pub(super) fn listing(&self, request: &JupyterMessage) -> Option<Result<String, Refusal>> {
+        let words = words_of(request, &["%vars", "%changes"])?;
         let state = self.log.state();
-        let now = || Variables::of(state.manifest().in_order(), state.pinned());
-        drop(now().since(now()));
-        Ok(now().list())
+        Some(query_of(state, &words).and_then(|query| {
+            let variables = variables(state, &query)?;
+            Ok(match (variables.is_empty(), words[0].as_str()) {
+                (true, "%vars") => "There are no variables.\n".to_owned(),
+                (true, _) => "No variable has changed.\n".to_owned(),
+                (false, _) => Variable::table(&variables),
+            })
+        }))
+    }
+
+    /// Answers a listing without waiting for the cell at hand, unless its client has just sent that cell or has others waiting.
+    pub(super) fn lists_at_once(&mut self, request: &JupyterMessage, client: &Origin) -> bool {
+        let now = self.step.now;
+        let may_pass = self.turn.cell().is_some_and(|cell| {
+            let is_old = now >= cell.phase_since() + SENT_TOGETHER_US;
+            (is_old || !cell.origins().contains(client)) && self.acting_here() && !self.turn.has_waiting(client)
+        });
+        let Some(listing) = may_pass.then(|| self.listing(request)).flatten() else {
+            return false;
+        };
+        let (clients, step, header) = (&mut self.clients, &mut self.step, &request.header);
+        // A failure here stops no queue: the cells that wait are other clients'.
+        let [output, reply] = match listing {
+            Ok(text) => {
+                let text = text + "A cell is running; this shows nothing of it but its last save point.\n";
+                clients.success(header, &text, now)
+            }
+            Err(refusal) => clients.failure(header, "HistoryError", &refusal.to_string(), now),
+        };
+        clients.publish_status(ExecutionState::Busy, header.clone(), step);
+        Clients::publish(None, output, step);
+        Clients::reply(client, Channel::Shell, reply, step);
+        clients.publish_status(ExecutionState::Idle, header.clone(), step);
+        // Front ends show the last status that they have heard.
+        clients.publish_status(ExecutionState::Busy, bytes::Bytes::new(), step);
+        true
+    }
+}
+
+/// The points as the API and `%timeline` show them.
+pub(super) fn points(state: &KernelState) -> History {
+    let (history, path) = (state.history(), state.history().path());
+    let show = |(version, point): (Version, &Point)| {
+        let mut shown = ShownPoint::default();
+        (shown.id, shown.parent) = (Point::name(version), point.parent.map(Point::name));
+        (shown.what, shown.time) = (point.cause.to_string(), iso8601(point.at));
+        shown.marks = history.names_of(version).into_iter().map(str::to_owned).collect();
+        shown.bytes = point.size.chunks + point.size.inline;
+        shown.undone = matches!(point.cause, Cause::Cell(_) | Cause::Restart) && !path.contains(&version);
+        if let Cause::Cell(note) = &point.cause {
+            shown.cell = Some(PointCell::new(note.number, note.cell_id.clone(), note.line.clone()));
+        }
+        shown
+    };
+    History::new(history.points().map(show).collect())
+}
+
+fn query_of(state: &KernelState, words: &[String]) -> Result<VariablesQuery, Refusal> {
+    let mut query = VariablesQuery::default();
+    match (words[0].as_str(), &words[1..]) {
+        ("%vars", []) => {}
+        ("%vars", [point]) => query.at = Some(point.clone()),
+        ("%vars", _) => return Err(Subcode::HistoryMisused.refusal("write `%vars [POINT]`")),
+        (_, []) => {
+            // A mark changes nothing, so the point before it counts.
+            let mut points = state.history().points().rev();
+            let newest = points.find(|(_, point)| point.cause != Cause::Mark);
+            let (version, _) = newest.ok_or_else(|| Subcode::PointUnknown.refusal("the history is empty"))?;
+            query.since = Some(Point::name(version));
+        }
+        (_, [point]) => match point.parse() {
+            Ok(cell) => query.cell = Some(cell),
+            Err(_) => query.since = Some(point.clone()),
+        },
+        (_, [since, at]) => (query.since, query.at) = (Some(since.clone()), Some(at.clone())),
+        _ => return Err(Subcode::HistoryMisused.refusal("write `%changes [CELL | POINT [POINT]]`")),
+    }
+    Ok(query)
+}
+
+fn variables(state: &KernelState, query: &VariablesQuery) -> Result<Vec<Variable>, Refusal> {
+    let find = |point: &Option<String>| point.as_deref().map(|it| state.history().find(it)).transpose();
+    let (since, at) = match query.cell {
+        Some(cell) => around(state, cell)?,
+        None => (find(&query.since)?, find(&query.at)?),
+    };
+    let of = |point| {
+        let contents = state.contents_at(point).expect("invariant: a point that was found is kept");
+        Variables::of(contents.groups, contents.pinned)
+    };
+    Ok(match since {
+        Some(_) => of(at).since(of(since)),
+        None => of(at).list(),
+    })
+}
+
+/// The points before and after a cell. The state after the last cell is the present one, which is no point.
+fn around(state: &KernelState, cell: u64) -> Result<(Option<Version>, Option<Version>), Refusal> {
+    let history = state.history();
+    let before = history.find(&cell.to_string())?;
+    match history.points().find(|(version, _)| *version > before) {
+        Some((after, point)) if point.parent == Some(before) => Ok((Some(before), Some(after))),
+        None if history.head() == Some(before) => Ok((Some(before), None)),
+        // Any later state would show the work of other cells too.
+        _ => Err(Subcode::PointUnknown.refusal(format!("the state after cell [{cell}] is not kept"))),
     }
 }

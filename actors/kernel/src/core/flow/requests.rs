@@ -149,7 +149,7 @@ impl Core {
         let is_cell = channel == Channel::Shell && fields.msg_type == "execute_request";
         let is_taken = if is_cell {
             let (meta, now) = (RequestMeta::of(&message), self.step.now);
-            !self.admit_cell(&fields.msg_id, &message, &meta)
+            self.lists_at_once(&message, &origin) || !self.admit_cell(&fields.msg_id, &message, &meta)
                 || self
                     .turn
                     .submit(fields.msg_id, with_cell_id(message, &meta), meta, origin, now)

@@ -92,6 +92,11 @@ impl Turn {
         !self.queue.is_empty()
     }
 
+    /// A cell of this client waits.
+    pub(super) fn has_waiting(&self, client: &Origin) -> bool {
+        self.queue.iter().any(|queued| queued.origins.contains(client))
+    }
+
     /// A cell comes to the front.
     pub(super) fn begin(&mut self, cell: Cell) {
         self.cell = Some(cell);
