@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, read};
-use nbos_consensus::{Group, stored};
+use nbos_consensus::{Group, StateMachine as _, stored};
 use nbos_mesh::Mesh;
 use nbos_mesh::codec::to_bytes;
 use nbos_protocol::KernelId;
@@ -22,6 +22,7 @@ pub(crate) enum AccountsRequest {
     Sums { selection: Selection, detail: Detail },
     Records { selection: Selection, after: u64 },
     Used(Vec<Limit>),
+    Copy,
 }
 
 /// The service of the accounts.
@@ -78,6 +79,7 @@ impl Arguments {
             }
             AccountsRequest::Sums { selection, detail } => to_bytes(&book.read().sums(&selection, detail)),
             AccountsRequest::Records { selection, after } => to_bytes(&book.read().records(&selection, after)),
+            AccountsRequest::Copy => to_bytes(&self.machine.snapshot()),
             AccountsRequest::Used(limits) => {
                 let used = limits
                     .iter()

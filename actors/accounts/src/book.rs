@@ -63,6 +63,8 @@ pub(crate) enum Booking {
         bytes: u64,
         limits: Vec<Limit>,
     },
+    /// The book of a backup.
+    Restore(Box<Book>),
 }
 
 /// An entry of the group's log: a booking, with what the proposing control node knew.
@@ -107,6 +109,10 @@ impl Book {
         match booking {
             Booking::Report(report) => {
                 self.hear(report, at_us);
+                Ok(None)
+            }
+            Booking::Restore(copy) => {
+                self.add(*copy);
                 Ok(None)
             }
             Booking::Gpus {

@@ -172,3 +172,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_backup_adds_its_ended_and_open_leases_once() {
+    let (mut old, mut new, kernel) = (Book::default(), Book::default(), KernelId::random());
+    let (ended, open) = (lease(kernel, 1, 0, SECOND), lease(kernel, 2, SECOND, 3 * SECOND));
+    book_at(&mut old, 3 * SECOND, report(1, 1, vec![(2, open)], vec![(1, ended)])).unwrap();
+    let later = lease(kernel, 1, 5 * SECOND, 6 * SECOND);
+    book_at(&mut new, 6 * SECOND, report(2, 1, Vec::new(), vec![(1, later)])).unwrap();
+    for _ in 0..2 {
+        book_at(&mut new, 7 * SECOND, Booking::Restore(Box::new(old.clone()))).unwrap();
+        let seconds = new.used(&limit(Resource::GpuSeconds, 100)[0], |_| true, 7 * SECOND);
+        assert_eq!(seconds, Some(6));
+    }
+}

@@ -44,7 +44,7 @@ impl Accounts {
         self.ask::<Verdict>(&AccountsRequest::Book(booking)).await?
     }
 
-    async fn ask<A: DeserializeOwned>(&self, request: &AccountsRequest) -> Result<A, Refusal> {
+    pub(crate) async fn ask<A: DeserializeOwned>(&self, request: &AccountsRequest) -> Result<A, Refusal> {
         let unanswered = |why| format!("no control node answers for the accounts: {why}");
         let answer = self.0.ask(request).await;
         answer.map_err(|why| Refusal::new(Code::NoControlNode, unanswered(why)))

@@ -4,6 +4,7 @@
 //! leases there in the background; only a cell whose owner has a limit waits for the group. [`Accounts`] is every node's way to it.
 
 mod accountant;
+mod backup;
 mod book;
 mod format1;
 mod handle;

@@ -38,7 +38,9 @@ impl StateMachine for Machine {
     }
 }
 
-fn read<Old: DeserializeOwned + Into<New>, New: DeserializeOwned>(bytes: &[u8]) -> Result<New, stored::Unreadable> {
+pub(crate) fn read<Old: DeserializeOwned + Into<New>, New: DeserializeOwned>(
+    bytes: &[u8],
+) -> Result<New, stored::Unreadable> {
     match stored::split(bytes) {
         (1, _) => stored::decode::<Old>(1, bytes).map(Into::into),
         _ => stored::decode(FORMAT, bytes),

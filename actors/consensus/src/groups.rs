@@ -38,7 +38,7 @@ use crate::transport::{CallError, Transport};
 use crate::types::{Voters, voters_of};
 use crate::wal::record::Owner;
 use crate::wal::{Health, Log, LogOptions};
-use crate::wire::RpcEnvelope;
+use crate::wire::{Ask, RpcEnvelope};
 
 /// The directories of the log and of the snapshots.
 pub(crate) const LOG: &str = "log";
@@ -383,14 +383,18 @@ impl Groups {
         let envelope: RpcEnvelope = codec::decode(body).map_err(|error| refused(error.code(), error.to_string()))?;
         self.inner.absences.summon(&envelope.group).await;
         let replica = self.inner.running.lock().get(&envelope.group).cloned();
-        let Some(replica) = replica.filter(|replica| replica.me() == envelope.to) else {
+        let is_for_any = matches!(envelope.ask, Ask::Rescue(_));
+        let Some(replica) = replica.filter(|replica| is_for_any || replica.me() == envelope.to) else {
             let error = Error::NotMember {
                 group: envelope.group,
                 replica: envelope.to,
             };
             return Err(refused(error.code(), error.to_string()));
         };
-        let answer = replica.receive(node, envelope.from, envelope.ask).await;
+        let answer = match envelope.ask {
+            Ask::Rescue(step) => replica.rescue(step).await,
+            ask => replica.receive(node, envelope.from, ask).await,
+        };
         answer.map_err(|error| refused(error.code(), error.to_string()))
     }
 

@@ -128,6 +128,7 @@ impl Replica {
             }
             Ask::Recall(memory) => self.testify(raft, from, memory).await?,
             Ask::Parcel { number, at } => Reply::Parcel(self.parcels.piece(number, at)),
+            Ask::Rescue(_) => return Err(self.internal("no replica orders a rescue")),
             Ask::Park { vote, last, round } => Reply::Parked(self.agree_to_rest(raft, vote, last, round)),
         })
     }

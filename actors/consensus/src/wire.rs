@@ -57,6 +57,8 @@ pub(crate) enum Ask {
         number: u64,
         at: usize,
     },
+    /// An admin's order after the loss of the majority. The sender is no replica.
+    Rescue(crate::rescue::Step),
 }
 
 /// Work that only a leader can do.

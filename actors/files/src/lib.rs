@@ -5,9 +5,11 @@
 //! directory of this host, and [`Files::bring`] makes the directory what the index says, before anything here needs it (`write_files`).
 //! The `service` answers for the index on control nodes; every node has a copy (`mirror`).
 
+mod backup;
 mod client;
 mod entry;
 mod files;
+mod folders;
 mod had;
 mod index;
 mod leftovers;
@@ -29,6 +31,7 @@ mod write_files_tests;
 
 pub use client::{IndexClient, IndexClient as Register};
 pub use files::{Files, Hosts};
+pub use folders::Folders;
 pub use leftovers::CellNotes;
 pub use machine::Machine;
 pub use probe::{SharedDirectoryProbe, SharedDirectoryProbe as Lookout};

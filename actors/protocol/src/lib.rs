@@ -3,6 +3,8 @@
 //! A room whose messages only its own parts exchange keeps them itself: `mesh`, `consensus`, `objects` and `scheduler` do.
 
 pub mod admin;
+#[doc(hidden)]
+pub mod backup;
 mod code;
 mod environment;
 mod events;

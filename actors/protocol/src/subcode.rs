@@ -50,6 +50,18 @@ subcodes! {
     CommandFailed = "NB0173" of UnknownReason,
     /// a cell of `nbos run` took too long
     CellTooLong = "NB0174" of KernelNotInTime,
+    /// a backup is damaged
+    BackupDamaged = "NB0180" of FileFailed,
+    /// a backup was made by a newer version
+    BackupNewer = "NB0181" of FileFailed,
+    /// the place of the backups cannot be used
+    BackupPlaceUnusable = "NB0182" of FileFailed,
+    /// a backup lacks a part of the cluster
+    BackupIncomplete = "NB0183" of FileFailed,
+    /// a backup cannot be restored into this cluster
+    RestoreRefused = "NB0184" of BadRequest,
+    /// a cluster cannot go on without these nodes
+    RecoveryRefused = "NB0185" of BadRequest,
     /// a node has no guard process
     GuardMissing = "NB0286" of ActorNotStarted,
     /// an entry of a replica's log cannot be read
