@@ -30,6 +30,10 @@ pub(crate) struct App {
     pub(crate) lab: Arc<Lab>,
     pub(crate) bridges: Bridges,
     pub(crate) homes: Arc<Homes>,
+    /// The directories that a backup has.
+    pub(crate) folders: nbos_files::Folders,
+    /// The files that hosts with disks of their own share.
+    pub(crate) files: Option<nbos_files::Files>,
     pub(crate) output_saver: Arc<OutputSaver>,
     pub(crate) feed: Feed,
     pub(crate) metrics: Arc<Metrics>,

@@ -1,6 +1,7 @@
 //! The HTTP API: Jupyter's, and the cluster's own beside it.
 
 mod admin;
+mod backup;
 mod environments;
 mod history;
 mod kernels;
@@ -17,6 +18,7 @@ mod status;
 mod tokens;
 mod usage;
 
+pub(crate) use backup::folders;
 pub(crate) use middleware::{authenticate, unreadable};
 pub use routes::Endpoint;
 pub(crate) use routes::configure;

@@ -72,6 +72,8 @@ pub struct GatewayExtras {
     pub kernel_defaults: KernelDefaults,
     /// Ways to log in beside the gateway's own, in the order in which they are asked.
     pub authenticators: Vec<Arc<dyn Authenticator>>,
+    /// The node's directories that a backup has beside the notebooks, each with its name there.
+    pub backed_up: Vec<(&'static str, PathBuf)>,
 }
 
 /// Starts gateways.
@@ -141,8 +143,9 @@ impl Gateway {
         let mut contents = nbos_contents::Options::default();
         (contents.root, contents.homes) = (options.notebooks.clone(), users.homes.clone());
         (contents.max_bytes, contents.trash) = (options.max_contents_bytes, options.trash);
-        (contents.closed, contents.reserve, contents.files) = (closed, disk_reserve, files);
+        (contents.closed, contents.reserve, contents.files) = (closed, disk_reserve, files.clone());
         contents.token.clone_from(&token);
+        let folders = crate::rest::folders(&contents, extras.backed_up);
         let homes = Arc::new(Homes::new(contents));
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { lab } else { LabFiles::default() };
@@ -175,6 +178,8 @@ impl Gateway {
             prices,
             lab: Arc::new(Lab::new(pages, cluster.control.clone())),
             homes,
+            folders,
+            files,
             output_saver,
             options,
             defaults: extras.kernel_defaults,

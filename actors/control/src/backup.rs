@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::handle::ControlHandle;
 use crate::machine::{SNAPSHOT_FORMAT, read};
-use crate::operation::RULES;
 use crate::people::PeopleCommand;
 use crate::state::{Command, ControlState};
 
@@ -27,6 +26,8 @@ const BARRIER: &str = "backup/barrier";
 /// The documents that name the backup which is being restored, and the one that has been.
 const RESTORING: &str = "backup/restoring";
 const RESTORED: &str = "backup/restored";
+
+const RULES: &str = "operation/settings";
 
 /// The shelves whose documents are about the machines of one cluster.
 const NOT_RESTORED: [&str; 5] = ["backup", "cluster", "facts", "operation", "paused"];
@@ -77,10 +78,15 @@ impl Copy {
 
     /// The limits and prices that commands have set, and the named tokens. They come last, because they open the cluster to its users.
     pub fn people(&self, state: &ControlState) -> Vec<Command> {
-        let tokens = self.0.people.tokens.iter().map(|(hash, record)| PeopleCommand::AddToken {
-            hash: *hash,
-            record: record.clone(),
-        });
+        let tokens = self
+            .0
+            .people
+            .tokens
+            .iter()
+            .map(|(hash, record)| PeopleCommand::AddToken {
+                hash: *hash,
+                record: record.clone(),
+            });
         let mut commands = self.put_documents(state, |name| name == RULES);
         commands.extend(missing(state, tokens));
         commands
@@ -128,7 +134,8 @@ impl ControlHandle {
     /// The state with everything that was agreed before this call.
     pub async fn newest(&self) -> Result<Arc<ControlState>, Error> {
         let (text, deadline) = (uuid::Uuid::new_v4().to_string(), Instant::now() + WITHIN);
-        self.put_document(BARRIER.to_owned(), text.as_str().into(), WITHIN).await?;
+        self.put_document(BARRIER.to_owned(), text.as_str().into(), WITHIN)
+            .await?;
         // The wait above compares times, which an earlier writer with a fast clock satisfies. After a later writer this one is in vain.
         let is_shown = |state: &ControlState| state.documents.get(BARRIER).is_some_and(|it| *it.text == *text);
         let _ = self.seen(deadline, is_shown).await;
@@ -188,13 +195,27 @@ mod tests {
             created_us: 1,
         };
         let (id, path, name, kind) = Default::default();
-        let session = SessionRecord { id, path, name, kind, kernel };
+        let session = SessionRecord {
+            id,
+            path,
+            name,
+            kind,
+            kernel,
+        };
         old.change_people(PeopleCommand::AddToken { hash: [7; 32], record });
-        old.change_people(PeopleCommand::PutSession { owner: user.clone(), session });
+        old.change_people(PeopleCommand::PutSession {
+            owner: user.clone(),
+            session,
+        });
         old.change_people(PeopleCommand::Share { kernel, user, access });
         let copy = Copy::read(&old.copy()).unwrap();
         let commands = |state: &ControlState| {
-            [copy.documents(state), copy.sessions(state, &[kernel].into()), copy.people(state)].concat()
+            [
+                copy.documents(state),
+                copy.sessions(state, &[kernel].into()),
+                copy.people(state),
+            ]
+            .concat()
         };
         for command in commands(&new) {
             new.apply(command);

@@ -51,6 +51,10 @@ impl Documents {
         self.0.get(name)
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &Document)> {
+        self.0.iter().map(|(name, document)| (name.as_str(), document))
+    }
+
     /// The documents of a shelf, by their names on it.
     pub fn shelf<'a>(&'a self, shelf: &'a str) -> impl Iterator<Item = (&'a str, &'a Document)> {
         let on_shelf = |(name, document)| Some((on_shelf(name, shelf)?, document));

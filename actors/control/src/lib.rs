@@ -4,6 +4,8 @@
 //! to read the state and to ask for changes. A node without a replica follows the changes (`view`). The scheduler (`nbos-scheduler`)
 //! answers the requests, because some of them need its decisions.
 
+#[doc(hidden)]
+pub mod backup;
 mod client;
 mod documents;
 mod environments;

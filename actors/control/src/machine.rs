@@ -18,7 +18,7 @@ use crate::view::History;
 pub(crate) const FORMAT: u8 = 1;
 
 /// Of its snapshots.
-const SNAPSHOT_FORMAT: u8 = 4;
+pub(crate) const SNAPSHOT_FORMAT: u8 = 4;
 
 pub struct ControlMachine(watch::Sender<Arc<ControlState>>);
 
@@ -64,7 +64,7 @@ fn with_new_history(state: ControlState) -> Arc<ControlState> {
 }
 
 /// Format 1 ends before the documents, format 2 before the foreign kernels, and format 3 before the people.
-fn read(snapshot: &[u8]) -> Result<ControlState, stored::Unreadable> {
+pub(crate) fn read(snapshot: &[u8]) -> Result<ControlState, stored::Unreadable> {
     let (documents, foreign) = (to_bytes(&Documents::default()), to_bytes(&BTreeSet::<KernelId>::new()));
     let people = to_bytes(&People::default());
     match stored::split(snapshot) {

@@ -47,10 +47,15 @@ pub(super) struct Asked {
 /// The directories of a gateway that a backup has. `own` are those of its node.
 pub(crate) fn folders(contents: &nbos_contents::Options, own: Vec<(&'static str, PathBuf)>) -> Folders {
     let root = contents.root.clone().unwrap_or_else(|| ".".into());
-    let root = root.canonicalize().or_else(|_| std::path::absolute(&root)).unwrap_or(root);
+    let root = root
+        .canonicalize()
+        .or_else(|_| std::path::absolute(&root))
+        .unwrap_or(root);
     let homes = contents.homes.as_ref().map(|homes| root.join(homes));
     let homes = homes.map(|homes| homes.canonicalize().unwrap_or(homes));
-    let homes = homes.filter(|homes| !homes.starts_with(&root)).map(|homes| ("homes", homes));
+    let homes = homes
+        .filter(|homes| !homes.starts_with(&root))
+        .map(|homes| ("homes", homes));
     let roots = own.into_iter().chain(homes).chain([(NOTEBOOKS, root)]);
     Folders::new(roots, contents.closed.clone())
 }

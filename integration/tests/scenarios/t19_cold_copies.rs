@@ -1,4 +1,4 @@
-//! Cold copies in an S3-compatible store bring a session back whose large variables every host has lost.
+//! Cold copies in an S3-compatible store bring a session back whose large variables every host has lost. So does a backup there.
 //!
 //! Needs `--features s3` and `NBOS_S3_SERVER`, the path of a server that takes `-H HOST -p PORT`, as `moto_server` of the Python package
 //! `moto[server]` does; `just cold-copies` brings both.
@@ -21,11 +21,11 @@ impl Drop for Server {
     }
 }
 
-#[tokio::test]
-async fn a_session_whose_large_variables_every_host_lost_has_them_again() {
+/// A server with the bucket `cold`; none where the environment names no server.
+async fn server() -> Option<(Server, SocketAddr)> {
     let Some(program) = std::env::var_os("NBOS_S3_SERVER") else {
         println!("skipped: NBOS_S3_SERVER names no S3-compatible server");
-        return;
+        return None;
     };
     for variable in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
         assert!(
@@ -41,10 +41,43 @@ async fn a_session_whose_large_variables_every_host_lost_has_them_again() {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn();
-    let _server = Server(server.expect("the server starts"));
+    let server = Server(server.expect("the server starts"));
     let makes_bucket = async || ask(address, "PUT /cold").starts_with("HTTP/1.1 200");
     holds("the server makes a bucket", SHORT, makes_bucket).await;
+    Some((server, address))
+}
 
+#[tokio::test]
+async fn a_backup_in_a_bucket_is_pruned_verified_and_restored() {
+    let Some((_server, address)) = server().await else {
+        return;
+    };
+    let cluster = Cluster::start().await;
+    let nbos = async |command: &str, more: &[&str]| {
+        let mut nbos = tokio::process::Command::new(nbos_integration::program());
+        nbos.args([command, "s3://cold/backups", "--state-dir"])
+            .arg(cluster.state_dir())
+            .args(more);
+        let ended = nbos.env("AWS_ENDPOINT", format!("http://{address}")).output().await;
+        let ended = ended.expect("the command runs");
+        assert!(ended.status.success(), "{ended:?}");
+        String::from_utf8_lossy(&ended.stdout).into_owned()
+    };
+    let kernel = cluster.kernel().await;
+    kernel.visit().await.ok("big = bytearray(b'x' * 5_000_000)").await;
+    nbos("backup", &[]).await;
+    assert!(nbos("backup", &["--keep", "1"]).await.contains("deleted backup"));
+    nbos("backup", &["--verify"]).await;
+    kernel.delete().await;
+    nbos("restore", &[]).await;
+    assert_eq!(kernel.visit().await.value("big.count(b'x')").await, 5_000_000);
+}
+
+#[tokio::test]
+async fn a_session_whose_large_variables_every_host_lost_has_them_again() {
+    let Some((_server, address)) = server().await else {
+        return;
+    };
     let mut cluster = Cluster::shaped(Shape {
         extra: format!("[objects]\ns3 = {{ bucket = \"cold\", endpoint = \"http://{address}\" }}\n"),
         ..Shape::default()

@@ -118,7 +118,8 @@ impl Serialize for Id {
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let id = BlobId::from_hex(&String::deserialize(deserializer)?);
-        id.map(Self).ok_or_else(|| serde::de::Error::custom("this is no chunk's name"))
+        id.map(Self)
+            .ok_or_else(|| serde::de::Error::custom("this is no chunk's name"))
     }
 }
 

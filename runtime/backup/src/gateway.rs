@@ -21,7 +21,8 @@ where
     let mut deadline = None;
     loop {
         match request().await {
-            Err(error) if may_pass(&error) && Instant::now() < *deadline.get_or_insert(Instant::now() + PATIENCE) => {}
+            Err(error)
+                if may_pass(&error) && Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + PATIENCE) => {}
             outcome => return outcome,
         }
         tokio::time::sleep(PAUSE).await;
@@ -29,7 +30,10 @@ where
 }
 
 fn may_pass(error: &Error) -> bool {
-    let is_unanswered = matches!(error, Error::Unreachable { .. } | Error::Timeout { .. } | Error::Broken { .. });
+    let is_unanswered = matches!(
+        error,
+        Error::Unreachable { .. } | Error::Timeout { .. } | Error::Broken { .. }
+    );
     is_unanswered || error.status() == Some(503)
 }
 

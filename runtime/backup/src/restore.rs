@@ -73,7 +73,8 @@ pub async fn restore(
         }
     }
     let all = backup.sessions.len();
-    let importing = stream::iter(&backup.sessions).map(|it| async move { (it, import(client, repository, backup, it).await) });
+    let importing =
+        stream::iter(&backup.sessions).map(|it| async move { (it, import(client, repository, backup, it).await) });
     let mut importing = importing.buffer_unordered(SESSIONS_AT_ONCE).enumerate();
     while let Some((done, (session, imported))) = importing.next().await {
         progress(format!("restoring sessions: {} of {all}", done + 1));
@@ -106,9 +107,16 @@ pub async fn restore_kernel(
     let meant: Vec<&Session> = meant.collect();
     let [session] = meant[..] else {
         let (name, count) = (&backup.name, meant.len());
-        return Err(refused(format!("backup {name} has {count} kernels whose id begins with `{kernel}`")));
+        return Err(refused(format!(
+            "backup {name} has {count} kernels whose id begins with `{kernel}`"
+        )));
     };
-    let chunks = session.state.chunks.iter().copied().chain([session.state.list, backup.control]);
+    let chunks = session
+        .state
+        .chunks
+        .iter()
+        .copied()
+        .chain([session.state.list, backup.control]);
     repository.verify_chunks(backup, chunks.collect(), progress).await?;
     let overview = Overview {
         kernels: vec![session.kernel.clone()],
@@ -121,7 +129,12 @@ pub async fn restore_kernel(
     Ok(session.kernel.name.clone())
 }
 
-async fn import(client: &Client, repository: &Arc<Repository>, backup: &Backup, session: &Session) -> anyhow::Result<()> {
+async fn import(
+    client: &Client,
+    repository: &Arc<Repository>,
+    backup: &Backup,
+    session: &Session,
+) -> anyhow::Result<()> {
     let index = repository.chunk(&backup.name, session.state.list).await?;
     let mut options = ImportOptions::default();
     (options.trust, options.restore) = (true, true);
@@ -132,7 +145,9 @@ async fn import(client: &Client, repository: &Arc<Repository>, backup: &Backup, 
             async move { Ok::<_, Refusal>(export::entry(id.0, repository.chunk(&name, id).await?)) }
         };
         let entries = stream::iter(session.state.chunks.clone()).map(read).buffered(2);
-        let entries = entries.map_ok(|parts| stream::iter(parts.map(Ok::<_, Refusal>))).try_flatten();
+        let entries = entries
+            .map_ok(|parts| stream::iter(parts.map(Ok::<_, Refusal>)))
+            .try_flatten();
         let whole = stream::iter([Ok(export::head(&index))]).chain(entries);
         whole.chain(stream::iter([Ok(export::END)])).map_err(io::Error::other)
     };
@@ -152,7 +167,10 @@ async fn files(
         // An empty file, a folder and a link are one piece without bytes.
         let ids = copied.pieces.iter().copied().map(Some);
         let ids = ids.chain(copied.pieces.is_empty().then_some(None));
-        (0..).step_by(PIECE).zip(ids).map(move |(at, id)| (number, copied, at, id))
+        (0..)
+            .step_by(PIECE)
+            .zip(ids)
+            .map(move |(at, id)| (number, copied, at, id))
     });
     let reading = stream::iter(pieces).map(|(number, copied, at, id)| async move {
         let bytes = match id {
@@ -175,7 +193,12 @@ async fn files(
     write(client, &mut list, &mut content, restored).await
 }
 
-async fn write(client: &Client, list: &mut Vec<Piece>, content: &mut Vec<u8>, restored: &mut Restored) -> anyhow::Result<()> {
+async fn write(
+    client: &Client,
+    list: &mut Vec<Piece>,
+    content: &mut Vec<u8>,
+    restored: &mut Restored,
+) -> anyhow::Result<()> {
     let answer = gateway::put(client, "files", backup::join(list, content)).await?;
     let outcomes: Vec<Result<bool, String>> = gateway::split(&answer)?.0;
     for (piece, outcome) in list.drain(..).zip(outcomes) {

@@ -53,7 +53,10 @@ impl Place for Bucket {
     }
 
     fn list(&self, folder: &'static str) -> BoxFuture<'_, io::Result<Vec<String>>> {
-        let keys = self.0.list(Some(&Path::from(folder))).map_ok(|found| found.location.to_string());
+        let keys = self
+            .0
+            .list(Some(&Path::from(folder)))
+            .map_ok(|found| found.location.to_string());
         Box::pin(keys.map_err(io::Error::other).try_collect())
     }
 

@@ -42,7 +42,10 @@ pub async fn take(
     reuse: Reuse,
     progress: Progress<'_>,
 ) -> anyhow::Result<(Backup, Written)> {
-    let name = format!("{}Z", iso8601(now_us())[.."2026-01-01T00:00:00.000".len()].replace(':', "-"));
+    let name = format!(
+        "{}Z",
+        iso8601(now_us())[.."2026-01-01T00:00:00.000".len()].replace(':', "-")
+    );
     let newest = match repository.names().await?.last() {
         Some(newest) => repository.readable(newest).await?,
         None => None,
@@ -83,7 +86,12 @@ pub async fn take(
     Ok((backup, written))
 }
 
-async fn sessions(client: &Client, writer: &Writer<'_>, backup: &mut Backup, progress: Progress<'_>) -> anyhow::Result<()> {
+async fn sessions(
+    client: &Client,
+    writer: &Writer<'_>,
+    backup: &mut Backup,
+    progress: Progress<'_>,
+) -> anyhow::Result<()> {
     let kernels = backup.overview.kernels.clone();
     let all = kernels.len();
     let copying = stream::iter(kernels).map(|kernel| async { (session(client, writer, &kernel).await, kernel) });
@@ -94,11 +102,15 @@ async fn sessions(client: &Client, writer: &Writer<'_>, backup: &mut Backup, pro
         match state.map_err(gateway::refusal) {
             Ok(state) => backup.sessions.push(Session { kernel, state }),
             Err(Ok(error)) if is_shut_down(&error) => {}
-            Err(Ok(error)) => backup.gaps.push(format!("{}: {}", kernel.name, gateway::reason(&error))),
+            Err(Ok(error)) => backup
+                .gaps
+                .push(format!("{}: {}", kernel.name, gateway::reason(&error))),
             Err(Err(error)) => return Err(error),
         }
     }
-    backup.sessions.sort_by(|one, other| one.kernel.id.cmp(&other.kernel.id));
+    backup
+        .sessions
+        .sort_by(|one, other| one.kernel.id.cmp(&other.kernel.id));
     Ok(())
 }
 
@@ -110,7 +122,12 @@ async fn session(client: &Client, writer: &Writer<'_>, kernel: &Kernel) -> anyho
     let mut attempt = 1;
     loop {
         let held = patiently(|| client.hold_session(&kernel.id)).await?;
-        let chunks: Vec<Id> = Index::from_json(&held.index)?.image.chunks().into_iter().map(Id).collect();
+        let chunks: Vec<Id> = Index::from_json(&held.index)?
+            .image
+            .chunks()
+            .into_iter()
+            .map(Id)
+            .collect();
         let hold = &held.hold;
         let read = |id: Id| async move { client.held_chunk(hold, &id.0.to_string()).await };
         let copied = copy_chunks(writer, &chunks, |id| patiently(move || read(id))).await;
@@ -167,5 +184,9 @@ where
         }
     };
     let missing = chunks.iter().copied().filter(|id| !writer.has(id));
-    stream::iter(missing).map(copy).buffer_unordered(AT_ONCE).try_collect().await
+    stream::iter(missing)
+        .map(copy)
+        .buffer_unordered(AT_ONCE)
+        .try_collect()
+        .await
 }

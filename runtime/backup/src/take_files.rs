@@ -56,7 +56,9 @@ pub(crate) async fn copy(
             match copied {
                 Ok(Reading::Whole(copied)) => backup.files.push(copied),
                 Ok(Reading::Changing(copied)) => {
-                    backup.notes.push(format!("{} changed while it was copied", shown(&file.path)));
+                    backup
+                        .notes
+                        .push(format!("{} changed while it was copied", shown(&file.path)));
                     backup.files.push(copied);
                 }
                 Err(error) => note_gap(backup, &file.path, error)?,
@@ -72,7 +74,9 @@ pub(crate) async fn copy(
 fn note_gap(backup: &mut Backup, path: &str, error: anyhow::Error) -> anyhow::Result<()> {
     let error = gateway::refusal(error)?;
     if error.status() != Some(404) {
-        backup.gaps.push(format!("{}: {}", shown(path), gateway::reason(&error)));
+        backup
+            .gaps
+            .push(format!("{}: {}", shown(path), gateway::reason(&error)));
     }
     Ok(())
 }

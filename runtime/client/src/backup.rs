@@ -25,7 +25,8 @@ impl Client {
     }
 
     pub async fn recover(&self, lost: &[String]) -> Result<Value, Error> {
-        self.post("/api/cluster/recover", &json!({"lost": lost}), MOVE_WITHIN).await
+        self.post("/api/cluster/recover", &json!({"lost": lost}), MOVE_WITHIN)
+            .await
     }
 
     async fn exchange(&self, method: Method, part: &str, body: Bytes) -> Result<Bytes, Error> {

@@ -173,7 +173,18 @@ impl Client {
         body: Option<&Value>,
         within: Duration,
     ) -> Result<Opened, Error> {
-        let body = &body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        self.open_with(method, path, &body, within).await
+    }
+
+    /// As [`Self::open`], with any bytes as the body.
+    pub(super) async fn open_with(
+        &self,
+        method: &Method,
+        path: &str,
+        body: &Bytes,
+        within: Duration,
+    ) -> Result<Opened, Error> {
         let send = |reuse| self.at_first_reachable(move |at| self.send(at, reuse, method, path, body.clone(), within));
         // When an old connection breaks, it is unknown whether its gateway died before or after it acted. Only a GET can be sent
         // again then: a PUT may append to a file, and a second DELETE is refused. All others take a new connection.

@@ -15,6 +15,7 @@
 //! ```
 
 mod admin;
+mod backup;
 mod connection;
 mod endpoint;
 mod error;

@@ -1,5 +1,6 @@
 //! The command line, one command a file.
 
+mod backup;
 mod drain;
 mod environment;
 mod explain;
@@ -19,6 +20,7 @@ mod load;
 mod migrate;
 mod node;
 mod restart;
+mod restore;
 mod run;
 mod share;
 mod sim;
@@ -67,6 +69,8 @@ enum Command {
     Drain(drain::Drain),
     Environment(environment::Environment),
     Restart(restart::Restart),
+    Backup(backup::Backup),
+    Restore(restore::Restore),
     Files(files::Files),
     Kernelspec(kernelspec::Kernelspec),
     Token(token::Token),
@@ -150,6 +154,8 @@ impl Command {
             Self::Drain(drain) => Box::pin(drain.run()).await,
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,
+            Self::Backup(backup) => Box::pin(backup.run()).await,
+            Self::Restore(restore) => Box::pin(restore.run()).await,
             Self::Files(files) => Box::pin(files.run()).await,
             Self::Kernelspec(kernelspec) => Box::pin(kernelspec.run()).await,
             Self::Token(token) => Box::pin(token.run()).await,

@@ -31,7 +31,8 @@ impl Restore {
         let repository = Arc::new(Repository::new(&self.place)?);
         let (backup, client) = (repository.backup(self.name.as_deref()).await?, self.target.client()?);
         if let Some(kernel) = &self.kernel {
-            let restoring = Spinner::during(async |say| restore_kernel(&client, &repository, &backup, kernel, say).await);
+            let restoring =
+                Spinner::during(async |say| restore_kernel(&client, &repository, &backup, kernel, say).await);
             println!("restored {} from backup {}", restoring.await?, backup.name);
             return Ok(ExitCode::SUCCESS);
         }
@@ -40,7 +41,8 @@ impl Restore {
         if outcome.failures.is_empty() {
             return Ok(ExitCode::SUCCESS);
         }
-        let why = "the cluster did not take the parts above, and has all else; remove the causes and run the command again";
+        let why =
+            "the cluster did not take the parts above, and has all else; remove the causes and run the command again";
         Err(Subcode::RestoreRefused.refusal(why).into())
     }
 }

@@ -1,5 +1,6 @@
 //! What people see: tables, trees and progress. Nothing else in the crate prints.
 
+pub(crate) mod backup;
 mod bar;
 mod cell_progress;
 mod environments;

@@ -54,6 +54,13 @@ impl Boot<'_> {
         };
         let mut extras = GatewayExtras::default();
         extras.kernel_defaults = self.settings.kernel_defaults(self.config);
+        extras.backed_up.push(("projects", self.paths.projects()));
+        // Packages that travel between hosts are in the sessions and in the index of files.
+        if options.files.is_none() {
+            extras
+                .backed_up
+                .push(("environments", self.paths.state().join("environments")));
+        }
         extras.authenticators.clone_from(&self.plugins.authenticators);
         Ok(Gateway::start_with(options, extras, mesh.clone(), control.clone(), self.root).await?)
     }
