@@ -3,7 +3,7 @@
 use nbos_protocol::{CellSeq, Epoch, JupyterMessage, Version};
 use serde::{Deserialize, Serialize};
 
-use super::{Applied, Delta, KernelState, NumberedOutput, Outcome};
+use super::{Applied, Delta, HistoryAct, KernelState, NumberedOutput, Outcome};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CellFinished {
@@ -14,6 +14,8 @@ pub(crate) struct CellFinished {
     pub reply: JupyterMessage,
     pub outputs: Vec<NumberedOutput>,
     pub delta: Delta,
+    /// The effect of a cell that the replica has answered itself.
+    pub history: Option<HistoryAct>,
 }
 
 impl KernelState {
@@ -29,6 +31,9 @@ impl KernelState {
             return Applied::Stale;
         };
         self.cells = command.seq;
+        if let Some(act) = &command.history {
+            self.act(act);
+        }
         self.take_in(&command.delta);
         self.outcomes.push(Outcome {
             seq: command.seq,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use nbos_protocol::Epoch;
 use serde::{Deserialize, Serialize};
 
-use super::{Applied, Executor, Granted, KernelState, RunningCell};
+use super::{Applied, Executor, Granted, KernelState, NewPoint, RunningCell};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CellStarted {
@@ -16,6 +16,8 @@ pub(crate) struct CellStarted {
     pub epoch: Epoch,
     /// GPUs leased for the cell.
     pub gpus: u32,
+    /// Keeps the state before the cell.
+    pub point: Option<NewPoint>,
 }
 
 impl KernelState {
@@ -29,6 +31,9 @@ impl KernelState {
             return Applied::Stale;
         }
         self.end_suspension();
+        if let Some(point) = &command.point {
+            self.manifest.history.add(self.version, point, &self.pinned);
+        }
         let seq = self.cells.next();
         self.epoch = command.epoch;
         self.executor = Some(command.executor);

@@ -9,6 +9,7 @@ mod cell_started;
 mod cell_suspended;
 mod delta;
 mod executor_changed;
+mod history;
 mod manifest;
 mod outcomes;
 mod permit;
@@ -27,6 +28,9 @@ pub(crate) use cell_started::CellStarted;
 pub(crate) use cell_suspended::CellSuspended;
 pub(crate) use delta::Delta;
 pub(crate) use executor_changed::ExecutorChanged;
+pub(crate) use history::{
+    Cause, CellNote, Difference, History, HistoryAct, HistoryTrimmed, NewPoint, Point, Report, Room, Size, checkout_marker,
+};
 pub(crate) use manifest::Manifest;
 pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};
 pub(crate) use permit::{Granted, PermitId, PermitRenewed};
@@ -62,6 +66,7 @@ pub(crate) enum Command {
     ResumeRefused(Epoch),
     PermitRenewed(PermitRenewed),
     PermitRevoked(PermitId),
+    HistoryTrimmed(HistoryTrimmed),
 }
 
 /// What a command did.
@@ -98,6 +103,8 @@ pub(crate) enum Applied {
     /// The running cell has a new permit, or will get none.
     Renewed,
     Revoked,
+    /// The points that the command names are gone.
+    Trimmed,
 }
 
 /// The cell that runs now.
@@ -128,8 +135,7 @@ pub(crate) struct KernelState {
     manifest: Manifest,
     pinned: Vec<Pinned>,
     outcomes: Outcomes,
-    /// The permit of the running cell. Snapshots of released versions do not have it, so it is stored beside the rest.
-    #[serde(skip)]
+    /// The permit of the running cell.
     granted: Granted,
 }
 
@@ -149,6 +155,7 @@ impl KernelState {
             Command::ResumeRefused(epoch) => self.resume_refused(*epoch),
             Command::PermitRenewed(command) => self.permit_renewed(command),
             Command::PermitRevoked(id) => self.permit_revoked(*id),
+            Command::HistoryTrimmed(command) => self.history_trimmed(command),
         };
         debug_assert!(self.epoch >= epoch_before, "invariant 6: epochs never fall");
         debug_assert!(
@@ -192,6 +199,10 @@ impl KernelState {
 
     pub(crate) fn manifest(&self) -> &Manifest {
         &self.manifest
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.manifest.history
     }
 
     pub(crate) fn pinned(&self) -> &[Pinned] {

@@ -1,0 +1,113 @@
+//! The answers of the history's magics, for people.
+
+use nbos_protocol::Version;
+use nbos_protocol::time::iso8601;
+
+use super::magic::Target;
+use crate::state::{Cause, History, KernelState, Point, Report};
+
+/// More names than these are counted. The reply's metadata have all.
+const MOST_NAMED: usize = 20;
+
+pub(super) fn checked_out(state: &KernelState, point: Version, to: &Target, report: &Report) -> String {
+    let described = state.history().get(point).map(describe).unwrap_or_default();
+    let mut text = format!("The session is at {}, {described}\n", report.point);
+    let lists = [
+        ("Changed", &report.changed),
+        ("Back again", &report.added),
+        ("Removed", &report.removed),
+        ("Settings", &report.settings),
+        ("Not taken back, because they cannot be copied", &report.kept),
+        ("Lost, because they cannot be copied (run their cells again)", &report.lost),
+        ("Packages that were installed since, and stay", &report.packages),
+    ];
+    for (title, names) in lists.into_iter().filter(|(_, names)| !names.is_empty()) {
+        text += &format!("{title}: {}\n", list(names));
+    }
+    if report.fresh {
+        text += "Python was started anew.\n";
+    }
+    text += match report.files {
+        true => "Files have changed since, and stay as they are.",
+        false => "Files stay as they are.",
+    };
+    match to {
+        Target::Redo => text + "\n",
+        Target::Undo(_) | Target::Point(_) => format!("{text} `%redo` returns to {}.\n", report.left),
+    }
+}
+
+/// `ends` names what would end.
+pub(super) fn needs_force(report: &Report, ends: &[String]) -> String {
+    let because = match report.settings.is_empty() {
+        true => "a restart lies between".to_owned(),
+        false => format!("settings differ ({})", list(&report.settings)),
+    };
+    format!(
+        "going to {} needs a new Python process, because {because}. That would end {}. Nothing was changed; add `--force` to go on",
+        report.point,
+        list(ends)
+    )
+}
+
+/// The work beside the session's cells.
+pub(super) fn work(state: &KernelState) -> String {
+    let items = state.work().into_iter().flat_map(|work| work.items);
+    let names: Vec<String> = items.map(|it| format!("{} '{}'", it.kind, it.name)).collect();
+    match names.is_empty() {
+        true => "the running cell of a console".to_owned(),
+        false => list(&names),
+    }
+}
+
+/// `history` is the one before.
+pub(super) fn forgotten(history: &History, marks: &[&str], points: usize) -> String {
+    let mut text = format!("Forgot {}", count(points, "point"));
+    if !marks.is_empty() {
+        text += &format!(" and {}", count(marks.len(), "mark"));
+    }
+    match history.points().len() - points {
+        0 => text + ". The history is empty.\n",
+        left => format!("{text}. The history still has {}; `%forget --all` empties it.\n", count(left, "point")),
+    }
+}
+
+pub(super) fn timeline(state: &KernelState) -> String {
+    let history = state.history();
+    if history.points().len() == 0 {
+        return "The history is empty.\n".to_owned();
+    }
+    let path = history.path();
+    let mut text = String::new();
+    for (version, point) in history.points() {
+        let time = iso8601(point.at).replace('T', " ");
+        let mut notes = history.names_of(version);
+        let is_undone = matches!(point.cause, Cause::Cell(_) | Cause::Restart) && !path.contains(&version);
+        notes.extend(is_undone.then_some("undone"));
+        let notes = match notes.is_empty() {
+            true => String::new(),
+            false => format!("({}) ", notes.join(", ")),
+        };
+        text += &format!("{:<6} {time:.19} UTC  {notes}{}\n", Point::name(version), describe(point));
+    }
+    let old = state.manifest().kept_bytes() - history.live().chunks + history.spare().inline;
+    format!("{text}The history takes {} MiB on each host.\n", old.div_ceil(1 << 20))
+}
+
+fn describe(point: &Point) -> String {
+    match &point.cause {
+        Cause::Cell(cell) => format!("{}: {}", point.cause, cell.line),
+        cause => cause.to_string(),
+    }
+}
+
+fn list(names: &[String]) -> String {
+    match names.split_at_checked(MOST_NAMED) {
+        Some((named, more @ [_, ..])) => format!("{} and {} more", named.join(", "), more.len()),
+        _ => names.join(", "),
+    }
+}
+
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}

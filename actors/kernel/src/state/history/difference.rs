@@ -1,0 +1,235 @@
+//! The way from the present state to a point: the delta that leads there, and the words for it.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use nbos_objects::BlobId;
+use nbos_protocol::{Pinned, Version};
+use nbos_python::Group;
+use serde::Serialize;
+
+use super::contents::Contents;
+use super::tally::weight;
+use super::{Cause, Checkout, Lifetime, Point};
+use crate::state::{Delta, KernelState};
+
+/// The key of the group that makes a delta a checkout: `KEY` in `nbos_kernel/graph/checkout.py`. The manifest never has it.
+pub(in crate::state) const CHECKOUT: &str = "@checkout";
+
+/// How the keys begin of the groups without variables that a process can take back in place: classes, places and the underscores; random
+/// generators; and records that no process holds. Of any other setting it can only add values.
+const IN_PLACE: [&str; 9] = [
+    "@class:",
+    "@place:",
+    "@last",
+    "@random",
+    "@numpy.random",
+    "@torch.random",
+    "@torch.cuda.random",
+    "@gpus",
+    "@save",
+];
+
+/// The keys of the groups that change when a cell shows a value.
+const OF_OUTPUTS: [&str; 2] = ["@last", "@place:ipython.outputs"];
+
+const PACKAGE: &str = "@package:";
+
+/// A checkout that is worked out and not yet committed.
+pub(crate) struct Difference {
+    pub delta: Delta,
+    pub checkout: Checkout,
+    pub report: Report,
+}
+
+/// `metadata.nbos.history` of a checkout's reply.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct Report {
+    pub point: String,
+    /// The point that keeps the state before the checkout.
+    pub left: String,
+    pub added: Vec<String>,
+    /// Of variables that share objects, at least one has changed.
+    pub changed: Vec<String>,
+    pub removed: Vec<String>,
+    pub settings: Vec<String>,
+    pub fresh: bool,
+    /// Pinned variables whose objects stay as they are.
+    pub kept: Vec<String>,
+    /// Pinned variables whose objects are placeholders now.
+    pub lost: Vec<String>,
+    /// Packages that were installed since the point.
+    pub packages: Vec<String>,
+    /// Files are known to have changed since the point. Only hosts with disks of their own know that.
+    pub files: bool,
+}
+
+/// The group that tells the log and the processes that the other groups of a delta come from the past or from another session.
+pub(crate) fn checkout_marker() -> Group {
+    Group {
+        key: CHECKOUT.to_owned(),
+        names: Vec::new(),
+        rank: 0,
+        inline: Bytes::new(),
+        buffers: Vec::new(),
+    }
+}
+
+impl Difference {
+    /// The bytes of the delta in the log.
+    pub(crate) fn weight(&self) -> u64 {
+        self.delta.groups.iter().map(weight).sum()
+    }
+
+    /// The chunks that the present state does not have. They were settled on a majority once, but maybe of other hosts.
+    pub(crate) fn old_chunks(&self, state: &KernelState) -> Vec<BlobId> {
+        let chunks = self.delta.groups.iter().flat_map(Group::chunks);
+        let old: BTreeSet<&BlobId> = chunks.filter(|chunk| !state.manifest.is_live(chunk)).collect();
+        old.into_iter().copied().collect()
+    }
+}
+
+impl KernelState {
+    /// The point before the last so many cells that have changed more than their own output. None when fewer are kept.
+    pub(crate) fn undo_target(&self, cells: usize) -> Option<Version> {
+        let history = self.history();
+        let mut later = self.contents_at(None)?;
+        let mut has_changed = |version: &Version| {
+            let (Some(earlier), Some(point)) = (self.contents_at(Some(*version)), history.get(*version)) else {
+                return false;
+            };
+            let has_changed = differ_beyond_outputs(&earlier, &later, &point.cause);
+            later = earlier;
+            has_changed
+        };
+        let path = std::iter::successors(history.head(), |version| history.parent_of(*version));
+        path.filter(&mut has_changed).nth(cells.checked_sub(1)?)
+    }
+
+    /// The checkout of a point at this time. None when the point is not kept.
+    pub(crate) fn difference_to(&self, version: Version, at: u64) -> Option<Difference> {
+        let point = self.history().get(version)?;
+        let (now, then) = (self.contents_at(None)?, self.contents_at(Some(version))?);
+        let (comes, goes) = (then.unlike(&now), now.unlike(&then));
+        let (keys_then, names_now, names_then) = (then.by_key(), names_in(&now), names_in(&then));
+        let is_gone = |group: &Group| !keys_then.contains_key(group.key.as_str());
+
+        let changed_settings = comes.iter().filter(|group| is_setting(&group.key));
+        // A process cannot forget the seed of a generator either.
+        let gone_settings = goes.iter().filter(|it| is_gone(it) && is_plain_data(&it.key));
+        let settings: BTreeSet<&str> = changed_settings.chain(gone_settings).map(|it| &it.key[1..]).collect();
+        let is_fresh = !settings.is_empty() || point.era != self.history().era;
+
+        let gone_keys = goes.iter().filter(|group| is_gone(group)).map(|it| it.key.as_str());
+        let deleted: BTreeSet<&str> = gone_keys.chain(names_now.difference(&names_then).copied()).collect();
+        let (mut pinned, kept, lost) = pinned_after(now.pinned, then.pinned, is_fresh);
+        pinned.extend(now.pinned.iter().filter(|it| it.is_file()).cloned());
+
+        let rewritten = comes.iter().flat_map(|group| &group.names).map(String::as_str);
+        let since = |prefix: &'static str| {
+            let groups = self.manifest.groups.iter();
+            groups.filter_map(move |(key, entry)| key.strip_prefix(prefix).filter(|_| entry.changed > version))
+        };
+        let report = Report {
+            point: Point::name(version),
+            left: Point::name(self.version),
+            added: listed(names_then.difference(&names_now).copied()),
+            changed: listed(rewritten.filter(|name| names_now.contains(name))),
+            removed: listed(names_now.difference(&names_then).copied()),
+            settings: listed(settings),
+            fresh: is_fresh,
+            kept,
+            lost,
+            packages: listed(since(PACKAGE)),
+            files: since("@files").next().is_some(),
+        };
+        let delta = Delta {
+            groups: comes.into_iter().cloned().chain([checkout_marker()]).collect(),
+            deleted: deleted.into_iter().map(str::to_owned).collect(),
+            pinned,
+            execution_count: then.execution_count,
+            ..Delta::default()
+        };
+        let checkout = Checkout {
+            at,
+            parent: point.parent,
+            era: point.era,
+            redo: [self.history().redo(), vec![self.version]].concat(),
+            is_fresh,
+        };
+        Some(Difference {
+            delta,
+            checkout,
+            report,
+        })
+    }
+}
+
+/// The pinned variables after a checkout, the names of those whose objects live on, and the names of those whose objects have ended.
+fn pinned_after(now: &[Pinned], then: &[Pinned], is_fresh: bool) -> (Vec<Pinned>, Vec<String>, Vec<String>) {
+    let (mut pinned, mut kept, mut lost) = (Vec::new(), Vec::new(), Vec::new());
+    for old in then.iter().filter(|old| !old.is_file()) {
+        let is_same = |it: &&Pinned| it.name == old.name && it.cell == old.cell && it.type_name == old.type_name;
+        let alive = now.iter().find(is_same).filter(|it| !is_fresh && !it.home.is_empty());
+        if old.keeps_process_on(&old.home) {
+            let names = if alive.is_some() { &mut kept } else { &mut lost };
+            names.push(old.name.clone());
+        }
+        pinned.push(alive.cloned().unwrap_or_else(|| Pinned {
+            home: String::new(),
+            ..old.clone()
+        }));
+    }
+    // State inside a library is no variable, and so is not deleted.
+    let of_libraries = now.iter().filter(|it| !is_fresh && !is_variable(it) && !it.is_file());
+    for new in of_libraries.filter(|new| then.iter().all(|old| old.name != new.name)) {
+        kept.push(new.name.clone());
+        pinned.push(new.clone());
+    }
+    (pinned, kept, lost)
+}
+
+/// Whether the cell after a point has changed more than its own output.
+fn differ_beyond_outputs(earlier: &Contents<'_>, later: &Contents<'_>, cause: &Cause) -> bool {
+    // A variable that is shown joins the group of its output, which then has other bytes.
+    let shown = match cause {
+        Cause::Cell(cell) if cell.only_shows => Some(&cell.line),
+        _ => None,
+    };
+    let counts = |group: &Group| match group.names.is_empty() {
+        true => Lifetime::of(&group.key) == Lifetime::Version && !OF_OUTPUTS.contains(&group.key.as_str()),
+        false => !group.names.iter().all(|it| is_output(it)) && shown.is_none_or(|it| !group.names.contains(it)),
+    };
+    earlier.unlike(later).into_iter().chain(later.unlike(earlier)).any(counts)
+}
+
+/// A pinned variable may have no group.
+fn names_in<'a>(contents: &Contents<'a>) -> BTreeSet<&'a str> {
+    let pinned = contents.pinned.iter().filter(|it| is_variable(it)).map(|it| &it.name);
+    let names = contents.groups.iter().copied().flat_map(|group| &group.names);
+    names.chain(pinned).map(String::as_str).collect()
+}
+
+fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    let names: BTreeSet<&str> = names.into_iter().filter(|name| !is_output(name)).collect();
+    names.into_iter().map(str::to_owned).collect()
+}
+
+/// Files are listed as `./PATH`, and the state of a library as `LIBRARY.*`.
+fn is_variable(pinned: &Pinned) -> bool {
+    !pinned.name.contains('.')
+}
+
+/// IPython keeps the value that cell 7 has shown as `_7`.
+fn is_output(name: &str) -> bool {
+    name.strip_prefix('_').is_some_and(|it| it.parse::<u64>().is_ok())
+}
+
+fn is_setting(key: &str) -> bool {
+    key.starts_with('@') && Lifetime::of(key) == Lifetime::Version && !IN_PLACE.iter().any(|it| key.starts_with(it))
+}
+
+/// A setting, or a random generator.
+fn is_plain_data(key: &str) -> bool {
+    is_setting(key) || key.starts_with('@') && key.ends_with("random") && !key.contains(':')
+}
