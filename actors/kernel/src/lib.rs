@@ -11,6 +11,6 @@ mod replica;
 mod state;
 mod variables;
 
-pub use self::core::PlannedStop;
+pub use self::core::{HistoryBounds, PlannedStop};
 pub use outbox::Outbox;
 pub use replica::{Holder, Holders, HostServices, Identity, KernelLimits, ReplicaHandle, Sleepers, Summary, spawn};

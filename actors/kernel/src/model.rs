@@ -57,7 +57,9 @@ impl Session {
             Applied::Aborted { seq } => Verdict::Aborted { seq: seq.0 },
             Applied::Executor => Verdict::Executor,
             Applied::Restarted | Applied::Scrubbed { .. } => unreachable!("invariant: no entry restarts or scrubs"),
-            Applied::Stale | Applied::Outdated { .. } | Applied::Renewed | Applied::Revoked => Verdict::Stale,
+            Applied::Stale | Applied::Outdated { .. } | Applied::Renewed | Applied::Revoked | Applied::Trimmed => {
+                Verdict::Stale
+            }
         }
     }
 
@@ -103,6 +105,7 @@ fn command(entry: Entry) -> Command {
             executor: executor(by),
             epoch: Epoch(epoch),
             gpus: 1,
+            point: None,
         }),
         Entry::CellFinished { seq, epoch } => Command::CellFinished(Box::new(CellFinished {
             seq: CellSeq(seq),
@@ -111,6 +114,7 @@ fn command(entry: Entry) -> Command {
             reply: reply(),
             outputs: Vec::new(),
             delta: Delta::default(),
+            history: None,
         })),
         Entry::CellAborted { seq, by, epoch } => Command::CellAborted(CellAborted {
             seq: CellSeq(seq),

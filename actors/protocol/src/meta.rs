@@ -58,6 +58,9 @@ pub struct ReplyMeta {
     /// The reason for the number of GPUs, for people.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    /// The effect of `%undo`, `%redo`, `%checkout`, `%mark` or `%forget`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<Value>,
 }
 
 impl RequestMeta {

@@ -66,6 +66,16 @@ subcodes! {
     PlannedStop = "NB0419" of ExecutorLost,
     /// a cell held GPUs without using them
     GpusUnused = "NB0423" of GpuMemoryLeft,
+    /// the session's history has no such point
+    PointUnknown = "NB0450" of BadRequest,
+    /// a magic of the history is written wrongly
+    HistoryMisused = "NB0451" of BadRequest,
+    /// a checkout would end pinned variables or background work
+    CheckoutNeedsForce = "NB0452" of WorkLeftBehind,
+    /// a session cannot have another mark
+    MarkRefused = "NB0453" of LimitReached,
+    /// a point, or a part of it, cannot be restored
+    PointNotRestored = "NB0454" of StateNotStored,
     /// the history cannot be changed while a cell runs
     SessionBusy = "NB0460" of HandoverLate,
     /// a kernel in another language cannot be forked or exported

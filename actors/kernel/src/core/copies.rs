@@ -22,13 +22,12 @@ impl Copies {
         self.wanted.extend(chunks);
     }
 
-    /// The wanted chunks that still belong to the session. No host keeps chunks that later changes have replaced.
+    /// The wanted chunks that the session or its history still has, those of the present state first. No host keeps any others.
     pub(super) fn awaited(&self, log: &Log) -> Vec<BlobId> {
-        if self.wanted.is_empty() {
-            return Vec::new();
-        }
-        let session = log.state().manifest().blobs();
-        self.wanted.intersection(&session).copied().collect()
+        let manifest = log.state().manifest();
+        let mut kept: Vec<BlobId> = self.wanted.iter().copied().filter(|it| manifest.keeps(it)).collect();
+        kept.sort_by_cached_key(|chunk| !manifest.is_live(chunk));
+        kept
     }
 
     /// Begins the next attempt, if one is needed.

@@ -14,6 +14,7 @@
 //! - [`Saves`], [`Resuming`]: what the running cell commits on its way, and a cut cell that goes on from there;
 //! - [`OwnPermit`], [`Vigil`], [`Stopping`]: how long a cell may run here, how long its executor is waited for, and a planned stop;
 //! - [`Copies`]: the chunks of the session that this host has yet to get; [`Sleep`]: since when the session is idle;
+//! - [`Keeper`]: the bounds of the session's history, and the cells such as `%undo` that run no code;
 //! - [`Clients`]: who asked what, and what clients are told.
 //!
 //! Decisions that concern several of them are in [`flow`]. [`Core::advance`] says in which order facts travel.
@@ -24,6 +25,7 @@ mod copies;
 mod event;
 mod flow;
 mod gpus;
+mod history;
 mod log;
 mod permit;
 mod process;
@@ -48,6 +50,7 @@ use crate::state::{Applied, Command, Executor, KernelState};
 use clients::Clients;
 use copies::Copies;
 use gpus::Gpus;
+use history::Keeper;
 use log::{Change, Log};
 use permit::OwnPermit;
 use process::{Passes, Process, Residue, Subshells};
@@ -64,6 +67,7 @@ use vigil::Vigil;
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
 pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
 pub(crate) use gpus::PREFERENCE_KEY;
+pub use history::HistoryBounds;
 pub(crate) use process::GpuResiduePolicy;
 pub(crate) use saves::AfterSave;
 pub(crate) use sleep::Attendance;
@@ -93,6 +97,9 @@ pub(crate) struct Settings {
     pub timing: Timing,
     /// An idle session sleeps after this time.
     pub sleep_after: Option<Duration>,
+    pub history: HistoryBounds,
+    /// The most bytes that the session's owner may store.
+    pub quota: Option<u64>,
 }
 
 pub(crate) struct Core {
@@ -119,6 +126,7 @@ pub(crate) struct Core {
     subshell_cells: SubshellCells,
     clients: Clients,
     sleep: Sleep,
+    keeper: Keeper,
     /// The executor in whose process something was at work when the session moved on, unless that ended the process.
     predecessor: Option<Executor>,
     /// A host whose process has ended, with variables of the cell at hand.
@@ -164,6 +172,7 @@ impl Core {
             subshell_cells: SubshellCells::default(),
             clients: Clients::new(kernel, me.replica),
             sleep: Sleep::new(settings.sleep_after.map(micros)),
+            keeper: Keeper::new(settings.history, settings.quota),
             predecessor: None,
             lost_home: None,
             executor_since: 0,
@@ -195,7 +204,10 @@ impl Core {
             Event::Reply(reply, meta) => self.pass_on(Channel::Shell, reply, Some(*meta)),
             Event::Stored { change, result } => self.stored(change, result),
             Event::StoreWaits { change, failure } => self.store_waits(change, &failure),
-            Event::Fetched { key, result } => self.process.fetched(&key, result, self.step.now),
+            Event::Fetched { key, result } => {
+                self.keeper.fetched(&key, &result, self.step.now);
+                self.process.fetched(&key, result, self.step.now);
+            }
             Event::Pulled { missing } => self.copies.pulled(missing),
             Event::Progress => self.process.progresses(self.step.now),
             Event::Scrubbed { asked, version } => self.handovers.pass_answered(asked, version, self.step.now),
@@ -205,6 +217,7 @@ impl Core {
             Event::GpusWanted => self.gpus_wanted(),
             Event::Suspension(aside) => self.note_suspension(aside),
             Event::Unload => self.unload(),
+            Event::ShortOfRoom => self.keeper.lacks_room(),
             Event::Slept { since, cells } => self.slept(since, cells),
             Event::Alarm(attendance) => self.offer_hibernation(attendance),
             Event::Warning(text) => self.tell(&text),
@@ -244,6 +257,7 @@ impl Core {
             || self.passes.have_finds()
             || self.passes.are_awaited()
             || self.restarts.are_waiting()
+            || self.keeper.owes_reply()
             || self.gpus.has_reservation()
             || self.residue.awaits_pass()
             || self.process.is_changing()
@@ -270,6 +284,9 @@ impl Core {
         // What a full pass found before a cell ended reaches the log before that cell's result.
         self.advance_passes();
         self.advance_saves();
+        // Points make room before the next cell starts, and a checkout is answered before it.
+        self.advance_trims();
+        self.advance_owed_reply();
         // A console's cell follows its console's running cell before it could get a turn, and passes a cell that has just begun.
         self.advance_subshell_cells();
         self.advance_cell();
@@ -307,6 +324,7 @@ impl Core {
         if self.log.state().generation() != generation {
             self.session_restarted();
         } else if self.log.state().version() != version {
+            self.follow_checkout(command);
             self.remember_change(command);
         }
         if self.is_executor() && self.log.state().epoch() != epoch {
@@ -334,7 +352,10 @@ impl Core {
                 self.lost_executor_role();
             }
         }
-        let is_news = !matches!(**command, Command::Restarted(_) | Command::PermitRenewed(_));
+        let is_news = !matches!(
+            **command,
+            Command::Restarted(_) | Command::PermitRenewed(_) | Command::HistoryTrimmed(_)
+        );
         if self.process.is_off() && !self.still_sleeps() && is_news {
             // Something happens in this session: be ready to take it over.
             self.start_child();
@@ -355,6 +376,7 @@ impl Core {
     }
 
     fn store_waits(&mut self, change: Arrival, failure: &Refusal) {
+        self.keeper.hear_obstacle(failure);
         if self.turn.arrival() == Some(change) {
             self.tell_waiting(failure);
         }

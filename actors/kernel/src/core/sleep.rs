@@ -113,6 +113,7 @@ impl Core {
     pub(super) fn unload(&mut self) {
         let is_awaited = self.members.is_joining() || self.handovers.are_waiting();
         if self.turn.is_idle() && !self.subshell_cells.runs() && !is_awaited && !self.process_is_kept() {
+            self.trim_for_sleep();
             self.residue.unload(&self.process);
         }
     }

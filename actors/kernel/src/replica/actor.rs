@@ -98,6 +98,7 @@ impl Actor for Replica {
 
     async fn pre_start(&self, myself: ActorRef<Message>, start: Self::Arguments) -> Result<State, ActorProcessingErr> {
         let (identity, services, tree, path) = start;
+        let limit = services.meter.storage_limit(&identity.spec.person());
         let core = Core::new(
             identity.kernel,
             Executor {
@@ -112,6 +113,8 @@ impl Actor for Replica {
                 defer_above: services.options.defer_above,
                 timing: services.mesh.timing(),
                 sleep_after: services.sleepers.after,
+                history: services.sleepers.history,
+                quota: limit.as_ref().map(|limit| limit.most),
                 gpu_wait: services.options.gpu_wait.saturating_mul(1_000_000),
                 residue: match services.gpus.release_by() {
                     Release::Offload => GpuResiduePolicy::OnDemand,
@@ -153,7 +156,7 @@ impl Actor for Replica {
             myself.spawn_task(group.clone().call_for_leader(by_replica(&identity.membership.members)));
         }
         let mut state = State {
-            storage: Storage::new(services.meter.storage_limit(&identity.spec.person())),
+            storage: Storage::new(limit),
             outbox: Outbox::with_patience(services.mesh.timing().patience()),
             alarm: None,
             progress: Progress::default(),

@@ -8,18 +8,22 @@ use std::time::Duration;
 use nbos_objects::BlobId;
 use nbos_protocol::{Channel, JupyterMessage};
 use nbos_python::{
-    self as python, Answer, Apply, ChildEvent, ChildHandle, ChildId, Flow, KernelEnv, Order, Owner, Sink, Start,
+    self as python, Answer, Apply, ChildEvent, ChildHandle, ChildId, Flow, Group, KernelEnv, Order, Owner, Sink, Start,
 };
 use nbos_supervision::{SpawnTask, Status};
+use serde_json::json;
 
 use super::actor::{State, now};
 use super::files::{self, named_files};
 use super::message::Message;
 use crate::core::{Action, AfterSave, Arrival, ChildCommand, Event, PREFERENCE_KEY};
-use crate::state::{Record, SavePoint, Written};
+use crate::state::{Record, SavePoint, Written, checkout_marker};
 
 /// Groups of the session that only replicas read.
 const RECORDS: [&str; 3] = [PREFERENCE_KEY, SavePoint::KEY, Written::KEY];
+
+/// The group that lists the keys of restored groups: `RESTORED` in `nbos_kernel/graph/checkout.py`.
+const RESTORED: &str = "@restored";
 
 impl State {
     pub(super) fn command_child(&mut self, command: ChildCommand) {
@@ -86,6 +90,7 @@ impl State {
         let (orders, id) = (child.orders(), child.id);
         let (here, myself) = (self.chunks.clone(), self.myself.clone());
         apply.groups.retain(|group| !RECORDS.contains(&group.key.as_str()));
+        self.name_restored(&mut apply.groups);
         let (files, newest) = (self.files(), named_files(&mut apply.groups));
         self.myself.spawn_task(async move {
             if let Some((files, folder)) = files {
@@ -108,6 +113,23 @@ impl State {
             // A closed channel means that the process is gone, which its own event tells.
             let _ = orders.send(Order::Apply(Box::new(apply))).await;
         });
+    }
+
+    /// Tells the process which groups a checkout has brought. A process that loads them much later has to know that too.
+    fn name_restored(&self, groups: &mut Vec<Group>) {
+        let manifest = self.core.state().manifest();
+        let keys = groups.iter().map(|group| &group.key);
+        let restored: Vec<&String> = keys
+            .filter(|key| manifest.get(key).is_some_and(|entry| entry.is_restored))
+            .collect();
+        if !restored.is_empty() {
+            let (key, inline) = (RESTORED.to_owned(), json!(restored).to_string().into());
+            groups.push(Group {
+                key,
+                inline,
+                ..checkout_marker()
+            });
+        }
     }
 
     pub(super) fn order(&self, order: Order) {

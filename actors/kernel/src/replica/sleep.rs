@@ -17,18 +17,19 @@ use tokio::sync::{Notify, broadcast};
 
 use super::actor::{State, now};
 use super::message::Message;
-use crate::core::{Attendance, Event, Micros};
+use crate::core::{Attendance, Event, HistoryBounds, Micros};
 use crate::state::ReplicaNumber;
 
 /// Offers that wait for the host. A replica repeats an offer that was lost.
 const OFFERS: usize = 256;
 
-/// When the sessions of a host sleep, and which do.
+/// When the sessions of a host sleep, which do, and how much history they keep, awake and asleep.
 #[derive(Clone, Debug)]
 pub struct Sleepers {
     /// Has a note for each sleeping replica. A note that is lost costs one start of Python.
     dir: PathBuf,
     pub(super) after: Option<Duration>,
+    pub(super) history: HistoryBounds,
     offers: broadcast::Sender<KernelId>,
     /// A session has freed memory.
     freed: Arc<Notify>,
@@ -57,7 +58,13 @@ impl Sleepers {
             freed: Arc::default(),
             offers: broadcast::Sender::new(OFFERS),
             after: (after_seconds > 0).then(|| Duration::from_secs(after_seconds)),
+            history: HistoryBounds::default(),
         }
+    }
+
+    #[must_use]
+    pub fn keeping(self, history: HistoryBounds) -> Self {
+        Self { history, ..self }
     }
 
     /// Gives the memory of sleeping sessions back to the system. The host runs this loop.

@@ -34,10 +34,14 @@ impl State {
         // A training would repeat the warning with each save point.
         let warns = !self.core.is_save_point(change);
         async move {
-            if let Some(bytes) = bytes
-                && let Some(warning) = meter.may_store(person, kernel, bytes).await?
-                && warns
-            {
+            let Some(bytes) = bytes else {
+                return Ok(());
+            };
+            let verdict = meter.may_store(person, kernel, bytes).await;
+            if verdict != Ok(None) {
+                let _ = myself.cast(Message::Event(Event::ShortOfRoom));
+            }
+            if let Some(warning) = verdict?.filter(|_| warns) {
                 let _ = myself.cast(Message::Event(Event::Warning(warning)));
             }
             Ok(())

@@ -143,6 +143,12 @@ impl Manifest {
         self.history.tally.is_live(blob)
     }
 
+    /// The bytes of all blobs that were kept and no longer are. It starts from 0 with each snapshot that is read.
+    #[allow(dead_code)]
+    pub(crate) fn released_bytes(&self) -> u64 {
+        self.history.tally.released.0
+    }
+
     /// The bytes of all blobs that must be kept.
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.history.tally.kept

@@ -29,7 +29,8 @@ pub(crate) use cell_suspended::CellSuspended;
 pub(crate) use delta::Delta;
 pub(crate) use executor_changed::ExecutorChanged;
 pub(crate) use history::{
-    Cause, CellNote, Difference, History, HistoryAct, HistoryTrimmed, NewPoint, Point, Report, Room, Size, checkout_marker,
+    CHECKOUT, Cause, CellNote, History, HistoryAct, HistoryTrimmed, NewPoint, Point, Report, Room, Size,
+    checkout_marker,
 };
 pub(crate) use manifest::Manifest;
 pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};

@@ -224,7 +224,10 @@ mod tests {
         assert_eq!(Command::decode(&stored::encode(RELEASED, &old)), Ok(finished(None)));
         let new = finished(Some(Version(5)));
         let with_base = (old.0, old.1, old.2, Some(Version(5)), old.3, old.4, old.5);
-        assert_eq!(Command::decode(&stored::encode(WITHOUT_HISTORY, &with_base)), Ok(new.clone()));
+        assert_eq!(
+            Command::decode(&stored::encode(WITHOUT_HISTORY, &with_base)),
+            Ok(new.clone())
+        );
         assert_eq!(Command::decode(&new.encode()), Ok(new));
     }
 }

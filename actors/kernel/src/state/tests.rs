@@ -22,6 +22,7 @@ fn started(msg_id: &str, executor: ReplicaNumber, epoch: u64) -> Command {
         executor: life(executor),
         epoch: Epoch(epoch),
         gpus: 0,
+        point: None,
     })
 }
 
@@ -51,6 +52,7 @@ fn finished(seq: u64, epoch: u64, groups: &[(&str, &[&str])], deleted: &[&str]) 
         reply: JupyterMessage::default(),
         outputs: Vec::new(),
         delta,
+        history: None,
     };
     Command::CellFinished(Box::new(command))
 }
@@ -109,6 +111,7 @@ fn files_outlive_a_restart() {
     let restart = Restarted {
         epoch: Epoch(2),
         executor: life(1),
+        point: None,
     };
     assert_eq!(state.apply(&Command::Restarted(restart)), Applied::Restarted);
     let left: Vec<&str> = state
@@ -204,12 +207,11 @@ proptest! {
                     prop_assert!(outcomes.insert(seq, kind).is_none(), "invariant 2: two outcomes of one cell");
                 }
                 Applied::Started { seq } => prop_assert_eq!(seq, state.cells().next()),
-                Applied::AlreadyDone { .. } | Applied::Executor | Applied::Restarted | Applied::Scrubbed { .. } | Applied::Stale | Applied::Outdated { .. } | Applied::Renewed | Applied::Revoked => {}
+                Applied::AlreadyDone { .. } | Applied::Executor | Applied::Restarted | Applied::Scrubbed { .. } | Applied::Stale | Applied::Outdated { .. } | Applied::Renewed | Applied::Revoked | Applied::Trimmed => {}
             }
             prop_assert!(state.epoch() >= epoch);
         }
-        let bytes = nbos_mesh::codec::to_bytes(&state);
-        let back: KernelState = nbos_mesh::codec::decode(&bytes).expect("a snapshot reads back");
+        let back = KernelState::decode(&state.encode()).expect("a snapshot reads back");
         prop_assert_eq!(back, state);
     }
 }

@@ -70,6 +70,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``session``          what is known of the session; ``background``  its threads and tasks beside the cells
   - ``capture``          all of it after a cell; ``scrub``  the same while the kernel is idle; ``unsent``  a delta that may be lost
   - ``apply``            all of it on a standby; ``deferred``  what arrives later; ``replaced``  the objects that an apply replaces
+  - ``checkout``         an apply that leads back to an earlier state
   - ``about``            the types and shapes of a delta's variables, for listings
   - ``postponed``        what a standby does not load, because it would ask for a GPU
 - ``audit/``     ``auditor``  compares what a delta makes in ``scratch``, another process, by ``digest``
@@ -81,6 +82,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``app``              its start, without what a kernel under a replica does not need; ``late_env``  what a kernel started ahead is told
   - ``kernel``           ipykernel's request handling with capture and apply hooked in; ``turns``  apply takes its turn among the requests
   - ``shield``           which moments of a cell an interrupt may cut; ``shell``  tracebacks without lines of this package
+  - ``history_magics``   help for ``%undo`` and its relatives, which the replica answers
   - ``cuda_watch``       tells when CUDA has started, found no GPU or failed; ``gpu_magic``  help for ``%%gpu`` and ``%gpu``
   - ``debugger``         debugpy, loaded only when a client debugs; ``comm_routes``  which shell gets the messages of a widget
 """

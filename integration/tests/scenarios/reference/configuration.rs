@@ -187,7 +187,7 @@ fn read(path: &[&Field], key: &Field, value: Option<&Value>) -> Option<String> {
     }
     let file = Table::from_iter(inner);
     // Each of the two structs reads its own keys.
-    if key.place.ends_with("config/settings.rs") {
+    if key.place.ends_with("config/settings.rs") || path[0].place.ends_with("config/settings.rs") {
         Some(format!("{:?}", file.try_into::<Settings>().ok()?))
     } else {
         Some(format!("{:?}", file.try_into::<ClusterConfig>().ok()?))

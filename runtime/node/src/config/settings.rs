@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nbos_gateway::KernelDefaults;
 use nbos_gpu::GpuOptions;
+use nbos_kernel::HistoryBounds;
 use nbos_scheduler::Provider;
 use serde::Deserialize;
 use toml::Spanned;
@@ -24,6 +25,8 @@ pub struct Settings {
     pub environments: BTreeMap<String, KernelSettings>,
     /// How long nbos waits for a running cell when its host is silent, stops or is drained.
     pub cells: CellSettings,
+    /// How much of its past each session keeps, for `%undo` and `%checkout`.
+    pub history: HistoryBounds,
 }
 
 /// How long running cells are waited for.
@@ -102,6 +105,7 @@ pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::E
         }
     };
     document.get_mut().remove("cells");
+    document.get_mut().remove("history");
     document.get_mut().get_mut("kernel").into_iter().for_each(forget);
     if let Some(DeValue::Table(environments)) = document.get_mut().get_mut("environments").map(Spanned::get_mut) {
         environments.iter_mut().for_each(|(_, table)| forget(table));

@@ -56,7 +56,8 @@ impl Boot<'_> {
             meter,
             kernel_limits: nbos_host::kernel_limits(control.clone(), self.config.users.clone()),
             spill: self.paths.dir.clone(),
-            sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.sleep_after),
+            sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.sleep_after)
+                .keeping(self.settings.history),
             mesh: mesh.clone(),
             groups: groups.clone(),
             objects,

@@ -44,6 +44,14 @@ impl Clients {
         JupyterMessage::build(&self.header("clear_output", now), parent, &json!({ "wait": true }))
     }
 
+    /// The output and the reply of a cell that the replica answers itself.
+    pub(in crate::core) fn success(&mut self, parent: &Bytes, text: &str, now: Micros) -> [JupyterMessage; 2] {
+        let output = json!({"name": "stdout", "text": text});
+        let reply = json!({"status": "ok", "execution_count": NO_NUMBER, "user_expressions": {}, "payload": []});
+        [("stream", output), ("execute_reply", reply)]
+            .map(|(kind, content)| JupyterMessage::build(&self.header(kind, now), parent.clone(), &content))
+    }
+
     /// The error that a failed cell shows below its code, and its reply.
     pub(in crate::core) fn failure(
         &mut self,

@@ -40,6 +40,7 @@ impl Core {
             ChildEvent::Delta(delta) => self.captured(delta),
             ChildEvent::Chunk(chunk) => {
                 self.passes.take_chunk(chunk);
+                self.keeper.chunk_arrived();
                 if let Some(cell) = self.turn.cell_mut() {
                     cell.hear_chunk(now);
                 }
@@ -48,11 +49,15 @@ impl Core {
                 if let Some(cell) = self.turn.cell_mut() {
                     cell.stall();
                 }
+                self.keeper.hear_obstacle(&failure);
                 self.tell_waiting(&failure);
             }
             ChildEvent::ChunkLost(failure) => self.chunk_lost(failure),
             ChildEvent::Applying { id, left } => self.process.apply_leaves(id, &left, &self.log, now),
-            ChildEvent::Applied { id, .. } => self.process.has_applied(id),
+            ChildEvent::Applied { id, failed } => {
+                self.process.has_applied(id);
+                self.tell_not_restored(&failed);
+            }
             ChildEvent::Need { id, keys } => self.process.needs(id, keys, &self.log, &mut self.step),
             ChildEvent::Touched { id, names, gpu } => self.touched(id, &names, gpu),
             ChildEvent::Released(released) => self.released(&released),
@@ -176,7 +181,7 @@ impl Core {
         let process = self.process.number();
         let lacks_cell = |cell: &Cell| cell.has_begun() && !cell.ran_in(process);
         // What a process found on top of an older state would undo what came since.
-        let is_behind = !self.process.holds_newest(&self.log);
+        let is_behind = !self.process.holds_newest(&self.log) || self.overtakes_process();
         if self.is_executor() && !self.turn.cell().is_some_and(lacks_cell) && !is_behind {
             if let Some(delta) = self.admit_find(arrival, delta) {
                 self.passes.found(arrival, delta, &self.process);
@@ -195,6 +200,7 @@ impl Core {
             self.start_child();
         }
         self.passes.answered(order, arrival);
+        self.keeper.pass_answered(order);
     }
 
     /// Moves what full passes have found towards the log.

@@ -197,11 +197,19 @@ impl Core {
             reply,
             outputs,
             delta,
+            history: None,
         })));
     }
 
     pub(in crate::core) fn cell_finished(&mut self, finished: &CellFinished, seq: CellSeq) {
         let Some(cell) = self.take_cell(seq) else {
+            return;
+        };
+        let cell = match self.is_history_cell(&cell) {
+            true => self.history_cell_finished(cell, finished),
+            false => Some(cell),
+        };
+        let Some(cell) = cell else {
             return;
         };
         self.passes.cell_committed(self.log.state().version());

@@ -24,6 +24,7 @@ impl Core {
         };
         match *cell.phase() {
             Phase::Ready { .. } if self.gpus.lost().is_some() => self.cell_lost_child(),
+            Phase::Ready { seq } if self.has_history_cell() => self.advance_history_cell(seq),
             Phase::Ready { .. } if self.child_is_to_go() => {}
             Phase::Ready { seq } if self.child_is_current_before(seq) && self.has_permit() => {
                 self.run(seq);
@@ -76,6 +77,7 @@ impl Core {
     pub(in crate::core) fn stored(&mut self, change: Arrival, result: Result<(), Refusal>) {
         let seq = match self.turn.phase() {
             Some(Phase::Storing { seq }) if self.turn.arrival() == Some(change) => *seq,
+            _ if self.keeper.stored(change, &result) => return,
             _ => return self.find_stored(change, result),
         };
         match result {
@@ -200,6 +202,7 @@ impl Core {
             || self.log.is_proposing()
             || self.turn.yields(self.step.now)
             || self.holds_cells_back()
+            || self.keeper.owes_reply()
             || self.child_is_to_go()
             || self.residue.is_leaving(&self.process)
             || !self.acting_here()
@@ -207,13 +210,19 @@ impl Core {
         {
             return;
         }
-        let Some(mut queued) = self.turn.take_next() else {
+        let Some(queued) = self.turn.take_next() else {
             return;
         };
         if let Some(seq) = self.log.state().outcomes().seq_of(&queued.msg_id) {
             self.replay_to_all(seq, &queued.msg_id, &queued.origins);
             return self.start_next_cell();
         }
+        let Some(mut queued) = self.take_history_cell(queued) else {
+            if self.turn.cell().is_none() {
+                self.start_next_cell();
+            }
+            return;
+        };
         let needs = self.resume(&mut queued).and_then(|()| {
             Needs::of(
                 &queued.message,
@@ -264,6 +273,14 @@ impl Core {
         }
     }
 
+    /// The cell runs no code, so it cannot reach a GPU.
+    pub(in crate::core) fn begin_without_gpus(&mut self, cell: Cell) {
+        self.gpus.cancel(&mut self.step);
+        self.return_claimed();
+        self.turn.begin(cell);
+        self.propose_start();
+    }
+
     /// The cell at hand has all that it needs. Its start makes this replica the executor, if it is not.
     pub(in crate::core) fn propose_start(&mut self) {
         if self.is_executor() && self.turn.is_promised(self.step.now) {
@@ -276,6 +293,7 @@ impl Core {
         } else {
             self.log.state().epoch().next()
         };
+        let point = self.point_before_cell();
         let Some(cell) = self.turn.cell_mut() else {
             return;
         };
@@ -287,6 +305,7 @@ impl Core {
             executor: self.members.me(),
             epoch,
             gpus: cell.needs().gpus(),
+            point,
         };
         self.propose(Command::CellStarted(command));
     }

@@ -194,6 +194,7 @@ impl Core {
                 self.propose(Command::Restarted(Restarted {
                     epoch: self.log.state().epoch().next(),
                     executor: self.members.me(),
+                    point: self.point_before_restart(),
                 }));
             }
         } else if self.child_is_current() {

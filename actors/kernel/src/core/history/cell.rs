@@ -247,7 +247,10 @@ impl Core {
         match magic {
             Magic::Checkout { to, is_forced } => {
                 let works_elsewhere = self.predecessor.is_some() && state.work().is_some();
-                let leave = match (is_forced, self.is_at_work() || works_elsewhere || self.subshell_cells.runs()) {
+                let leave = match (
+                    is_forced,
+                    self.is_at_work() || works_elsewhere || self.subshell_cells.runs(),
+                ) {
                     (true, _) => Leave::Given,
                     (false, true) => Leave::MissingForWork,
                     (false, false) => Leave::Missing,

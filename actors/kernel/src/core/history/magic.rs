@@ -115,7 +115,14 @@ mod tests {
 
     #[test]
     fn only_a_magic_alone_in_its_cell_is_the_replicas() {
-        for code in ["x = 7 % 2", "%undo\nx = 1", "%undone", "%undo?", "print('%undo')", "# %undo"] {
+        for code in [
+            "x = 7 % 2",
+            "%undo\nx = 1",
+            "%undone",
+            "%undo?",
+            "print('%undo')",
+            "# %undo",
+        ] {
             assert_eq!(read(code), None, "{code}");
         }
         let (to, is_forced) = (Target::Undo(2), true);

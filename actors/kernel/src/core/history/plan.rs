@@ -47,7 +47,9 @@ impl Plan {
             Target::Undo(cells) => state
                 .undo_target(*cells)
                 .ok_or_else(|| unknown(&format!("the history has fewer than {cells} cells to undo"))),
-            Target::Redo => redo.pop().ok_or_else(|| unknown("the history has no undo to take back")),
+            Target::Redo => redo
+                .pop()
+                .ok_or_else(|| unknown("the history has no undo to take back")),
             Target::Point(text) => state.history().find(text),
         }?;
         let difference = state.difference_to(point, now);
@@ -97,7 +99,9 @@ impl Plan {
             }
             if history.marked_inline() > MARKED_INLINE {
                 let most = MARKED_INLINE >> 20;
-                return Err(refused(format!("the marks keep more than {most} MiB of small variables")));
+                return Err(refused(format!(
+                    "the marks keep more than {most} MiB of small variables"
+                )));
             }
         }
         let moved = before.map(|before| format!(" The name has moved from {}.", Point::name(*before)));

@@ -99,6 +99,9 @@ impl Core {
             Clients::publish_output(cell.msg_id(), output, &mut self.step);
         }
         if !matches!(finished.history, Some(HistoryAct::Checkout(_))) {
+            if self.process.version() == finished.base {
+                self.process.has_newest(&self.log);
+            }
             return Some(cell);
         }
         self.keeper.owed = Some(Owed {

@@ -18,7 +18,10 @@ pub(super) fn checked_out(state: &KernelState, point: Version, to: &Target, repo
         ("Removed", &report.removed),
         ("Settings", &report.settings),
         ("Not taken back, because they cannot be copied", &report.kept),
-        ("Lost, because they cannot be copied (run their cells again)", &report.lost),
+        (
+            "Lost, because they cannot be copied (run their cells again)",
+            &report.lost,
+        ),
         ("Packages that were installed since, and stay", &report.packages),
     ];
     for (title, names) in lists.into_iter().filter(|(_, names)| !names.is_empty()) {
@@ -68,7 +71,10 @@ pub(super) fn forgotten(history: &History, marks: &[&str], points: usize) -> Str
     }
     match history.points().len() - points {
         0 => text + ". The history is empty.\n",
-        left => format!("{text}. The history still has {}; `%forget --all` empties it.\n", count(left, "point")),
+        left => format!(
+            "{text}. The history still has {}; `%forget --all` empties it.\n",
+            count(left, "point")
+        ),
     }
 }
 
@@ -88,7 +94,11 @@ pub(super) fn timeline(state: &KernelState) -> String {
             true => String::new(),
             false => format!("({}) ", notes.join(", ")),
         };
-        text += &format!("{:<6} {time:.19} UTC  {notes}{}\n", Point::name(version), describe(point));
+        text += &format!(
+            "{:<6} {time:.19} UTC  {notes}{}\n",
+            Point::name(version),
+            describe(point)
+        );
     }
     let old = state.manifest().kept_bytes() - history.live().chunks + history.spare().inline;
     format!("{text}The history takes {} MiB on each host.\n", old.div_ceil(1 << 20))

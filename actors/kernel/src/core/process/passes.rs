@@ -147,6 +147,11 @@ impl Passes {
         !self.finds.is_empty()
     }
 
+    /// The process has run nothing that a pass could find.
+    pub(in crate::core) fn is_unused(&self) -> bool {
+        self.is_unused
+    }
+
     /// Another replica waits for a pass.
     pub(in crate::core) fn are_awaited(&self) -> bool {
         !self.barriers.is_empty()

@@ -110,6 +110,7 @@ fn works_elsewhere() -> Solo {
         executor,
         epoch,
         gpus: 0,
+        point: None,
     };
     let finished = CellFinished {
         seq: CellSeq(1),
@@ -124,6 +125,7 @@ fn works_elsewhere() -> Solo {
             execution_count: 2,
             is_released: false,
         },
+        history: None,
     };
     kernel.step(Event::Applied(Arc::new(Command::CellStarted(started))));
     kernel.step(Event::Applied(Arc::new(Command::CellFinished(Box::new(finished)))));

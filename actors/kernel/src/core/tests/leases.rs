@@ -27,6 +27,7 @@ fn standby() -> Solo {
         executor,
         epoch: EPOCH,
         gpus: 0,
+        point: None,
     })));
     kernel.commit();
     kernel

@@ -79,6 +79,8 @@ impl Solo {
             life: 1,
         };
         let settings = Settings {
+            history: crate::HistoryBounds::default(),
+            quota: None,
             defer_above: 1_000,
             gpu_wait: 600_000_000,
             residue: GpuResiduePolicy::OnDemand,

@@ -27,6 +27,7 @@ impl Solo {
             executor: OTHER,
             epoch: kernel.core.state().epoch().next(),
             gpus: 0,
+            point: None,
         };
         kernel.step(Event::Applied(Arc::new(Command::CellStarted(started))));
         kernel.python_starts();

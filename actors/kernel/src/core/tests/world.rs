@@ -105,6 +105,8 @@ impl Drop for World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let settings = Settings {
+            history: crate::HistoryBounds::default(),
+            quota: None,
             defer_above: if seed.is_multiple_of(2) { 0 } else { 1_000 },
             // Longer than any schedule, so that no cell runs out of patience.
             gpu_wait: 1_000_000_000_000,

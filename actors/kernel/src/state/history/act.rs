@@ -9,9 +9,16 @@ use crate::state::KernelState;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HistoryAct {
     /// The point may be the present version. A name that exists moves.
-    Mark { name: String, point: Version, at: u64 },
+    Mark {
+        name: String,
+        point: Version,
+        at: u64,
+    },
     /// The marks go, and then those of the points that have no other.
-    Forget { marks: Vec<String>, points: Vec<Version> },
+    Forget {
+        marks: Vec<String>,
+        points: Vec<Version>,
+    },
     Checkout(Checkout),
 }
 
@@ -62,6 +69,7 @@ impl KernelState {
 
 impl History {
     /// The point that followed this one. None while the present state follows it.
+    #[allow(dead_code)]
     pub(crate) fn after(&self, version: Version) -> Option<Version> {
         let mut later = self.points.range(version.next()..);
         let (next, _) = later.find(|(_, point)| point.parent == Some(version))?;

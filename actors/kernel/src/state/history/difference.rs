@@ -14,7 +14,7 @@ use super::{Cause, Checkout, Lifetime, Point};
 use crate::state::{Delta, KernelState};
 
 /// The key of the group that makes a delta a checkout: `KEY` in `nbos_kernel/graph/checkout.py`. The manifest never has it.
-pub(in crate::state) const CHECKOUT: &str = "@checkout";
+pub(crate) const CHECKOUT: &str = "@checkout";
 
 /// How the keys begin of the groups without variables that a process can take back in place: classes, places and the underscores; random
 /// generators; and records that no process holds. Of any other setting it can only add values.
@@ -200,7 +200,11 @@ fn differ_beyond_outputs(earlier: &Contents<'_>, later: &Contents<'_>, cause: &C
         true => Lifetime::of(&group.key) == Lifetime::Version && !OF_OUTPUTS.contains(&group.key.as_str()),
         false => !group.names.iter().all(|it| is_output(it)) && shown.is_none_or(|it| !group.names.contains(it)),
     };
-    earlier.unlike(later).into_iter().chain(later.unlike(earlier)).any(counts)
+    earlier
+        .unlike(later)
+        .into_iter()
+        .chain(later.unlike(earlier))
+        .any(counts)
 }
 
 /// A pinned variable may have no group.

@@ -21,12 +21,12 @@ use nbos_protocol::{Pinned, Refusal, Subcode, Version};
 use serde::{Deserialize, Serialize};
 
 use super::manifest::Entry;
+use act::Checkout;
 use contents::Lifetime;
 use tally::Tally;
 
-pub(crate) use act::{Checkout, HistoryAct};
-pub(super) use difference::CHECKOUT;
-pub(crate) use difference::{Difference, Report, checkout_marker};
+pub(crate) use act::HistoryAct;
+pub(crate) use difference::{CHECKOUT, Report, checkout_marker};
 pub(crate) use point::{Cause, CellNote, NewPoint, Point};
 pub(crate) use tally::Size;
 pub(crate) use trim::{HistoryTrimmed, Room};

@@ -28,6 +28,17 @@ pub(in crate::state) struct Tally {
     pub(super) spare: Size,
     /// The inline bytes of the states that have a mark.
     pub(super) marked_inline: u64,
+    pub(in crate::state) released: Released,
+}
+
+/// The bytes of all chunks that have left since the snapshot was read. Two states are equal whatever it is.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+pub(in crate::state) struct Released(pub(in crate::state) u64);
+
+impl PartialEq for Released {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,6 +47,20 @@ struct Uses {
     live: u32,
     old: u32,
     is_marked: bool,
+}
+
+impl Size {
+    pub(crate) fn fits(self, room: Self) -> bool {
+        self.chunks <= room.chunks && self.inline <= room.inline
+    }
+
+    /// The least size that both fit.
+    pub(crate) fn widened(self, other: Self) -> Self {
+        Self {
+            chunks: self.chunks.max(other.chunks),
+            inline: self.inline.max(other.inline),
+        }
+    }
 }
 
 impl Uses {
@@ -115,6 +140,7 @@ impl Tally {
                 change(uses);
                 let after = uses.shares();
                 if uses.live + uses.old == 0 {
+                    self.released.0 += uses.size;
                     self.uses.remove(id);
                 }
                 let sums = [&mut self.kept, &mut self.live.chunks, &mut self.spare.chunks];
@@ -165,6 +191,7 @@ impl History {
             tally.marked_inline += weight(group);
             tally.change(group, |uses| uses.is_marked = true);
         }
+        tally.released = self.tally.released;
         self.tally = tally;
     }
 }

@@ -25,6 +25,18 @@ pub(crate) struct Room {
     pub at_least: usize,
 }
 
+impl Room {
+    /// Only the bytes in chunks are limited.
+    pub(crate) fn for_chunks(chunks: u64) -> Self {
+        let inline = u64::MAX;
+        Self {
+            points: usize::MAX,
+            bytes: Size { chunks, inline },
+            at_least: 0,
+        }
+    }
+}
+
 impl KernelState {
     pub(in crate::state) fn history_trimmed(&mut self, command: &HistoryTrimmed) -> Applied {
         let may_trim = match command.epoch {
@@ -46,8 +58,7 @@ impl History {
         let (mut points, mut spare) = (self.points.len() - marked.len(), self.tally.spare);
         let (mut keep_from, mut removed) = (None, BTreeMap::new());
         for (version, point) in self.unmarked() {
-            let fits = spare.chunks <= room.bytes.chunks && spare.inline <= room.bytes.inline;
-            if points <= room.points && (fits || points <= room.at_least) {
+            if points <= room.points && (spare.fits(room.bytes) || points <= room.at_least) {
                 break;
             }
             for entry in point.old.iter().filter(|it| !self.has_mark_in(it.changed, version)) {

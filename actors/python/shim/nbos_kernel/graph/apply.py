@@ -12,7 +12,7 @@ from types import CodeType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import stdlib
-from nbos_kernel.graph import work
+from nbos_kernel.graph import checkout, work
 from nbos_kernel.graph.groups import (
     CLASS_PREFIX,
     Group,
@@ -64,11 +64,13 @@ class Apply:
         # The packages that the session has imported, here or elsewhere.
         self._packages: set[str] = set()
         self._last: dict[str, Any] = {}
+        # Of the frame at hand: parts of its groups that cannot come back from the past.
+        self._not_restored: list[dict[str, Any]] = []
 
-    def run(self, header: dict[str, Any], bodies: list[Body], *, may_ask: bool = True) -> list[Failure]:
+    def run(self, header: dict[str, Any], bodies: list[Body], *, may_ask: bool = True) -> list[dict[str, Any]]:
         """Install one frame. Returns what failed; its variables are placeholders then. Unless libraries `may_ask` for a GPU, the groups
         that would make them ask wait for `take_up`."""
-        self._may_ask, self._last = may_ask, header
+        self._may_ask, self._last, self._not_restored = may_ask, header, []
         for item in header["deleted"]:
             self.waiting.drop(item, [item])
         for group in (*header["groups"], *header["deferred"], *header["failed"]):
@@ -79,7 +81,8 @@ class Apply:
         }
         try:
             with collector.held(), contextlib.nullcontext() if may_ask else VISIBLE.refusing():
-                return self._run(header, bodies)
+                with checkout.noticed(self._session.shell, header, bodies) as frame:
+                    return [*self._run(*frame), *self._not_restored]
         finally:
             self._may_ask = True
 
@@ -170,6 +173,8 @@ class Apply:
             if item.startswith(history.KEY_PREFIX):
                 session.history.forget(min(int(i[len(history.KEY_PREFIX) :]) for i in deleted if i.startswith(history.KEY_PREFIX)))
                 continue
+            if item == history.LAST_KEY:
+                session.history.install_last(history.NO_MARKS)
             with quietly(session, [item]):
                 group = session.groups.by_member.get(item) or session.groups.by_key.get(item)
                 if group is not None:
@@ -269,7 +274,8 @@ class Apply:
         let_go(session, group["names"])
         finalizers = stdlib.finalizers()
         BOOK.loaded.clear()
-        variables, made = session.codec.load(payload, salvage)
+        with checkout.loading(group, self._not_restored):
+            variables, made = session.codec.load(payload, salvage)
         # A pickle refers back to a string that it has written. So the name of a variable and that of its module have to be one object here,
         # as they are where a cell imported it; else this host's next look takes the module for changed.
         variables = {sys.intern(name) if type(value) is ModuleType else name: value for name, value in variables.items()}

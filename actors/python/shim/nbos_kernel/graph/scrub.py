@@ -66,6 +66,12 @@ class Scrub:
         self._left, self._took, self._idle = None, 0.0, IDLE
         self._later(IDLE)
 
+    def has_nothing_to_find(self) -> bool:
+        """Whether only plain cells have run since the last complete pass, and nothing runs beside them."""
+        capture = self._capture
+        is_open = capture.look_at_everything or capture.narrow or capture.watched() or capture.has_processes()
+        return self._idle == IDLE_AFTER_PLAIN and not is_open
+
     def _later(self, seconds: float) -> None:
         if self._stands_by:
             return

@@ -14,7 +14,7 @@ from nbos_kernel.kinds import compressed
 from nbos_kernel.kinds.paths import path_of
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.pins import absent
-from nbos_kernel.objects.rebuild import bare, set_state
+from nbos_kernel.objects.rebuild import Context, bare, set_state
 from nbos_kernel.project.disks import DISKS
 from nbos_kernel.stored import stored
 
@@ -218,6 +218,10 @@ def _buffered(file: Any) -> Any:
 @stored("files.opened")
 def opened(variable: str, cls: type, path: str, name: str, mode: str, position: int, options: dict[str, Any]) -> Any:
     """A file at its position; never truncated, whatever its mode was when it was opened first."""
+    if Context.unopened is not None and "a" not in mode and set(mode) & set("wx+"):
+        why = f"{path} was open for writing, and its old position would overwrite newer data; open it again"
+        Context.unopened.append(why)
+        return absent(variable, "file", why)
     flags = os.O_RDWR if "+" in mode else os.O_RDONLY if "r" in mode else os.O_WRONLY
     try:
         descriptor = os.open(path, flags | (os.O_APPEND if "a" in mode else 0) | getattr(os, "O_CLOEXEC", 0))

@@ -29,6 +29,8 @@ class Context:
     codes: dict[tuple[types.CodeType, str, str], types.CodeType] = {}
     # Functions that this version of Python cannot have as they were, since the last apply began.
     lost: list[weakref.ref[types.FunctionType]] = []
+    # While a group from an earlier state is loaded: why each of its files that was open for writing is a placeholder.
+    unopened: list[str] | None = None
 
 
 class ClassNotReady(Exception):

@@ -25,7 +25,7 @@ from traitlets.config import Config
 from nbos_kernel.compat import check
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
-from nbos_kernel.run import comm_routes, debugger, gpu_magic, lean, saver
+from nbos_kernel.run import comm_routes, debugger, gpu_magic, history_magics, lean, saver
 from nbos_kernel.run.kernel import Kernel
 from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
@@ -77,6 +77,7 @@ class KernelApp(IPKernelApp):
         comm_routes.install(self.kernel)
         gpu_magic.register(self.shell)
         saver.register(self.shell)
+        history_magics.register(self.shell)
         self.kernel.serve_side(self.side)
         if self.audited:
             self.kernel.audit()

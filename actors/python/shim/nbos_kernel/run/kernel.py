@@ -31,7 +31,7 @@ from nbos_kernel.gpu.cuda import CUDA, shown
 from nbos_kernel.gpu.driver import DRIVER
 from nbos_kernel.gpu.offload import Failed, Offload
 from nbos_kernel.gpu.residents import Residents
-from nbos_kernel.graph import static
+from nbos_kernel.graph import checkout, static
 from nbos_kernel.graph.apply import Apply
 from nbos_kernel.graph.background import SUBSHELLS
 from nbos_kernel.graph.capture import Capture
@@ -563,8 +563,9 @@ class Kernel(TurnKernel):
     def _serve(self, header: dict[str, Any], bodies: list[Body]) -> None:
         if header["t"] == "scrub":
             start = time.perf_counter()
+            is_needless = (header.get("id") or 0) & checkout.IF_NEEDED and self._scrub.has_nothing_to_find()
             # No cell has run since a class or a place began to wait, and a pass would take it for gone.
-            delta = self._capture.nothing() if self._apply.waiting.acts_unnamed() else self._capture.full_pass()
+            delta = self._capture.nothing() if is_needless or self._apply.waiting.acts_unnamed() else self._capture.full_pass()
             if self._audit is not None:
                 delta = self._audit.checked(delta)
             self._side_send({"kind": "scrub", "msg_id": None, "scrub": header.get("id")}, delta, start)

@@ -12,6 +12,8 @@ from __future__ import annotations
 import operator
 import sys
 import types
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from comm.base_comm import BaseComm
@@ -112,6 +114,21 @@ class Comms(Setting):
             del self._member_of[ident]
             _silence(manager.comms.pop(ident, None))
             _table().pop(ident, None)
+
+
+@contextmanager
+def page_follows(shell: Any, *, closes: bool) -> Iterator[None]:
+    """An earlier state is applied inside, and the page has newer values. It gets the state of each widget that is replaced, and with
+    `closes` the end of each comm that is gone. A standby's replica passes none of that on."""
+    comms = getattr(getattr(getattr(shell, "kernel", None), "comm_manager", None), "comms", {})
+    before = dict(comms)
+    yield
+    for ident, comm in {**before, **comms}.items():
+        with suppress(Exception):  # code of a widget's library
+            if ident not in comms and closes:
+                comm.publish_msg("comm_close")
+            elif comm is not before.get(ident) and _widget(comm) is not None:
+                _widget(comm).send_state()
 
 
 def _same(value: Value, before: Value | None) -> bool:

@@ -151,7 +151,7 @@ class History:
         """The marks, or None when they did not change."""
         gone = self._last[2:] if only_added and self._last is not None else self._gone()
         marks = (self._unders(), self._recent(), *gone)
-        if marks == self._last or (self._last is None and marks == _NO_MARKS):
+        if marks == self._last or (self._last is None and marks == NO_MARKS):
             return None
         self._last = marks
         return marks
@@ -334,7 +334,7 @@ class History:
 # In `user_ns_hidden`, a value that the variable does not have.
 _ANOTHER = object()
 # Of a process in which nothing was shown yet.
-_NO_MARKS = ((("empty", None),) * 3 + (("hook", 0, "none"),) * 3, ("", "", "", ""), (), ())
+NO_MARKS = ((("empty", None),) * 3 + (("hook", 0, "none"),) * 3, ("", "", "", ""), (), ())
 
 
 def _keep_lines(file: str, source: str) -> None:
