@@ -14,6 +14,8 @@ pub struct KernelDefaults {
     pub environments: BTreeMap<String, u32>,
     /// Whether there are kernelspecs for other numbers than `gpus`.
     pub offers_others: bool,
+    /// Whether a new kernel begins with `%nbos durable later`.
+    pub durable_later: bool,
 }
 
 impl KernelDefaults {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -67,6 +68,7 @@ pub struct Chunks {
     progress: Arc<Mutex<Progress>>,
     /// The chunks that [`Chunks::pull`] has yet to bring.
     wanted: Arc<Mutex<BTreeSet<BlobId>>>,
+    holds_back: Arc<AtomicBool>,
 }
 
 /// Who else keeps the kernel's chunks.
@@ -112,6 +114,7 @@ impl Chunks {
             limit: None,
             progress: Arc::default(),
             wanted: Arc::default(),
+            holds_back: Arc::default(),
         }
     }
 
@@ -137,6 +140,11 @@ impl Chunks {
         *self.peers.write() = peers;
     }
 
+    /// While this is true, captured chunks go to the peers only when their change is settled.
+    pub fn hold_back(&self, holds_back: bool) {
+        self.holds_back.store(holds_back, Ordering::Relaxed);
+    }
+
     /// Stores a chunk of a change that is being captured and starts sending it to the peers. `waits` is told what stands in the
     /// way as often as it is tried again.
     pub async fn take_in(&self, id: BlobId, raw: Bytes, waits: impl Fn(Refusal)) -> Result<(), Refusal> {
@@ -151,7 +159,10 @@ impl Chunks {
         let hold = self.objects.hold(&[id]);
         let deadline = Instant::now() + self.within;
         loop {
-            let peers = self.peers.read().all();
+            let peers = match self.holds_back.load(Ordering::Relaxed) {
+                true => Vec::new(),
+                false => self.peers.read().all(),
+            };
             match patiently(self.objects.ingest(id, raw.clone(), &peers), deadline, &waits).await? {
                 Ok(()) => break,
                 Err(error @ Error::NoSpace { .. }) if Instant::now() < deadline => waits(failure(&error)),

@@ -116,6 +116,18 @@ impl ReplyMeta {
     pub fn write(&self, reply: &mut JupyterMessage) {
         replace(reply, metadata_of(reply), json!(self));
     }
+
+    /// Adds `safe_cell` to a reply that comes before its cell's change is on other hosts: the number of the last cell whose change is.
+    pub fn name_safe_cell(reply: &mut JupyterMessage, number: u64) {
+        let metadata = metadata_of(reply);
+        let mut ours = metadata
+            .get(KEY)
+            .and_then(Value::as_object)
+            .cloned()
+            .unwrap_or_default();
+        ours.insert("safe_cell".to_owned(), number.into());
+        replace(reply, metadata, ours.into());
+    }
 }
 
 fn metadata_of(message: &JupyterMessage) -> Map<String, Value> {

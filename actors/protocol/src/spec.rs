@@ -33,6 +33,12 @@ impl KernelSpec {
     pub const HOME: &str = "NBOS_HOME";
     pub const MEMORY_LIMIT: &str = "NBOS_MEMORY_LIMIT";
     pub const KERNELSPEC: &str = "NBOS_KERNELSPEC";
+    pub const DURABLE: &str = "NBOS_DURABLE";
+
+    /// Whether the kernel's replies come before their changes are on other hosts, until its user chooses otherwise.
+    pub fn is_durable_later(&self) -> bool {
+        self.env.get(Self::DURABLE).is_some_and(|when| when == "later")
+    }
 
     /// The kernelspec that the client chose. Several of them share the Python that `name` names, and differ in their GPUs.
     pub fn kernelspec(&self) -> &str {

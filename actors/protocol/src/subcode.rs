@@ -66,6 +66,10 @@ subcodes! {
     PlannedStop = "NB0419" of ExecutorLost,
     /// a cell held GPUs without using them
     GpusUnused = "NB0423" of GpuMemoryLeft,
+    /// the session is back at its last safe cell
+    SessionWentBack = "NB0480" of ExecutorLost,
+    /// a `%nbos` line is not understood
+    MagicNotUnderstood = "NB0481" of BadRequest,
     /// the gateway cannot check named tokens
     TokenNotCheckable = "NB0554" of NoControlNode,
     /// an authenticator does not answer

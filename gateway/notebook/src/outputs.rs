@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
+/// The display ids with this beginning belong to the line that shows how far nbos has saved a change. A notebook does not store that line.
+const PROGRESS: &str = "nbos-progress-";
+
 /// A new picture for a display that an earlier cell made.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DisplayUpdate {
@@ -27,6 +30,7 @@ impl Outputs {
     /// Takes an iopub message; types that show nothing are ignored.
     pub fn apply(&mut self, msg_type: &str, content: &Value) {
         match msg_type {
+            _ if display_id(content).is_some_and(|id| id.starts_with(PROGRESS)) => {}
             "stream" => self.stream(text(content, "name"), text(content, "text")),
             "display_data" => self.display(content, "display_data"),
             "execute_result" => self.display(content, "execute_result"),

@@ -129,6 +129,9 @@ pub(super) async fn start(
     }
     let disk = app.homes.of(&person.name);
     owner::assign(&mut spec, person, disk.root(), &app.users);
+    if app.defaults.durable_later {
+        spec.env.insert(KernelSpec::DURABLE.to_owned(), "later".to_owned());
+    }
     if spec.home().is_some() {
         // The first work in a home makes it.
         disk.run(|_| Ok(())).await?;

@@ -7,7 +7,8 @@ use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
 use nbos_protocol::{
-    ElectionId, GpuKind, GpuReservation, JupyterMessage, Membership, Place, Refusal, ReplicaRequest, ReplyMeta, Version,
+    ElectionId, GpuKind, GpuReservation, JupyterMessage, Membership, Place, Refusal, ReplicaRequest, Replicating,
+    ReplyMeta, Version,
 };
 use nbos_python::{ChildEvent, FetchFailure};
 
@@ -64,6 +65,8 @@ pub(crate) enum Event {
         change: Arrival,
         failure: Refusal,
     },
+    /// So much of the change at hand is on a quorum.
+    Copied(Replicating),
     /// The chunks of one group are on this host, or not.
     Fetched {
         key: String,

@@ -21,6 +21,7 @@
 mod action;
 mod clients;
 mod copies;
+mod durable;
 mod event;
 mod flow;
 mod gpus;
@@ -61,6 +62,7 @@ use turn::Turn;
 use vigil::Vigil;
 
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
+pub(crate) use durable::Durable;
 pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
 pub(crate) use gpus::PREFERENCE_KEY;
 pub(crate) use process::GpuResiduePolicy;
@@ -194,6 +196,7 @@ impl Core {
             Event::Reply(reply, meta) => self.pass_on(Channel::Shell, reply, Some(*meta)),
             Event::Stored { change, result } => self.stored(change, result),
             Event::StoreWaits { change, failure } => self.store_waits(change, &failure),
+            Event::Copied(progress) => self.show_progress(progress),
             Event::Fetched { key, result } => self.process.fetched(&key, result, self.step.now),
             Event::Pulled { missing } => self.copies.pulled(missing),
             Event::Progress => self.process.progresses(self.step.now),
@@ -333,6 +336,9 @@ impl Core {
                 self.lost_executor_role();
             }
         }
+        if let (Command::CellAborted(aborted), Applied::Aborted { .. }) = (&**command, applied) {
+            self.note_loss_told(aborted);
+        }
         let is_news = !matches!(**command, Command::Restarted(_) | Command::PermitRenewed(_));
         if self.process.is_off() && !self.still_sleeps() && is_news {
             // Something happens in this session: be ready to take it over.
@@ -346,6 +352,7 @@ impl Core {
         self.clients.drop_kept();
         self.passes.forget_finds();
         self.gpus.cancel(&mut self.step);
+        self.end_progress();
         if let Some(cell) = self.turn.take() {
             self.void_cell(&cell);
         }
@@ -354,7 +361,7 @@ impl Core {
     }
 
     fn store_waits(&mut self, change: Arrival, failure: &Refusal) {
-        if self.turn.arrival() == Some(change) {
+        if self.turn.arrival().is_some_and(|own| own >= change) {
             self.tell_waiting(failure);
         }
     }

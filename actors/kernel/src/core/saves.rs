@@ -122,7 +122,8 @@ impl Core {
         };
         let need = save.point.need;
         if self.passes.find(save.arrival).is_some() {
-            if self.log.silent_us(self.step.now) > COMMIT_WITHIN_US && !std::mem::replace(&mut save.is_late, true) {
+            let is_stuck = self.log.silent_us(self.step.now) > COMMIT_WITHIN_US || self.passes.are_stuck();
+            if is_stuck && !std::mem::replace(&mut save.is_late, true) {
                 self.answer_save(need, Ok(AfterSave::Late));
             }
             self.saves.under_way = Some(save);
@@ -205,6 +206,7 @@ impl Core {
     }
 
     fn answer_save(&mut self, need: u64, result: Result<AfterSave, String>) {
+        self.end_progress();
         self.step.push(Action::Child(ChildCommand::Saved { need, result }));
     }
 }

@@ -142,7 +142,8 @@ impl Core {
             return !works && !self.members.quorum_is_up() && self.log.silent_us(now) > ALONE_US;
         }
         let has_passed = !self.child_is_current() || self.passes.have_passed_early(None);
-        let is_done = self.next_successor().is_none() && has_passed && self.log.is_quiet();
+        let is_done =
+            self.next_successor().is_none() && has_passed && self.log.is_quiet() && !self.passes.have_postponed();
         let is_late = now >= (stopping.since + micros(stopping.plan.grace)).max(stopping.busy_at + HAND_OVER_US);
         is_done || is_late || !self.members.quorum_is_up()
     }

@@ -269,6 +269,7 @@ impl State {
         let actions = self.core.step(now(), event);
         // The guard knows of a cell before its process does.
         self.update_guard(&actions);
+        self.chunks.hold_back(self.core.holds_chunks_back());
         for action in actions {
             self.perform(action);
         }
@@ -410,6 +411,9 @@ impl State {
         self.outbox_retry();
         self.renew_leases();
         self.watch_progress();
+        if let Some(progress) = self.core.wants_progress().then(|| self.chunks.progress()).flatten() {
+            self.step(Event::Copied(progress));
+        }
         self.step(Event::Tick);
     }
 

@@ -15,11 +15,11 @@ use nbos_supervision::{SpawnTask, Status};
 use super::actor::{State, now};
 use super::files::{self, named_files};
 use super::message::Message;
-use crate::core::{Action, AfterSave, Arrival, ChildCommand, Event, PREFERENCE_KEY};
-use crate::state::{Record, SavePoint, Written};
+use crate::core::{Action, AfterSave, Arrival, ChildCommand, Durable, Event, PREFERENCE_KEY};
+use crate::state::{Behind, Record, SavePoint, Written};
 
 /// Groups of the session that only replicas read.
-const RECORDS: [&str; 3] = [PREFERENCE_KEY, SavePoint::KEY, Written::KEY];
+const RECORDS: [&str; 5] = [PREFERENCE_KEY, SavePoint::KEY, Written::KEY, Behind::KEY, Durable::KEY];
 
 impl State {
     pub(super) fn command_child(&mut self, command: ChildCommand) {

@@ -64,6 +64,10 @@ impl Manifest {
         }
     }
 
+    pub(super) fn remove(&mut self, key: &str) {
+        self.groups.remove(key);
+    }
+
     /// Empties the session but for the files that its cells have written or installed: they outlive its process, as on a single machine.
     pub(super) fn keep_files(&mut self) {
         self.groups

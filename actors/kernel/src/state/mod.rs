@@ -3,6 +3,7 @@
 //! One command a file. Each command checks its epoch and position first; what comes too late changes nothing
 //! (invariant 6) and is answered with [`Applied::Stale`].
 
+mod behind;
 mod cell_aborted;
 mod cell_finished;
 mod cell_started;
@@ -21,6 +22,7 @@ mod work;
 use nbos_protocol::{CellSeq, Epoch, Pinned, Version};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use behind::Behind;
 pub(crate) use cell_aborted::{AbortReason, CellAborted};
 pub(crate) use cell_finished::CellFinished;
 pub(crate) use cell_started::CellStarted;
@@ -62,6 +64,8 @@ pub(crate) enum Command {
     ResumeRefused(Epoch),
     PermitRenewed(PermitRenewed),
     PermitRevoked(PermitId),
+    /// The user was told that the changes of the cells up to this one are lost.
+    LossTold(CellSeq),
 }
 
 /// What a command did.
@@ -98,6 +102,8 @@ pub(crate) enum Applied {
     /// The running cell has a new permit, or will get none.
     Renewed,
     Revoked,
+    /// Only a record has changed.
+    Noted,
 }
 
 /// The cell that runs now.
@@ -149,6 +155,7 @@ impl KernelState {
             Command::ResumeRefused(epoch) => self.resume_refused(*epoch),
             Command::PermitRenewed(command) => self.permit_renewed(command),
             Command::PermitRevoked(id) => self.permit_revoked(*id),
+            Command::LossTold(seq) => self.loss_told(*seq),
         };
         debug_assert!(self.epoch >= epoch_before, "invariant 6: epochs never fall");
         debug_assert!(

@@ -38,6 +38,19 @@ pub struct CellSettings {
     pub stop_grace: u32,
     /// The seconds that a running cell has to end when its host is drained. Default: `300`.
     pub drain_grace: u32,
+    /// When the cells of a new kernel get their replies, until its user chooses with `%nbos durable`. Default: `"now"`.
+    pub durable: Durability,
+}
+
+/// When a cell gets its reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Durability {
+    /// The reply waits until the cell's change is on a majority of the hosts.
+    Now,
+    /// The reply comes when the change is captured. A lost host returns the session to its last safe cell.
+    Later,
 }
 
 impl Default for CellSettings {
@@ -47,6 +60,7 @@ impl Default for CellSettings {
             // Kubernetes and Slurm kill after 30 s.
             stop_grace: 20,
             drain_grace: 300,
+            durable: Durability::Now,
         }
     }
 }
@@ -83,6 +97,7 @@ impl Settings {
         let are_real = gpus.any(|gpus| gpus == GpuOptions::Nvml);
         let mut defaults = KernelDefaults::default();
         defaults.gpus = self.kernel.gpus.unwrap_or_else(|| are_real.into());
+        defaults.durable_later = self.cells.durable == Durability::Later;
         defaults.offers_others = are_real || defaults.gpus > 0;
         let environments = self.environments.iter();
         defaults.environments = environments

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::Clients;
 use crate::core::Micros;
+use crate::core::turn::Cell;
 
 /// A cell that changed nothing has no number, since the next one gets it. Front ends show an empty prompt for this.
 const NO_NUMBER: u64 = 0;
@@ -37,6 +38,27 @@ impl Clients {
         let parent = parent.unwrap_or_else(|| Bytes::from_static(b"{}"));
         let content = json!({"name": "stderr", "text": text});
         JupyterMessage::build(&self.header("stream", now), parent, &content)
+    }
+
+    /// Text on the stdout of the cell with this header.
+    pub(in crate::core) fn stdout(&mut self, parent: Bytes, text: &str, now: Micros) -> JupyterMessage {
+        let content = json!({"name": "stdout", "text": text});
+        JupyterMessage::build(&self.header("stream", now), parent, &content)
+    }
+
+    /// The line that shows how far the change of a cell has come. Without a text it is empty.
+    pub(in crate::core) fn progress(
+        &mut self,
+        kind: &str,
+        cell: &Cell,
+        text: Option<&str>,
+        now: Micros,
+    ) -> JupyterMessage {
+        let data = text.map_or_else(|| json!({}), |text| json!({ "text/plain": text }));
+        // `PROGRESS` in `gateway/notebook/src/outputs.rs` has the beginning of this id.
+        let id = format!("nbos-progress-{}", cell.msg_id());
+        let content = json!({"data": data, "metadata": {}, "transient": {"display_id": id}});
+        JupyterMessage::build(&self.header(kind, now), cell.header().clone(), &content)
     }
 
     /// What makes a front end forget the outputs of the cell with this header when the next one comes.

@@ -5,14 +5,15 @@ use nbos_protocol::time::iso8601;
 
 use crate::core::Core;
 use crate::core::resume::MOST_RESUMES;
-use crate::state::{Paths, SavePoint, Written};
+use crate::state::{Behind, Paths, SavePoint, Written};
 
 impl Core {
     /// The sentences about the running cell, which is being cut.
     pub(in crate::core) fn aftermath(&self) -> String {
         let point = self.newest_record(|point: &SavePoint| &point.msg_id);
         let written = self.newest_record(|written: &Written| &written.msg_id);
-        variables(point.as_ref()) + &written.as_ref().map(files).unwrap_or_default()
+        let lost = self.lost_cells().filter(|_| point.is_none());
+        lost.map_or_else(|| variables(point.as_ref()), Behind::loss) + &written.as_ref().map(files).unwrap_or_default()
     }
 
     /// The log takes the end of a cut cell only if its reply names the cell's newest save point.

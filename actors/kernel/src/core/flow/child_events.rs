@@ -9,7 +9,7 @@ use crate::core::process::{After, Found, Pressure, Process, Wanted, delta_of, ke
 use crate::core::role::YIELD_US;
 use crate::core::turn::{Cell, Phase};
 use crate::core::{Action, Arrival, ChildCommand, Core, Micros, Suspension, Ticket};
-use crate::state::{Applied, Command};
+use crate::state::{Applied, Command, Record, SavePoint};
 
 /// A cell that has waited this long for its process to load the session is told so. Large libraries take half of it on a busy machine.
 const TELL_LOADING_US: Micros = 20_000_000;
@@ -172,6 +172,9 @@ impl Core {
             }
             return self.delta_captured(arrival, delta);
         };
+        if self.turn.arrival().is_none() && SavePoint::among(&delta.groups).is_none() {
+            self.end_progress();
+        }
         // A process that was started while the log has yet to take a cell's result lacks that result, and so does all that it finds.
         let process = self.process.number();
         let lacks_cell = |cell: &Cell| cell.has_begun() && !cell.ran_in(process);
@@ -199,6 +202,9 @@ impl Core {
 
     /// Moves what full passes have found towards the log.
     pub(in crate::core) fn advance_passes(&mut self) {
+        if self.is_finishing_early() {
+            return;
+        }
         let cell = self.turn.arrival();
         if let Some(command) = self.passes.advance(cell, &self.log, &mut self.step) {
             self.propose(command);
@@ -210,7 +216,11 @@ impl Core {
         if let Err(failure) = self.passes.stored(change, result)
             && !self.save_failed(change, &failure)
         {
-            self.find_lost(&failure);
+            // A cell of ten hours is not cut for the change of an earlier cell. Its own end waits for the next attempt.
+            let code_runs = self.turn.is_running() && self.turn.arrival().is_none();
+            if !(code_runs && self.passes.retry(self.step.now)) {
+                self.find_lost(&failure);
+            }
         }
     }
 
@@ -225,8 +235,10 @@ impl Core {
 
     /// Finds that are not committed are void with the executor's role; a child that holds one must not go on as if they were the session's.
     pub(in crate::core) fn drop_finds(&mut self) {
+        // The successor tells the user that postponed changes are lost, so they must not come back with a process that stays.
+        let has_lost_cells = self.passes.have_postponed();
         let again = self.passes.drop_finds(&self.process, &mut self.step);
-        if self.process_is_kept() {
+        if self.process_is_kept() && !has_lost_cells {
             self.process.stand_by(again, &mut self.step);
         } else if !again.is_empty() {
             self.kill_child();

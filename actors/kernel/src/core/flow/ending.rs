@@ -97,6 +97,7 @@ impl Core {
             cause,
             last_number: cell.last_output(),
         };
+        self.end_progress();
         let epoch = self.log.state().epoch();
         let command = self.abort_command(seq, epoch, header, &end);
         if let Some(cell) = self.turn.cell_mut() {
@@ -176,6 +177,7 @@ impl Core {
     }
 
     pub(in crate::core) fn propose_finish(&mut self, seq: CellSeq) {
+        self.end_progress();
         let now = self.step.now;
         let Some(finished) = self.turn.cell_mut().and_then(|cell| cell.finish(seq, now)) else {
             return;
@@ -205,6 +207,7 @@ impl Core {
             return;
         };
         self.passes.cell_committed(self.log.state().version());
+        self.send_postponed(&cell);
         if cell.ran_in(self.process.number()) {
             self.process.has_newest(&self.log);
         }

@@ -3,6 +3,7 @@
 use nbos_protocol::{CellSeq, Origin, Refusal};
 use nbos_python::{Captured, RawDelta, Released};
 
+use crate::core::durable::Asked;
 use crate::core::event::Arrival;
 use crate::core::gpus::{Needs, Preference, for_python};
 use crate::core::process::Subshells;
@@ -27,6 +28,9 @@ impl Core {
             Phase::Ready { .. } if self.child_is_to_go() => {}
             Phase::Ready { seq } if self.child_is_current_before(seq) && self.has_permit() => {
                 self.run(seq);
+            }
+            Phase::Running { seq } if cell.complete().is_some_and(|arrival| self.postpones(cell, arrival)) => {
+                self.finish_early(seq);
             }
             Phase::Running { seq } if cell.complete().is_some_and(|arrival| !self.passes.come_before(arrival)) => {
                 self.finish(seq);
@@ -56,6 +60,7 @@ impl Core {
             delta
                 .groups
                 .extend(cell.needs().new_preference(&before, cuda, self.spec.gpus));
+            delta.groups.extend(Asked::group(cell.message()));
             cell.hear_change(arrival, delta, self.step.now);
             // A process that does not say when its GPUs are free has freed them by now.
             self.gpus.give_back(&mut self.step);
@@ -143,6 +148,7 @@ impl Core {
 
     /// Another replica is the executor now: what runs here is void, what waits here is sent again by its gateway.
     pub(in crate::core) fn lost_executor_role(&mut self) {
+        self.end_progress();
         if let Some(cell) = self.turn.take() {
             if cell.has_begun() {
                 self.kill_child();
@@ -215,6 +221,7 @@ impl Core {
             return self.start_next_cell();
         }
         let needs = self.resume(&mut queued).and_then(|()| {
+            Asked::of(&queued.message)?;
             Needs::of(
                 &queued.message,
                 &queued.meta,
@@ -224,6 +231,11 @@ impl Core {
             .map_err(|why| format!("NB0414: {why}"))
         });
         match needs {
+            Ok(needs) if self.lost_cells().is_some() => {
+                self.turn.begin(Cell::new(queued, needs, self.step.now));
+                self.refuse_after_loss();
+                self.start_next_cell();
+            }
             Ok(needs) => self.place_cell(Cell::new(queued, needs, self.step.now)),
             Err(why) => {
                 let cell = Cell::new(queued, Needs::asked(0), self.step.now);
@@ -270,6 +282,9 @@ impl Core {
             // The successor's command might reach the log after this cell, and no pass would find what the cell's capture has missed.
             return self.requeue_cell();
         }
+        if self.refuse_after_loss() {
+            return;
+        }
         self.passes.come_too_early(&mut self.step);
         let epoch = if self.is_executor() {
             self.log.state().epoch()
@@ -307,6 +322,7 @@ impl Core {
             let mut meta = Box::new(cell.meta().clone());
             meta.ended = self.take_lost_homes();
             self.tell_work_left();
+            self.tell_durability();
             self.step
                 .push(Action::Child(ChildCommand::Run { message, meta, lease }));
         }

@@ -3,6 +3,7 @@
 mod aftermath;
 mod background;
 mod child_events;
+mod copying;
 mod ending;
 mod execution;
 mod patience;

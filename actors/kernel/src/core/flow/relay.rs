@@ -50,6 +50,9 @@ impl Core {
         if msg_type == "execute_input" && cell.begin_code() {
             self.step.push(Action::Child(ChildCommand::Interrupt));
         }
+        if ["clear_output", "stream", "display_data", "execute_result", "error"].contains(&msg_type.as_str()) {
+            cell.wait_mut().would_clear = msg_type == "clear_output";
+        }
         let output = cell.add_output(&message, &mut self.step);
         // Clients have the `busy` of a cell that waited. It stays among the outputs, for clients that ask for them later.
         let known = status.as_deref() == Some("busy") && self.clients.know_busy(&output.msg_id);

@@ -35,6 +35,8 @@ pub(super) struct Magics {
 enum Line {
     CellGpu,
     NotebookGpu,
+    /// `%nbos`, which is placed like `%gpu`.
+    Nbos,
     /// Another cell magic before the cell's code.
     CellMagic,
     /// A comment or an empty line before the cell's code.
@@ -51,26 +53,26 @@ impl Magics {
                 Line::CellGpu if magics.cell.is_some() => return Err("the cell has `%%gpu` twice".to_owned()),
                 Line::CellGpu => magics.cell = Some(wish(line)?),
                 Line::NotebookGpu => magics.notebook = Some(wish(line)?),
-                Line::CellMagic | Line::Comment | Line::Other => {}
+                Line::Nbos | Line::CellMagic | Line::Comment | Line::Other => {}
             }
         }
         Ok(magics)
     }
 }
 
-/// The code as Python is to see it; none when it has no such magic. A magic becomes a comment, so that lines keep their numbers. SubshellCells
+/// The code as Python is to see it; none when it has no such magic. A magic becomes a comment, so that lines keep their numbers. Above
 /// another cell magic it becomes an empty line, as comments above that one do, because IPython takes a cell magic only as the first line.
 pub(super) fn without_magics(code: &str) -> Option<String> {
     let lines = classify(code);
-    let is_ours = |kind| matches!(kind, Line::CellGpu | Line::NotebookGpu);
+    let is_ours = |kind| matches!(kind, Line::CellGpu | Line::NotebookGpu | Line::Nbos);
     lines.iter().find(|(_, kind)| is_ours(*kind))?;
     let last_magic = lines.iter().rposition(|(_, kind)| *kind == Line::CellMagic);
     let rewritten = lines.iter().enumerate().map(|(number, &(line, kind))| {
         let is_above_magic = last_magic.is_some_and(|last| number < last);
         match kind {
             Line::CellGpu if last_magic.is_some() => "\n".to_owned(),
-            Line::NotebookGpu | Line::Comment if is_above_magic => "\n".to_owned(),
-            Line::CellGpu | Line::NotebookGpu => line.replacen('%', "# %", 1),
+            Line::NotebookGpu | Line::Nbos | Line::Comment if is_above_magic => "\n".to_owned(),
+            Line::CellGpu | Line::NotebookGpu | Line::Nbos => line.replacen('%', "# %", 1),
             Line::CellMagic | Line::Comment | Line::Other => line.to_owned(),
         }
     });
@@ -84,9 +86,15 @@ pub(in crate::core) fn gpu_magics(code: &str) -> String {
     ours.flat_map(|(line, _)| [line.trim(), "\n"]).collect()
 }
 
+/// The lines of a cell that begin with `%nbos`.
+pub(in crate::core) fn nbos_magics(code: &str) -> impl Iterator<Item = &str> {
+    let ours = classify(code).into_iter().filter(|(_, kind)| *kind == Line::Nbos);
+    ours.map(|(line, _)| line.trim())
+}
+
 /// Each line with its end; none for a cell that cannot have the magics, as most cells.
 fn classify(code: &str) -> Vec<(&str, Line)> {
-    if !code.contains("%gpu") {
+    if !code.contains("%gpu") && !code.contains("%nbos") {
         return Vec::new();
     }
     let (mut is_head, mut is_python, mut statement) = (true, true, Statement::default());
@@ -101,8 +109,8 @@ fn classify(code: &str) -> Vec<(&str, Line)> {
         if is_head && (text.is_empty() || text.starts_with('#')) {
             return Line::Comment;
         }
-        if is_python && first == "%gpu" && line.starts_with('%') && statement.has_ended() {
-            return Line::NotebookGpu;
+        if is_python && ["%gpu", "%nbos"].contains(&first) && line.starts_with('%') && statement.has_ended() {
+            return if first == "%gpu" { Line::NotebookGpu } else { Line::Nbos };
         }
         is_head = false;
         statement.read(text);

@@ -19,7 +19,7 @@ use super::{Action, Micros, Step};
 use reservation::Reservation;
 use search::Search;
 
-pub(super) use magics::gpu_magics;
+pub(super) use magics::{gpu_magics, nbos_magics};
 pub(super) use needs::{Needs, code_of, for_python};
 pub(crate) use preference::KEY as PREFERENCE_KEY;
 pub(super) use preference::Preference;

@@ -1,6 +1,8 @@
 //! What full passes between cells find: stored and committed in the order in which the child reported it and its cells; and the
 //! replicas that wait for a pass before a planned hand-over.
 
+mod postponed;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use nbos_mesh::NodeName;
@@ -57,6 +59,10 @@ struct Find {
     delta: RawDelta,
     stage: Stage,
     base: Base,
+    /// A cell that has its reply already made the change.
+    is_postponed: bool,
+    /// The time of the next attempt, after one that has failed.
+    again_at: Option<Micros>,
 }
 
 impl Find {
@@ -159,6 +165,8 @@ impl Passes {
             delta,
             stage: Stage::Waiting,
             base: Base::of(process),
+            is_postponed: false,
+            again_at: None,
         });
     }
 
@@ -200,13 +208,14 @@ impl Passes {
                 return None;
             }
             let find = self.finds.front()?;
-            if find.stage != Stage::Waiting || !self.is_empty(&find.delta, log) {
+            if find.stage != Stage::Waiting || find.is_postponed || !self.is_empty(&find.delta, log) {
                 break;
             }
             self.finds.pop_front();
         }
         let find = self.finds.front_mut()?;
         match find.stage {
+            Stage::Waiting if find.again_at.is_some_and(|at| step.now < at) => None,
             Stage::Waiting => {
                 let groups = &find.delta.groups;
                 let chunks: Vec<_> = groups.iter().flat_map(Group::chunks).copied().collect();
@@ -395,7 +404,8 @@ impl Passes {
 
     /// Chunks that no committed state refers to yet.
     pub(in crate::core) fn arriving(&self) -> impl Iterator<Item = &BlobId> {
-        self.arriving.iter()
+        let groups = self.finds.iter().flat_map(|find| &find.delta.groups);
+        self.arriving.iter().chain(groups.flat_map(Group::chunks))
     }
 
     /// A change from this base has become a version. The later changes of the same process were made on top of that change.
@@ -437,16 +447,18 @@ impl Passes {
             true => (log.state().pinned().to_vec(), log.state().execution_count()),
             false => (pinned, find.delta.execution_count),
         };
-        let delta = Delta {
+        let base = find.base.version;
+        let mut delta = Delta {
             groups: find.delta.groups.clone(),
             deleted: find.delta.deleted.clone(),
             pinned,
             execution_count,
             is_released: false,
         };
+        self.note_safe(&mut delta, log.state());
         Some(Command::StateScrubbed(Box::new(StateScrubbed {
             epoch: log.state().epoch(),
-            base: find.base.version,
+            base,
             delta,
         })))
     }

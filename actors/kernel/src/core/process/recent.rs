@@ -75,6 +75,7 @@ pub(in crate::core) fn delta_of(command: &Command) -> Option<&Delta> {
         | Command::ResumeRefused(_)
         | Command::PermitRenewed(_)
         | Command::PermitRevoked(_)
+        | Command::LossTold(_)
         | Command::ExecutorChanged(_)
         | Command::Restarted(_) => None,
     }

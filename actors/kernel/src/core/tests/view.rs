@@ -7,7 +7,7 @@ use nbos_objects::BlobId;
 use super::python::{HIDDEN, Python, SEEN, words};
 use super::values::{BIG, LIST};
 use crate::core::Core;
-use crate::state::KernelState;
+use crate::state::{Behind, KernelState, Record};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct View {
@@ -16,6 +16,8 @@ pub(super) struct View {
     pub(super) big: Option<String>,
     /// What the newest cell saw.
     seen: Vec<String>,
+    /// Cells have their replies, and the log lacks their changes.
+    is_behind: bool,
 }
 
 impl View {
@@ -33,6 +35,7 @@ impl View {
             hidden: small(HIDDEN),
             big: big.map(|chunk| contents[chunk].clone()),
             seen: small(SEEN),
+            is_behind: Behind::of(state).is_some(),
         }
     }
 
@@ -48,7 +51,8 @@ impl View {
             after.hidden.iter().all(|id| after.list.contains(id)),
             "a scrub came before its cell: {after:?}, {context}"
         );
-        if after.list.len() > self.list.len() {
+        // A postponed change may have joined what was found before it.
+        if after.list.len() > self.list.len() && !self.is_behind {
             let reported: usize = after.seen[0].parse().expect("a number");
             assert_eq!(
                 reported,

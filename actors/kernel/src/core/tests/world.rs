@@ -5,6 +5,7 @@ mod chance;
 mod counts;
 mod disks;
 mod hosts;
+mod later;
 mod log;
 mod moves;
 mod network;
@@ -166,7 +167,8 @@ impl World {
             let id = format!("cell-{submitted}");
             let mut words: Vec<&str> = WORDS.into_iter().filter(|_| self.chance.one_in(4)).collect();
             words.extend([None, Some("gpus=0"), Some("gpus=1"), Some("gpus=2")][self.chance.below(4)]);
-            self.codes.insert(id.clone(), words.join(" "));
+            let code = self.choose_durability(submitted) + &words.join(" ");
+            self.codes.insert(id.clone(), code);
             self.pending.push_back(id.clone());
             self.order.push(id);
         }
@@ -389,6 +391,7 @@ impl World {
                 self.undecided.insert(id.clone());
             }
         }
+        self.note_reply(&id, &content);
         self.pending.retain(|pending| *pending != id);
         if let Some(before) = self.replies.insert(id.clone(), status.clone()) {
             let same = before == status || self.undecided.contains(&id);
@@ -400,7 +403,7 @@ impl World {
         let acknowledged: Vec<&String> = self
             .order
             .iter()
-            .filter(|id| !self.undecided.contains(*id))
+            .filter(|id| !self.undecided.contains(*id) && self.is_kept(id))
             .filter(|id| self.replies.get(*id).is_some_and(|status| status == "ok"))
             .collect();
         for (host, node) in HOSTS.iter().zip(&self.nodes).filter(|(_, node)| node.runs()) {

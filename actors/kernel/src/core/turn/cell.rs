@@ -75,6 +75,7 @@ pub(in crate::core) struct Cell {
     phase_since: Micros,
     outputs: Outputs,
     end: End,
+    wait: Wait,
     /// Its client was told that it waits.
     told_waiting: bool,
     /// The last process of which its client was told that it is still loading.
@@ -105,6 +106,18 @@ struct End {
     heard: Micros,
     /// A chunk of the change waits for a disk that is full or stands still.
     stalled: bool,
+    /// The change that follows the cell's end to the log.
+    postponed: Option<RawDelta>,
+}
+
+/// The cell's wait for its chunks, as its user sees it.
+#[derive(Default)]
+pub(in crate::core) struct Wait {
+    pub(in crate::core) since: Option<Micros>,
+    /// When its progress was last shown.
+    pub(in crate::core) shown_at: Option<Micros>,
+    /// The cell's last output is a `clear_output`.
+    pub(in crate::core) would_clear: bool,
 }
 
 /// What the process has left out at the end of a cell.
@@ -138,6 +151,7 @@ impl Cell {
                 heard: now,
                 ..End::default()
             },
+            wait: Wait::default(),
             told_waiting: false,
             told_loading: 0,
             told_end: false,
@@ -261,6 +275,7 @@ impl Cell {
     pub(in crate::core) fn hear_chunk(&mut self, now: Micros) {
         self.end.heard = now;
         self.end.stalled = false;
+        self.wait.since.get_or_insert(now);
     }
 
     /// A chunk of its change waits for a disk.
@@ -340,6 +355,23 @@ impl Cell {
         outputs.push(NumberedOutput { number, message: idle });
         self.enter(Phase::Committing { seq }, now);
         Some(Finished { reply, outputs, delta })
+    }
+
+    /// The cell ends without this change.
+    pub(in crate::core) fn postpone(&mut self, delta: RawDelta) {
+        self.end.postponed = Some(delta);
+    }
+
+    pub(in crate::core) fn postponed(&self) -> Option<&RawDelta> {
+        self.end.postponed.as_ref()
+    }
+
+    pub(in crate::core) fn wait(&self) -> &Wait {
+        &self.wait
+    }
+
+    pub(in crate::core) fn wait_mut(&mut self) -> &mut Wait {
+        &mut self.wait
     }
 
     /// Its change cannot be made safe: the session stays as before.

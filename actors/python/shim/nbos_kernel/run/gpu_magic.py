@@ -1,4 +1,4 @@
-"""``%%gpu`` and ``%gpu`` for IPython's help and completion.
+"""``%%gpu``, ``%gpu`` and ``%nbos`` for IPython's help and completion.
 
 The replica reads these lines and takes them out before the cell comes here. So one that Python runs is in a wrong place.
 """
@@ -19,6 +19,7 @@ def register(shell: Any) -> None:
     """It is called before the state of the notebook begins, so the magics are the kernel's own."""
     shell.register_magic_function(_for_the_cell, "cell", "gpu")
     shell.register_magic_function(_for_the_notebook, "line", "gpu")
+    shell.register_magic_function(_nbos, "line", "nbos")
 
 
 def _for_the_cell(line: str, cell: str) -> None:
@@ -53,3 +54,18 @@ def _for_the_notebook(line: str) -> None:
     For one cell, use %%gpu.
     """
     raise UsageError(_MISPLACED)
+
+
+def _nbos(line: str) -> None:
+    """Choose whether replies wait until a cell's change is on other hosts.
+
+    ::
+
+      %nbos durable [now|later]
+
+    now    a reply means that the change is on a majority of the hosts
+    later  the reply comes first; a lost host returns the session to its last safe cell
+
+    Without a choice, it shows the current one and the last safe cell.
+    """
+    raise UsageError("NB0481: write %nbos on a line of its own in a notebook's cell, without indentation")

@@ -9,7 +9,6 @@ use super::{HOSTS, World, gpus_in, position};
 use crate::core::tests::python::{HIDDEN, Python};
 use crate::core::tests::view::View;
 use crate::core::{Arrival, ChildCommand, Event, GpuResiduePolicy, Ticket};
-use crate::state::{Record, SavePoint};
 
 /// Of a node in one life.
 pub(super) struct Errand {
@@ -210,8 +209,8 @@ impl World {
                 }
             }
             ChildCommand::Apply(mut apply) => {
-                apply.groups.retain(|group| group.key != SavePoint::KEY);
-                apply.deleted.retain(|key| key != SavePoint::KEY);
+                apply.groups.retain(|group| !group.key.starts_with('@'));
+                apply.deleted.retain(|key| !key.starts_with('@'));
                 let chunks = &self.nodes[node].chunks;
                 let here = |group: &Group| group.chunks().all(|chunk| chunks.contains_key(chunk));
                 let (groups, left): (Vec<Group>, Vec<Group>) = apply.groups.into_iter().partition(here);
@@ -237,6 +236,7 @@ impl World {
                 let needs = gpus_in(code);
                 let held = lease.map_or(0, |lease| self.nodes[node].gpus.lent_by(lease));
                 let id = message.header_fields().expect("a header").msg_id;
+                self.check_not_behind(node);
                 assert!(
                     self.goes_on(&id, code) || self.oracle.begun.insert(id),
                     "the code of a cell runs twice"

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nbos_objects::BlobId;
 
+use super::later::Later;
 use super::node::Node;
 use super::saves::Trainings;
 use super::{HOSTS, World, gpus_in};
 use crate::core::tests::python::{ARRIVING, HIDDEN, SEEN, code_of, value};
 use crate::core::tests::values::{self, Values};
-use crate::state::{Applied, Command, KernelState, Record, SavePoint};
+use crate::state::{Applied, Command, KernelState};
 
 const GUARD_IS_LATE_US: u64 = 500_000;
 
@@ -19,6 +20,7 @@ pub(super) struct Oracle {
     pub(super) session: KernelState,
     pub(super) plain: Values,
     pub(super) trainings: Trainings,
+    pub(super) later: Later,
     /// The dictionary at each version after the empty one.
     versions: BTreeMap<u64, Values>,
     /// The cells whose change the log has taken.
@@ -54,11 +56,15 @@ impl World {
             !matches!(applied, Applied::Outdated { .. }),
             "a cell ran on an older state"
         );
-        self.check_save_points(command, applied, before.4.as_ref().map(|cell| &*cell.msg_id));
+        let cell = before.4.as_ref().map(|cell| &*cell.msg_id);
+        let is_postponed = self.check_postponed(command, applied, cell);
+        if !is_postponed {
+            self.check_save_points(command, applied, cell);
+        }
         let oracle = &mut self.oracle;
         if let (Command::CellFinished(cell), Applied::Finished { .. }) = (command, applied) {
             let id = before.4.expect("it was running").msg_id;
-            if super::status_of(&cell.reply) == "ok" {
+            if super::status_of(&cell.reply) == "ok" && !is_postponed {
                 values::run(&self.codes[&id], &id, &mut oracle.plain);
             }
             assert!(oracle.finished.insert(id), "a cell has two results");
@@ -75,7 +81,11 @@ impl World {
             return;
         };
         let version = node.core.state().version().0;
-        if version > 0 && node.core.child_is_current() && !node.core.turn.has_begun() {
+        if version > 0
+            && node.core.child_is_current()
+            && !node.core.turn.has_begun()
+            && !node.core.passes.have_postponed()
+        {
             let plain = &self.oracle.versions[&version];
             let is_right =
                 |(name, value): (&String, &String)| plain.get(name).is_some_and(|it| it == value || value == ARRIVING);
@@ -131,7 +141,7 @@ impl World {
 
 fn values_of(state: &KernelState, contents: &BTreeMap<BlobId, String>) -> Values {
     let groups = state.manifest().in_order().into_iter();
-    let variables = groups.filter(|group| ![HIDDEN, SEEN, SavePoint::KEY].contains(&group.key.as_str()));
+    let variables = groups.filter(|group| ![HIDDEN, SEEN].contains(&group.key.as_str()) && !group.key.starts_with('@'));
     variables
         .map(|group| (group.key.clone(), value(group, contents)))
         .collect()
@@ -149,5 +159,6 @@ fn epoch_of(command: &Command) -> nbos_protocol::Epoch {
         Command::StateScrubbed(it) => it.epoch,
         Command::PermitRenewed(it) => it.after.epoch,
         Command::PermitRevoked(it) => it.epoch,
+        Command::LossTold(_) => nbos_protocol::Epoch::default(),
     }
 }

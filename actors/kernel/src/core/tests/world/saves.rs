@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use nbos_protocol::Subcode;
 use nbos_python::ChildEvent;
 
 use super::World;
@@ -19,7 +20,7 @@ pub(super) struct Trainings {
 }
 
 impl Trainings {
-    fn reach(&mut self, cell: &str, upto: usize, plain: &mut Values) {
+    pub(super) fn reach(&mut self, cell: &str, upto: usize, plain: &mut Values) {
         let done = self.done.entry(cell.to_owned()).or_default();
         assert!(*done <= upto, "a save point of {cell} goes back");
         values::train(cell, *done..upto, plain);
@@ -56,7 +57,7 @@ impl World {
                     |done| format!("before iteration {done} "),
                 );
                 assert!(
-                    error.contains(&promise),
+                    error.contains(&promise) || done.is_none() && error.contains(Subcode::SessionWentBack.as_str()),
                     "the session is {promise}, and the user reads {error}"
                 );
                 self.counts.note("a cut cell stayed at its save point", done.is_some());
