@@ -106,11 +106,11 @@ bench:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench main_job
 
-# measures what keeping the state costs, in a release build; writes docs/internals/results/state.md
-bench-state:
-    .ci/python --version
+# measures real sessions beside jupyter_server and the machine's limits, in a release build; writes docs/internals/results/state.md
+bench-state *parts:
+    .ci/python --for-scenarios
     cargo build --release -p nbos
-    cargo bench -p nbos-integration --bench state
+    target/python-suites/bin/python integration/benches/state/main.py target/release/nbos target/python-libraries/bin/python {{parts}}
 
 # measures how fast a kernel starts beside jupyter_server, and as root also under isolation, in a release build; writes docs/internals/results/start.md
 bench-start:

@@ -45,6 +45,36 @@ fn open(gates: &[PathBuf]) {
         .for_each(|gate| fs::remove_file(gate).expect("it is there"));
 }
 
+/// Field 19 of proc(5) for a process, or for `self`.
+fn nice_of(process: impl std::fmt::Display) -> i32 {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat")).expect("it lives");
+    let nice = stat.rsplit(") ").next().and_then(|fields| fields.split(' ').nth(16));
+    nice.and_then(|nice| nice.parse().ok()).expect("a number")
+}
+
+#[tokio::test]
+async fn heavy_a_standby_gives_way_while_it_imports_until_it_is_needed() {
+    let raised = Command::new("nice").args(["-n", "-1", "true"]).output();
+    if !raised.is_ok_and(|output| output.stderr.is_empty()) {
+        return println!("skipped: a process needs the right to take its priority back");
+    }
+    let cluster = Cluster::start().await;
+    let (kernel, _cells, gates) = session(&cluster, &["h2"]).await;
+    let nice_on = async |host: &str| {
+        let replicas = kernel.record().await.replicas;
+        replicas.iter().find(|it| it.host == host)?.pid.map(nice_of)
+    };
+    let usual = Some(nice_of("self"));
+    holds("h2 gives way", LONG, async || nice_on("h2").await == Some(10)).await;
+    holds("h3 has loaded all", LONG, async || nice_on("h3").await == usual).await;
+    assert_eq!(nice_on("h1").await, usual);
+    let is_needed = async {
+        holds("h2 hurries", LONG, async || nice_on("h2").await == usual).await;
+        open(&gates);
+    };
+    tokio::join!(kernel.handover(Some("h2")), is_needed);
+}
+
 #[tokio::test]
 async fn cells_go_on_while_a_hand_over_waits_for_an_import_and_none_is_undone() {
     let cluster = Cluster::start().await;

@@ -18,6 +18,7 @@ use super::files::WorkingDirectory;
 use super::gpus::Leases;
 use super::log::{LogMachine, attend, by_replica};
 use super::message::Message;
+use super::priority::Lowered;
 use super::progress::Progress;
 use super::span::CellSpan;
 use super::spill::Spill;
@@ -61,6 +62,7 @@ pub(super) struct State {
     /// The time of the core's alarm, and its timer.
     pub(super) alarm: Option<(Micros, ScopedTask)>,
     pub(super) progress: Progress,
+    pub(super) lowered: Option<Lowered>,
     pub(super) storage: Storage,
     /// The owner's limit on memory was near before the last cell.
     pub(super) is_short_of_memory: bool,
@@ -157,6 +159,7 @@ impl Actor for Replica {
             outbox: Outbox::with_patience(services.mesh.timing().patience()),
             alarm: None,
             progress: Progress::default(),
+            lowered: None,
             core,
             identity,
             services,
@@ -269,6 +272,7 @@ impl State {
         let actions = self.core.step(now(), event);
         // The guard knows of a cell before its process does.
         self.update_guard(&actions);
+        self.restore_priority();
         self.chunks.hold_back(self.core.holds_chunks_back());
         for action in actions {
             self.perform(action);
@@ -411,6 +415,7 @@ impl State {
         self.outbox_retry();
         self.renew_leases();
         self.watch_progress();
+        self.lower_priority();
         if let Some(progress) = self.core.wants_progress().then(|| self.chunks.progress()).flatten() {
             self.step(Event::Copied(progress));
         }

@@ -13,6 +13,7 @@ mod log;
 mod message;
 mod peers;
 mod perform;
+mod priority;
 mod process;
 mod progress;
 mod sleep;

@@ -144,6 +144,11 @@ impl Core {
         self.process.is_live() && self.process.is_changing()
     }
 
+    /// The process loads a change, and no cell, hand-over or move waits for that.
+    pub(crate) fn gives_way(&self) -> bool {
+        self.is_loading() && !self.acting_here() && !self.handovers.are_waiting() && !self.members.is_joining()
+    }
+
     /// Ends the process for what it did, as if it had died.
     pub(in crate::core) fn end_child(&mut self, why: &str) {
         self.step.push(Action::NoteKill { why: why.to_owned() });
