@@ -16,6 +16,7 @@ mod perform;
 mod priority;
 mod process;
 mod progress;
+mod questions;
 mod sleep;
 mod span;
 mod spill;
