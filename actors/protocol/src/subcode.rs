@@ -92,6 +92,10 @@ subcodes! {
     ImageTooLarge = "NB0470" of StateNotStored,
     /// an import was not confirmed
     ImportNotTrusted = "NB0471" of BadRequest,
+    /// the session is back at its last safe cell
+    SessionWentBack = "NB0480" of ExecutorLost,
+    /// a `%nbos` line is not understood
+    MagicNotUnderstood = "NB0481" of BadRequest,
     /// the gateway cannot check named tokens
     TokenNotCheckable = "NB0554" of NoControlNode,
     /// an authenticator does not answer

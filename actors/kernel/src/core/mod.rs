@@ -22,6 +22,7 @@
 mod action;
 mod clients;
 mod copies;
+mod durable;
 mod event;
 mod flow;
 mod gpus;
@@ -65,6 +66,7 @@ use turn::Turn;
 use vigil::Vigil;
 
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
+pub(crate) use durable::Durable;
 pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
 pub(crate) use gpus::PREFERENCE_KEY;
 pub use history::HistoryBounds;
@@ -204,6 +206,7 @@ impl Core {
             Event::Reply(reply, meta) => self.pass_on(Channel::Shell, reply, Some(*meta)),
             Event::Stored { change, result } => self.stored(change, result),
             Event::StoreWaits { change, failure } => self.store_waits(change, &failure),
+            Event::Copied(progress) => self.show_progress(progress),
             Event::Fetched { key, result } => {
                 self.keeper.fetched(&key, &result, self.step.now);
                 self.process.fetched(&key, result, self.step.now);
@@ -352,6 +355,9 @@ impl Core {
                 self.lost_executor_role();
             }
         }
+        if let (Command::CellAborted(aborted), Applied::Aborted { .. }) = (&**command, applied) {
+            self.note_loss_told(aborted);
+        }
         let is_news = !matches!(
             **command,
             Command::Restarted(_) | Command::PermitRenewed(_) | Command::HistoryTrimmed(_)
@@ -368,6 +374,7 @@ impl Core {
         self.clients.drop_kept();
         self.passes.forget_finds();
         self.gpus.cancel(&mut self.step);
+        self.end_progress();
         if let Some(cell) = self.turn.take() {
             self.void_cell(&cell);
         }
@@ -377,7 +384,7 @@ impl Core {
 
     fn store_waits(&mut self, change: Arrival, failure: &Refusal) {
         self.keeper.hear_obstacle(failure);
-        if self.turn.arrival() == Some(change) {
+        if self.turn.arrival().is_some_and(|own| own >= change) {
             self.tell_waiting(failure);
         }
     }

@@ -16,11 +16,11 @@ use serde_json::json;
 use super::actor::{State, now};
 use super::files::{self, named_files};
 use super::message::Message;
-use crate::core::{Action, AfterSave, Arrival, ChildCommand, Event, PREFERENCE_KEY};
-use crate::state::{Record, SavePoint, Written, checkout_marker};
+use crate::core::{Action, AfterSave, Arrival, ChildCommand, Durable, Event, PREFERENCE_KEY};
+use crate::state::{Behind, Record, SavePoint, Written, checkout_marker};
 
 /// Groups of the session that only replicas read.
-const RECORDS: [&str; 3] = [PREFERENCE_KEY, SavePoint::KEY, Written::KEY];
+const RECORDS: [&str; 5] = [PREFERENCE_KEY, SavePoint::KEY, Written::KEY, Behind::KEY, Durable::KEY];
 
 /// The group that lists the keys of restored groups: `RESTORED` in `nbos_kernel/graph/checkout.py`.
 const RESTORED: &str = "@restored";

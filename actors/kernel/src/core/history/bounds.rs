@@ -7,16 +7,13 @@ use serde_json::Value;
 
 use super::Keeper;
 use crate::core::Core;
-use crate::state::{Cause, CellNote, Command, HistoryTrimmed, NewPoint, Record, Room, SavePoint, Size};
+use crate::state::{Behind, Cause, CellNote, Command, HistoryTrimmed, NewPoint, Record, Room, SavePoint, Size};
 
 /// Old bytes outside chunks are in every snapshot, and in the memory of every replica.
 const OLD_INLINE: u64 = 8 << 20;
 
 /// Characters of a cell's first line that its point keeps.
 const LINE: usize = 80;
-
-/// The manifest has this group while the changes of earlier cells are still on their way to the log.
-const BEHIND: &str = "@behind";
 
 /// How much of its past each session keeps, for `%undo` and `%checkout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -81,7 +78,9 @@ impl Core {
     pub(in crate::core) fn point_before_cell(&self) -> Option<NewPoint> {
         let (state, cell) = (self.log.state(), self.turn.cell()?);
         let goes_on = cell.is_resumed() && SavePoint::of(state).is_some_and(|it| it.msg_id == cell.msg_id());
-        if goes_on || self.has_history_cell() || state.manifest().get(BEHIND).is_some() {
+        // The log lacks the changes of the last cells, so its state is not the one before this cell.
+        let is_behind = state.manifest().get(Behind::KEY).is_some();
+        if goes_on || self.has_history_cell() || is_behind {
             return None;
         }
         let request: Value = serde_json::from_slice(&cell.message().content).ok()?;

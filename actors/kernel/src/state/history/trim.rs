@@ -47,7 +47,7 @@ impl KernelState {
             return Applied::Stale;
         }
         self.manifest.history.trim(command.keep_from);
-        Applied::Trimmed
+        Applied::Noted
     }
 }
 
