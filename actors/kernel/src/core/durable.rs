@@ -137,6 +137,7 @@ impl Core {
             reply,
             outputs,
             delta,
+            history: None,
         })));
     }
 

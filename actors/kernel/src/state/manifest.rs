@@ -47,6 +47,9 @@ impl Entry {
 impl Manifest {
     /// Takes over a delta. `newly_pinned` names lose the group they had: what it holds is of the past.
     pub(super) fn merge(&mut self, changed: Version, delta: &Delta, newly_pinned: &[String]) {
+        let is_restored = delta.groups.iter().any(|group| group.key == CHECKOUT);
+        // A checkout brings only the groups that differ.
+        let newly_pinned = if is_restored { &[] } else { newly_pinned };
         // A group with the names that it had overlaps no other, so most cells need no look at the rest of the session.
         let is_regrouped = |group: &&Group| self.get(&group.key).is_none_or(|old| old.group.names != group.names);
         let gone: BTreeSet<&str> = delta
@@ -61,7 +64,6 @@ impl Manifest {
                 gone.contains(group.key.as_str()) || group.names.iter().any(|name| gone.contains(name.as_str()))
             });
         }
-        let is_restored = delta.groups.iter().any(|group| group.key == CHECKOUT);
         for (position, group) in delta.groups.iter().filter(|group| group.key != CHECKOUT).enumerate() {
             let entry = Entry {
                 changed,
@@ -86,7 +88,9 @@ impl Manifest {
     }
 
     pub(super) fn remove(&mut self, key: &str) {
-        self.groups.remove(key);
+        if let Some(entry) = self.groups.remove(key) {
+            self.history.retire(entry);
+        }
     }
 
     /// Empties the session but for the files that its cells have written or installed: they outlive its process, as on a single machine.

@@ -68,10 +68,10 @@ impl Clients {
 
     /// The output and the reply of a cell that the replica answers itself.
     pub(in crate::core) fn success(&mut self, parent: &Bytes, text: &str, now: Micros) -> [JupyterMessage; 2] {
-        let output = json!({"name": "stdout", "text": text});
+        let output = self.stdout(parent.clone(), text, now);
         let reply = json!({"status": "ok", "execution_count": NO_NUMBER, "user_expressions": {}, "payload": []});
-        [("stream", output), ("execute_reply", reply)]
-            .map(|(kind, content)| JupyterMessage::build(&self.header(kind, now), parent.clone(), &content))
+        let header = self.header("execute_reply", now);
+        [output, JupyterMessage::build(&header, parent.clone(), &reply)]
     }
 
     /// The error that a failed cell shows below its code, and its reply.

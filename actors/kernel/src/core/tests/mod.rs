@@ -4,7 +4,7 @@
 //! waited for and interrupted, and hosts are drained and stopped. Processes die, are slow or get stuck.
 //! Disks are full or stand still, and garbage is collected. The executor's role is handed over, and replicas move by the real control state.
 //! Cells change small and large variables, make changes that only a full pass finds, pin a variable or touch it. They
-//! make save points, and go on from them.
+//! make save points, and go on from them. They are undone, and points are marked, trimmed and forgotten.
 //!
 //! After every step the log, each replica and each process that counts as current have the values of a plain dictionary (`world/oracle.rs`).
 //! No code runs twice, in two places at once or without its GPUs. No move ends without its chunks. Once faults stop, every cell gets its
@@ -34,7 +34,7 @@ mod world;
 
 use std::ops::Range;
 
-use world::{CASES, Counts, World};
+use world::{Bug, CASES, Counts, World};
 
 const SEEDS: u64 = 300;
 
@@ -74,4 +74,20 @@ fn planned_hand_overs_lose_nothing() {
         found >= seeds(SEEDS / 4).count() as u64 / 2,
         "only {found} changes were there to be lost"
     );
+}
+
+#[test]
+fn planted_bugs_of_the_history_are_caught() {
+    let bugs = [
+        (Bug::TrimsByOwnSetting, "invariant 13"),
+        (Bug::UndoTwice, "invariant 14"),
+        (Bug::SummaryForgetsHistory, "invariant 15"),
+    ];
+    for (bug, invariant) in bugs {
+        let is_caught = |seed| {
+            let failure = std::panic::catch_unwind(|| World::new(seed).with(bug).run()).err();
+            failure.is_some_and(|it| it.downcast_ref::<String>().is_some_and(|text| text.contains(invariant)))
+        };
+        assert!((0..SEEDS).any(is_caught), "no schedule catches {bug:?}");
+    }
 }

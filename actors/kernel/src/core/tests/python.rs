@@ -16,6 +16,8 @@ use crate::core::ChildCommand;
 pub(super) const HIDDEN: &str = "hidden";
 /// What the cell saw: how many hidden changes its process had reported, and the large value.
 pub(super) const SEEN: &str = "seen";
+/// A cell with this word changes the group of this key, which no process can take back.
+pub(super) const SETTING: &str = "@environ";
 /// The value of a variable that has yet to arrive.
 pub(super) const ARRIVING: &str = "?";
 
@@ -151,6 +153,11 @@ impl Python {
         for name in &apply.deleted {
             self.values.remove(name);
             self.arriving.remove(name);
+            self.is_unsure &= name != LIST;
+            self.live_pin &= name != PIN;
+            if name == HIDDEN {
+                (self.hidden, self.reported) = (Vec::new(), Vec::new());
+            }
         }
         for group in &apply.groups {
             match group.key.as_str() {
@@ -241,6 +248,13 @@ impl Python {
             if code.contains("pin") {
                 self.live_pin = true;
                 self.pins.clear();
+            }
+            if code.contains(SETTING) {
+                let names = Vec::new();
+                groups.push(Group {
+                    names,
+                    ..small(SETTING, &id)
+                });
             }
             if code.contains("miss") {
                 self.hidden.push(id.clone());

@@ -4,6 +4,7 @@ mod absence;
 mod chance;
 mod counts;
 mod disks;
+mod history;
 mod hosts;
 mod later;
 mod log;
@@ -42,6 +43,7 @@ use requests::{gpus_in, request_message};
 use schedule::Faults;
 
 pub(in crate::core::tests) use counts::{CASES, Counts};
+pub(in crate::core::tests) use history::Bug;
 
 /// The last one has no replica at first.
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
@@ -91,6 +93,7 @@ pub(super) struct World {
     calls: BTreeMap<Ticket, Call>,
     settings: Settings,
     counts: Counts,
+    bug: Option<Bug>,
 }
 
 impl Drop for World {
@@ -106,7 +109,7 @@ impl Drop for World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let settings = Settings {
-            history: crate::HistoryBounds::default(),
+            history: history::bounds_of(seed),
             quota: None,
             defer_above: if seed.is_multiple_of(2) { 0 } else { 1_000 },
             // Longer than any schedule, so that no cell runs out of patience.
@@ -158,6 +161,7 @@ impl World {
             calls: BTreeMap::new(),
             settings,
             counts: Counts::default(),
+            bug: None,
         };
         world.tell_liveness();
         world
@@ -170,6 +174,7 @@ impl World {
             let mut words: Vec<&str> = WORDS.into_iter().filter(|_| self.chance.one_in(4)).collect();
             words.extend([None, Some("gpus=0"), Some("gpus=1"), Some("gpus=2")][self.chance.below(4)]);
             let code = self.choose_durability(submitted) + &words.join(" ");
+            let code = self.choose_history(submitted, code);
             self.codes.insert(id.clone(), code);
             self.pending.push_back(id.clone());
             self.order.push(id);
@@ -199,6 +204,7 @@ impl World {
     }
 
     fn submit(&mut self, node: usize, id: &str) -> Option<ReplicaReply> {
+        let id = &self.id_for(id);
         let made = || {
             let message = request_message(id, &self.codes[id]);
             (message.header_fields().expect("a header"), message)
@@ -405,7 +411,7 @@ impl World {
         let acknowledged: Vec<&String> = self
             .order
             .iter()
-            .filter(|id| !self.undecided.contains(*id) && self.is_kept(id))
+            .filter(|id| !self.undecided.contains(*id) && self.is_kept(id) && self.is_in_effect(id))
             .filter(|id| self.replies.get(*id).is_some_and(|status| status == "ok"))
             .collect();
         for (host, node) in HOSTS.iter().zip(&self.nodes).filter(|(_, node)| node.runs()) {

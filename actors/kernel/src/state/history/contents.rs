@@ -13,14 +13,13 @@ use crate::state::KernelState;
 const OF_ERA: [&str; 6] = ["@in:", "@modules:", "@ipython.db", "@sources", "@python", "@gpu.askers"];
 
 /// How the keys begin of files, packages, breakpoints, and the records of what processes do now.
-const CARRIED: [&str; 8] = [
+const CARRIED: [&str; 7] = [
     "@file",
     "@package:",
     "@packed:",
     "@debugger",
     "@work",
     "@written",
-    "@behind",
     "@durable",
 ];
 

@@ -18,7 +18,7 @@ pub(crate) const CHECKOUT: &str = "@checkout";
 
 /// How the keys begin of the groups without variables that a process can take back in place: classes, places and the underscores; random
 /// generators; and records that no process holds. Of any other setting it can only add values.
-const IN_PLACE: [&str; 9] = [
+const IN_PLACE: [&str; 10] = [
     "@class:",
     "@place:",
     "@last",
@@ -28,6 +28,7 @@ const IN_PLACE: [&str; 9] = [
     "@torch.cuda.random",
     "@gpus",
     "@save",
+    "@behind",
 ];
 
 /// The keys of the groups that change when a cell shows a value.

@@ -41,6 +41,10 @@ pub(in crate::core::tests) const CASES: &[&str] = &[
     "a chunk was swept",
     "a replica moved",
     "a move was undone",
+    "points made room",
+    "a cell was undone",
+    "a checkout brought chunks",
+    "a checkout needed new processes",
 ];
 
 /// How often each case was met.

@@ -123,9 +123,10 @@ impl World {
         }
         let sweep = self.chance.one_in(2).then(|| self.prepare_sweep(node));
         let (mut census, now) = (Census::new(sweep.flatten()), instant(self.now));
+        let (kept, needed) = (self.keep_set(node), self.needed_here(node));
         let host = &mut self.nodes[node];
         if host.replica.is_some() {
-            census.count(host.core.state().manifest().blobs());
+            census.count(kept);
             census.count(host.core.arriving().copied());
             if host.applied < self.log.len() {
                 census.doubt();
@@ -140,6 +141,7 @@ impl World {
         host.chunks
             .retain(|chunk, used| !retention.drops(chunk, instant(*used)));
         self.counts.note(case, host.chunks.len() < before);
+        assert_eq!(self.needed_here(node), needed, "invariant 15: a needed chunk is gone");
         self.check_chunks();
     }
 

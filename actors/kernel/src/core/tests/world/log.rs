@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use super::history::is_checkout;
 use super::{HOSTS, View, World};
 use crate::core::Event;
+use crate::core::tests::python::SETTING;
 use crate::state::{Command, KernelState};
 
 impl World {
@@ -43,11 +45,19 @@ impl World {
             return false;
         }
         self.nodes[node].applied += 1;
-        let command = Arc::clone(&self.log[applied].1);
+        let command = self.as_applied_by(node, &self.log[applied].1);
+        let goes_back = is_checkout(&command);
+        let setting = |state: &KernelState| state.manifest().get(SETTING).map(|entry| entry.group.clone());
+        let setting_before = setting(self.nodes[node].core.state());
         let before = View::of(self.nodes[node].core.state(), &self.contents);
         self.step(node, Event::Applied(command));
         let after = View::of(self.nodes[node].core.state(), &self.contents);
-        before.check_step(&after, &format!("{} at {applied}", HOSTS[node]));
+        if !goes_back {
+            before.check_step(&after, &format!("{} at {applied}", HOSTS[node]));
+        } else if setting(self.nodes[node].core.state()) != setting_before {
+            let has_stayed = self.nodes[node].child.as_ref().is_some_and(|python| python.ready);
+            assert!(!has_stayed, "a process keeps a setting that was undone");
+        }
         self.check_replica(node);
         self.counts
             .note("a pass found a change", after.hidden.len() > before.hidden.len());
@@ -66,6 +76,7 @@ impl World {
         for (_, command) in &self.log[..upto] {
             state.apply(command);
         }
+        let state = KernelState::decode(&state.encode()).expect("a snapshot reads back");
         self.nodes[node].applied = upto;
         self.step(node, Event::Restored(Box::new(state)));
         self.check_replica(node);

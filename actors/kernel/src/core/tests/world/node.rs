@@ -60,8 +60,9 @@ impl Node {
             membership,
             incarnation,
             life,
-            settings,
+            mut settings,
         } = start;
+        settings.history = super::history::bounds_on(index, settings.history);
         let me = Executor {
             replica: replica.unwrap_or_default(),
             incarnation,

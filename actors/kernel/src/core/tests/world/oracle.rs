@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nbos_objects::BlobId;
+use nbos_objects::{BlobId, Group};
 
+use super::history::{Past, is_magic};
 use super::later::Later;
 use super::node::Node;
 use super::saves::Trainings;
@@ -21,8 +22,9 @@ pub(super) struct Oracle {
     pub(super) plain: Values,
     pub(super) trainings: Trainings,
     pub(super) later: Later,
+    pub(super) past: Past,
     /// The dictionary at each version after the empty one.
-    versions: BTreeMap<u64, Values>,
+    pub(super) versions: BTreeMap<u64, Values>,
     /// The cells whose change the log has taken.
     pub(super) finished: BTreeSet<String>,
     /// The cells whose code has begun.
@@ -57,6 +59,7 @@ impl World {
             "a cell ran on an older state"
         );
         let cell = before.4.as_ref().map(|cell| &*cell.msg_id);
+        self.check_history(command, applied, before.2, cell);
         let is_postponed = self.check_postponed(command, applied, cell);
         if !is_postponed {
             self.check_save_points(command, applied, cell);
@@ -64,7 +67,7 @@ impl World {
         let oracle = &mut self.oracle;
         if let (Command::CellFinished(cell), Applied::Finished { .. }) = (command, applied) {
             let id = before.4.expect("it was running").msg_id;
-            if super::status_of(&cell.reply) == "ok" && !is_postponed {
+            if super::status_of(&cell.reply) == "ok" && !is_postponed && !is_magic(&self.codes[&id]) {
                 values::run(&self.codes[&id], &id, &mut oracle.plain);
             }
             assert!(oracle.finished.insert(id), "a cell has two results");
@@ -125,6 +128,7 @@ impl World {
             "the replica on {} differs",
             HOSTS[index]
         );
+        self.check_points(index);
     }
 
     /// Comes after chunks were dropped or a replica has left.
@@ -134,13 +138,21 @@ impl World {
                 .nodes
                 .iter()
                 .any(|node| node.replica.is_some() && node.chunks.contains_key(&chunk));
-            assert!(is_kept, "no replica's host has {:?}", self.contents[&chunk]);
+            assert!(
+                is_kept,
+                "invariant 15: no replica's host has {:?}",
+                self.contents[&chunk]
+            );
         }
     }
 }
 
 fn values_of(state: &KernelState, contents: &BTreeMap<BlobId, String>) -> Values {
-    let groups = state.manifest().in_order().into_iter();
+    values_in(state.manifest().in_order(), contents)
+}
+
+pub(super) fn values_in(groups: Vec<&Group>, contents: &BTreeMap<BlobId, String>) -> Values {
+    let groups = groups.into_iter();
     let variables = groups.filter(|group| ![HIDDEN, SEEN].contains(&group.key.as_str()) && !group.key.starts_with('@'));
     variables
         .map(|group| (group.key.clone(), value(group, contents)))

@@ -167,6 +167,7 @@ impl World {
             80..82 if faults.losses => self.send_snapshot(node),
             82..100 => self.tell_liveness(),
             100..104 if faults.disks => self.nodes[node].disk = [Disk::Full, Disk::Stalled][self.chance.below(2)],
+            180..190 if self.nodes[node].disk == Disk::Full => drop(self.step(node, Event::ShortOfRoom)),
             104..110 => self.nodes[node].disk = Disk::Fine,
             110..114 if faults.moves => self.begin_move(node),
             114..124 => self.ask_handover(node),
