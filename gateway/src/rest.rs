@@ -5,6 +5,7 @@ mod environments;
 mod kernels;
 mod kernelspecs;
 mod login;
+mod members;
 mod middleware;
 mod notebook;
 mod owner;

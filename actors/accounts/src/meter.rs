@@ -176,6 +176,11 @@ impl Meter {
         }
     }
 
+    /// Whether the control nodes know every lease of this host, so that none would be lost with it.
+    pub fn has_reported_all(&self) -> bool {
+        self.has_nothing() && self.0.notes.lock().unconfirmed.is_none()
+    }
+
     fn has_nothing(&self) -> bool {
         let notes = self.0.notes.lock();
         notes.open.is_empty() && notes.ended.is_empty() && notes.stored.is_empty()

@@ -41,11 +41,15 @@ impl Packed {
 }
 
 impl Client {
-    /// The client of the service at `path` of these control nodes.
-    pub fn new(mesh: Mesh, path: &'static str, mut nodes: Vec<NodeName>) -> Self {
-        nodes.sort_by_key(|node| (node != mesh.local(), node.clone()));
+    /// The client of the service at `path`. It asks these control nodes until the cluster changes them.
+    pub fn new(mesh: Mesh, path: &'static str, nodes: Vec<NodeName>) -> Self {
         let nodes = nodes.into();
         Self { mesh, path, nodes }
+    }
+
+    /// The client of another service of the same control nodes.
+    pub fn of(&self, path: &'static str) -> Self {
+        Self { path, ..self.clone() }
     }
 
     pub fn mesh(&self) -> &Mesh {
@@ -53,15 +57,17 @@ impl Client {
     }
 
     /// The control nodes in the order in which they are asked: this node first if it is one of them.
-    pub fn nodes(&self) -> &[NodeName] {
-        &self.nodes
+    pub fn nodes(&self) -> Vec<NodeName> {
+        let mut nodes = self.mesh.control_nodes(&self.nodes);
+        nodes.sort_by_key(|node| (node != self.mesh.local(), node.clone()));
+        nodes
     }
 
     /// One round over the control nodes. The request may reach several of them, so the service must recognise a repeated one.
     pub async fn ask<A: DeserializeOwned>(&self, request: &impl Serialize) -> Result<A, String> {
         let body = codec::to_bytes(request);
         let mut why = "there are no control nodes".to_owned();
-        for node in self.nodes() {
+        for node in &self.nodes() {
             match self.call(node, body.clone()).await {
                 Ok(answer) => return codec::decode_any_size(&answer).map_err(|error| error.to_string()),
                 Err(reason) => why = reason,
@@ -88,7 +94,7 @@ impl Client {
     /// Tells every control node, without waiting for an answer.
     pub fn tell(&self, request: &impl Serialize) {
         let body = codec::to_bytes(request);
-        for node in self.nodes() {
+        for node in &self.nodes() {
             if let Err(error) = self.mesh.cast(node, self.path, body.clone()) {
                 tracing::debug!(%error, %node, service = self.path, "control node not told");
             }

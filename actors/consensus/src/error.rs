@@ -114,9 +114,8 @@ impl Error {
         let names = |voters: &Voters| voters.values().map(NodeName::as_str).collect::<Vec<_>>().join(", ");
         let (stored, wanted) = (names(stored), names(wanted));
         let why = format!(
-            "this cluster was founded with the control nodes {stored}, but cluster.toml names {wanted}. The control nodes of a \
-             cluster cannot be changed: give the role `control` to {stored} again. To replace a machine, give the new one the name \
-             of the old one"
+            "this cluster was founded with the control nodes {stored}, but cluster.toml names {wanted}. The file cannot change \
+             them: give the role `control` to {stored} again, and use `nbos member add` and `nbos member remove`"
         );
         Self::special(Subcode::ControlGroupDiffers, group, &why)
     }

@@ -74,7 +74,7 @@ enum Origin<'a> {
     /// The group adds it.
     Added,
     Founder(&'a Voters),
-    /// A founder of a group whose members never change.
+    /// A founder of a group that must have exactly these members.
     Fixed(&'a Voters),
 }
 
@@ -176,7 +176,7 @@ impl Groups {
             .await
     }
 
-    /// As [`Self::found`], for a group of the control nodes, whose members never change. Such a group is new only if all its members say
+    /// As [`Self::found`], for a group of the control nodes with the members of `cluster.toml`. Such a group is new only if all its members say
     /// so. A replica that learns from another one that the group has other members is in trouble with NB0127.
     pub async fn found_fixed(
         &self,
@@ -208,6 +208,8 @@ impl Groups {
                 _ => aside::read_meta(&SnapshotFile::new(&self.inner.snapshots, &owner))
                     .await
                     .unwrap_or_default()
+                    // Members that a later entry has set were changed on purpose.
+                    .filter(|meta| meta.last_membership.log_id().is_none_or(|entry| entry.index == 0))
                     .map(|meta| voters_of(meta.last_membership.membership())),
             };
             match stored.filter(|stored| stored != wanted) {

@@ -38,7 +38,7 @@ pub(crate) struct Past {
     mark: Mark,
     /// The loss that the mark on disk records.
     loss: Mutex<Option<Loss>>,
-    /// The members of a group that never changes them.
+    /// The members that the group must have.
     fixed: Option<Voters>,
     answers: Mutex<BTreeMap<ReplicaId, Memory>>,
     /// Replicas that have led this one since it started. They are asked too, because its own log may not name the members.

@@ -1,4 +1,4 @@
-//! The cluster's database: hosts, kernels and their replicas, sessions, people, environments and JupyterLab's documents.
+//! The cluster's database: members, hosts, kernels and their replicas, sessions, people, environments and JupyterLab's documents.
 //!
 //! [`ControlState`] is the state of the control group, and each [`Command`] is an entry of its log. [`ControlHandle`] is every node's way
 //! to read the state and to ask for changes. A node without a replica follows the changes (`view`). The scheduler (`nbos-scheduler`)
@@ -15,6 +15,7 @@ mod machine;
 mod migrate;
 mod moves;
 mod people;
+mod roster;
 mod scaled;
 mod scheduling;
 mod sessions;
@@ -31,6 +32,7 @@ pub use machine::ControlMachine;
 pub use moves::{MAX_MOVES, Mark, Move, Phase, Step, Undone, Why};
 pub use nbos_policy::JournalPage;
 pub use people::{People, PeopleCommand, TokenHash, TokenRecord};
+pub use roster::{Applicant, JoinKey, JoinProof, Member, MemberChange, MemberService, PEER_PATH, PeerRequest, ROSTER, Roster, Seat};
 pub use scaled::{HostPhase, NAME_PREFIX, ScaleCommand, ScaledHost, ScaledHosts};
 pub use scheduling::{GpuModel, HostLoad, JournalRequest, Policy, Provider, RemainingReplica, ScalingInfo};
 pub use sessions::SessionChange;

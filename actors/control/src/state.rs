@@ -14,6 +14,7 @@ use crate::documents::Documents;
 use crate::learned::Learned;
 use crate::moves::{Move, Step, Undone, Why};
 use crate::people::{People, PeopleCommand};
+use crate::roster::ROSTER;
 use crate::scaled::{ScaleCommand, ScaledHosts};
 use crate::sessions::SessionChange;
 use crate::view::History;
@@ -218,6 +219,7 @@ impl ControlState {
             Command::DeleteSession { id } => self.delete_session(&id),
             Command::Scale(command) => self.scale(command),
             Command::Learn(learned) => self.learn(learned),
+            Command::PutDocument { name, text, at_us } if name == ROSTER => self.put_roster(text, at_us),
             Command::PutDocument { name, text, at_us } => self.put_document(name, text, at_us),
             Command::DeleteDocument { name } => self.delete_document(&name),
             Command::ChangeSession { id, change } => self.change_session(&id, change),
@@ -259,7 +261,7 @@ impl ControlState {
     }
 
     fn register_host(&mut self, host: NodeName, incarnation: u64, gpus: u32) -> Outcome {
-        if self.scaled.retires(&host) {
+        if self.scaled.retires(&host) || self.has_removed(&host) {
             return refused(Code::HostLeaving, format!("host {host} is being removed"));
         }
         // A host that is being drained stays so when its process starts anew.

@@ -255,7 +255,18 @@ impl Files {
     /// Brings here what this host is to keep: every chunk is on three hosts, whichever hosts come and go.
     pub async fn keep(&self) {
         self.clear_shelves().await;
-        let (files, hosts) = (self.clone(), (self.0.hosts)());
+        self.keep_among((self.0.hosts)()).await;
+    }
+
+    /// Brings here what this host is to keep when another one has left. True when it has all of that.
+    pub async fn keep_without(&self, leaving: &NodeName) -> bool {
+        let mut hosts = (self.0.hosts)();
+        hosts.retain(|host| host != leaving);
+        self.keep_among(hosts).await
+    }
+
+    async fn keep_among(&self, hosts: Vec<NodeName>) -> bool {
+        let (files, mut has_all) = (self.clone(), true);
         let missing = blocking(move || {
             let local = files.0.mesh.local();
             let kept = files.chunks().into_iter().filter(|chunk| keeps(local, &hosts, chunk));
@@ -266,8 +277,10 @@ impl Files {
             let fetched = self.0.objects.fetch(chunks, &peers, FETCH_WITHIN, |_| ());
             if let Err(error) = fetched.await {
                 tracing::info!(%error, "content of files is not kept here yet");
+                has_all = false;
             }
         }
+        has_all
     }
 
     /// Which version of the index this host knows.

@@ -8,10 +8,11 @@ use ractor::ActorRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::manager::Message;
 use crate::shared::Shared;
-use crate::{farewell, handshake};
+use crate::{farewell, guest, handshake};
 
 /// Pause after a failed accept, which most likely means that no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -43,35 +44,35 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: Arc<TcpListener>, manager
             let result = hear(&shared, stream).await;
             drop(permit);
             match result {
-                Ok(message) => drop(manager.send_message(message)),
+                Ok(Some(message)) => drop(manager.send_message(message)),
+                Ok(None) => {}
                 Err(error) => report(&shared, &log, address, &error),
             }
         });
     }
 }
 
-/// A connection is a peer's link, or brings the farewell of a peer that has ended.
-async fn hear(shared: &Shared, mut stream: TcpStream) -> Result<Message, handshake::Error> {
-    let farewell = async {
-        let mut first = [0];
-        stream.peek(&mut first).await?;
-        match first {
-            [farewell::MARK] => farewell::receive(&shared.secrets(), &mut stream).await.map(Some),
-            _ => Ok(None),
+/// A connection is a peer's link, brings the farewell of a peer that has ended, or comes from a guest.
+async fn hear(shared: &Shared, mut stream: TcpStream) -> Result<Option<Message>, handshake::Error> {
+    let within = shared.options.handshake();
+    let error = match handshake::first_byte(shared, &stream).await {
+        Ok(farewell::MARK) => match timeout(within, farewell::receive(&shared.secrets(), &mut stream)).await {
+            Ok(Ok(incarnation)) => return Ok(Some(Message::Ended(incarnation))),
+            Ok(Err(error)) => error,
+            Err(_) => handshake::Error::TooLate,
+        },
+        Ok(guest::MARK) => {
+            let received = timeout(within, guest::receive(shared, stream)).await;
+            return received.unwrap_or(Err(handshake::Error::TooLate)).map(|()| None);
         }
-    };
-    let heard = tokio::time::timeout(shared.options.handshake(), farewell).await;
-    match heard.unwrap_or(Err(handshake::Error::TooLate)) {
-        Ok(Some(incarnation)) => Ok(Message::Ended(incarnation)),
-        Ok(None) => {
+        Ok(_) => {
             let proved = handshake::accept(shared, stream, handshake::LINK).await?;
-            Ok(Message::Authenticated(Box::new(proved)))
+            return Ok(Some(Message::Authenticated(Box::new(proved))));
         }
-        Err(error) => {
-            handshake::refuse(&mut stream, &error).await;
-            Err(error)
-        }
-    }
+        Err(error) => error,
+    };
+    handshake::refuse(&mut stream, &error).await;
+    Err(error)
 }
 
 /// Tries once to tell the stranger why it is refused, without waiting.

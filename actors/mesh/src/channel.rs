@@ -7,7 +7,7 @@ use nbos_protocol::Code;
 use tokio::net::TcpStream;
 
 use crate::socket::Duplex;
-use crate::{Mesh, NodeName, Peer, handshake, socket};
+use crate::{Address, Mesh, NodeName, Peer, handshake, socket};
 
 /// How long sent data may stay unacknowledged, or the peer's window closed, before the system ends a channel. The receiver writes to a
 /// disk, which may be busy for seconds.
@@ -49,9 +49,9 @@ impl Mesh {
         Ok(self.0.address)
     }
 
-    /// The address on which a peer's mesh listens.
+    /// The address on which a peer's mesh listens. None for a peer that is known by a host name.
     pub fn address_of(&self, node: &NodeName) -> Option<SocketAddr> {
-        self.0.peers.lock().get(node).copied()
+        self.0.address_of(node)?.numeric()
     }
 
     /// Checks that the other end of an accepted connection is a peer and has the same purpose. A stranger is told why it is refused. Takes
@@ -73,6 +73,20 @@ impl Mesh {
         to: &NodeName,
         purpose: &str,
     ) -> Result<Channel, ChannelError> {
+        self.dial(&address.into(), to, purpose).await
+    }
+
+    /// As [`Self::dial_channel`], to a port on the host at which the peer's mesh is reached.
+    ///
+    /// # Errors
+    /// With the codes of refused links, NB0202 to NB0209.
+    pub async fn dial_port(&self, port: u16, to: &NodeName, purpose: &str) -> Result<Channel, ChannelError> {
+        let unknown = || handshake::Error::Stranger(format!("node `{to}` is no peer any more"));
+        let address = self.0.address_of(to).ok_or_else(unknown)?;
+        self.dial(&address.with_port(port), to, purpose).await
+    }
+
+    async fn dial(&self, address: &Address, to: &NodeName, purpose: &str) -> Result<Channel, ChannelError> {
         let stream = socket::connect(address).await.map_err(handshake::Error::Io)?;
         channel(handshake::dial(&self.0, stream, to, purpose).await?)
     }

@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::io::Write;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use subtle::ConstantTimeEq;
 use tokio::io::AsyncReadExt;
 
 use crate::handshake::Error;
-use crate::{Incarnation, Secret};
+use crate::{Address, Incarnation, Secret};
 
 /// Neither a hello nor a TLS record begins with this byte.
 pub(crate) const MARK: u8 = 0xfe;
@@ -26,18 +26,22 @@ const SEND_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Clone, PartialEq, Eq)]
 pub struct Farewell {
     message: Vec<u8>,
-    peers: Vec<SocketAddr>,
+    peers: Vec<Address>,
 }
 
 impl Farewell {
-    pub(crate) fn new(secret: &Secret, incarnation: Incarnation, peers: Vec<SocketAddr>) -> Self {
+    pub(crate) fn new(secret: &Secret, incarnation: Incarnation, peers: Vec<Address>) -> Self {
         let message = message(secret, incarnation);
         Self { message, peers }
     }
 
-    /// Tells all peers at once. Blocks for about a second at most.
+    /// Tells all peers at once. Blocks for about a second at most, and for as long as a name takes to look up.
     pub fn send(&self) {
-        let tell = |peer| TcpStream::connect_timeout(peer, SEND_WITHIN)?.write_all(&self.message);
+        let tell = |peer: &Address| {
+            let mut found = peer.to_string().to_socket_addrs().ok()?;
+            let mut stream = found.find_map(|address| TcpStream::connect_timeout(&address, SEND_WITHIN).ok())?;
+            stream.write_all(&self.message).ok()
+        };
         std::thread::scope(|scope| {
             for peer in &self.peers {
                 // A peer that misses it waits for the node as for any silent one.
@@ -98,7 +102,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ours = Secret::new(b"ours".to_vec());
         for (secret, heard) in [(&ours, Some(Incarnation(7))), (&Secret::new(b"other".to_vec()), None)] {
-            let line = Farewell::new(secret, Incarnation(7), vec![listener.local_addr().unwrap()]).to_string();
+            let line = Farewell::new(secret, Incarnation(7), vec![listener.local_addr().unwrap().into()]).to_string();
             line.parse::<Farewell>().unwrap().send();
             let (mut stream, _) = listener.accept().await.unwrap();
             assert_eq!(receive(std::slice::from_ref(&ours), &mut stream).await.ok(), heard);

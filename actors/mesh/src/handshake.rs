@@ -8,9 +8,10 @@
 //! text that begins with the error code.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nbos_protocol::{Code, Levels};
+use nbos_protocol::{Code, Levels, Subcode};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,14 +21,14 @@ use uuid::Uuid;
 use crate::clock::PeerClock;
 use crate::shared::Shared;
 use crate::socket::{Duplex, Socket};
-use crate::{NodeName, Peer, Secret, Timing, codec, socket};
+use crate::{NodeName, Peer, Secret, Timing, codec, keyless, socket, tls};
 
 const MAGIC: &[u8; 4] = b"NBOS";
 /// The layout of the handshake. A new one needs a stop of all nodes, so other changes get a [`Level`](nbos_protocol::Level) instead.
 const VERSION: u16 = 6;
 /// The bytes of one proof.
 const PROOF: usize = 32;
-/// A hello with two names of the largest size is under 250 bytes.
+/// A hello with two names of the largest size is under 300 bytes.
 const MAX_FRAME: usize = 512;
 /// Longest refusal line. After a refusal, so much of a stranger's input is read before the connection is closed, so that the stranger can
 /// read the line.
@@ -46,6 +47,8 @@ struct Hello {
     /// The times by which the sender ends its cells.
     timing: Timing,
     levels: Levels,
+    /// The id of the sender's cluster, if it knows one.
+    cluster: Option<String>,
     nonce: [u8; 32],
 }
 
@@ -100,6 +103,8 @@ pub(crate) enum Error {
     Stranger(String),
     #[error("the TLS handshake failed: {0}")]
     Tls(io::Error),
+    #[error("the links of this cluster are encrypted")]
+    Plain,
     #[error("the peer refused: {0}")]
     Refused(String),
     /// The other side closed the connection before it sent anything, as a port probe does.
@@ -118,7 +123,7 @@ impl Error {
             Self::TooMany => Code::MeshTooManyHandshakes,
             Self::TooLate => Code::MeshHandshakeLate,
             Self::Stranger(_) => Code::MeshNotAPeer,
-            Self::Tls(_) => Code::MeshTls,
+            Self::Tls(_) | Self::Plain => Code::MeshTls,
             Self::Refused(_) | Self::Closed | Self::Io(_) => Code::MeshConnectionFailed,
         }
     }
@@ -133,6 +138,7 @@ impl Error {
             | Self::WrongSecret
             | Self::Version(_)
             | Self::Levels { .. }
+            | Self::Plain
             | Self::TooMany
             | Self::TooLate
             | Self::Stranger(_) => Some(format!("{} {self}\n", self.code())),
@@ -144,11 +150,15 @@ impl Error {
 pub(crate) const LINK: &str = "";
 
 /// The accepting side. The caller sets the deadline and limits the handshakes under way.
-pub(crate) async fn accept(shared: &Shared, stream: TcpStream, purpose: &str) -> Result<Proved, Error> {
+pub(crate) async fn accept(shared: &Shared, mut stream: TcpStream, purpose: &str) -> Result<Proved, Error> {
     socket::tune(&stream)?;
-    let mut socket = match &shared.tls {
-        None => Socket::Plain(stream),
-        Some(tls) => {
+    let mut socket = match tls_for(shared, &stream).await {
+        Err(error) => {
+            refuse(&mut stream, &error).await;
+            return Err(error);
+        }
+        Ok(None) => Socket::Plain(stream),
+        Ok(Some(tls)) => {
             let accepting = tls.acceptor.accept(stream).into_fallible();
             match tokio::time::timeout(shared.options.handshake(), accepting).await {
                 Ok(Ok(stream)) => Socket::Server(Box::new(stream)),
@@ -172,11 +182,32 @@ pub(crate) async fn accept(shared: &Shared, stream: TcpStream, purpose: &str) ->
     }
 }
 
+/// The TLS with which a connection is accepted. A dialer may know sooner than this node that links are encrypted.
+async fn tls_for(shared: &Shared, stream: &TcpStream) -> Result<Option<tls::Context>, Error> {
+    if let Some(tls) = shared.tls.clone() {
+        return Ok(Some(tls));
+    }
+    match first_byte(shared, stream).await? {
+        keyless::TLS_MARK => Ok(Some(keyless::context())),
+        byte if byte == MAGIC[0] && shared.encrypts() => Err(Error::Plain),
+        _ => Ok(None),
+    }
+}
+
+/// The first byte of a connection, which stays to be read. Zero if the connection ends before it.
+pub(crate) async fn first_byte(shared: &Shared, stream: &TcpStream) -> Result<u8, Error> {
+    let mut first = [0];
+    let peeked = tokio::time::timeout(shared.options.handshake(), stream.peek(&mut first)).await;
+    peeked.map_err(|_| Error::TooLate)??;
+    Ok(first[0])
+}
+
 /// The dialing side. It has a deadline of its own.
 pub(crate) async fn dial(shared: &Shared, stream: TcpStream, to: &NodeName, purpose: &str) -> Result<Proved, Error> {
     let work = async {
         socket::tune(&stream)?;
-        let mut socket = match &shared.tls {
+        let tls = shared.tls.clone();
+        let mut socket = match tls.or_else(|| shared.encrypts().then(keyless::context)) {
             None => Socket::Plain(stream),
             Some(tls) => {
                 let stream = tls
@@ -188,8 +219,12 @@ pub(crate) async fn dial(shared: &Shared, stream: TcpStream, to: &NodeName, purp
             }
         };
         let binding = bound(&socket, purpose)?;
-        let outcome = dial_on(shared, socket.duplex(), to, &binding).await?;
-        Ok(outcome.on(socket))
+        let outcome = dial_on(shared, socket.duplex(), to, &binding).await;
+        // A node that was down when the cluster began to encrypt learns it here, and its next dial uses TLS.
+        if matches!(&outcome, Err(Error::Refused(line)) if line.ends_with(&Error::Plain.to_string())) {
+            shared.encrypts.store(true, Ordering::Relaxed);
+        }
+        Ok(outcome?.on(socket))
     };
     tokio::time::timeout(shared.options.handshake(), work)
         .await
@@ -213,6 +248,13 @@ async fn accept_on(shared: &Shared, stream: &mut dyn Duplex, binding: &[u8]) -> 
     let proof = read_frame(stream).await?;
     let secret = check(&shared.secrets(), "nbos mesh dialer", &transcript, &proof)?;
     // The names are checked after the proof, so that strangers do not learn them.
+    let cluster = shared.membership.lock().cluster.clone();
+    if let Some((ours, other)) = cluster.zip(theirs.cluster).filter(|(ours, other)| ours != other) {
+        let (code, dialer) = (Subcode::OtherCluster, &theirs.from.node);
+        return Err(Error::Stranger(format!(
+            "{code}: node `{dialer}` belongs to cluster {other}, and this node to {ours}"
+        )));
+    }
     if theirs.to != shared.me.node {
         return Err(Error::Stranger(format!(
             "this is node `{}`, not `{}`",
@@ -276,6 +318,7 @@ fn hello(shared: &Shared, to: &NodeName) -> Result<Vec<u8>, Error> {
         clock: shared.micros(),
         timing: Timing::of(&shared.options),
         levels: *shared.levels.lock(),
+        cluster: shared.membership.lock().cluster.clone(),
         nonce,
     };
     Ok(codec::encode(&hello).map_err(io::Error::other)?.to_vec())

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use nbos_protocol::Level;
 
 use super::*;
-use crate::{Incarnation, Options, Secret};
+use crate::{Incarnation, Membership, Options, Secret};
 
 const SECRET: &[u8] = b"the right one";
 
@@ -18,8 +18,11 @@ fn shared(name: &str, peer: &str, secret: &[u8]) -> Shared {
         handshake_ms: 300,
         ..Options::default()
     };
-    let peers = BTreeMap::from([(peer.into(), address)]);
-    Shared::new(me, options, Secret::new(secret), None, address, peers)
+    let membership = Membership {
+        peers: BTreeMap::from([(peer.into(), address.into())]),
+        ..Membership::default()
+    };
+    Shared::new(me, options, Secret::new(secret), None, address, membership)
 }
 
 fn listening() -> (tokio::net::TcpListener, SocketAddr) {
@@ -117,6 +120,35 @@ async fn nodes_meet_only_with_a_level_in_common() {
 }
 
 #[tokio::test]
+async fn nodes_of_two_clusters_refuse_each_other() {
+    let (near, far) = (shared("b", "a", SECRET), shared("a", "b", SECRET));
+    far.membership.lock().cluster = Some("ours".into());
+    for (cluster, meets) in [(None, true), (Some("ours"), true), (Some("theirs"), false)] {
+        near.membership.lock().cluster = cluster.map(str::to_owned);
+        let refusal = meet(&near, &far, "a").await.0.err().map(|error| error.to_string());
+        assert_eq!(refusal.is_none(), meets, "{cluster:?}");
+        assert!(refusal.is_none_or(|line| line.contains("NB0227")));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_encrypts_takes_no_plain_link_and_its_peer_follows() {
+    let patient = |name, peer, secret| {
+        let mut node = shared(name, peer, secret);
+        node.options.handshake_ms = 20_000;
+        node
+    };
+    let (near, far) = (patient("b", "a", SECRET), patient("a", "b", SECRET));
+    far.encrypts.store(true, Ordering::Relaxed);
+    assert!(matches!(meet(&near, &far, "a").await.1, Err(Error::Plain)));
+    let accepted = meet(&near, &far, "a").await.1.ok().unwrap();
+    assert!(matches!(accepted.socket, Socket::Server(_)));
+    let wrong = patient("b", "a", b"a wrong one");
+    wrong.encrypts.store(true, Ordering::Relaxed);
+    assert!(matches!(meet(&wrong, &far, "a").await.1, Err(Error::WrongSecret)));
+}
+
+#[tokio::test]
 async fn strangers_and_mistaken_addresses_are_refused() {
     let far = shared("a", "b", SECRET);
     for (near, to) in [
@@ -180,6 +212,7 @@ async fn a_proof_cannot_be_reflected() {
             to: "b".into(),
             clock: 0,
             levels: Levels::ALL,
+            cluster: None,
             nonce: [7; 32],
         };
         write_frame(&mut stream, &codec::encode(&hello).unwrap()).await.unwrap();

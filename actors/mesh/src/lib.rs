@@ -10,6 +10,7 @@
 
 mod accept;
 mod actors;
+mod address;
 mod admission;
 mod budget;
 mod channel;
@@ -19,10 +20,13 @@ mod delivery;
 mod error;
 mod farewell;
 mod gate;
+mod guest;
 mod handshake;
 mod hold;
+mod keyless;
 mod link;
 mod manager;
+mod membership;
 mod mesh;
 mod name;
 mod options;
@@ -37,11 +41,14 @@ mod timing;
 mod tls;
 mod wire;
 
+pub use address::Address;
 pub use channel::{Channel, ChannelError};
 pub use delivery::{Delivery, Post, Responder};
 pub use error::{Error, StartError};
 pub use farewell::Farewell;
+pub use guest::Guest;
 pub use hold::Hold;
+pub use membership::Membership;
 pub use mesh::{Mesh, MeshOptions, PeerStatus};
 pub use name::{Incarnation, Peer, Secret};
 pub use nbos_protocol::NodeName;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,8 +20,9 @@ use crate::link::Link;
 use crate::mesh::PeerStatus;
 use crate::peer::{Action, Event, Failure, LinkId, Machine, Side};
 use crate::shared::Shared;
+use crate::socket::Socket;
 use crate::wire::Kind;
-use crate::{Incarnation, NodeName, Timing, presence, socket};
+use crate::{Address, Incarnation, NodeName, Timing, presence, socket};
 
 /// How often machines look at the clock while a peer is not up.
 const TICK: Duration = Duration::from_millis(100);
@@ -62,7 +62,9 @@ pub(crate) struct State {
 }
 
 struct Entry {
-    address: SocketAddr,
+    address: Address,
+    /// Whether the newest connection has no TLS.
+    is_plain: bool,
     machine: Machine,
     since: Instant,
     /// Connections that have not been admitted yet.
@@ -149,10 +151,12 @@ impl Actor for LinkManager {
 impl State {
     /// Applies changes of the list of peers.
     fn reconcile(&mut self) {
-        let wanted = self.shared.peers.lock().clone();
+        let wanted = self.shared.membership.lock().peers.clone();
         self.peers.retain(|node, entry| {
             let stays = wanted.get(node) == Some(&entry.address);
-            if !stays && let Some(link) = self.shared.link(node) {
+            // A link without TLS is dialed again with it, so soon that the peer stays up.
+            let is_exposed = entry.is_plain && self.shared.encrypts();
+            if (!stays || is_exposed) && let Some(link) = self.shared.link(node) {
                 self.shared.link_down(node, link.id);
             }
             stays
@@ -165,6 +169,7 @@ impl State {
             };
             self.peers.entry(node).or_insert_with(|| Entry {
                 address,
+                is_plain: false,
                 machine: Machine::new(side, self.shared.options.clone(), self.shared.now()),
                 since: Instant::now(),
                 waiting: HashMap::new(),
@@ -212,6 +217,7 @@ impl State {
         entry
             .machine
             .set_options(Timing::of(own).towards(proved.timing).applied_to(own));
+        entry.is_plain = matches!(proved.socket, Socket::Plain(_));
         entry.waiting.insert(link, proved);
         self.owners.insert(link, node.clone());
         self.step(myself, &node, Event::Authenticated { link, incarnation });
@@ -276,7 +282,7 @@ impl State {
                     self.shared.clone(),
                     myself.clone(),
                     node.clone(),
-                    entry.address,
+                    entry.address.clone(),
                     entry.beside,
                     log,
                 ));
@@ -363,11 +369,11 @@ async fn dial(
     shared: Arc<Shared>,
     manager: ActorRef<Message>,
     node: NodeName,
-    address: SocketAddr,
+    address: Address,
     beside: Option<Incarnation>,
     log: bool,
 ) {
-    let result = match socket::connect(address).await {
+    let result = match socket::connect(&address).await {
         Ok(stream) => handshake::dial(&shared, stream, &node, handshake::LINK).await,
         Err(error) => Err(handshake::Error::Io(error)),
     };

@@ -20,7 +20,7 @@ use crate::send::Refused;
 use crate::shared::Shared;
 use crate::wire::{Kind, Large, MAX_MESSAGE, MAX_PATH, MAX_WHOLE, Request};
 use crate::{
-    Delivery, Error, Hold, Incarnation, NodeName, Options, Peer, PeerState, Secret, StartError, Timing, actors, codec,
+    Address, Delivery, Error, Hold, Incarnation, Membership, NodeName, Options, Peer, PeerState, Secret, StartError, Timing, actors, codec,
     socket, tls,
 };
 
@@ -69,16 +69,27 @@ impl Mesh {
     /// # Errors
     /// [`StartError::Bind`], [`StartError::Config`], [`StartError::Tls`], [`StartError::Supervision`].
     pub async fn start(options: MeshOptions, tree: &Tree, supervisor: &SupervisorHandle) -> Result<Self, StartError> {
+        Self::start_in(options, Membership::default(), tree, supervisor).await
+    }
+
+    /// As [`Self::start`], for a node that knows its cluster already. The peers of both arguments count.
+    pub async fn start_in(
+        options: MeshOptions,
+        mut membership: Membership,
+        tree: &Tree,
+        supervisor: &SupervisorHandle,
+    ) -> Result<Self, StartError> {
         let MeshOptions {
             local,
             listen,
-            mut peers,
+            peers,
             secret,
             options,
         } = options;
-        peers.remove(&local);
+        membership.peers.extend(addresses(peers));
+        membership.peers.remove(&local);
         if let Some(name) = std::iter::once(&local)
-            .chain(peers.keys())
+            .chain(membership.peers.keys())
             .find(|name| !name.is_usable())
         {
             return Err(StartError::Config(format!("`{name}` is not a usable node name")));
@@ -110,7 +121,7 @@ impl Mesh {
             node: local,
             incarnation: Incarnation::fresh(),
         };
-        let shared = Arc::new(Shared::new(me, options, secret, tls, address, peers));
+        let shared = Arc::new(Shared::new(me, options, secret, tls, address, membership));
         let path = match supervisor.path() {
             "" => "mesh".to_owned(),
             parent => format!("{parent}/mesh"),
@@ -138,7 +149,7 @@ impl Mesh {
 
     /// The message that tells the present peers that this process has ended.
     pub fn farewell(&self) -> crate::Farewell {
-        let peers = self.0.peers.lock().values().copied().collect();
+        let peers = self.0.membership.lock().peers.values().cloned().collect();
         crate::Farewell::new(&self.0.secret(), self.incarnation(), peers)
     }
 
@@ -268,7 +279,7 @@ impl Mesh {
     /// Replaces the list of other nodes. Links to nodes that are gone, or have another address, end within 300 ms.
     pub fn set_peers(&self, mut peers: BTreeMap<NodeName, SocketAddr>) {
         peers.remove(self.local());
-        *self.0.peers.lock() = peers;
+        self.0.membership.lock().peers = addresses(peers).collect();
     }
 
     fn link(&self, to: &NodeName) -> Result<Arc<Link>, Error> {
@@ -355,6 +366,10 @@ impl Drop for Forget<'_> {
     fn drop(&mut self) {
         self.link.forget(self.id);
     }
+}
+
+fn addresses(peers: BTreeMap<NodeName, SocketAddr>) -> impl Iterator<Item = (NodeName, Address)> {
+    peers.into_iter().map(|(node, address)| (node, address.into()))
 }
 
 fn check(path: &str, body: &Bytes, limit: usize) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use nbos_protocol::Levels;
@@ -11,13 +11,13 @@ use parking_lot::{Mutex, RwLock};
 use ractor::{ActorRef, ActorStatus, DerivedActorRef};
 use ractor_cluster::NodeServerMessage;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::hold::Holds;
 use crate::link::Link;
 use crate::mesh::PeerStatus;
 use crate::presence::Presence;
-use crate::{Delivery, NodeName, Options, Peer, Secret, Timing, tls};
+use crate::{Address, Delivery, Guest, Membership, NodeName, Options, Peer, Secret, Timing, tls};
 
 /// The state of one node's mesh that outlives restarts of its actors.
 pub(crate) struct Shared {
@@ -32,8 +32,11 @@ pub(crate) struct Shared {
     /// The address on which this node listens.
     pub address: SocketAddr,
     pub runtime: Handle,
-    /// The names and addresses of the other nodes.
-    pub peers: Mutex<BTreeMap<NodeName, SocketAddr>>,
+    pub membership: Mutex<Membership>,
+    /// Whether connections use TLS even without certificates.
+    pub encrypts: AtomicBool,
+    /// The node's queue of machines that want to join.
+    pub guests: Mutex<Option<mpsc::Sender<Guest>>>,
     pub status: watch::Sender<Arc<BTreeMap<NodeName, PeerStatus>>>,
     pub node_server: Mutex<Option<ActorRef<NodeServerMessage>>>,
     links: RwLock<HashMap<NodeName, Arc<Link>>>,
@@ -55,7 +58,7 @@ impl Shared {
         secret: Secret,
         tls: Option<tls::Context>,
         address: SocketAddr,
-        peers: BTreeMap<NodeName, SocketAddr>,
+        membership: Membership,
     ) -> Self {
         let presence = Presence::show(me.incarnation)
             .inspect_err(|error| tracing::warn!(%error, "peers on this machine cannot see at once when this node ends"))
@@ -72,7 +75,9 @@ impl Shared {
             tls,
             address,
             runtime: Handle::current(),
-            peers: Mutex::new(peers),
+            encrypts: AtomicBool::new(membership.is_encrypted),
+            membership: Mutex::new(membership),
+            guests: Mutex::new(None),
             status: watch::Sender::default(),
             node_server: Mutex::new(None),
             links: RwLock::default(),
@@ -111,7 +116,15 @@ impl Shared {
     }
 
     pub(crate) fn knows(&self, node: &NodeName) -> bool {
-        self.peers.lock().contains_key(node)
+        self.address_of(node).is_some()
+    }
+
+    pub(crate) fn address_of(&self, node: &NodeName) -> Option<Address> {
+        self.membership.lock().peers.get(node).cloned()
+    }
+
+    pub(crate) fn encrypts(&self) -> bool {
+        self.encrypts.load(Ordering::Relaxed)
     }
 
     pub(crate) fn link(&self, node: &NodeName) -> Option<Arc<Link>> {

@@ -7,8 +7,10 @@ use std::time::Duration;
 use ractor_cluster::{BoxRead, BoxWrite};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio_rustls::{client, server};
+
+use crate::Address;
 
 /// How long data may stay unacknowledged before the system ends the connection; Linux's default is 15 minutes. Below the default
 /// `down_after_ms`, so that a link whose packets vanish is dialed again before the peer counts as down.
@@ -17,6 +19,8 @@ const USER_TIMEOUT: Duration = Duration::from_secs(4);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// Longest wait for a TCP connect: ten times a slow round trip.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
+/// Longest wait for a name. A resolver asks its second server after five seconds.
+const LOOKUP_DEADLINE: Duration = Duration::from_secs(12);
 
 /// Binds the mesh port. An address that a killed process has just left can be taken at once.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -29,10 +33,18 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Opens a connection to a peer.
-pub(crate) async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    let stream = tokio::time::timeout(CONNECT_DEADLINE, TcpStream::connect(address)).await??;
-    Ok(stream)
+/// Opens a connection to a peer. A name is looked up anew, and its addresses are tried in turn.
+pub(crate) async fn connect(address: &Address) -> io::Result<TcpStream> {
+    let found = tokio::time::timeout(LOOKUP_DEADLINE, lookup_host(address.to_string())).await??;
+    let mut failure = io::Error::from(io::ErrorKind::NotFound);
+    for address in found {
+        match tokio::time::timeout(CONNECT_DEADLINE, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => failure = error,
+            Err(late) => failure = late.into(),
+        }
+    }
+    Err(failure)
 }
 
 /// Sets the options of every mesh connection.

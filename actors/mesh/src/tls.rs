@@ -82,7 +82,7 @@ impl ResolvesServerCert for NoCertificate {
 }
 
 /// `ractor_cluster` builds rustls with aws-lc-rs anyway, so a second provider would only add to the build.
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 

@@ -1,6 +1,5 @@
 //! Connects to a peer's port for bulk bytes.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,8 +28,7 @@ impl Dial for Mesh {
             let question = codec::encode(&Question::WhichPort).map_err(codec)?;
             let answer = self.call(to, PATH, question, ASK_PORT).await.map_err(mesh)?;
             let Port(port) = codec::decode(&answer).map_err(codec)?;
-            let host = self.address_of(to).ok_or("it is no peer any more")?.ip();
-            let channel = self.dial_channel(SocketAddr::new(host, port), to, PURPOSE).await;
+            let channel = self.dial_port(port, to, PURPOSE).await;
             let channel = channel.map_err(|error| format!("{}, {}", error.code, error.reason))?;
             Ok(channel.stream)
         })

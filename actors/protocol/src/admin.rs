@@ -339,3 +339,50 @@ impl<G> Host<G> {
         matches!(self.status.as_str(), "up" | "draining")
     }
 }
+
+/// The nodes of a cluster, without the hosts that scaling added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Members {
+    /// The cluster's id.
+    pub cluster: String,
+    /// Whether a join has made the links encrypted. `[mesh.tls]` encrypts them too.
+    pub encrypted: bool,
+    pub members: Vec<ClusterMember>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterMember {
+    pub name: String,
+    /// The address at which other nodes reach it.
+    pub mesh: String,
+    pub roles: Vec<String>,
+    /// Whether it is a control node that votes.
+    pub votes: bool,
+    /// Whether the gateway that answers can reach it.
+    pub up: bool,
+    /// Whether it is being removed.
+    pub leaving: bool,
+}
+
+/// How far the removal of a node has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Removal {
+    pub name: String,
+    pub removed: bool,
+    /// The kernels that still have a replica on it.
+    pub left: Vec<Left>,
+}
+
+/// A token with which machines join the cluster. It is shown once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JoinToken {
+    pub token: String,
+    /// The time at which it expires, in ISO 8601.
+    pub expires: String,
+    /// The mesh address of a node that takes it.
+    pub address: String,
+}

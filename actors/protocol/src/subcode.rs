@@ -50,6 +50,24 @@ subcodes! {
     CommandFailed = "NB0173" of UnknownReason,
     /// a cell of `nbos run` took too long
     CellTooLong = "NB0174" of KernelNotInTime,
+    /// the join token is wrong
+    JoinTokenWrong = "NB0221" of MembersNotChanged,
+    /// the join token has expired
+    JoinTokenExpired = "NB0222" of MembersNotChanged,
+    /// the join token is used up
+    JoinTokenUsedUp = "NB0223" of MembersNotChanged,
+    /// a node cannot be added
+    MemberNotAdded = "NB0224" of MembersNotChanged,
+    /// a node cannot be removed
+    MemberNeeded = "NB0225" of MembersNotChanged,
+    /// this node has been removed
+    NodeRemoved = "NB0226" of MembersNotChanged,
+    /// a node belongs to another cluster
+    OtherCluster = "NB0227" of MeshNotAPeer,
+    /// this machine could not join
+    JoinFailed = "NB0228" of MeshConnectionFailed,
+    /// the cluster has no such member
+    MemberUnknown = "NB0229" of UnknownNode,
     /// a node has no guard process
     GuardMissing = "NB0286" of ActorNotStarted,
     /// an entry of a replica's log cannot be read

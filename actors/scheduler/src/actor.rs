@@ -94,6 +94,10 @@ impl Arguments {
         let outcome = match request {
             Request::Create { id, spec } => self.create(id, spec).await?,
             Request::CreateForeign { id, spec } => self.create_foreign(id, spec).await?,
+            // The leader places kernels, so a host counts only when the leader has a link to it.
+            Request::Change(Command::RegisterHost { .. }) if !self.leads() => {
+                return Err(Refusal::new(Code::NoLeader, "only the leader registers hosts"));
+            }
             Request::Change(command) => self.propose(command).await?,
             Request::Move { kernel, from, to } => self.begin_move(kernel, (from, to), When::Ever, Why::Asked).await?,
             Request::Load(..) => Outcome::Done,

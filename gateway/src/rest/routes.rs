@@ -8,7 +8,7 @@ use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
-use super::{admin, environments, kernels, kernelspecs, login, middleware, sessions, shares, status, tokens, usage};
+use super::{admin, environments, kernels, kernelspecs, login, members, middleware, sessions, shares, status, tokens, usage};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -97,6 +97,10 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Admin,        Method::POST,   "/api/cluster/kernels/{id}/migrate",    web::to(admin::migrate)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/drain",      web::to(admin::drain)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/gpus/{index}/fault", web::to(admin::fault)),
+        row(Admin,        Method::GET,    "/api/cluster/members",                 web::to(members::list)),
+        row(Admin,        Method::PUT,    "/api/cluster/members/{name}",          web::to(members::add)),
+        row(Admin,        Method::DELETE, "/api/cluster/members/{name}",          web::to(members::remove)),
+        row(Admin,        Method::POST,   "/api/cluster/join-tokens",             web::to(members::add_token)),
         row(Admin,        Method::POST,   "/api/cluster/restart",                 web::to(admin::restart)),
         row(Admin,        Method::GET,    "/api/cluster/scaling",                 web::to(admin::scaling)),
         row(Admin,        Method::GET,    "/api/cluster/journal",                 web::to(admin::journal)),

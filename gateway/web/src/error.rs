@@ -184,9 +184,11 @@ fn status_of_code(code: Code) -> StatusCode {
         | Code::NoSuchActor
         | Code::NoSuchGpu
         | Code::TokenUnknown
+        | Code::UnknownNode
         | Code::EnvironmentUnknown => StatusCode::NOT_FOUND,
         Code::ReplicaLeaving
         | Code::AlreadyMoving
+        | Code::MembersNotChanged
         | Code::NoHostForReplica
         | Code::ReplicaNotMoved
         | Code::EnvironmentTaken

@@ -23,6 +23,7 @@ mod execute;
 mod files;
 mod http;
 mod kernels;
+mod members;
 mod message;
 mod people;
 mod pool;

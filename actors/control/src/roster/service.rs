@@ -29,7 +29,6 @@ pub const PEER_PATH: &str = "roster";
 
 /// A question about membership to any node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum PeerRequest {
     /// The sender's roster in JSON, if it has one. The answer is the receiver's.
     Exchange(Option<String>),

@@ -31,7 +31,7 @@ impl State {
         let (mesh, control) = (self.services.mesh.clone(), self.services.control.clone());
         let (question, lacks) = (self.relocate(wish, 0), format!("this host does not have {wish}"));
         async move {
-            for node in &control {
+            for node in &mesh.control_nodes(&control) {
                 match mesh
                     .ask::<_, Result<(), Refusal>>(node, RELOCATE_PATH, &question, ANSWER_WITHIN)
                     .await
@@ -48,7 +48,7 @@ impl State {
     /// Tells all control nodes of a cell without room. Their leader acts on it; the core says it again if that had no effect.
     pub(super) fn ask_relocation(&self, wish: &GpuWish, waited_us: Micros) {
         let relocate = to_bytes(&self.relocate(wish, waited_us));
-        for node in &self.services.control {
+        for node in &self.services.mesh.control_nodes(&self.services.control) {
             if let Err(error) = self.services.mesh.cast(node, RELOCATE_PATH, relocate.clone()) {
                 tracing::debug!(%error, %node, "a control node does not hear of a cell without room");
             }

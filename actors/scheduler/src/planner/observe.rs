@@ -217,8 +217,9 @@ fn capacity(seen: &Seen<'_>, host: &NodeName) -> Capacity {
 
 fn stages(seen: &Seen<'_>) -> BTreeMap<NodeName, Stage> {
     let state = seen.state;
-    let mut stages: BTreeMap<NodeName, Stage> =
-        seen.configured.iter().map(|host| (host.clone(), Stage::Away)).collect();
+    let is_awaited = |host: &&NodeName| !state.hosts.contains_key(*host) && !state.has_removed(host);
+    let awaited = seen.configured.iter().filter(is_awaited);
+    let mut stages: BTreeMap<NodeName, Stage> = awaited.map(|host| (host.clone(), Stage::Away)).collect();
     for (host, record) in &state.scaled.hosts {
         if record.phase != HostPhase::Retiring {
             stages.insert(host.clone(), Stage::Coming);
