@@ -32,7 +32,9 @@ pub use machine::ControlMachine;
 pub use moves::{MAX_MOVES, Mark, Move, Phase, Step, Undone, Why};
 pub use nbos_policy::JournalPage;
 pub use people::{People, PeopleCommand, TokenHash, TokenRecord};
-pub use roster::{Applicant, JoinKey, JoinProof, Member, MemberChange, MemberService, PEER_PATH, PeerRequest, ROSTER, Roster, Seat};
+pub use roster::{
+    Applicant, JoinKey, JoinProof, Member, MemberChange, MemberService, PEER_PATH, PeerRequest, ROSTER, Roster, Seat,
+};
 pub use scaled::{HostPhase, NAME_PREFIX, ScaleCommand, ScaledHost, ScaledHosts};
 pub use scheduling::{GpuModel, HostLoad, JournalRequest, Policy, Provider, RemainingReplica, ScalingInfo};
 pub use sessions::SessionChange;

@@ -116,7 +116,17 @@ mod tests {
             assert_eq!(address.to_string(), text);
             assert_eq!(address.numeric().is_some(), is_numeric);
         }
-        for text in ["", "h1", ":1", "h1:0", "h1:70000", "10.0.0.256:1", "a b:1", "a..b:1", "http://h1:1"] {
+        for text in [
+            "",
+            "h1",
+            ":1",
+            "h1:0",
+            "h1:70000",
+            "10.0.0.256:1",
+            "a b:1",
+            "a..b:1",
+            "http://h1:1",
+        ] {
             assert!(text.parse::<Address>().is_err(), "{text}");
         }
     }

@@ -120,7 +120,7 @@ mod tests {
             Secret::new(*b"a secret of the test"),
             None,
             ([127, 0, 0, 1], 0).into(),
-            [].into(),
+            crate::Membership::default(),
         ));
         let send = |number: usize, reply| {
             let (from, body) = (shared.me.clone(), number.to_string().into());

@@ -156,7 +156,9 @@ impl State {
             let stays = wanted.get(node) == Some(&entry.address);
             // A link without TLS is dialed again with it, so soon that the peer stays up.
             let is_exposed = entry.is_plain && self.shared.encrypts();
-            if (!stays || is_exposed) && let Some(link) = self.shared.link(node) {
+            if (!stays || is_exposed)
+                && let Some(link) = self.shared.link(node)
+            {
                 self.shared.link_down(node, link.id);
             }
             stays

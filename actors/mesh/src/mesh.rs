@@ -20,8 +20,8 @@ use crate::send::Refused;
 use crate::shared::Shared;
 use crate::wire::{Kind, Large, MAX_MESSAGE, MAX_PATH, MAX_WHOLE, Request};
 use crate::{
-    Address, Delivery, Error, Hold, Incarnation, Membership, NodeName, Options, Peer, PeerState, Secret, StartError, Timing, actors, codec,
-    socket, tls,
+    Address, Delivery, Error, Hold, Incarnation, Membership, NodeName, Options, Peer, PeerState, Secret, StartError,
+    Timing, actors, codec, socket, tls,
 };
 
 /// The age at which a receiver drops a cast that a partition or a stopped process has held up. Longer than the default `down_after_ms`, so

@@ -8,7 +8,9 @@ use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
-use super::{admin, environments, kernels, kernelspecs, login, members, middleware, sessions, shares, status, tokens, usage};
+use super::{
+    admin, environments, kernels, kernelspecs, login, members, middleware, sessions, shares, status, tokens, usage,
+};
 use crate::socket;
 
 /// One row of the table; tests walk it.

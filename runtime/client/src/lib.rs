@@ -32,8 +32,8 @@ mod tls;
 mod wire;
 
 pub use self::admin::{
-    Awaited, Drained, Environment, EnvironmentHost, Gpu, Host, Kernel, Lease, Left, Memory, Move, PinnedVariable,
-    Replica, Replicating, Resources, ScaledHost, Scaling, TreeNode,
+    Awaited, ClusterMember, Drained, Environment, EnvironmentHost, Gpu, Host, JoinToken, Kernel, Lease, Left, Members,
+    Memory, Move, PinnedVariable, Removal, Replica, Replicating, Resources, ScaledHost, Scaling, TreeNode,
 };
 pub use self::connection::{Framing, KernelConnection};
 pub use self::error::Error;

@@ -6,6 +6,7 @@ mod gateway;
 mod handle;
 mod host;
 mod life;
+mod membership;
 mod plugins;
 mod pythons;
 mod services;

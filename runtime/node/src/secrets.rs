@@ -185,7 +185,7 @@ fn path(state: &StateDir, file: Kept) -> String {
     state.root().join("secrets").join(file.name).display().to_string()
 }
 
-fn generate() -> io::Result<String> {
+pub(crate) fn generate() -> io::Result<String> {
     let mut bytes = [0; SECRET_BYTES];
     getrandom::fill(&mut bytes).map_err(io::Error::other)?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())

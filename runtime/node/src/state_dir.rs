@@ -8,7 +8,7 @@
 //! python.json        the interpreter and shim that the nodes use
 //! python/            the shim, and the private environment where no cache directory can be used
 //! secrets/           token and mesh secret
-//! nodes/NAME/        a node's own: node.log, node.lock and whatever its rooms keep
+//! nodes/NAME/        a node's own: node.log, node.lock, members.json, cluster.toml if it has joined, and what its parts keep
 //! ```
 //!
 //! All of it is for its owner alone: the logs and chunks have what all users of the cluster computed.

@@ -144,7 +144,8 @@ impl Roster {
         } else {
             self.tokens[token].use_once(now.now_us)?;
             if known.is_some() {
-                let why = format!("the cluster has a node {name} already; choose another name, or remove that node first");
+                let why =
+                    format!("the cluster has a node {name} already; choose another name, or remove that node first");
                 return Err(Subcode::MemberNotAdded.refusal(why));
             }
         }
@@ -199,7 +200,11 @@ impl Roster {
     fn check_spare(&self, name: &NodeName, now: &Circumstances) -> Result<(), Refusal> {
         let refuse = |why: String| Err(Subcode::MemberNeeded.refusal(format!("node {name} cannot be removed: {why}")));
         let leaves = |name: &NodeName| self.members.get(name).is_some_and(|member| member.is_leaving);
-        let seats: Vec<_> = self.seats().map(|(name, _)| name).filter(|name| !leaves(name)).collect();
+        let seats: Vec<_> = self
+            .seats()
+            .map(|(name, _)| name)
+            .filter(|name| !leaves(name))
+            .collect();
         let up = seats.iter().filter(|name| now.up.contains(**name)).count();
         if self.seat_of(name).is_some_and(|seat| seat.votes) && up <= seats.len() / 2 {
             return refuse(match seats.len() {

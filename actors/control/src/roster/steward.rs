@@ -57,7 +57,9 @@ impl MemberService {
         // A leader that is deposed, or still applies its log, would act on an old roster.
         self.control.linearize(AGREE_WITHIN).await?;
         let Some(roster) = self.state().roster() else {
-            let Some(first) = &self.first else { return Ok(Work::Done) };
+            let Some(first) = &self.first else {
+                return Ok(Work::Done);
+            };
             propose(&self.control, &first.command()).await?;
             return Ok(Work::Left);
         };
@@ -126,6 +128,8 @@ impl MemberService {
     }
 
     fn leads(&self) -> bool {
-        self.control.leader().is_some_and(|(id, _)| id == self.control.replica())
+        self.control
+            .leader()
+            .is_some_and(|(id, _)| id == self.control.replica())
     }
 }

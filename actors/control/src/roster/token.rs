@@ -106,7 +106,8 @@ impl Roster {
         if self.tokens.len() >= MAX_TOKENS {
             let is_spent = |token: &JoinToken| token.uses_left == 0 || token.expires_us <= now_us;
             let Some(oldest) = self.tokens.iter().position(is_spent) else {
-                let why = format!("the cluster has {MAX_TOKENS} unused join tokens; use one, or wait until one expires");
+                let why =
+                    format!("the cluster has {MAX_TOKENS} unused join tokens; use one, or wait until one expires");
                 return Err(Subcode::MemberNotAdded.refusal(why));
             };
             self.tokens.remove(oldest);

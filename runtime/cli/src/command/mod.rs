@@ -8,6 +8,8 @@ mod guard;
 mod handover;
 mod helper;
 mod hosts;
+mod join;
+mod join_token;
 mod kernel;
 mod kernel_id;
 mod kernels;
@@ -15,6 +17,7 @@ mod kernelspec;
 mod layout;
 mod limits;
 mod load;
+mod member;
 mod migrate;
 mod node;
 mod restart;
@@ -48,7 +51,7 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Up(up::Up),
-    Node(node::Node),
+    Node(Box<node::Node>),
     Helper(helper::Helper),
     Run(Box<run::Run>),
     Tree(tree::Tree),
@@ -58,6 +61,8 @@ enum Command {
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
+    Member(member::Member),
+    JoinToken(join_token::JoinToken),
     Environment(environment::Environment),
     Restart(restart::Restart),
     Files(files::Files),
@@ -134,6 +139,8 @@ impl Command {
             Self::Kernel(kernel) => Box::pin(kernel.run()).await,
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
+            Self::Member(member) => Box::pin(member.run()).await,
+            Self::JoinToken(token) => Box::pin(token.run()).await,
             Self::Drain(drain) => Box::pin(drain.run()).await,
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,

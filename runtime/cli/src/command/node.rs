@@ -1,12 +1,16 @@
 //! `nbos node`.
 
-use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_mesh::Address;
+use nbos_node::membership::joined_config;
+use nbos_protocol::Subcode;
+
+use super::join::JoinOptions;
 use super::start::{environment, fetch_pages, log_to_stderr, python};
 use crate::config::{Ports, Role, Source, load};
 use crate::node::{self, NodePaths};
@@ -21,21 +25,24 @@ const LOCK_WITHIN: Duration = Duration::from_secs(10);
 /// A node gets this long to end when its cells are over; `nbos up` kills it after 10 s.
 const ENDS_WITHIN: Duration = Duration::from_secs(9);
 
-/// Run one node of cluster.toml, for a cluster of several machines
+/// Run one node of a cluster of several machines
 #[derive(Debug, clap::Args)]
 pub(super) struct Node {
-    /// Name of this node in cluster.toml
+    /// Name of this node in cluster.toml, or the name under which it joins
     name: String,
-    /// Configuration file, the same on every machine. Default: ./cluster.toml if it exists
+    /// Configuration file, the same on every machine. Default: the file that the node got when it joined, else
+    /// ./cluster.toml if it exists
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Directory for the node's state. Its `secrets` must be the same as on the other nodes
     #[arg(long, value_name = "DIR", default_value = StateDir::DEFAULT)]
     state_dir: PathBuf,
-    /// Mesh address of a host that scaling added, and that is not in the configuration. Its GPUs are those of
-    /// `[scheduler] hosts`
-    #[arg(long, value_name = "IP:PORT")]
-    mesh: Option<SocketAddr>,
+    /// Mesh address of a node that is not in the configuration: one that joins, or a host that scaling added. Default with
+    /// --join: this machine's IP address and port 7601
+    #[arg(long, value_name = "ADDRESS")]
+    mesh: Option<Address>,
+    #[command(flatten)]
+    joining: JoinOptions,
     /// Run kernels with this interpreter instead of a private environment
     #[arg(long, value_name = "PATH")]
     python: Option<PathBuf>,
@@ -45,8 +52,12 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
+    pub(super) async fn run(mut self) -> anyhow::Result<ExitCode> {
         log_to_stderr(NODE_LOG);
+        self.joining
+            .join(&self.name, self.mesh.as_ref(), &self.state_dir)
+            .await?;
+        self.config = self.config.or_else(|| joined_config(&self.state_dir, &self.name));
         let (handle, stop) = Stop::on_signals()?;
         if self.supervised {
             handle.fire_at_stdin_eof();
@@ -54,7 +65,8 @@ impl Node {
         let loaded = load(&Source::find(self.config.as_deref()), &environment(), Ports::AsWritten)?;
         let (settings, mut config) = (loaded.settings(), loaded.config);
         if let Some(mesh) = self.mesh.filter(|_| config.node(&self.name).is_none()) {
-            config.add_host(&self.name, mesh);
+            let needs_ip = || Subcode::BadCommandLine.refusal("--mesh takes a host name only with --join");
+            config.add_host(&self.name, mesh.numeric().ok_or_else(needs_ip)?);
         }
         let table = config.node_called(&self.name)?;
         if table.has(Role::Host) {

@@ -24,7 +24,9 @@ pub(crate) fn members(cluster: &Members) -> String {
     let table = table(["NODE", "MESH", "ROLES", "VOTES", "STATUS"], &rows);
     let links = if cluster.encrypted { ", encrypted links" } else { "" };
     let advice = match cluster.members.iter().filter(|member| is_control(member)).count() {
-        count if count % 2 == 0 => format!("{count} control nodes survive no more failures than one fewer; add or remove one\n"),
+        count if count % 2 == 0 => {
+            format!("{count} control nodes survive no more failures than one fewer; add or remove one\n")
+        }
         _ => String::new(),
     };
     format!("cluster {}{links}\n{table}{advice}", cluster.cluster)

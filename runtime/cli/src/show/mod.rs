@@ -6,6 +6,7 @@ mod environments;
 mod files;
 mod health;
 mod load;
+mod members;
 mod move_progress;
 mod notebooks;
 mod output;
@@ -22,6 +23,7 @@ pub(crate) use self::environments::{environments, failures, states as environmen
 pub(crate) use self::files::files;
 pub(crate) use self::health::too_few_replicas;
 pub(crate) use self::load::{follow, load};
+pub(crate) use self::members::members;
 pub(crate) use self::move_progress::MoveProgress;
 pub(crate) use self::notebooks::{NamedKernel, still_running};
 pub(crate) use self::output::{Output, understood};

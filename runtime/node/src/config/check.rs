@@ -1,17 +1,17 @@
 //! What serde cannot see: everything that concerns more than one key.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use nbos_protocol::{Code, NAME_MAX, is_name};
 use nbos_scheduler::{NAME_PREFIX, Provider, is_command};
 
 use super::error::Problem;
+use super::settings::Settings;
 use super::table::{ClusterConfig, NodeTable, Role, no_address};
 use super::{environment, users};
 
 /// Every problem of a configuration that parsed.
-pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
+pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem> {
     let mut problems = Vec::new();
     if !is_name(&config.cluster.name) {
         problems.push(Problem::new(
@@ -28,8 +28,10 @@ pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
         check_node(node, &mut problems);
     }
     check_names(config, &mut problems);
-    check_addresses(config, &mut problems);
-    check_counts(config, &mut problems);
+    check_addresses(config, settings, &mut problems);
+    if !settings.has_joined() {
+        check_counts(config, &mut problems);
+    }
     check_scaling(config, &mut problems);
     check_isolation(config, &mut problems);
     problems.extend(users::check(config));
@@ -112,22 +114,28 @@ fn check_names(config: &ClusterConfig, problems: &mut Vec<Problem>) {
     }
 }
 
-fn check_addresses(config: &ClusterConfig, problems: &mut Vec<Problem>) {
-    let mut owners: BTreeMap<SocketAddr, String> = BTreeMap::new();
+fn check_addresses(config: &ClusterConfig, settings: &Settings, problems: &mut Vec<Problem>) {
+    let mut owners: BTreeMap<(String, u16), String> = BTreeMap::new();
     for node in &config.nodes {
         for (key, address) in [("mesh", Some(node.mesh)), ("gateway", node.gateway)] {
             let Some(address) = address.filter(|address| *address != no_address()) else {
                 continue;
             };
             let place = format!("[[node]] {}, key `{key}`", node.name);
-            if let Some(owner) = owners.get(&address) {
+            // `0.0.0.0` stands for the node's own machine.
+            let host = match address.ip().is_unspecified() {
+                true => settings.reached_at(node).host().to_owned(),
+                false => address.ip().to_string(),
+            };
+            let taken = (host, address.port());
+            if let Some(owner) = owners.get(&taken) {
                 problems.push(Problem::new(
                     Code::ConfigDuplicateAddress,
                     place,
                     format!("{address} is taken by {owner}"),
                 ));
             } else {
-                owners.insert(address, place);
+                owners.insert(taken, place);
             }
         }
     }

@@ -48,6 +48,11 @@ pub struct Loaded {
 }
 
 impl Loaded {
+    /// Checks a configuration that is in no file. `origin` names it in errors.
+    pub(crate) fn of_text(origin: &str, text: &str) -> Result<Self, Error> {
+        load_text(origin.to_owned(), text, &BTreeMap::new(), |_, _| Ok(()))
+    }
+
     /// The keys that `config` has no field for. Where `effective` is no valid configuration, they have their defaults.
     pub fn settings(&self) -> Settings {
         parse(&self.effective).map(|(_, settings)| settings).unwrap_or_default()
@@ -69,8 +74,8 @@ impl ClusterConfig {
     }
 
     /// Checks a configuration that was made or changed in code, as [`load`] checks a file.
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        let (origin, problems) = ("the program's configuration".to_owned(), check(self));
+    pub(crate) fn check(&self, settings: &Settings) -> Result<(), Error> {
+        let (origin, problems) = ("the program's configuration".to_owned(), check(self, settings));
         if problems.is_empty() {
             Ok(())
         } else {
@@ -141,11 +146,11 @@ fn load_text(
     let mut table = overridden(text, environment).map_err(|problem| refuse("environment", problem))?;
     set_ports(&mut table, text).map_err(|problem| refuse(&origin, problem))?;
     let effective = table.to_string();
-    let (config, _) = parse(&effective).map_err(|error| {
+    let (config, settings) = parse(&effective).map_err(|error| {
         let place = "an NBOS_… environment variable".to_owned();
         refuse("environment", Problem::of_serde(place, error.message()))
     })?;
-    let problems = check(&config);
+    let problems = check(&config, &settings);
     if !problems.is_empty() {
         return Err(Error::Invalid { origin, problems });
     }

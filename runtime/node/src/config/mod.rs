@@ -17,5 +17,5 @@ pub use self::error::{Error, Problem};
 pub use self::load::ONE_MACHINE;
 pub use self::load::{BUILT_IN, Loaded, Source, load, load_here};
 pub use self::ports::{FoundPorts, Ports};
-pub use self::settings::{CellSettings, KernelSettings, Settings};
+pub use self::settings::{CellSettings, KernelSettings, NodeSettings, Settings};
 pub use self::table::{ClusterConfig, ClusterTable, NodeTable, PythonTable, Role};

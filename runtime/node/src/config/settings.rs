@@ -2,16 +2,18 @@
 //! cannot grow; these can.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use nbos_gateway::KernelDefaults;
 use nbos_gpu::GpuOptions;
+use nbos_mesh::Address;
 use nbos_scheduler::Provider;
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::table::ClusterConfig;
+use super::table::{ClusterConfig, NodeTable};
 
 /// The part of a configuration that [`ClusterConfig`] does not hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -24,6 +26,28 @@ pub struct Settings {
     pub environments: BTreeMap<String, KernelSettings>,
     /// How long nbos waits for a running cell when its host is silent, stops or is drained.
     pub cells: CellSettings,
+    /// Of each `[[node]]`.
+    #[serde(rename = "node")]
+    pub nodes: Vec<NodeSettings>,
+    /// The whole configuration, from which a joining node gets its own.
+    #[serde(skip)]
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeSettings {
+    /// The IP address and port on which the node listens for other nodes. Set it when they reach the node through NAT
+    /// or a proxy. Default: the address of `mesh`.
+    pub listen: Option<SocketAddr>,
+    /// `nbos node --join` sets this in the file that it writes. Such a file needs no other `[[node]]`.
+    pub joined: bool,
+    #[serde(skip)]
+    name: String,
+    /// `mesh`, if it has a host name.
+    #[serde(skip)]
+    named: Option<Address>,
 }
 
 /// How long running cells are waited for.
@@ -75,6 +99,26 @@ pub struct KernelSettings {
 }
 
 impl Settings {
+    /// The address at which the other nodes reach a node.
+    pub(crate) fn reached_at(&self, node: &NodeTable) -> Address {
+        let named = self.of_node(node).and_then(|it| it.named.clone());
+        named.unwrap_or_else(|| node.mesh.into())
+    }
+
+    /// The address on which a node listens for the others.
+    pub(crate) fn listens_on(&self, node: &NodeTable) -> SocketAddr {
+        self.of_node(node).and_then(|it| it.listen).unwrap_or(node.mesh)
+    }
+
+    /// Whether this is the configuration of one node that has joined, and not that of a whole cluster.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.nodes.iter().any(|node| node.joined)
+    }
+
+    fn of_node(&self, node: &NodeTable) -> Option<&NodeSettings> {
+        self.nodes.iter().find(|it| it.name == node.name)
+    }
+
     /// The GPUs that gateways give to new kernels.
     pub(crate) fn kernel_defaults(&self, config: &ClusterConfig) -> KernelDefaults {
         let hosts = &config.scheduler.hosts;
@@ -95,7 +139,9 @@ impl Settings {
 /// Reads both parts of a configuration. An error knows its place in the text.
 pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::Error> {
     let mut document = DeTable::parse(text)?;
-    let settings = Settings::deserialize(toml::Deserializer::from(document.clone()))?;
+    let mut settings = Settings::deserialize(toml::Deserializer::from(document.clone()))?;
+    text.clone_into(&mut settings.text);
+    take_node_keys(&mut document, &mut settings.nodes);
     let forget = |table: &mut Spanned<DeValue<'_>>| {
         if let DeValue::Table(table) = table.get_mut() {
             table.remove("gpus");
@@ -110,4 +156,22 @@ pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::E
         ClusterConfig::deserialize(toml::Deserializer::from(document))?,
         settings,
     ))
+}
+
+/// Removes the keys of [`NodeSettings`] from each `[[node]]`, and notes its name and host name.
+fn take_node_keys(document: &mut Spanned<DeTable<'_>>, nodes: &mut [NodeSettings]) {
+    let Some(DeValue::Array(tables)) = document.get_mut().get_mut("node").map(Spanned::get_mut) else {
+        return;
+    };
+    for (table, node) in tables.iter_mut().zip(nodes) {
+        let DeValue::Table(table) = table.get_mut() else {
+            continue;
+        };
+        table.remove("listen");
+        table.remove("joined");
+        let text = |key: &str| table.get(key).and_then(|value| value.get_ref().as_str());
+        node.name = text("name").unwrap_or_default().to_owned();
+        let mesh = text("mesh").and_then(|mesh| mesh.parse::<Address>().ok());
+        node.named = mesh.filter(|mesh| mesh.numeric().is_none());
+    }
 }

@@ -122,7 +122,8 @@ pub struct NodeTable {
     pub name: String,
     /// The jobs of the node.
     pub roles: Vec<Role>,
-    /// The address at which other nodes reach this one. Default: a free local port with `nbos up`, required otherwise.
+    /// The address at which other nodes reach this one: an IP address or a host name, and a port. With a host name, the
+    /// node listens on all its IPv4 addresses. Default: a free local port with `nbos up`, required otherwise.
     #[serde(default = "no_address", deserialize_with = "address")]
     pub mesh: SocketAddr,
     /// The address at which Jupyter clients reach this node. It is required with the role `gateway`, and not allowed
@@ -144,7 +145,7 @@ impl NodeTable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
 pub enum Role {
-    /// Keeps the cluster's state and votes on its changes. 1, 3 or 5 nodes must have this role.
+    /// Keeps the cluster's state and votes on its changes. A cluster begins with 1, 3 or 5 such nodes.
     Control,
     /// Runs kernel replicas and lends GPUs.
     Host,
@@ -212,7 +213,12 @@ fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::
         let message = format!("{code}: `{text}` is not an address: {why}, for example `127.0.0.1:7601`");
         serde::de::Error::custom(message)
     };
-    let parsed: SocketAddr = text.parse().map_err(|_| refuse("expected an IP and a port"))?;
+    let address: nbos_mesh::Address = text.parse().map_err(refuse)?;
+    // The address behind a name may change, or be that of a router. So the field has the address on which the node listens.
+    let parsed = address.numeric().unwrap_or_else(|| match address.host() {
+        "localhost" => (Ipv4Addr::LOCALHOST, address.port()).into(),
+        _ => (Ipv4Addr::UNSPECIFIED, address.port()).into(),
+    });
     if parsed.port() == 0 {
         return Err(refuse("other nodes need a port that is not 0"));
     }

@@ -158,7 +158,10 @@ impl RosterCopy {
             told.retain(|node, (since, sent)| *sent == text && states.get(node).is_some_and(|it| it.since == *since));
             let up = states.iter().filter(|(_, it)| matches!(it.state, PeerState::Up { .. }));
             let untold: Vec<_> = up.filter(|(node, _)| !told.contains_key(*node)).collect();
-            let asks: Vec<_> = untold.iter().map(|(node, _)| self.exchange(node, text.clone())).collect();
+            let asks: Vec<_> = untold
+                .iter()
+                .map(|(node, _)| self.exchange(node, text.clone()))
+                .collect();
             let answered = join_all(asks).await;
             for ((node, status), _) in untold.iter().zip(&answered).filter(|(_, answered)| **answered) {
                 told.insert((*node).clone(), (status.since, text.clone()));
@@ -174,7 +177,10 @@ impl RosterCopy {
     /// False if the peer has not answered.
     async fn exchange(&self, node: &NodeName, own: Option<String>) -> bool {
         let question = PeerRequest::Exchange(own);
-        let answer = self.0.mesh.ask::<_, Option<String>>(node, PEER_PATH, &question, ANSWER_WITHIN);
+        let answer = self
+            .0
+            .mesh
+            .ask::<_, Option<String>>(node, PEER_PATH, &question, ANSWER_WITHIN);
         let Ok(theirs) = answer.await else { return false };
         self.hear(theirs).await;
         true

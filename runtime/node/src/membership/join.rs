@@ -71,7 +71,8 @@ impl Joining {
                 Err(late) => late.into(),
             };
             if Instant::now() >= deadline {
-                let why = format!("no node of a cluster has answered at {address}, which has to be a mesh address: {error}");
+                let why =
+                    format!("no node of a cluster has answered at {address}, which has to be a mesh address: {error}");
                 return Err(Subcode::JoinFailed.refusal(why).into());
             }
             sleep(PAUSE).await;
@@ -95,7 +96,9 @@ impl Joining {
         guest.send(&application).await?;
         let answer: Result<Welcome, Refusal> = serde_json::from_slice(&guest.receive(MAX_WELCOME).await?)?;
         match answer {
-            Ok(welcome) if welcome.proof.matches(&key.clusters_proof(&session)) => Ok(self.keep(&welcome, &node, state)),
+            Ok(welcome) if welcome.proof.matches(&key.clusters_proof(&session)) => {
+                Ok(self.keep(&welcome, &node, state))
+            }
             Ok(_) => {
                 let why = format!("the program at {address} does not know the join token, so it is not the cluster");
                 Ok(Err(Subcode::JoinFailed.refusal(why).into()))
@@ -113,7 +116,10 @@ impl Joining {
     fn applicant(&self, node: &str, mesh: Address, state: &StateDir) -> anyhow::Result<Applicant> {
         let loaded = Loaded::of_text("the command line", node)?;
         let table = loaded.config.node_called(&self.name)?;
-        for address in [Some(loaded.settings().listens_on(table)), table.gateway].into_iter().flatten() {
+        for address in [Some(loaded.settings().listens_on(table)), table.gateway]
+            .into_iter()
+            .flatten()
+        {
             let unusable = |error| Refusal::new(Code::PortUnusable, format!("cannot listen on {address}: {error}"));
             TcpListener::bind(address).map_err(unusable)?;
         }
@@ -141,7 +147,10 @@ impl Joining {
         }
         write_private(&state.node_dir(&self.name)?.join(copy::FILE), welcome.roster.as_bytes())?;
         let config = format!("{}\n{node}", welcome.tables);
-        Ok(write_private(&config_file(state.root(), &self.name), config.as_bytes())?)
+        Ok(write_private(
+            &config_file(state.root(), &self.name),
+            config.as_bytes(),
+        )?)
     }
 
     fn node_table(&self, mesh: &Address) -> String {
@@ -159,7 +168,9 @@ impl Joining {
             ("gpus", gpus.map(Value::from)),
             ("joined", Some(true.into())),
         ];
-        let given = keys.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
+        let given = keys
+            .into_iter()
+            .filter_map(|(key, value)| Some((key.to_owned(), value?)));
         one("node", vec![Table::from_iter(given)].into()).to_string()
     }
 }

@@ -96,7 +96,12 @@ pub(crate) async fn follow(copy: RosterCopy, control: ControlHandle, listed: Lis
 pub(crate) async fn announce(copy: RosterCopy, control: ControlHandle, own: Member) {
     let name = copy.mesh().local();
     let facts = |member: &Member| (member.mesh.clone(), member.is_host, member.is_gateway);
-    let roster = copy.watch().wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+    let roster = copy
+        .watch()
+        .wait_for(Option::is_some)
+        .await
+        .ok()
+        .and_then(|it| it.clone());
     let is_known = roster.is_some_and(|roster| roster.members.get(name).map(facts) == Some(facts(&own)));
     if !is_known && !name.as_str().starts_with(NAME_PREFIX) {
         let (mesh, is_host, is_gateway) = facts(&own);

@@ -109,7 +109,8 @@ impl Reception {
         if !applicant.is_gateway {
             secrets.remove("token");
         } else if !secrets.contains_key("token") {
-            let why = "a gateway needs the clients' token, which this node lacks; join at a node with the role `gateway`";
+            let why =
+                "a gateway needs the clients' token, which this node lacks; join at a node with the role `gateway`";
             return Err(Subcode::MemberNotAdded.refusal(why));
         }
         let change = MemberChange::Admit {

@@ -1,20 +1,21 @@
 //! The order in which a node's parts start.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::Path;
 
 use nbos_consensus::Health;
+use nbos_control::{ControlState, Roster};
 use nbos_files::{Files, SharedDirectoryProbe};
 use nbos_host::{Lender, NodeActor, PlannedStops};
 use nbos_mesh::{Mesh, MeshOptions, NodeName};
+use nbos_protocol::Subcode;
 use nbos_python::Guard;
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle, Tree};
 
 use super::{Context, NodePaths, Plugins};
 use crate::config::{ClusterConfig, NodeTable, Role, Settings};
 use crate::control_groups::ControlGroups;
-use crate::peers;
+use crate::membership::{RosterCopy, peers, read_roster};
 use crate::secrets::Secrets;
 
 pub(super) struct Boot<'a> {
@@ -33,6 +34,7 @@ pub(super) struct Boot<'a> {
 pub(super) struct Parts {
     pub(super) context: Context,
     pub(super) consensus: ControlGroups,
+    pub(super) roster: RosterCopy,
     pub(super) lender: Option<Lender>,
     pub(super) stops: Option<PlannedStops>,
     pub(super) gateway: Option<nbos_gateway::GatewayHandle>,
@@ -41,24 +43,25 @@ pub(super) struct Parts {
 
 impl Boot<'_> {
     pub(super) async fn start(&self, guard: Guard) -> anyhow::Result<Parts> {
-        let mesh = self.mesh().await?;
+        let stored = read_roster(&self.paths.dir);
+        let mesh = self.mesh(stored.as_deref()).await?;
+        let roster = RosterCopy::new(mesh.clone(), &self.paths.dir, stored);
+        self.root.add(roster.child()).await?;
         mesh.set_patience(self.settings.cells.patience());
         let farewell = |(mesh, guard)| peers::keep_farewell(mesh, guard);
         let farewell = ChildSpec::task_with("farewell", (mesh.clone(), guard.clone()), farewell);
         self.root.add(farewell).await?;
         self.root.add(NodeActor::child(mesh.clone(), self.tree.clone())).await?;
-        let mut consensus = self.consensus(&mesh).await?;
+        self.ask_for_roster(&roster).await;
+        let mut consensus = self.consensus(&mesh, roster.get()).await?;
         let groups = consensus.groups.clone();
-        let control = self.control(&mesh, &mut consensus).await?;
-        self.accountant(&mesh, &mut consensus, &control).await?;
-        let register = self.register(&mesh, &mut consensus).await?;
-        let followed = (mesh.clone(), control.clone(), self.peers());
-        let follow = |(mesh, control, configured)| peers::follow(mesh, control, configured);
-        self.root.add(ChildSpec::task_with("peers", followed, follow)).await?;
+        let (control, register) = self.services(&mesh, &mut consensus).await?;
+        self.follow_members(&roster, &control).await?;
+        self.take_seat(&roster, &mut consensus).await?;
         let (mut lender, mut stops) = (None, None);
         let files = match (self.table.has(Role::Host), register) {
             (true, register) => {
-                let (files, of_host, planned) = self.host(&mesh, &groups, &control, guard, register).await?;
+                let (files, of_host, planned) = self.host(&roster, &groups, &control, guard, register).await?;
                 (lender, stops) = (Some(of_host), Some(planned));
                 files
             }
@@ -85,6 +88,7 @@ impl Boot<'_> {
         Ok(Parts {
             context,
             consensus,
+            roster,
             lender,
             stops,
             gateway,
@@ -92,24 +96,27 @@ impl Boot<'_> {
         })
     }
 
-    async fn mesh(&self) -> anyhow::Result<Mesh> {
+    async fn mesh(&self, roster: Option<&Roster>) -> anyhow::Result<Mesh> {
+        let local = NodeName::from(self.table.name.as_str());
+        if let Some(roster) = roster {
+            roster.check_not_removed(&local)?;
+        } else if self.settings.has_joined() {
+            let why = format!(
+                "{} has no readable members.json; copy that file from the directory of another node",
+                self.paths.dir.display()
+            );
+            return Err(Subcode::JoinFailed.refusal(why).into());
+        }
         let options = MeshOptions {
-            local: NodeName::from(self.table.name.as_str()),
-            listen: self.table.mesh,
-            peers: self.peers(),
+            local,
+            listen: self.settings.listens_on(self.table),
+            peers: BTreeMap::new(),
             secret: nbos_mesh::Secret::new(
                 format!("{}/{}", self.config.cluster.name, self.secrets.mesh.expose()).into_bytes(),
             ),
             options: self.config.mesh.clone(),
         };
-        Ok(Mesh::start(options, self.tree, self.root).await?)
-    }
-
-    /// The nodes of the configuration.
-    fn peers(&self) -> BTreeMap<NodeName, SocketAddr> {
-        let nodes = self.config.nodes.iter();
-        nodes
-            .map(|node| (NodeName::from(node.name.as_str()), node.mesh))
-            .collect()
+        let membership = self.listed().membership(roster, &ControlState::default());
+        Ok(Mesh::start_in(options, membership, self.tree, self.root).await?)
     }
 }

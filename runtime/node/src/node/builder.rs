@@ -39,7 +39,7 @@ impl From<ClusterConfig> for Configuration {
 
 impl From<(ClusterConfig, Settings)> for Configuration {
     fn from((config, settings): (ClusterConfig, Settings)) -> Self {
-        Self(config.check().map(|()| (config, settings)))
+        Self(config.check(&settings).map(|()| (config, settings)))
     }
 }
 

@@ -9,13 +9,14 @@ use nbos_files::{Files, Register};
 use nbos_gpu::{GpuOptions, Gpus};
 use nbos_host::{Host, Lender, PlannedStops};
 use nbos_kernel::{HostServices, Sleepers};
-use nbos_mesh::{Mesh, NodeName};
+use nbos_mesh::NodeName;
 use nbos_python::Guard;
 use nbos_scheduler::ControlHandle;
 use nbos_supervision::{ChildSpec, Intensity, Options};
 
 use super::Boot;
 use crate::config::Role;
+use crate::membership::{Belongings, RosterCopy};
 
 /// Restarts of replicas that a host tolerates in a window: one bad kernel must not take the host down.
 const REPLICA_RESTARTS: u32 = 200;
@@ -23,12 +24,13 @@ const REPLICA_RESTARTS: u32 = 200;
 impl Boot<'_> {
     pub(super) async fn host(
         &self,
-        mesh: &Mesh,
+        roster: &RosterCopy,
         groups: &Groups,
         control: &ControlHandle,
         guard: Guard,
         register: Option<Register>,
     ) -> anyhow::Result<(Option<Files>, Lender, PlannedStops)> {
+        let mesh = roster.mesh();
         let host = self.root.nest("host", Options::one_for_one()).await?;
         let gpu_supervisor = host.nest("gpus", Options::one_for_one()).await?;
         let object_supervisor = host.nest("objects", Options::one_for_one()).await?;
@@ -46,6 +48,10 @@ impl Boot<'_> {
         let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
         host.add(ChildSpec::task_with("usage", meter.clone(), Meter::keep_reporting))
             .await?;
+        roster.set_belongings(Belongings {
+            files: files.clone(),
+            meter: meter.clone(),
+        });
         let stops = PlannedStops::new(mesh.local().clone(), control.clone(), replicas.clone());
         let drains = (stops.clone(), self.settings.cells.drain_grace());
         host.add(ChildSpec::task_with("drains", drains, |(stops, grace)| {

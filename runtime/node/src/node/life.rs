@@ -80,7 +80,7 @@ async fn serve(boot: &Boot<'_>, guard: &Guard, on_started: OnStarted) -> anyhow:
         () = boot.root.ended() => Err(gave_up(boot.tree).into()),
         Some(refusal) = async { parts.lender.as_ref()?.find_rival().await } => Err(refusal.into()),
         () = guard.lost() => Err(Subcode::GuardMissing.refusal("the guard process ended, and a node runs no cells without it").into()),
-        error = parts.consensus.failed() => Err(error.into()),
+        error = Box::pin(boot.keep_seat(&parts.roster, &mut parts.consensus)) => Err(error),
         why = log_failed(parts.health) => Err(Refusal::new(Code::LogFailed, format!("a write to the log failed: {why}")).into()),
     };
     if let Some(gateway) = parts.gateway {

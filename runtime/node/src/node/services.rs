@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use nbos_accounts::{Accountant, Accounts};
 use nbos_consensus::{GroupId, GroupOptions};
-use nbos_control::{ControlHandle, ControlMachine, Extent};
+use nbos_control::{ControlHandle, ControlMachine, Extent, Roster};
 use nbos_files::{Files, IndexClient, IndexService, Machine};
-use nbos_mesh::{Mesh, NodeName};
+use nbos_mesh::Mesh;
 use nbos_objects::Objects;
 use nbos_scheduler::{Planner, Scheduler};
 use nbos_supervision::{Options, SupervisorHandle};
@@ -16,10 +16,11 @@ use crate::config::Role;
 use crate::control_groups::{self, ControlGroups};
 
 impl Boot<'_> {
-    pub(super) async fn consensus(&self, mesh: &Mesh) -> anyhow::Result<ControlGroups> {
+    pub(super) async fn consensus(&self, mesh: &Mesh, roster: Option<Arc<Roster>>) -> anyhow::Result<ControlGroups> {
         let supervisor = self.root.nest("consensus", Options::one_for_one()).await?;
         let dir = self.paths.dir.join("consensus");
-        ControlGroups::open(self.config, &dir, mesh, (self.tree, supervisor)).await
+        let roster = roster.filter(|roster| self.listed().yields_to(roster));
+        ControlGroups::open(self.config, roster, &dir, mesh, (self.tree, supervisor)).await
     }
 
     /// The control group's replica on a control node, and every node's handle.
@@ -40,8 +41,10 @@ impl Boot<'_> {
             return Ok(handle);
         };
         let handle = ControlHandle::local(mesh.clone(), nodes, view.clone()).fed_by(&group);
-        let hosts = self.config.with_role(Role::Host);
-        let hosts = hosts.map(|node| NodeName::from(node.name.as_str())).collect();
+        let listed = self.listed().nodes;
+        let members = consensus.roster.as_ref().map_or(&listed, |roster| &roster.members);
+        let hosts = members.iter().filter(|(_, member)| member.is_host);
+        let hosts = hosts.map(|(name, _)| name.clone()).collect();
         let arguments = nbos_scheduler::Arguments {
             mesh: mesh.clone(),
             group,
