@@ -9,7 +9,9 @@ use std::fs;
 use super::t00_tidy::{files, root};
 
 /// The enums that the page must list. Several enums may have one name, so each comes with a variant that only this one has.
-const LISTED: [(&str, &str); 18] = [
+const LISTED: [(&str, &str); 20] = [
+    ("MemberChange", "Admit"),
+    ("PeerRequest", "MayGo"),
     ("Kind", "Ping"),
     ("NodeRequest", "Tree"),
     ("NodeReply", "Tree"),
