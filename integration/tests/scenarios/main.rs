@@ -78,5 +78,5 @@ mod t69_many_variables;
 mod t70_corpus;
 mod t71_guards;
 mod t74_durable;
-mod t80_history;
+mod t75_members;
 mod t90_issue_02;
