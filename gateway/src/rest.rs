@@ -7,6 +7,7 @@ mod history;
 mod kernels;
 mod kernelspecs;
 mod login;
+mod members;
 mod middleware;
 mod notebook;
 mod owner;

@@ -3,6 +3,7 @@
 use nbos_protocol::{CellSeq, Origin, Refusal};
 use nbos_python::{Captured, RawDelta, Released};
 
+use crate::core::durable::Asked;
 use crate::core::event::Arrival;
 use crate::core::gpus::{Needs, Preference, for_python};
 use crate::core::process::Subshells;
@@ -24,9 +25,13 @@ impl Core {
         };
         match *cell.phase() {
             Phase::Ready { .. } if self.gpus.lost().is_some() => self.cell_lost_child(),
+            Phase::Ready { seq } if self.has_history_cell() => self.advance_history_cell(seq),
             Phase::Ready { .. } if self.child_is_to_go() => {}
             Phase::Ready { seq } if self.child_is_current_before(seq) && self.has_permit() => {
                 self.run(seq);
+            }
+            Phase::Running { seq } if cell.complete().is_some_and(|arrival| self.postpones(cell, arrival)) => {
+                self.finish_early(seq);
             }
             Phase::Running { seq } if cell.complete().is_some_and(|arrival| !self.passes.come_before(arrival)) => {
                 self.finish(seq);
@@ -56,6 +61,7 @@ impl Core {
             delta
                 .groups
                 .extend(cell.needs().new_preference(&before, cuda, self.spec.gpus));
+            delta.groups.extend(Asked::group(cell.message()));
             cell.hear_change(arrival, delta, self.step.now);
             // A process that does not say when its GPUs are free has freed them by now.
             self.gpus.give_back(&mut self.step);
@@ -76,6 +82,7 @@ impl Core {
     pub(in crate::core) fn stored(&mut self, change: Arrival, result: Result<(), Refusal>) {
         let seq = match self.turn.phase() {
             Some(Phase::Storing { seq }) if self.turn.arrival() == Some(change) => *seq,
+            _ if self.keeper.stored(change, &result) => return,
             _ => return self.find_stored(change, result),
         };
         match result {
@@ -143,6 +150,7 @@ impl Core {
 
     /// Another replica is the executor now: what runs here is void, what waits here is sent again by its gateway.
     pub(in crate::core) fn lost_executor_role(&mut self) {
+        self.end_progress();
         if let Some(cell) = self.turn.take() {
             if cell.has_begun() {
                 self.kill_child();
@@ -200,6 +208,7 @@ impl Core {
             || self.log.is_proposing()
             || self.turn.yields(self.step.now)
             || self.holds_cells_back()
+            || self.keeper.owes_reply()
             || self.child_is_to_go()
             || self.residue.is_leaving(&self.process)
             || !self.acting_here()
@@ -207,14 +216,21 @@ impl Core {
         {
             return;
         }
-        let Some(mut queued) = self.turn.take_next() else {
+        let Some(queued) = self.turn.take_next() else {
             return;
         };
         if let Some(seq) = self.log.state().outcomes().seq_of(&queued.msg_id) {
             self.replay_to_all(seq, &queued.msg_id, &queued.origins);
             return self.start_next_cell();
         }
+        let Some(mut queued) = self.take_history_cell(queued) else {
+            if self.turn.cell().is_none() {
+                self.start_next_cell();
+            }
+            return;
+        };
         let needs = self.resume(&mut queued).and_then(|()| {
+            Asked::of(&queued.message)?;
             Needs::of(
                 &queued.message,
                 &queued.meta,
@@ -224,6 +240,11 @@ impl Core {
             .map_err(|why| format!("NB0414: {why}"))
         });
         match needs {
+            Ok(needs) if self.lost_cells().is_some() => {
+                self.turn.begin(Cell::new(queued, needs, self.step.now));
+                self.refuse_after_loss();
+                self.start_next_cell();
+            }
             Ok(needs) => self.place_cell(Cell::new(queued, needs, self.step.now)),
             Err(why) => {
                 let cell = Cell::new(queued, Needs::asked(0), self.step.now);
@@ -264,11 +285,22 @@ impl Core {
         }
     }
 
+    /// The cell runs no code, so it cannot reach a GPU.
+    pub(in crate::core) fn begin_without_gpus(&mut self, cell: Cell) {
+        self.gpus.cancel(&mut self.step);
+        self.return_claimed();
+        self.turn.begin(cell);
+        self.propose_start();
+    }
+
     /// The cell at hand has all that it needs. Its start makes this replica the executor, if it is not.
     pub(in crate::core) fn propose_start(&mut self) {
         if self.is_executor() && self.turn.is_promised(self.step.now) {
             // The successor's command might reach the log after this cell, and no pass would find what the cell's capture has missed.
             return self.requeue_cell();
+        }
+        if self.refuse_after_loss() {
+            return;
         }
         self.passes.come_too_early(&mut self.step);
         let epoch = if self.is_executor() {
@@ -276,6 +308,7 @@ impl Core {
         } else {
             self.log.state().epoch().next()
         };
+        let point = self.point_before_cell();
         let Some(cell) = self.turn.cell_mut() else {
             return;
         };
@@ -287,6 +320,7 @@ impl Core {
             executor: self.members.me(),
             epoch,
             gpus: cell.needs().gpus(),
+            point,
         };
         self.propose(Command::CellStarted(command));
     }
@@ -307,6 +341,7 @@ impl Core {
             let mut meta = Box::new(cell.meta().clone());
             meta.ended = self.take_lost_homes();
             self.tell_work_left();
+            self.tell_durability();
             self.step
                 .push(Action::Child(ChildCommand::Run { message, meta, lease }));
         }

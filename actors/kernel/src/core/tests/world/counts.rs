@@ -10,6 +10,9 @@ pub(in crate::core::tests) const CASES: &[&str] = &[
     "a pass found a change",
     "a large value changed",
     "a change was not stored",
+    "a cell had its reply before its change was safe",
+    "the changes of several cells became one",
+    "a session went back to its last safe cell",
     "a save point was committed",
     "a save point failed",
     "a cut cell stayed at its save point",
@@ -38,6 +41,10 @@ pub(in crate::core::tests) const CASES: &[&str] = &[
     "a chunk was swept",
     "a replica moved",
     "a move was undone",
+    "points made room",
+    "a cell was undone",
+    "a checkout brought chunks",
+    "a checkout needed new processes",
 ];
 
 /// How often each case was met.
