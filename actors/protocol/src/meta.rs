@@ -58,6 +58,9 @@ pub struct ReplyMeta {
     /// The reason for the number of GPUs, for people.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    /// The effect of `%undo`, `%redo`, `%checkout`, `%mark` or `%forget`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<Value>,
 }
 
 impl RequestMeta {
@@ -115,6 +118,18 @@ impl ReplyMeta {
     /// Puts these beside the other metadata of the reply.
     pub fn write(&self, reply: &mut JupyterMessage) {
         replace(reply, metadata_of(reply), json!(self));
+    }
+
+    /// Adds `safe_cell` to a reply that comes before its cell's change is on other hosts: the number of the last cell whose change is.
+    pub fn name_safe_cell(reply: &mut JupyterMessage, number: u64) {
+        let metadata = metadata_of(reply);
+        let mut ours = metadata
+            .get(KEY)
+            .and_then(Value::as_object)
+            .cloned()
+            .unwrap_or_default();
+        ours.insert("safe_cell".to_owned(), number.into());
+        replace(reply, metadata, ours.into());
     }
 }
 

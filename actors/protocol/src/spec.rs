@@ -39,6 +39,12 @@ impl KernelSpec {
     pub const FORK_OF: &str = "NBOS_FORK_OF";
     pub const FORK_INDEX: &str = "NBOS_FORK_INDEX";
     pub const DIRECTORY_OF: &str = "NBOS_DIRECTORY_OF";
+    pub const DURABLE: &str = "NBOS_DURABLE";
+
+    /// Whether the kernel's replies come before their changes are on other hosts, until its user chooses otherwise.
+    pub fn is_durable_later(&self) -> bool {
+        self.env.get(Self::DURABLE).is_some_and(|when| when == "later")
+    }
 
     /// The kernel after which the directory is named that a host makes where none is asked for. Forks share that of their source.
     pub fn directory_of(&self, kernel: KernelId) -> KernelId {

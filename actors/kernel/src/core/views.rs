@@ -78,8 +78,7 @@ impl Core {
     }
 }
 
-/// The points as the API and `%timeline` show them.
-pub(super) fn points(state: &KernelState) -> History {
+fn points(state: &KernelState) -> History {
     let (history, path) = (state.history(), state.history().path());
     let show = |(version, point): (Version, &Point)| {
         let mut shown = ShownPoint::default();
@@ -126,7 +125,9 @@ fn variables(state: &KernelState, query: &VariablesQuery) -> Result<Vec<Variable
         None => (find(&query.since)?, find(&query.at)?),
     };
     let of = |point| {
-        let contents = state.contents_at(point).expect("invariant: a point that was found is kept");
+        let contents = state
+            .contents_at(point)
+            .expect("invariant: a point that was found is kept");
         Variables::of(contents.groups, contents.pinned)
     };
     Ok(match since {

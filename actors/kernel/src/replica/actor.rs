@@ -18,6 +18,7 @@ use super::files::WorkingDirectory;
 use super::gpus::Leases;
 use super::log::{LogMachine, attend, by_replica};
 use super::message::Message;
+use super::priority::Lowered;
 use super::progress::Progress;
 use super::span::CellSpan;
 use super::spill::Spill;
@@ -61,6 +62,7 @@ pub(super) struct State {
     /// The time of the core's alarm, and its timer.
     pub(super) alarm: Option<(Micros, ScopedTask)>,
     pub(super) progress: Progress,
+    pub(super) lowered: Option<Lowered>,
     pub(super) storage: Storage,
     /// The owner's limit on memory was near before the last cell.
     pub(super) is_short_of_memory: bool,
@@ -98,6 +100,7 @@ impl Actor for Replica {
 
     async fn pre_start(&self, myself: ActorRef<Message>, start: Self::Arguments) -> Result<State, ActorProcessingErr> {
         let (identity, services, tree, path) = start;
+        let limit = services.meter.storage_limit(&identity.spec.person());
         let core = Core::new(
             identity.kernel,
             Executor {
@@ -112,6 +115,8 @@ impl Actor for Replica {
                 defer_above: services.options.defer_above,
                 timing: services.mesh.timing(),
                 sleep_after: services.sleepers.after,
+                history: services.sleepers.history,
+                quota: limit.as_ref().map(|limit| limit.most),
                 gpu_wait: services.options.gpu_wait.saturating_mul(1_000_000),
                 residue: match services.gpus.release_by() {
                     Release::Offload => GpuResiduePolicy::OnDemand,
@@ -153,10 +158,11 @@ impl Actor for Replica {
             myself.spawn_task(group.clone().call_for_leader(by_replica(&identity.membership.members)));
         }
         let mut state = State {
-            storage: Storage::new(services.meter.storage_limit(&identity.spec.person())),
+            storage: Storage::new(limit),
             outbox: Outbox::with_patience(services.mesh.timing().patience()),
             alarm: None,
             progress: Progress::default(),
+            lowered: None,
             core,
             identity,
             services,
@@ -270,6 +276,8 @@ impl State {
         let actions = self.core.step(now(), event);
         // The guard knows of a cell before its process does.
         self.update_guard(&actions);
+        self.restore_priority();
+        self.chunks.hold_back(self.core.holds_chunks_back());
         for action in actions {
             self.perform(action);
         }
@@ -414,6 +422,10 @@ impl State {
         self.outbox_retry();
         self.renew_leases();
         self.watch_progress();
+        self.lower_priority();
+        if let Some(progress) = self.core.wants_progress().then(|| self.chunks.progress()).flatten() {
+            self.step(Event::Copied(progress));
+        }
         self.step(Event::Tick);
     }
 

@@ -1,5 +1,6 @@
 //! The command line, one command a file.
 
+mod backup;
 mod drain;
 mod environment;
 mod explain;
@@ -9,6 +10,8 @@ mod handover;
 mod helper;
 mod history;
 mod hosts;
+mod join;
+mod join_token;
 mod kernel;
 mod kernel_id;
 mod kernels;
@@ -16,9 +19,11 @@ mod kernelspec;
 mod layout;
 mod limits;
 mod load;
+mod member;
 mod migrate;
 mod node;
 mod restart;
+mod restore;
 mod run;
 mod share;
 mod sim;
@@ -49,7 +54,7 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Up(up::Up),
-    Node(node::Node),
+    Node(Box<node::Node>),
     Helper(helper::Helper),
     Run(Box<run::Run>),
     Tree(tree::Tree),
@@ -65,8 +70,12 @@ enum Command {
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
+    Member(member::Member),
+    JoinToken(join_token::JoinToken),
     Environment(environment::Environment),
     Restart(restart::Restart),
+    Backup(backup::Backup),
+    Restore(restore::Restore),
     Files(files::Files),
     Kernelspec(kernelspec::Kernelspec),
     Token(token::Token),
@@ -147,9 +156,13 @@ impl Command {
             Self::Forget(forget) => Box::pin(forget.run()).await,
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
+            Self::Member(member) => Box::pin(member.run()).await,
+            Self::JoinToken(token) => Box::pin(token.run()).await,
             Self::Drain(drain) => Box::pin(drain.run()).await,
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,
+            Self::Backup(backup) => Box::pin(backup.run()).await,
+            Self::Restore(restore) => Box::pin(restore.run()).await,
             Self::Files(files) => Box::pin(files.run()).await,
             Self::Kernelspec(kernelspec) => Box::pin(kernelspec.run()).await,
             Self::Token(token) => Box::pin(token.run()).await,

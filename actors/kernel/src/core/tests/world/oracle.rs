@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nbos_objects::BlobId;
+use nbos_objects::{BlobId, Group};
 
+use super::history::{Past, is_magic};
+use super::later::Later;
 use super::node::Node;
 use super::saves::Trainings;
 use super::{HOSTS, World, gpus_in};
 use crate::core::tests::python::{ARRIVING, HIDDEN, SEEN, code_of, value};
 use crate::core::tests::values::{self, Values};
-use crate::state::{Applied, Command, KernelState, Record, SavePoint};
+use crate::state::{Applied, Command, KernelState};
 
 const GUARD_IS_LATE_US: u64 = 500_000;
 
@@ -19,8 +21,10 @@ pub(super) struct Oracle {
     pub(super) session: KernelState,
     pub(super) plain: Values,
     pub(super) trainings: Trainings,
+    pub(super) later: Later,
+    pub(super) past: Past,
     /// The dictionary at each version after the empty one.
-    versions: BTreeMap<u64, Values>,
+    pub(super) versions: BTreeMap<u64, Values>,
     /// The cells whose change the log has taken.
     pub(super) finished: BTreeSet<String>,
     /// The cells whose code has begun.
@@ -54,11 +58,16 @@ impl World {
             !matches!(applied, Applied::Outdated { .. }),
             "a cell ran on an older state"
         );
-        self.check_save_points(command, applied, before.4.as_ref().map(|cell| &*cell.msg_id));
+        let cell = before.4.as_ref().map(|cell| &*cell.msg_id);
+        self.check_history(command, applied, before.2, cell);
+        let is_postponed = self.check_postponed(command, applied, cell);
+        if !is_postponed {
+            self.check_save_points(command, applied, cell);
+        }
         let oracle = &mut self.oracle;
         if let (Command::CellFinished(cell), Applied::Finished { .. }) = (command, applied) {
             let id = before.4.expect("it was running").msg_id;
-            if super::status_of(&cell.reply) == "ok" {
+            if super::status_of(&cell.reply) == "ok" && !is_postponed && !is_magic(&self.codes[&id]) {
                 values::run(&self.codes[&id], &id, &mut oracle.plain);
             }
             assert!(oracle.finished.insert(id), "a cell has two results");
@@ -75,7 +84,11 @@ impl World {
             return;
         };
         let version = node.core.state().version().0;
-        if version > 0 && node.core.child_is_current() && !node.core.turn.has_begun() {
+        if version > 0
+            && node.core.child_is_current()
+            && !node.core.turn.has_begun()
+            && !node.core.passes.have_postponed()
+        {
             let plain = &self.oracle.versions[&version];
             let is_right =
                 |(name, value): (&String, &String)| plain.get(name).is_some_and(|it| it == value || value == ARRIVING);
@@ -115,6 +128,7 @@ impl World {
             "the replica on {} differs",
             HOSTS[index]
         );
+        self.check_points(index);
     }
 
     /// Comes after chunks were dropped or a replica has left.
@@ -124,14 +138,22 @@ impl World {
                 .nodes
                 .iter()
                 .any(|node| node.replica.is_some() && node.chunks.contains_key(&chunk));
-            assert!(is_kept, "no replica's host has {:?}", self.contents[&chunk]);
+            assert!(
+                is_kept,
+                "invariant 15: no replica's host has {:?}",
+                self.contents[&chunk]
+            );
         }
     }
 }
 
 fn values_of(state: &KernelState, contents: &BTreeMap<BlobId, String>) -> Values {
-    let groups = state.manifest().in_order().into_iter();
-    let variables = groups.filter(|group| ![HIDDEN, SEEN, SavePoint::KEY].contains(&group.key.as_str()));
+    values_in(state.manifest().in_order(), contents)
+}
+
+pub(super) fn values_in(groups: Vec<&Group>, contents: &BTreeMap<BlobId, String>) -> Values {
+    let groups = groups.into_iter();
+    let variables = groups.filter(|group| ![HIDDEN, SEEN].contains(&group.key.as_str()) && !group.key.starts_with('@'));
     variables
         .map(|group| (group.key.clone(), value(group, contents)))
         .collect()
@@ -149,5 +171,7 @@ fn epoch_of(command: &Command) -> nbos_protocol::Epoch {
         Command::StateScrubbed(it) => it.epoch,
         Command::PermitRenewed(it) => it.after.epoch,
         Command::PermitRevoked(it) => it.epoch,
+        Command::LossTold(_) => nbos_protocol::Epoch::default(),
+        Command::HistoryTrimmed(it) => it.epoch.unwrap_or_default(),
     }
 }
