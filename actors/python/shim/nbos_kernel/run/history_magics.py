@@ -21,6 +21,8 @@ _MAGICS = {
     "mark": ("NAME [POINT]", "Keep the present state, or a point, for good under a name.", _POINT),
     "forget": ("[POINT | --all]", "Remove a point from the history, or all points without a mark.", f"{_POINT}\n--all removes marks too."),
     "timeline": ("", "List the points of the session's history.", "%checkout leads to each of them."),
+    "vars": ("[POINT]", "List the variables, now or at a point. This works while another cell runs.", _POINT),
+    "changes": ("[CELL | POINT [POINT]]", "List what a cell has changed, the last one by default, or what differs from a point.", _POINT),
 }
 
 
