@@ -79,4 +79,5 @@ mod t70_corpus;
 mod t71_guards;
 mod t74_durable;
 mod t75_members;
+mod t80_history;
 mod t90_issue_02;

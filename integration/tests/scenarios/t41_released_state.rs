@@ -56,6 +56,14 @@ async fn holds(cells: &mut Cells, facts: &[&str]) {
     }
 }
 
+/// The history begins with the first cell of this version.
+async fn has_no_history(kernel: &Kernel) {
+    let mut cells = kernel.open(Framing::V1).await;
+    assert_eq!(cells.ok("%timeline").await, "The history is empty.\n");
+    cells.ok("undone = 1").await;
+    assert!(cells.ok("%undo --force").await.contains("Removed: undone\n"));
+}
+
 #[tokio::test]
 async fn sessions_of_a_released_version_go_on() {
     let Some(cluster) = restarted("0b50b90", "").await else {
@@ -66,6 +74,7 @@ async fn sessions_of_a_released_version_go_on() {
     for kernel in [&analysis, &training] {
         assert_eq!(kernel.record().await.owner, "admin");
     }
+    has_no_history(&analysis).await;
     // On each host, so that each replica is whole.
     for host in ["h1", "h2", "h3"] {
         for kernel in [&analysis, &training] {
@@ -124,6 +133,9 @@ async fn sleepers_people_accounts_and_packages_of_a_released_version_go_on() {
         kernel_of(&admin, "analysis.ipynb").await,
         kernel_of(&admin, "training.ipynb").await,
     );
+    for kernel in [&analysis, &training] {
+        has_no_history(kernel).await;
+    }
     for host in ["h1", "h2", "h3"] {
         for kernel in [&analysis, &training] {
             kernel.handover(Some(host)).await;

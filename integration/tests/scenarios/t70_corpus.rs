@@ -3,6 +3,8 @@
 //! `NBOS_CORPUS=THEME/NAME` picks cases, `NBOS_CORPUS_ALL=1` takes those too that the short run leaves out, `NBOS_SEED` sets the
 //! hash seed. Every change is compared in a scratch process (the audit) unless `NBOS_CORPUS_AUDIT=0`. `just corpus` runs everything.
 
+mod undo;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -23,6 +25,8 @@ enum Way {
     PingPong,
     /// The executor's node is killed before the checks.
     Crash,
+    /// Each cell is undone and redone (`t70_corpus/undo.rs`).
+    Undo,
 }
 
 /// What went wrong in a case.
@@ -56,6 +60,11 @@ async fn ping_pong() {
 #[tokio::test]
 async fn crash() {
     run(Way::Crash).await;
+}
+
+#[tokio::test]
+async fn undo() {
+    run(Way::Undo).await;
 }
 
 async fn run(way: Way) {
@@ -138,10 +147,11 @@ async fn in_one_kernel(cluster: &Cluster, kernel: &Kernel, way: Way, cases: &[Ca
     let mut failures = Vec::new();
     let mut sound = Vec::new();
     for case in cases {
-        match cells(kernel, &mut notebook, way, case).await {
+        match cells(cluster, kernel, &mut notebook, way, case).await {
             Err(what) => failures.push(Failure::of(case, what)),
-            Ok(()) if way == Way::Crash => sound.push(case),
-            Ok(()) => {
+            Ok(Some(loss)) => println!("{}: the undo has named {loss}", case.id()),
+            Ok(None) if way == Way::Crash => sound.push(case),
+            Ok(None) => {
                 if way == Way::Standby {
                     kernel.handover(None).await;
                 }
@@ -173,8 +183,20 @@ async fn in_one_kernel(cluster: &Cluster, kernel: &Kernel, way: Way, cases: &[Ca
     failures
 }
 
-async fn cells(kernel: &Kernel, notebook: &mut Notebook, way: Way, case: &Case) -> Result<(), String> {
+/// Runs the cells of a case. Gives what an undo has said to be lost, if that ends the case.
+async fn cells(
+    cluster: &Cluster,
+    kernel: &Kernel,
+    notebook: &mut Notebook,
+    way: Way,
+    case: &Case,
+) -> Result<Option<String>, String> {
+    let file = cluster.path("digests");
     for cell in &case.cells {
+        let before = match way {
+            Way::Undo => Some(undo::State::of(notebook, &file).await?),
+            Way::Standby | Way::PingPong | Way::Crash => None,
+        };
         let outcome = notebook.run(&Execute::new(&cell.code)).await;
         let error = outcome.error();
         let name = error.as_ref().map(|error| error.ename.clone());
@@ -193,8 +215,14 @@ async fn cells(kernel: &Kernel, notebook: &mut Notebook, way: Way, case: &Case) 
         if way == Way::PingPong {
             kernel.handover(None).await;
         }
+        if let Some(before) = before {
+            let loss = undo::and_redo(notebook, &file, &before).await;
+            if let Some(loss) = loss.map_err(|what| format!("{what}\n{}", cell.code))? {
+                return Ok(Some(loss));
+            }
+        }
     }
-    Ok(())
+    Ok(None)
 }
 
 async fn check(notebook: &mut Notebook, case: &Case) -> Option<Failure> {
