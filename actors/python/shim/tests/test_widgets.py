@@ -3,6 +3,7 @@ what the page shows goes on working after a hand-over."""
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -92,6 +93,24 @@ def test_a_widget_is_itself_after_a_hand_over(session: Session) -> None:
     # The notebook itself can still close it.
     session.run("slider.close()")
     assert session.run("print(slider.comm)").text == "None\n"
+
+
+def test_the_page_follows_a_checkout(session: Session) -> None:
+    session.run("import ipywidgets; slider = ipywidgets.IntSlider(value=3)")
+    slider = session.run("print(slider.model_id)").text.strip()
+    then = dict(session.manifest.groups)
+    button = session.run("slider.value = 8; button = ipywidgets.Button(); print(button.model_id)").text.strip()
+    now = session.manifest.groups
+    parts = [(group, body) for key, (changed, group, body) in then.items() if key[:4] != "@in:" and now.get(key, (0,))[0] != changed]
+    for key, body in ("@checkout", b""), ("@restored", json.dumps([group["key"] for group, _ in parts]).encode()):
+        parts.append(({"key": key, "names": [], "rank": 0, "size": len(body), "buffers": []}, body))
+    frame = {**session.manifest.rebuild()[0], "groups": [group for group, _ in parts], "deleted": sorted(now.keys() - then.keys())}
+    assert session.runner.apply(frame, b"".join(body for _, body in parts)) == []
+    got = session.ask("comm_info_request", {})
+    closed = [it["content"]["comm_id"] for it in got if it["msg_type"] == "comm_close"]
+    states = {it["content"]["comm_id"]: it["content"]["data"]["state"] for it in got if it["msg_type"] == "comm_msg"}
+    assert button in closed and slider not in closed
+    assert states[slider]["value"] == 3
 
 
 def test_widgets_come_back_where_nothing_was_before(session: Session) -> None:
