@@ -13,7 +13,6 @@ use nbos_control::ControlHandle;
 use nbos_foreign::Keeper;
 use nbos_kernel::{HostServices, Identity, ReplicaHandle};
 use nbos_mesh::{Delivery, Responder};
-use nbos_objects::SWEEP_GRACE;
 use nbos_protocol::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, Refusal};
 use nbos_supervision::{BackOff, ChildSpec, Restart, SpawnTask, Status, SupervisorHandle, Tree};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
@@ -24,12 +23,6 @@ use crate::stand_in::Hibernating;
 
 /// A replica answers at once or is hung.
 const INFO_WITHIN: Duration = Duration::from_millis(400);
-
-/// The chunks of a kernel that is gone are swept when their grace is over, together with those of others that went in the same seconds.
-const SWEEP_TOGETHER: Duration = Duration::from_secs(3);
-
-/// How often a collection is repeated that a replica has disturbed by hibernating or waking.
-const COLLECT_AGAIN: u8 = 3;
 
 /// The pause before a start or a collection is tried again.
 const RETRY: Duration = BACK_OFF.first;
@@ -68,8 +61,6 @@ pub struct State {
     /// Replicas whose last start has failed; the tree says why.
     not_started: Vec<KernelId>,
     foreign: Keeper,
-    /// When the last sweep was ordered.
-    sweep_ordered: Option<Instant>,
     /// Attempts in a row that have failed, and when the attempt that is ordered is due.
     retry: (u32, Option<Instant>),
 }
@@ -78,8 +69,8 @@ pub enum Message {
     Delivery(Delivery),
     /// The control state changed, or something is to be tried again.
     Reconcile,
-    /// With the number of further attempts.
-    CollectGarbage(Collection, u8),
+    /// The answer is true when the collection was made.
+    CollectGarbage(Collection, RpcReplyPort<bool>),
     /// The replica is ready to end its actors. The answer asks for the next offer.
     Hibernate(KernelId, RpcReplyPort<()>),
     /// A request waits for the hibernating replica.
@@ -122,7 +113,6 @@ impl Actor for Host {
             running: Running::new(),
             hibernating: BTreeMap::new(),
             not_started: Vec::new(),
-            sweep_ordered: None,
             retry: (0, None),
         })
     }
@@ -135,7 +125,7 @@ impl Actor for Host {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Reconcile => state.reconcile(&myself).await,
-            Message::CollectGarbage(collection, again) => state.collect_garbage(collection, again),
+            Message::CollectGarbage(collection, done) => state.collect_garbage(collection, done),
             Message::Hibernate(kernel, done) => {
                 state.hibernate(kernel).await;
                 let _ = done.send(());
@@ -182,11 +172,8 @@ impl State {
         for change in plan(&view, self.arguments.services.mesh.local(), &self.running) {
             let stops = matches!(change, Change::Stop { .. });
             failed |= self.carry_out(change).await.is_err();
-            if stops && self.sweep_ordered.is_none_or(|at| at.elapsed() >= SWEEP_TOGETHER) {
-                self.sweep_ordered = Some(Instant::now());
-                myself.send_after(SWEEP_GRACE + 2 * SWEEP_TOGETHER, || {
-                    Message::CollectGarbage(Collection::Sweep, COLLECT_AGAIN)
-                });
+            if stops {
+                self.arguments.services.objects.collect_soon();
             }
         }
         failed |= !self.foreign.reconcile(&view).await;
@@ -295,7 +282,7 @@ impl State {
             .map(ReplicaHandle::from)
     }
 
-    fn collect_garbage(&self, collection: Collection, again: u8) {
+    fn collect_garbage(&self, collection: Collection, done: RpcReplyPort<bool>) {
         let services = self.arguments.services.clone();
         let view = self.arguments.control.view();
         if view.version == 0 {
@@ -313,11 +300,8 @@ impl State {
             .collect();
         // The chunks of a replica that does not run are not known.
         if let Some(replicas) = replicas.filter(|_| !changes.iter().any(|change| matches!(change, Change::Start(_)))) {
-            let myself = self.myself.clone();
             self.myself.spawn_task(async move {
-                if !collect(services, replicas, collection).await && again > 0 {
-                    myself.send_after(RETRY, move || Message::CollectGarbage(collection, again - 1));
-                }
+                let _ = done.send(collect(services, replicas, collection).await);
             });
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use nbos_consensus::GroupId;
 use nbos_kernel::{HostServices, ReplicaHandle, Summary};
 use nbos_objects::Census;
@@ -15,7 +16,7 @@ const WITHIN: Duration = Duration::from_secs(2);
 pub enum Collection {
     /// Chunks that have not been used for ten minutes.
     Old,
-    /// Also younger ones, when all nodes say that they are on no way into a log.
+    /// Also younger ones, unless a node holds them.
     Sweep,
 }
 
@@ -32,29 +33,38 @@ pub(crate) async fn collect(services: HostServices, sessions: Vec<Source>, colle
         Collection::Old => None,
     });
     if let Some(files) = &services.files {
-        files.keep().await;
+        if collection == Collection::Old {
+            files.keep().await;
+        }
         census.count(files.chunks());
     }
+    let mut replicas = Vec::new();
     for source in sessions {
-        let (kernel, replica) = match source {
-            Source::Replica(kernel, replica) => (kernel, replica),
+        match source {
+            Source::Replica(kernel, replica) => replicas.push((kernel, replica)),
             Source::Summary(summary) if summary.is_current(&services.groups) => {
                 census.count(summary.blobs.iter().copied());
-                continue;
             }
             Source::Summary(_) => return false,
-        };
-        if census.is_sweep() && !applies_its_log(&services, kernel).await {
-            census.doubt();
         }
-        let Some(blobs) = replica.blobs(WITHIN).await else {
+    }
+    let (is_sweep, host) = (census.is_sweep(), &services);
+    let answers = replicas.into_iter().map(|(kernel, replica)| async move {
+        let is_behind = is_sweep && !applies_its_log(host, kernel).await;
+        (kernel, is_behind, replica.versioned_blobs(WITHIN).await)
+    });
+    for (kernel, is_behind, answer) in join_all(answers).await {
+        let Some((version, blobs)) = answer else {
             return false;
         };
-        census.count(blobs);
+        census.count_session(kernel, version, blobs);
+        if is_behind {
+            census.doubt();
+        }
     }
     match services.objects.collect(census).await {
         Ok(0) => {}
-        Ok(dropped) => tracing::info!(dropped, kept = services.objects.stats().blobs, "objects dropped"),
+        Ok(dropped) => tracing::debug!(dropped, kept = services.objects.stats().blobs, "objects dropped"),
         Err(error) => tracing::warn!(%error, "objects not dropped"),
     }
     true

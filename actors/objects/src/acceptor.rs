@@ -86,7 +86,7 @@ impl Acceptor {
         let (store, runtime) = (Arc::clone(&self.store), Handle::current());
         let Channel { peer, stream } = channel;
         let serving = move || {
-            let broken = runtime.block_on(ended.run_until_cancelled(serve::connection(store, stream)));
+            let broken = runtime.block_on(ended.run_until_cancelled(serve::connection(store, peer.clone(), stream)));
             if let Some(reason) = broken {
                 tracing::debug!(%peer, %reason, "bulk connection ended");
             }

@@ -44,13 +44,10 @@ impl Actor for ObjectsActor {
         };
         let answer = codec::decode(&body).and_then(|question| match question {
             Question::WhichPort => codec::encode(&Port(args.port)),
-            Question::WhichHeld => codec::encode(
-                &args
-                    .node
-                    .upgrade()
-                    .map(|node| node.held_at(&from.node))
-                    .unwrap_or_default(),
-            ),
+            Question::WhichHeld => {
+                let held = args.node.upgrade().map(|node| node.held_at(&from.node));
+                codec::encode(&(args.mesh.incarnation(), held.unwrap_or_default()))
+            }
         });
         if let Err(error) = &answer {
             tracing::warn!(%from, %error, "unreadable question about chunks");

@@ -1,7 +1,8 @@
 //! A kernel's chunks in the object store of this host and its peers: how they are taken in, settled on a quorum, and brought here.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,10 +13,18 @@ use nbos_supervision::{BackOff, spawn};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
+use crate::holds::Holder;
+use crate::user::User;
 use crate::{BlobId, Error, FIRST_DEFERRABLE_RANK, Group, Hold, Objects};
+
+mod session;
 
 /// Pause between two attempts while a disk is full or too few hosts answer: short beside what it takes a person to make room.
 const RETRY: Duration = Duration::from_millis(500);
+
+/// A full disk starts a sweep. For this time the user is not told, and attempts follow each other quickly.
+const SWEEP_TAKES: Duration = Duration::from_secs(1);
+const RETRY_SOON: Duration = Duration::from_millis(50);
 
 /// An attempt takes at least this long: a host without room has to get round to saying so, or the last one would end
 /// without the reason.
@@ -64,9 +73,16 @@ pub struct Chunks {
     within: Duration,
     /// No single change may be larger.
     limit: Option<Limit>,
+    /// The change that is being captured.
     progress: Arc<Mutex<Progress>>,
+    /// The change that is being settled, which may be an earlier one.
+    settling: Arc<Mutex<Weak<Mutex<Progress>>>>,
+    holder: Holder,
+    user: Option<User>,
+    ledger: Arc<Mutex<session::Ledger>>,
     /// The chunks that [`Chunks::pull`] has yet to bring.
     wanted: Arc<Mutex<BTreeSet<BlobId>>>,
+    holds_back: Arc<AtomicBool>,
 }
 
 /// Who else keeps the kernel's chunks.
@@ -93,7 +109,7 @@ impl Peers {
     }
 }
 
-/// The change at hand, as far as it is captured.
+/// A change, as far as it is captured.
 #[derive(Default)]
 struct Progress {
     chunks: Vec<BlobId>,
@@ -101,6 +117,8 @@ struct Progress {
     bytes: u64,
     /// The most that was said to be done: the sizes of chunks are taken for equal, and a small one more must not take anything back.
     done: u64,
+    /// The next chunk belongs to another change.
+    is_complete: bool,
 }
 
 impl Chunks {
@@ -111,7 +129,12 @@ impl Chunks {
             within,
             limit: None,
             progress: Arc::default(),
+            settling: Arc::default(),
+            holder: Holder::Writer,
+            user: None,
+            ledger: Arc::default(),
             wanted: Arc::default(),
+            holds_back: Arc::default(),
         }
     }
 
@@ -137,51 +160,95 @@ impl Chunks {
         *self.peers.write() = peers;
     }
 
+    /// While this is true, captured chunks go to the peers only when their change is settled.
+    pub fn hold_back(&self, holds_back: bool) {
+        self.holds_back.store(holds_back, Ordering::Relaxed);
+    }
+
     /// Stores a chunk of a change that is being captured and starts sending it to the peers. `waits` is told what stands in the
     /// way as often as it is tried again.
     pub async fn take_in(&self, id: BlobId, raw: Bytes, waits: impl Fn(Refusal)) -> Result<(), Refusal> {
+        let hold = self.objects.hold(&[id]);
+        self.ingest(id, raw, waits).await?;
+        self.progress.lock().holds.push(hold);
+        Ok(())
+    }
+
+    async fn ingest(&self, id: BlobId, raw: Bytes, waits: impl Fn(Refusal)) -> Result<(), Refusal> {
         let bytes = raw.len() as u64;
-        let total = self.progress.lock().bytes + bytes;
+        let total = {
+            let mut progress = self.progress.lock();
+            if progress.is_complete {
+                *progress = Progress::default();
+            }
+            progress.bytes + bytes
+        };
         if let Some(limit) = self.limit.as_ref().filter(|limit| total > limit.most) {
             return Err(Refusal::new(
                 Code::LimitReached,
                 format!("this would be at least {}", limit.share(total)),
             ));
         }
-        let hold = self.objects.hold(&[id]);
-        let deadline = Instant::now() + self.within;
+        let (deadline, mut refused) = (Instant::now() + self.within, None);
         loop {
-            let peers = self.peers.read().all();
-            match patiently(self.objects.ingest(id, raw.clone(), &peers), deadline, &waits).await? {
+            let peers = match self.holds_back.load(Ordering::Relaxed) {
+                true => Vec::new(),
+                false => self.peers.read().all(),
+            };
+            let ingesting = self.objects.node.ingest(id, raw.clone(), &peers, self.user);
+            match patiently(ingesting, deadline, &waits).await? {
                 Ok(()) => break,
-                Err(error @ Error::NoSpace { .. }) if Instant::now() < deadline => waits(failure(&error)),
+                Err(error @ Error::NoSpace { .. }) if Instant::now() < deadline => {
+                    pause(&mut refused, &error, &waits).await
+                }
                 Err(error) => return Err(failure(&error)),
             }
-            tokio::time::sleep(RETRY).await;
         }
         let mut progress = self.progress.lock();
         progress.chunks.push(id);
-        progress.holds.push(hold);
         progress.bytes += bytes;
         Ok(())
     }
 
     /// Returns once a majority of the replicas' hosts, this one included, has every chunk.
     pub async fn settle(&self, ids: &[BlobId], bytes: u64, waits: impl Fn(Refusal)) -> Result<(), Refusal> {
-        let _hold = self.objects.hold(ids);
-        let chunks = ids.to_vec();
-        {
-            let mut progress = self.progress.lock();
-            (progress.chunks, progress.bytes) = (chunks, bytes);
-        }
+        self.settle_for(Holder::Writer, ids, bytes, waits).await
+    }
+
+    async fn settle_for(
+        &self,
+        holder: Holder,
+        ids: &[BlobId],
+        bytes: u64,
+        waits: impl Fn(Refusal),
+    ) -> Result<(), Refusal> {
+        let _hold = self.objects.node.hold(holder, ids);
+        let settling = {
+            let mut capture = self.progress.lock();
+            let is_later = self.holds_back.load(Ordering::Relaxed) && !capture.is_complete;
+            let captured = if is_later {
+                Progress::default()
+            } else {
+                std::mem::take(&mut *capture)
+            };
+            let chunks = ids.to_vec();
+            let settling = Arc::new(Mutex::new(Progress {
+                chunks,
+                bytes,
+                ..captured
+            }));
+            *self.settling.lock() = Arc::downgrade(&settling);
+            settling
+        };
         let settled = self.settle_batches(ids, waits).await;
-        self.forget_progress();
+        drop(settling);
         settled
     }
 
     async fn settle_batches(&self, ids: &[BlobId], waits: impl Fn(Refusal)) -> Result<(), Refusal> {
         let deadline = Instant::now() + self.within;
         for batch in ids.chunks(BATCH) {
+            let mut refused = None;
             loop {
                 let peers = self.peers.read().clone();
                 let left = deadline.saturating_duration_since(Instant::now());
@@ -193,8 +260,7 @@ impl Chunks {
                     }
                     Err(error) => return Err(failure(&error)),
                 };
-                waits(failure(&error));
-                tokio::time::sleep(RETRY).await;
+                pause(&mut refused, &error, &waits).await;
             }
         }
         Ok(())
@@ -202,14 +268,18 @@ impl Chunks {
 
     async fn settle_on(&self, ids: &[BlobId], peers: &Peers, within: Duration) -> Result<(), Error> {
         for peers in &peers.quorums {
-            self.objects.settle(ids, peers, majority(peers), within).await?;
+            self.objects
+                .node
+                .settle(ids, peers, majority(peers), within, self.user)
+                .await?;
         }
         Ok(())
     }
 
     /// How far the change at hand has come, while there is one with chunks.
     pub fn progress(&self) -> Option<Replicating> {
-        let mut progress = self.progress.lock();
+        let settling = self.settling.lock().upgrade();
+        let mut progress = settling.as_ref().unwrap_or(&self.progress).lock();
         let total = progress.bytes;
         if total == 0 {
             return None;
@@ -226,7 +296,7 @@ impl Chunks {
         })
     }
 
-    /// The change at hand is stored, or there is none any more.
+    /// The change that was being captured will not be settled.
     pub fn forget_progress(&self) {
         *self.progress.lock() = Progress::default();
     }
@@ -264,10 +334,10 @@ impl Chunks {
 
     /// A chunk of this host; fetched anew when the copy here turns out damaged.
     pub async fn read(&self, id: BlobId) -> Result<Bytes, Error> {
-        match self.objects.read(id).await {
+        match self.objects.node.read(id).await {
             Err(Error::NotFound(_) | Error::Corrupt(_)) => {
                 self.fetch_within(&[id], FETCH_WITHIN).await?;
-                self.objects.read(id).await
+                self.objects.node.read(id).await
             }
             read => read,
         }
@@ -301,6 +371,7 @@ impl Chunks {
     /// Makes one attempt to bring chunks here, when there is time: the later, the more attempts have failed before. Returns those that are
     /// still missing, except for chunks that no host has.
     pub async fn pull_once(&self, ids: &[BlobId], failures: u32) -> Vec<BlobId> {
+        let released = self.ledger.lock().released;
         let first = match self.peers.read().priority {
             FetchPriority::Background => PULL_AFTER,
             FetchPriority::Awaited => PULL_SOON,
@@ -314,11 +385,14 @@ impl Chunks {
         )
         .await;
         let mut nowhere = BTreeSet::new();
+        self.credit(ids);
         for batch in self.objects.missing(ids).chunks(BATCH) {
             let mut batch = batch.to_vec();
             while let Err(error) = self.fetch_within(&batch, FETCH_WITHIN).await {
                 tracing::debug!(%error, "objects not pulled yet");
                 match error {
+                    // Many of the chunks may have been replaced since the attempt began. The next one asks only for the others.
+                    Error::NotFound(_) if self.ledger.lock().released != released => return self.objects.missing(ids),
                     Error::NotFound(id) if nowhere.insert(id) => batch.retain(|other| *other != id),
                     _ => break,
                 }
@@ -329,8 +403,26 @@ impl Chunks {
 
     async fn fetch_within(&self, ids: &[BlobId], within: Duration) -> Result<(), Error> {
         let peers = self.peers.read().all();
-        self.objects.fetch(ids, &peers, within, |_bytes| ()).await
+        let fetched = self.objects.node.fetch(ids, &peers, within, |_bytes| ()).await;
+        self.credit(ids);
+        fetched
     }
+
+    /// The session's user need not send these chunks of the session here again.
+    fn credit(&self, ids: &[BlobId]) {
+        if let Some(user) = self.user {
+            self.objects.node.store.credit(ids, user);
+        }
+    }
+}
+
+/// Waits before the next attempt. `refused` is the time of the first refusal.
+async fn pause(refused: &mut Option<Instant>, error: &Error, waits: impl Fn(Refusal)) {
+    if refused.get_or_insert_with(Instant::now).elapsed() < SWEEP_TAKES {
+        return tokio::time::sleep(RETRY_SOON).await;
+    }
+    waits(failure(error));
+    tokio::time::sleep(RETRY).await;
 }
 
 /// Waits for a write until the deadline, and tells `waits` again and again that it takes long. Otherwise the replica would take the

@@ -146,7 +146,7 @@ fn keep(store: &Store, id: BlobId, bytes: &Bytes) -> Result<u64, Error> {
         let Ok(raw) = encoded.decode() else { continue };
         if BlobId::of(&raw) == id {
             let len = raw.len() as u64;
-            store.keep(id, &encoded, std::time::Instant::now())?;
+            store.keep(id, &encoded, None, std::time::Instant::now())?;
             return Ok(len);
         }
     }

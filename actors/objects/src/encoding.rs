@@ -9,9 +9,9 @@ use crate::handle::MAX_CHUNK;
 
 /// Bytes of a chunk that are compressed as a trial.
 const SAMPLE: usize = 64 << 10;
-/// The trial must come out below this many percent. State that hardly shrinks is raw numbers. They are compressed at 0.4 GB/s, which is
-/// slower than a disk or a network moves them.
-const PAYS_BELOW_PERCENT: usize = 90;
+/// The trial must come out below this many percent. State that shrinks less is raw numbers: weights of 16 bits come out at 80. They are
+/// compressed at 0.4 GB/s, which is slower than a disk or a network moves them.
+const PAYS_BELOW_PERCENT: usize = 60;
 /// zstd's fastest ordinary level.
 const LEVEL: i32 = 1;
 
@@ -104,6 +104,17 @@ mod tests {
         assert!(text.encoding == Encoding::Zstd && text.bytes.len() < 100_000);
         assert_eq!(text.decode().expect("unpacks").len(), 1_500_000);
         assert_eq!(Encoded::of(noise(1 << 20).into()).encoding, Encoding::Raw);
+    }
+
+    #[test]
+    fn weights_are_not_compressed_although_their_exponents_repeat() {
+        let weights: Vec<u8> = noise(1 << 20)
+            .chunks(2)
+            .flat_map(|it| [it[0], 0x3c | it[1] & 0x83])
+            .collect();
+        let packed = zstd::bulk::compress(&weights, LEVEL).expect("packs");
+        assert!(packed.len() * 100 < weights.len() * 90);
+        assert_eq!(Encoded::of(weights.into()).encoding, Encoding::Raw);
     }
 
     #[test]

@@ -251,7 +251,7 @@ impl Fetching {
         let (answer, body) = answer.unwrap_or(Err(Broken::Silent))?;
         match answer {
             Answer::Chunk { id, encoding } => {
-                let taken = receive::chunk(&self.store, reader, buffer, id, encoding, body).await?;
+                let taken = receive::chunk(&self.store, reader, buffer, id, encoding, body, None).await?;
                 self.travelled.fetch_add(body as u64, Ordering::Relaxed);
                 match taken {
                     Ok(bytes) => self.arrived(&id, bytes),

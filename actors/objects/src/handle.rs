@@ -3,16 +3,20 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use nbos_mesh::{Mesh, NodeName};
+use futures_util::future::join_all;
+use nbos_mesh::{Mesh, NodeName, Peer};
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle};
+use tokio::sync::watch;
 
 use crate::acceptor::Acceptor;
 use crate::actor::{Arguments, ObjectsActor};
 use crate::collection::{Census, Sweep};
-use crate::holds::Hold;
+use crate::dial::Dial;
+use crate::holds::{Hold, Holder};
 use crate::node::Node;
 use crate::store::Store;
 use crate::wire::{PATH, Question};
@@ -24,9 +28,7 @@ pub const MAX_CHUNK: u64 = 4 << 20;
 /// The chunks of this node and the way to those of its peers. A cheap clone.
 #[derive(Clone)]
 pub struct Objects {
-    node: Arc<Node>,
-    /// When the store was opened, unless it was empty.
-    found_chunks_at: Option<Instant>,
+    pub(crate) node: Arc<Node>,
 }
 
 /// Nodes answer from memory.
@@ -63,7 +65,6 @@ impl Objects {
     ) -> Result<Self, Error> {
         let path = dir.to_owned();
         let store = Arc::new(blocking(move || Store::open(&path, Instant::now())).await?);
-        let found_chunks_at = (store.totals().0 > 0).then(Instant::now);
         let port = |source| Error::Storage {
             what: "open its port",
             source: Arc::new(source),
@@ -80,7 +81,7 @@ impl Objects {
             let added = supervisor.add(child).await;
             added.map_err(|error| Error::Supervision(Arc::new(error)))?;
         }
-        Ok(Self { node, found_chunks_at })
+        Ok(Self { node })
     }
 
     /// Stores a chunk under its name after verifying it, and starts pushing it to the peers at once.
@@ -92,11 +93,8 @@ impl Objects {
     /// [`Error::Corrupt`] when the name is not that of the bytes; [`Error::NoSpace`] when nothing was kept because the disk is full, and
     /// the same call succeeds when there is room; [`Error::TooLarge`] above 4 MiB; [`Error::Storage`].
     pub async fn ingest(&self, id: BlobId, raw: Bytes, peers: &[NodeName]) -> Result<(), Error> {
-        let len = raw.len() as u64;
-        if len > MAX_CHUNK {
-            return Err(Error::TooLarge { len, limit: MAX_CHUNK });
-        }
-        self.node.ingest(id, raw, peers).await
+        let _hold = self.hold(&[id]);
+        self.node.ingest(id, raw, peers, None).await
     }
 
     /// Waits until every chunk is stored here and acknowledged by `need` of the peers. A peer is not sent a chunk that it has.
@@ -105,7 +103,8 @@ impl Objects {
     /// [`Error::NotFound`] when a chunk is not stored here; [`Error::NoSpace`] when a disk is full, and the same call may succeed later;
     /// [`Error::NotEnough`] otherwise.
     pub async fn settle(&self, ids: &[BlobId], peers: &[NodeName], need: usize, within: Duration) -> Result<(), Error> {
-        self.node.settle(ids, peers, need, within).await
+        let _hold = self.hold(ids);
+        self.node.settle(ids, peers, need, within, None).await
     }
 
     /// How many of the chunks have been acknowledged by at least `need` of the peers.
@@ -138,6 +137,7 @@ impl Objects {
         within: Duration,
         progress: impl Fn(u64) + Send + Sync,
     ) -> Result<(), Error> {
+        let _hold = self.hold(ids);
         self.node.fetch(ids, peers, within, progress).await
     }
 
@@ -147,12 +147,8 @@ impl Objects {
     /// [`Error::NotFound`] when the chunk is not here; [`Error::Corrupt`] when the copy was damaged. The damaged copy is deleted, so in
     /// both cases [`Objects::fetch`] brings a good one. [`Error::Storage`].
     pub async fn read(&self, id: BlobId) -> Result<Bytes, Error> {
-        let store = Arc::clone(&self.node.store);
-        blocking(move || {
-            store.touch(&id, Instant::now());
-            store.read(&id)
-        })
-        .await
+        let _hold = self.hold(&[id]);
+        self.node.read(id).await
     }
 
     /// What this node has stored and sent since it started.
@@ -179,31 +175,62 @@ impl Objects {
         self.node.collect(census).await
     }
 
-    /// Comes before chunks are ingested or settled for a log entry.
+    /// Comes before chunks are ingested or settled for a log entry. The hold lasts for [`crate::SWEEP_GRACE`] after it is dropped.
     pub fn hold(&self, ids: &[BlobId]) -> Hold {
-        Hold::new(&self.node.holds, ids)
+        self.node.hold(Holder::Writer, ids)
     }
 
-    /// Asks every node which chunks it holds; none when one does not answer, or this one has just started. The caller looks at its logs after this.
+    /// A hold that ends when it is dropped.
+    pub fn hold_for_reading(&self, ids: &[BlobId]) -> Hold {
+        self.node.hold(Holder::Reader, ids)
+    }
+
+    /// Tells the host that chunks have become garbage.
+    pub fn collect_soon(&self) {
+        self.node.store.sweep_wanted.notify_one();
+    }
+
+    /// Returns when [`Self::collect_soon`] was called or room is short. The host's loop is the only caller.
+    pub async fn sweep_wanted(&self) {
+        self.node.store.sweep_wanted.notified().await;
+    }
+
+    /// Whether the last collection has left chunks that its census did not have.
+    pub fn has_leftovers(&self) -> bool {
+        self.node.store.has_leftovers.load(Ordering::Relaxed)
+    }
+
+    /// Whether the disk has less than 256 MiB left for chunks.
+    pub fn is_short_of_room(&self) -> bool {
+        self.node.store.is_short_of_room()
+    }
+
+    /// Changes whenever a chunk comes or a collection ends while room is short.
+    pub fn shortages(&self) -> watch::Receiver<()> {
+        self.node.store.shortages.subscribe()
+    }
+
+    /// Asks every node which chunks it holds. The caller looks at its logs after this. There is always a sweep: it spares the chunks that a
+    /// node without an answer may rely on.
     pub async fn prepare_sweep(&self, mesh: &Mesh) -> Option<Sweep> {
-        let mut sweep = Sweep::begin(Instant::now(), self.found_chunks_at)?;
-        sweep.spare(self.node.holds.lock().held(Instant::now()));
+        let now = Instant::now();
+        let mut sweep = Sweep::begin(now, self.node.holds.lock().held(now));
         let peers: Vec<NodeName> = mesh.subscribe().borrow().keys().cloned().collect();
-        for peer in &peers {
-            match mesh
-                .ask::<_, Vec<BlobId>>(peer, PATH, &Question::WhichHeld, HELD_WITHIN)
-                .await
-            {
-                Ok(there) => sweep.spare(there),
-                // That node stores no chunks.
-                Err(nbos_mesh::Error::NoSuchPath { .. }) => {}
-                Err(_) => return None,
-            }
+        let answers = peers
+            .into_iter()
+            .filter(|node| Dial::is_up(mesh, node))
+            .map(|node| async move {
+                let (incarnation, held) = mesh.ask(&node, PATH, &Question::WhichHeld, HELD_WITHIN).await.ok()?;
+                Some((Peer { node, incarnation }, held))
+            });
+        for (peer, held) in join_all(answers).await.into_iter().flatten() {
+            sweep.spare(peer, held);
         }
         Some(sweep)
     }
 
-    /// As [`Self::retain`], after [`crate::SWEEP_GRACE`] instead of ten minutes.
+    /// As [`Self::retain`], but chunks go as soon as no node holds them. Storing, sending, fetching or reading a chunk through this type
+    /// holds it for [`crate::SWEEP_GRACE`].
     ///
     /// # Errors
     /// [`Error::Storage`]

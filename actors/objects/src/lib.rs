@@ -37,6 +37,7 @@ mod serve;
 mod settle;
 mod stats;
 mod store;
+mod user;
 mod wire;
 mod write_buffer;
 
@@ -53,9 +54,9 @@ pub use stats::Stats;
 /// The pure parts, for the simulator of the kernel. They are no interface for programs, and change without notice.
 #[doc(hidden)]
 pub mod decisions {
-    pub use crate::collection::Retention;
+    pub use crate::collection::{Age, Dependents, Retention};
     pub use crate::fetch_plan::{FetchPlan, Source};
-    pub use crate::holds::Holds;
+    pub use crate::holds::{Held, Holder, Holds};
     pub use crate::outcomes::Outcomes;
     pub use crate::push_queue::{Followers, Nonsense, Outcome, PushQueue, Rank, Step};
     pub use crate::store::Level;

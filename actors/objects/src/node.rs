@@ -19,13 +19,14 @@ use crate::dial::Dialer;
 use crate::encoding::{Encoded, Encoding};
 use crate::fetch::Fetching;
 use crate::fetch_plan::{FetchPlan, Source};
-use crate::handle::blocking;
-use crate::holds::Holds;
+use crate::handle::{MAX_CHUNK, blocking};
+use crate::holds::{Held, Hold, Holder, Holds};
 use crate::push::{EXPRESS_BYTES, Pushes};
 use crate::push_queue::Rank;
 use crate::receive::PIECE;
 use crate::settle::Settling;
 use crate::store::{Flusher, Level, Store};
+use crate::user::User;
 use crate::{BlobId, Durability, Error, Options, Stats};
 
 /// Most `fetch` calls at once; others wait. Each call has a connection and a thread for each peer.
@@ -78,21 +79,39 @@ impl Node {
         loops
     }
 
-    pub(crate) async fn ingest(&self, id: BlobId, raw: Bytes, peers: &[NodeName]) -> Result<(), Error> {
-        let first = self.first(peers);
-        if self.store.touch(&id, Instant::now()).is_some() {
-            let bytes = self.store.len(&id).unwrap_or(0);
-            self.push(id, bytes, peers, &first);
+    pub(crate) fn hold(&self, holder: Holder, ids: &[BlobId]) -> Hold {
+        Hold::new(&self.holds, holder, ids)
+    }
+
+    pub(crate) async fn ingest(
+        &self,
+        id: BlobId,
+        raw: Bytes,
+        peers: &[NodeName],
+        user: Option<User>,
+    ) -> Result<(), Error> {
+        let (first, len) = (self.first(peers), raw.len() as u64);
+        if len > MAX_CHUNK {
+            return Err(Error::TooLarge { len, limit: MAX_CHUNK });
+        }
+        if user.is_some() {
+            // An earlier acknowledgement may be that of another user's copy.
+            self.pushes.forget(&id);
+        }
+        if self.store.touch_for(&id, user, Instant::now()).is_some() {
+            // The name alone must not give a caller the stored bytes.
+            let verify = move || (BlobId::of(&raw) == id).then_some(()).ok_or(Error::Corrupt(id));
+            self.work(len, verify).await?;
+            self.push(id, self.store.len(&id).unwrap_or(0), peers, &first, user);
             return Ok(());
         }
         let content = raw.clone();
-        let len = raw.len() as u64;
         let encoded = self.work(len, move || Ok(Encoded::of(content))).await?;
         let storing = self.pushes.write_buffer.enter(id, encoded.clone(), first.clone()).await;
         // Peers verify the chunk, so it can be sent while it is verified here.
-        self.push(id, encoded.bytes.len() as u64, peers, &first);
+        self.push(id, encoded.bytes.len() as u64, peers, &first, user);
         let store = Arc::clone(&self.store);
-        let keep = move || verify_and_keep(&store, id, &raw, &encoded);
+        let keep = move || verify_and_keep(&store, id, &raw, &encoded, user);
         let stored = self.work(len, keep).await;
         drop(storing);
         self.pushes.changed.send_modify(|count| *count += 1);
@@ -115,7 +134,7 @@ impl Node {
         }
     }
 
-    fn push(&self, id: BlobId, bytes: u64, peers: &[NodeName], first: &BTreeSet<NodeName>) {
+    fn push(&self, id: BlobId, bytes: u64, peers: &[NodeName], first: &BTreeSet<NodeName>, user: Option<User>) {
         for name in peers {
             let rank = if first.contains(name) {
                 Rank::FIRST
@@ -123,7 +142,7 @@ impl Node {
                 Rank::FOLLOW
             };
             let peer = self.pushes.peer(name);
-            self.pushes.want(&peer, id, bytes, rank, Level::Stored);
+            self.pushes.want(&peer, id, bytes, rank, Level::Stored, user);
         }
     }
 
@@ -141,12 +160,13 @@ impl Node {
         peers: &[NodeName],
         need: usize,
         within: Duration,
+        user: Option<User>,
     ) -> Result<(), Error> {
         if ids.is_empty() {
             return Ok(());
         }
         let deadline = tokio::time::Instant::now() + within;
-        let beginning = Settling::begin(&self.pushes, ids, peers, need, self.sync);
+        let beginning = Settling::begin(&self.pushes, ids, peers, need, self.sync, user);
         let settling = tokio::time::timeout_at(deadline, beginning)
             .await
             .unwrap_or(Err(Error::NotFound(ids[0])))?;
@@ -201,19 +221,31 @@ impl Node {
     }
 
     /// The chunks that a node has to keep when it sweeps now.
-    pub(crate) fn held_at(&self, sweeper: &NodeName) -> BTreeSet<BlobId> {
-        let held = self.holds.lock().held(Instant::now());
-        self.pushes.expect_sweep(sweeper, &held);
+    pub(crate) fn held_at(&self, sweeper: &NodeName) -> Held {
+        let before = self.holds.lock().held(Instant::now());
+        let queued = self.pushes.expect_sweep(sweeper, &before.firm);
         // A settlement that began meanwhile may have counted an acknowledgement before it was forgotten.
-        &held | &self.holds.lock().held(Instant::now())
+        let mut held = self.holds.lock().held(Instant::now());
+        held.firm.extend(before.firm.into_iter().chain(queued));
+        held
+    }
+
+    /// Reads a chunk of this node, verified.
+    pub(crate) async fn read(&self, id: BlobId) -> Result<Bytes, Error> {
+        let store = Arc::clone(&self.store);
+        blocking(move || {
+            store.touch(&id, Instant::now());
+            store.read(&id)
+        })
+        .await
     }
 
     /// Deletes all other chunks, and makes sure that the kept ones have a cold copy.
     pub(crate) async fn collect(&self, census: Census) -> Result<usize, Error> {
         let held = self.holds.lock().held(Instant::now());
-        let retention = census.retention(held, Instant::now());
+        let retention = census.retention(held, &self.store.dependents.lock(), Instant::now());
         if let Some(cold) = &self.cold {
-            let kept = retention.keep.iter().filter(|id| self.store.contains(id));
+            let kept = retention.live.iter().filter(|id| self.store.contains(id));
             kept.for_each(|id| cold.want(*id));
         }
         let store = Arc::clone(&self.store);
@@ -233,14 +265,14 @@ impl Node {
     }
 }
 
-fn verify_and_keep(store: &Store, id: BlobId, raw: &Bytes, encoded: &Encoded) -> Result<(), Error> {
+fn verify_and_keep(store: &Store, id: BlobId, raw: &Bytes, encoded: &Encoded, user: Option<User>) -> Result<(), Error> {
     match encoded.encoding {
         Encoding::Raw => {
-            let mut arrival = store.arrive(id, Encoding::Raw)?;
+            let mut arrival = store.arrive(id, Encoding::Raw, raw.len(), user)?;
             raw.chunks(PIECE).try_for_each(|piece| arrival.add(piece))?;
             arrival.finish(Instant::now())
         }
-        Encoding::Zstd if BlobId::of(raw) == id => store.keep(id, encoded, Instant::now()),
+        Encoding::Zstd if BlobId::of(raw) == id => store.keep(id, encoded, user, Instant::now()),
         Encoding::Zstd => Err(Error::Corrupt(id)),
     }
 }

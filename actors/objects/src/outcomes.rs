@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::BlobId;
-use crate::holds::FRESH;
 use crate::push_queue::Outcome;
 use crate::store::Level;
 
@@ -44,8 +43,11 @@ impl Outcomes {
     }
 
     /// Forgets the acknowledgements that a sweep of the peer may make untrue. It spares the chunks that are `held`.
-    pub fn expect_sweep(&mut self, held: &BTreeSet<BlobId>, now: Instant) {
-        self.0
-            .retain(|id, (_, at)| held.contains(id) || now.saturating_duration_since(*at) < FRESH);
+    pub fn expect_sweep(&mut self, held: &BTreeSet<BlobId>) {
+        self.0.retain(|id, _| held.contains(id));
+    }
+
+    pub(crate) fn forget(&mut self, id: &BlobId) {
+        self.0.remove(id);
     }
 }

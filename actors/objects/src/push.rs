@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use nbos_mesh::NodeName;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::dial::Dialer;
 use crate::outcomes::Outcomes;
-use crate::push_queue::{Followers, Outcome, PushQueue, Rank};
+use crate::push_queue::{Followers, Nonsense, Outcome, PushQueue, Rank};
 use crate::store::{Level, Store};
+use crate::user::User;
 use crate::write_buffer::WriteBuffer;
 use crate::{BlobId, Error, background_pool, push_connection};
 
@@ -138,17 +139,35 @@ impl Pushes {
         }
     }
 
-    /// Forgets the acknowledgements that a sweep of this peer may make untrue.
-    pub(crate) fn expect_sweep(&self, name: &NodeName, held: &BTreeSet<BlobId>) {
-        if let Some(peer) = self.peers.lock().get(name) {
-            peer.outcomes.lock().expect_sweep(held, Instant::now());
+    /// Forgets the acknowledgements that a sweep of this peer may make untrue. Returns the chunks whose acknowledgements may still come:
+    /// the sweep has to spare them, like those that are `held`.
+    pub(crate) fn expect_sweep(&self, name: &NodeName, held: &BTreeSet<BlobId>) -> Vec<BlobId> {
+        let Some(peer) = self.peers.lock().get(name).cloned() else {
+            return Vec::new();
+        };
+        let mut outcomes = peer.outcomes.lock();
+        outcomes.expect_sweep(held);
+        let mut queued = Vec::new();
+        for connection in [&peer.express, &peer.bulk] {
+            queued.extend(connection.queue.lock().chunks());
         }
+        queued
+    }
+
+    /// Forgets what all peers have said of a chunk.
+    pub(crate) fn forget(&self, id: &BlobId) {
+        let peers: Vec<Arc<Peer>> = self.peers.lock().values().cloned().collect();
+        peers.iter().for_each(|peer| peer.outcomes.lock().forget(id));
     }
 
     /// Queues a chunk for the peer.
-    pub(crate) fn want(&self, peer: &Peer, id: BlobId, bytes: u64, rank: Rank, level: Level) {
+    pub(crate) fn want(&self, peer: &Peer, id: BlobId, bytes: u64, rank: Rank, level: Level, user: Option<User>) {
         let connection = peer.connection(bytes);
-        let wanted = self.with(connection, |queue| queue.want(id, bytes, rank, level, Instant::now()));
+        let wanted = self.with(connection, |queue| {
+            let wanted = queue.want(id, bytes, rank, level, Instant::now());
+            user.into_iter().for_each(|user| queue.set_user(&id, user));
+            wanted
+        });
         match wanted {
             Ok(()) => connection.work.notify_one(),
             Err(outcome) => self.news(peer, vec![(id, outcome)]),
@@ -175,12 +194,27 @@ impl Pushes {
         result
     }
 
-    /// Notes what the peer said about chunks.
+    /// Gives the queue an answer of the peer. A sweep finds the answer's chunks either in the queue or among the outcomes.
+    pub(crate) fn answered(
+        &self,
+        peer: &Peer,
+        connection: &PushConnection,
+        take: impl FnOnce(&mut PushQueue) -> Result<Vec<(BlobId, Outcome)>, Nonsense>,
+    ) -> Result<(), Nonsense> {
+        let outcomes = peer.outcomes.lock();
+        self.note(peer, outcomes, self.with(connection, take)?);
+        Ok(())
+    }
+
+    /// Notes why chunks do not reach the peer.
     pub(crate) fn news(&self, peer: &Peer, news: Vec<(BlobId, Outcome)>) {
+        self.note(peer, peer.outcomes.lock(), news);
+    }
+
+    fn note(&self, peer: &Peer, mut outcomes: MutexGuard<'_, Outcomes>, news: Vec<(BlobId, Outcome)>) {
         if news.is_empty() {
             return;
         }
-        let mut outcomes = peer.outcomes.lock();
         for (id, _) in &news {
             self.write_buffer.release(id, &peer.name);
         }

@@ -102,11 +102,15 @@ async fn say(
             continue;
         };
         match step {
-            Step::Ask { batch, ids } => wire::write(&mut stream, &Request::Ask { batch, ids }, &[]).await?,
+            Step::Ask { batch, ids } => {
+                let ids = pushes.with(connection, |queue| ids.iter().map(|id| (*id, queue.user(id))).collect());
+                wire::write(&mut stream, &Request::Ask { batch, ids }, &[]).await?;
+            }
             Step::Flush { batch, ids } => wire::write(&mut stream, &Request::Flush { batch, ids }, &[]).await?,
             Step::Put(id) => {
                 if let Some(Encoded { encoding, bytes }) = payload(pushes, peer, connection, id).await {
-                    wire::write(&mut stream, &Request::Put { id, encoding }, &bytes).await?;
+                    let user = pushes.with(connection, |queue| queue.user(&id));
+                    wire::write(&mut stream, &Request::Put { id, encoding, user }, &bytes).await?;
                     pushes.pushed_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
                     if followers == Followers::Go {
                         pushes.followed();
@@ -128,7 +132,10 @@ async fn payload(pushes: &Arc<Pushes>, peer: &Peer, connection: &PushConnection,
         Ok(encoded) => return Some(encoded),
         Err(error) => error,
     };
-    tracing::warn!(%id, peer = %peer.name, %error, "chunk cannot be pushed");
+    // A chunk that a later version has replaced is collected here before a slow peer gets it.
+    if !matches!(error, Error::NotFound(_)) {
+        tracing::warn!(%id, peer = %peer.name, %error, "chunk cannot be pushed");
+    }
     if matches!(error, Error::Corrupt(_)) {
         // The chunk's file is gone. Reading it again removes it from the index too.
         let _ = pushes.suspect(id).await;
@@ -151,24 +158,25 @@ async fn hear(
             return Err(Broken::Nonsense("bytes that were not asked for".to_owned()));
         }
         *last.lock() = Instant::now();
-        let news = match answer {
-            Answer::Known { batch, held } => pushes.with(connection, |queue| queue.known(batch, &held)),
+        let taken = match answer {
+            Answer::Known { batch, held } => pushes.answered(peer, connection, |queue| queue.known(batch, &held)),
             Answer::Taken { id, outcome } => {
                 if outcome == Err(Refusal::Corrupt) && pushes.suspect(id).await.is_ok() {
                     tracing::warn!(%id, peer = %peer.name, "chunk was damaged on its way");
                 }
-                Ok(pushes.with(connection, |queue| queue.taken(id, outcome)))
+                pushes.answered(peer, connection, |queue| Ok(queue.taken(id, outcome)))
             }
-            Answer::Flushed { batch, outcome } => pushes.with(connection, |queue| queue.flushed(batch, &outcome)),
+            Answer::Flushed { batch, outcome } => {
+                pushes.answered(peer, connection, |queue| queue.flushed(batch, &outcome))
+            }
             Answer::Hurry { ids } => {
                 pushes.with(connection, |queue| ids.iter().for_each(|id| queue.hurry(id)));
-                Ok(Vec::new())
+                Ok(())
             }
             Answer::Chunk { .. } | Answer::Refused { .. } => Err(crate::push_queue::Nonsense),
         };
-        let news = news.map_err(|_| Broken::Nonsense("an answer to no question".to_owned()))?;
+        taken.map_err(|_| Broken::Nonsense("an answer to no question".to_owned()))?;
         *peer.failure.lock() = None;
-        pushes.news(peer, news);
         connection.work.notify_one();
     }
 }

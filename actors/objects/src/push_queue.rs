@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::BlobId;
 use crate::store::Level;
+use crate::user::User;
 use crate::wire::{Has, MAX_IDS, Refusal};
 
 /// Most bytes that are sent and not acknowledged. Three chunks keep the peer's disk and network busy at the same time.
@@ -96,6 +97,7 @@ struct Item {
     level: Level,
     phase: Phase,
     since: Instant,
+    user: Option<User>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,11 +138,28 @@ impl PushQueue {
             level,
             phase: Phase::Unasked,
             since: now,
+            user: None,
         };
         self.urgent += usize::from(rank < Rank::FOLLOW);
         self.unasked.insert((rank, number, id));
         self.items.insert(id, item);
         Ok(())
+    }
+
+    /// Names the user who brings a queued chunk.
+    pub(crate) fn set_user(&mut self, id: &BlobId, user: User) {
+        if let Some(item) = self.items.get_mut(id) {
+            item.user = Some(user);
+        }
+    }
+
+    pub(crate) fn user(&self, id: &BlobId) -> Option<User> {
+        self.items.get(id)?.user
+    }
+
+    /// The queued chunks. An acknowledgement of any of them may be on its way.
+    pub fn chunks(&self) -> impl Iterator<Item = BlobId> {
+        self.items.keys().copied()
     }
 
     /// Notes that no call waits for the chunk any more.

@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use crate::encoding::{Encoded, Encoding};
 use crate::push::EXPRESS_BYTES;
 use crate::store::Store;
+use crate::user::User;
 use crate::wire::{Broken, WITHIN_FRAME};
 use crate::{BlobId, Error, background_pool};
 
@@ -25,16 +26,17 @@ pub(crate) async fn chunk(
     id: BlobId,
     encoding: Encoding,
     len: usize,
+    user: Option<User>,
 ) -> Result<Result<u64, Error>, Broken> {
     if len as u64 > EXPRESS_BYTES {
         background_pool::make_way();
     }
     match encoding {
-        Encoding::Raw => raw(store, stream, buffer, id, len).await,
+        Encoding::Raw => raw(store, stream, buffer, id, len, user).await,
         Encoding::Zstd => {
             let mut bytes = vec![0; len];
             fill(stream, &mut bytes).await?;
-            Ok(packed(store, id, bytes))
+            Ok(packed(store, id, bytes, user))
         }
     }
 }
@@ -45,13 +47,14 @@ async fn raw(
     buffer: &mut Vec<u8>,
     id: BlobId,
     len: usize,
+    user: Option<User>,
 ) -> Result<Result<u64, Error>, Broken> {
     buffer.resize(PIECE, 0);
-    let mut arrival = if store.touch(&id, Instant::now()).is_some() {
+    let mut arrival = if store.touch_for(&id, user, Instant::now()).is_some() {
         // The chunk has arrived in another way meanwhile. The bytes are read and dropped.
         Ok(None)
     } else {
-        store.arrive(id, Encoding::Raw).map(Some)
+        store.arrive(id, Encoding::Raw, len, user).map(Some)
     };
     let mut left = len;
     while left > 0 {
@@ -70,7 +73,7 @@ async fn raw(
     Ok(taken.map(|()| len as u64))
 }
 
-fn packed(store: &Store, id: BlobId, bytes: Vec<u8>) -> Result<u64, Error> {
+fn packed(store: &Store, id: BlobId, bytes: Vec<u8>, user: Option<User>) -> Result<u64, Error> {
     let encoded = Encoded {
         encoding: Encoding::Zstd,
         bytes: bytes.into(),
@@ -79,7 +82,7 @@ fn packed(store: &Store, id: BlobId, bytes: Vec<u8>) -> Result<u64, Error> {
         Ok(raw) if BlobId::of(&raw) == id => raw.len() as u64,
         Ok(_) | Err(_) => return Err(Error::Corrupt(id)),
     };
-    store.keep(id, &encoded, Instant::now())?;
+    store.keep(id, &encoded, user, Instant::now())?;
     Ok(len)
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nbos_mesh::Duplex;
+use nbos_mesh::{Duplex, Peer};
 use tokio::io::{AsyncWrite, ReadHalf};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -31,6 +31,7 @@ type Outgoing = (Answer, Option<Encoded>);
 struct Registration {
     store: Arc<Store>,
     bringer: Bringer,
+    peer: Peer,
 }
 
 impl Drop for Registration {
@@ -40,7 +41,7 @@ impl Drop for Registration {
 }
 
 /// Serves one connection until it ends. Blocks on the disk, so it has to run on a thread of its own.
-pub(crate) async fn connection(store: Arc<Store>, stream: Box<dyn Duplex>) -> Broken {
+pub(crate) async fn connection(store: Arc<Store>, peer: Peer, stream: Box<dyn Duplex>) -> Broken {
     let (reader, writer) = tokio::io::split(stream);
     let (answers, small) = mpsc::channel(ANSWERS);
     let (chunks, large) = mpsc::channel(CHUNKS);
@@ -48,6 +49,7 @@ pub(crate) async fn connection(store: Arc<Store>, stream: Box<dyn Duplex>) -> Br
     let registration = Registration {
         bringer: store.bringer(Some(hints)),
         store,
+        peer,
     };
     let ended = tokio::select! {
         broken = hear(&registration, reader, &answers, &chunks) => broken,
@@ -74,11 +76,14 @@ async fn hear(
         let answer = match request {
             Request::Ask { batch, ids } => {
                 let now = Instant::now();
-                let held = limited(ids)?.iter().map(|id| store.has(id, bringer, now)).collect();
+                let held = limited(ids)?
+                    .iter()
+                    .map(|(id, user)| store.has(id, *user, bringer, now))
+                    .collect();
                 Answer::Known { batch, held }
             }
-            Request::Put { id, encoding } => {
-                let taken = receive::chunk(store, &mut stream, &mut buffer, id, encoding, body).await?;
+            Request::Put { id, encoding, user } => {
+                let taken = receive::chunk(store, &mut stream, &mut buffer, id, encoding, body, user).await?;
                 store.ended(&id, bringer);
                 let outcome = taken.map(|_bytes| Level::Stored).map_err(refusal);
                 Answer::Taken { id, outcome }
@@ -105,6 +110,7 @@ async fn hear(
                 continue;
             }
         };
+        store.dependents.lock().note(&registration.peer, Instant::now());
         answers.send((answer, None)).await.map_err(|_| Broken::Closed)?;
     }
 }
@@ -156,7 +162,7 @@ async fn say(
     }
 }
 
-fn limited(ids: Vec<BlobId>) -> Result<Vec<BlobId>, Broken> {
+fn limited<T>(ids: Vec<T>) -> Result<Vec<T>, Broken> {
     if ids.len() > MAX_IDS {
         return Err(Broken::Nonsense(format!("{} names in one question", ids.len())));
     }

@@ -10,6 +10,7 @@ use crate::handle::blocking;
 use crate::push::{Peer, Pushes};
 use crate::push_queue::{Outcome, Rank};
 use crate::store::Level;
+use crate::user::User;
 use crate::wire::Refusal;
 use crate::{BlobId, Durability, Error};
 
@@ -30,6 +31,7 @@ pub(crate) struct Settling {
     level: Level,
     rank: Rank,
     began: Instant,
+    user: Option<User>,
 }
 
 impl Settling {
@@ -40,6 +42,7 @@ impl Settling {
         peers: &[NodeName],
         need: usize,
         sync: Durability,
+        user: Option<User>,
     ) -> Result<Self, Error> {
         let mut changed = pushes.changed.subscribe();
         let mut chunks = BTreeMap::new();
@@ -70,6 +73,7 @@ impl Settling {
             level,
             rank: Rank::awaited(total),
             began: now,
+            user,
         })
     }
 
@@ -126,7 +130,8 @@ impl Settling {
         for peer in peers {
             for id in open {
                 if peer.held(id) < Some(self.level) {
-                    self.pushes.want(peer, *id, self.chunks[id], rank, self.level);
+                    self.pushes
+                        .want(peer, *id, self.chunks[id], rank, self.level, self.user);
                 }
             }
         }

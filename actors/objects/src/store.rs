@@ -6,24 +6,27 @@
 //!
 //! All functions here block on the disk, except those that only read the index.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
+use tokio::sync::{Notify, watch};
 
-use crate::collection::Retention;
+use crate::collection::{Age, Dependents};
 use crate::encoding::{Encoded, Encoding};
+use crate::user::User;
 use crate::{BlobId, Error};
 
 mod arrival;
 mod coming;
 mod flush;
+mod room;
 #[cfg(test)]
 mod tests;
 
@@ -53,6 +56,13 @@ pub(crate) struct Store {
     /// How many chunks are on their way to peers while a call waits for them. The flusher makes way for these too, for a while.
     pub(crate) awaited: AtomicUsize,
     coming: coming::Coming,
+    pub(crate) dependents: Mutex<Dependents>,
+    /// Notified when there may be garbage that is worth a sweep.
+    pub(crate) sweep_wanted: Notify,
+    /// The last collection has left chunks that no session or file refers to.
+    pub(crate) has_leftovers: AtomicBool,
+    /// Changes whenever room turns out to be short.
+    pub(crate) shortages: watch::Sender<()>,
     /// Makes names in `fresh/` and arrivals in the index unique within the process.
     next_serial: AtomicU64,
     reserve: u64,
@@ -64,6 +74,9 @@ pub(crate) struct Store {
 #[derive(Debug, Default)]
 struct Index {
     entries: BTreeMap<BlobId, Entry>,
+    /// The users who have brought each chunk since this node started.
+    users: BTreeSet<(BlobId, User)>,
+    spares: room::Spares,
     /// Bytes that `entries` take on the disk.
     bytes: u64,
     /// Chunks to be flushed, in the order of arrival. An arrival that has been replaced meanwhile is skipped.
@@ -77,8 +90,7 @@ struct Entry {
     encoding: Encoding,
     /// Bytes on the disk.
     len: u64,
-    /// When a call or a peer last relied on the chunk. It is not deleted soon after that.
-    touched: Instant,
+    age: Age,
     /// The store numbers each arrival of a chunk, so that it does not delete the good copy that replaced a damaged one.
     serial: u64,
     place: Place,
@@ -89,6 +101,8 @@ struct Entry {
 enum Place {
     Fresh,
     Blobs,
+    /// The file in `fresh/` counts. An equal one in `blobs/` stays until the new one is on the disk and takes its place.
+    Both,
 }
 
 /// How safe a chunk is on a host.
@@ -114,12 +128,17 @@ impl Store {
             urgent: AtomicUsize::new(0),
             awaited: AtomicUsize::new(0),
             coming: coming::Coming::default(),
+            dependents: Mutex::default(),
+            sweep_wanted: Notify::new(),
+            has_leftovers: AtomicBool::new(false),
+            shortages: watch::Sender::default(),
             next_serial: AtomicU64::new(0),
             reserve: RESERVE,
             #[cfg(test)]
             fail_next_write: Mutex::new(None),
         };
         store.recover(dir, now).map_err(storage("open its directory"))?;
+        *store.dependents.lock() = Dependents::new((store.totals().0 > 0).then_some(now));
         Ok(store)
     }
 
@@ -132,14 +151,10 @@ impl Store {
             let file = file?;
             match file.file_name().to_str().and_then(parse) {
                 Some((id, encoding)) => {
-                    let serial = self.serial();
                     let entry = Entry {
-                        encoding,
-                        len: file.metadata()?.len(),
-                        touched: now,
-                        serial,
                         place: Place::Blobs,
                         durable: true,
+                        ..Entry::fresh(encoding, file.metadata()?.len(), self.serial(), now)
                     };
                     self.index.lock().insert(id, entry);
                 }
@@ -164,7 +179,11 @@ impl Store {
             if !self.contains(&id) && encoded.decode().is_ok_and(|raw| BlobId::of(&raw) == id) {
                 let serial = self.serial();
                 fs::rename(file, self.fresh.join(fresh_name(&id, encoding, serial)))?;
-                self.admit(id, encoding, encoded.bytes.len() as u64, serial, now);
+                self.admit(
+                    id,
+                    Entry::fresh(encoding, encoded.bytes.len() as u64, serial, now),
+                    None,
+                );
                 return Ok(());
             }
         }
@@ -172,16 +191,10 @@ impl Store {
     }
 
     /// Stores a chunk whose content has been verified.
-    pub(crate) fn keep(&self, id: BlobId, encoded: &Encoded, now: Instant) -> Result<(), Error> {
-        let mut arrival = self.arrive(id, encoded.encoding)?;
+    pub(crate) fn keep(&self, id: BlobId, encoded: &Encoded, user: Option<User>, now: Instant) -> Result<(), Error> {
+        let mut arrival = self.arrive(id, encoded.encoding, encoded.bytes.len(), user)?;
         arrival.write(&encoded.bytes)?;
         arrival.adopt(now)
-    }
-
-    /// Whether the disk has so little space left that it belongs to the log. A disk that does not tell its free space has enough.
-    fn is_full(&self) -> bool {
-        let disk = nix::sys::statvfs::statvfs(&self.fresh);
-        disk.is_ok_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) < self.reserve)
     }
 
     /// Whether the chunk is here.
@@ -191,10 +204,23 @@ impl Store {
 
     /// How safe the chunk is, or None when it is not here. The chunk counts as relied on from now on.
     pub(crate) fn touch(&self, id: &BlobId, now: Instant) -> Option<Level> {
+        self.touch_for(id, None, now)
+    }
+
+    /// As [`Self::touch`], but for a user a chunk is here only if that user has brought it.
+    pub(crate) fn touch_for(&self, id: &BlobId, user: Option<User>, now: Instant) -> Option<Level> {
         let mut index = self.index.lock();
-        let entry = index.entries.get_mut(id)?;
-        entry.touched = now;
+        let is_known = user.is_none_or(|user| index.users.contains(&(*id, user)));
+        let entry = index.entries.get_mut(id).filter(|_| is_known)?;
+        entry.age.touched = entry.age.touched.max(now);
         Some(if entry.durable { Level::Durable } else { Level::Stored })
+    }
+
+    /// Notes that a session of the user has these chunks, as far as they are here.
+    pub(crate) fn credit(&self, ids: &[BlobId], user: User) {
+        let index = &mut *self.index.lock();
+        let here = ids.iter().filter(|id| index.entries.contains_key(id));
+        index.users.extend(here.map(|id| (*id, user)));
     }
 
     /// Bytes the chunk takes on the disk.
@@ -213,6 +239,16 @@ impl Store {
         let (mut file, entry) = self.open_file(id)?;
         let mut bytes = Vec::with_capacity(usize::try_from(entry.len).unwrap_or(0));
         io::Read::read_to_end(&mut file, &mut bytes).map_err(storage("read a chunk"))?;
+        if self
+            .index
+            .lock()
+            .entries
+            .get(id)
+            .is_none_or(|now| now.serial != entry.serial)
+        {
+            // The file has left the index meanwhile, so a new chunk may have overwritten it.
+            return self.read_encoded(id);
+        }
         Ok(Encoded {
             encoding: entry.encoding,
             bytes: bytes.into(),
@@ -243,48 +279,6 @@ impl Store {
         Err(Error::Corrupt(*id))
     }
 
-    /// Deletes the chunks that the retention drops. Returns how many chunks were deleted.
-    pub(crate) fn retain(&self, retention: &Retention) -> Result<usize, Error> {
-        let unused = |(id, entry): (&BlobId, &Entry)| retention.drops(id, entry.touched).then_some(*id);
-        let candidates: Vec<BlobId> = self.index.lock().entries.iter().filter_map(unused).collect();
-        let mut deleted = 0;
-        for id in candidates {
-            // The age is checked again, because the chunk may have been touched meanwhile.
-            let is_old = |entry: &Entry| retention.drops(&id, entry.touched);
-            deleted += usize::from(self.discard_if(&id, is_old).map_err(storage("delete a chunk"))?);
-        }
-        Ok(deleted)
-    }
-
-    /// Takes a chunk out of the index, and moves its file away before a new file of the same chunk can take its place. The slow deletion
-    /// comes after that. True when the chunk was discarded.
-    fn discard_if(&self, id: &BlobId, really: impl Fn(&Entry) -> bool) -> io::Result<bool> {
-        let trash = self.fresh.join(format!("trash-{}", self.serial()));
-        {
-            let _files = self.files.lock();
-            let entry = {
-                let mut index = self.index.lock();
-                let Some(entry) = index.entries.get(id).copied().filter(|entry| really(entry)) else {
-                    return Ok(false);
-                };
-                index.remove(id);
-                entry
-            };
-            match fs::rename(self.path(id, &entry), &trash) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    let mut index = self.index.lock();
-                    if !index.entries.contains_key(id) {
-                        index.insert(*id, entry);
-                    }
-                    return Err(error);
-                }
-                Ok(()) | Err(_) => {}
-            }
-        }
-        remove_if_there(&trash)?;
-        Ok(true)
-    }
-
     fn open_file(&self, id: &BlobId) -> Result<(File, Entry), Error> {
         match self.try_open(id) {
             // The flusher may have moved the file to another folder at that moment.
@@ -307,23 +301,20 @@ impl Store {
         }
     }
 
-    /// Makes a whole file in `fresh/` the chunk. False when the chunk had arrived before; then it counts as touched.
-    fn admit(&self, id: BlobId, encoding: Encoding, len: u64, serial: u64, now: Instant) -> bool {
-        let entry = Entry {
-            encoding,
-            len,
-            touched: now,
-            serial,
-            place: Place::Fresh,
-            durable: false,
-        };
+    /// Makes a whole file in `fresh/` the chunk. False when the file is not needed; then the earlier one counts as touched.
+    fn admit(&self, id: BlobId, mut entry: Entry, user: Option<User>) -> bool {
         let mut index = self.index.lock();
+        let is_new_to_user = user.is_some_and(|user| index.users.insert((id, user)));
         if let Some(first) = index.entries.get_mut(&id) {
-            first.touched = now;
-            return false;
+            first.age.touched = first.age.touched.max(entry.age.touched);
+            // The new file replaces the old one, so that the user waits for its flush as for that of any new chunk.
+            if !(is_new_to_user && first.place == Place::Blobs && first.encoding == entry.encoding) {
+                return false;
+            }
+            (entry.place, entry.age) = (Place::Both, first.age);
         }
         index.insert(id, entry);
-        index.unflushed.push_back((id, serial));
+        index.unflushed.push_back((id, entry.serial));
         drop(index);
         self.to_flush.notify_all();
         true
@@ -331,13 +322,29 @@ impl Store {
 
     fn path(&self, id: &BlobId, entry: &Entry) -> PathBuf {
         match entry.place {
-            Place::Fresh => self.fresh.join(fresh_name(id, entry.encoding, entry.serial)),
+            Place::Fresh | Place::Both => self.fresh.join(fresh_name(id, entry.encoding, entry.serial)),
             Place::Blobs => self.blobs.join(name(id, entry.encoding)),
         }
     }
 
     fn serial(&self) -> u64 {
         self.next_serial.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl Entry {
+    fn fresh(encoding: Encoding, len: u64, serial: u64, now: Instant) -> Self {
+        Self {
+            encoding,
+            len,
+            age: Age {
+                arrived: now,
+                touched: now,
+            },
+            serial,
+            place: Place::Fresh,
+            durable: false,
+        }
     }
 }
 
@@ -352,6 +359,9 @@ impl Index {
     fn remove(&mut self, id: &BlobId) {
         if let Some(entry) = self.entries.remove(id) {
             self.bytes -= entry.len;
+        }
+        while let Some(key) = self.users.range((*id, User::FIRST)..=(*id, User::LAST)).next().copied() {
+            self.users.remove(&key);
         }
     }
 }

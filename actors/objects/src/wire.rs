@@ -16,11 +16,12 @@ use crate::BlobId;
 use crate::encoding::Encoding;
 use crate::handle::MAX_CHUNK;
 use crate::store::Level;
+use crate::user::User;
 
 /// Mesh path at which a node tells its port.
 pub(crate) const PATH: &str = "objects";
 /// The purpose that both ends of a bulk connection prove to each other.
-pub(crate) const PURPOSE: &str = "objects bulk 1";
+pub(crate) const PURPOSE: &str = "objects bulk 2";
 /// Most chunks named in one frame: 16 KiB of names.
 pub(crate) const MAX_IDS: usize = 512;
 /// A header with that many names, their refusals included, is far below this.
@@ -45,10 +46,17 @@ pub(crate) struct Port(pub(crate) u16);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Asks which of these chunks the receiver has. Answered by `Known`. The receiver does not delete soon what it has, and expects the
-    /// other chunks from the asking node.
-    Ask { batch: u64, ids: Vec<BlobId> },
+    /// other chunks from the asking node. A chunk with a user counts as there only if that user has brought it.
+    Ask {
+        batch: u64,
+        ids: Vec<(BlobId, Option<User>)>,
+    },
     /// Brings a chunk as the body. Answered by `Taken`.
-    Put { id: BlobId, encoding: Encoding },
+    Put {
+        id: BlobId,
+        encoding: Encoding,
+        user: Option<User>,
+    },
     /// Asks the receiver to flush these chunks to its disk. Answered by `Flushed`.
     Flush { batch: u64, ids: Vec<BlobId> },
     /// Asks for a chunk. Answered by `Chunk` or `Refused`.

@@ -74,6 +74,8 @@ subcodes! {
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded
     UvmMissing = "NB0719" of DriverUnusable,
+    /// a Python process named data that it had not sent
+    ChunkNotSent = "NB0811" of ChunkMissing,
     /// the history of a tensor is gone
     TensorHistoryGone = "NB0908" of VariableNotHere,
     /// a GPU reported an error that lasts as long as the process

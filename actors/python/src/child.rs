@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::Instant;
 
 use bytes::Bytes;
-use nbos_objects::{BlobId, Chunks};
+use nbos_objects::{BlobId, Chunks, Group, Hold};
 use nbos_protocol::Refusal;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
@@ -14,8 +14,10 @@ use crate::boot::Booted;
 use crate::buffers::Buffers;
 use crate::driver::{ChildHandle, ChildId, Driver, Outlet, Sink};
 use crate::event::ChildEvent;
+use crate::known::Known;
 use crate::launch::KernelEnv;
 use crate::pythons::Pythons;
+use crate::question::Question;
 use crate::side::{self, Frame, Order};
 
 /// Orders waiting to be written to the side channel; an apply carries inline bytes only.
@@ -62,10 +64,11 @@ async fn live(
     tracing::debug!(pid = process.id(), took = ?began.elapsed(), "python process ready");
     let (read, write) = stream.into_split();
     let outlet = driver.outlet.clone();
+    let known = Known::default();
     let side = async {
         tokio::select! {
-            why = pump_side(read, outlet, start.chunks.clone(), answers) => why,
-            why = pump_orders(write, orders, start.chunks.clone()) => why,
+            why = pump_side(read, outlet, start.chunks.clone(), known.clone(), answers) => why,
+            why = pump_orders(write, orders, start.chunks.clone(), known.clone()) => why,
         }
     };
     let connected = async { Ok(sockets) };
@@ -74,12 +77,20 @@ async fn live(
         .await)
 }
 
-async fn pump_side(read: OwnedReadHalf, outlet: Outlet, chunks: Chunks, answers: mpsc::Sender<Order>) -> String {
+async fn pump_side(
+    read: OwnedReadHalf,
+    outlet: Outlet,
+    chunks: Chunks,
+    known: Known,
+    answers: mpsc::Sender<Order>,
+) -> String {
     let mut read = tokio::io::BufReader::with_capacity(64 << 10, read);
     let mut uploads = Uploads {
         tasks: JoinSet::new(),
         outlet: outlet.clone(),
         chunks,
+        known,
+        holds: Vec::new(),
         refused: None,
     };
     let mut buffers = Buffers::default();
@@ -99,19 +110,37 @@ async fn pump_side(read: OwnedReadHalf, outlet: Outlet, chunks: Chunks, answers:
                     let answer = Err(failure.to_string());
                     // The orders' pump ends only with this one.
                     let _ = answers.send(Order::Answer { need, answer }).await;
+                    uploads.holds.clear();
                     continue;
                 }
-                ChildEvent::Delta(delta)
+                if let Err(failure) = uploads
+                    .known
+                    .check(delta.groups.iter().flat_map(Group::chunks).copied())
+                {
+                    return uploads.lost(failure).await;
+                }
+                outlet.put(ChildEvent::Delta(delta), 0).await;
+                uploads.chunks.end_capture(std::mem::take(&mut uploads.holds));
+                continue;
             }
             Ok(Frame::Event(ChildEvent::Released(released))) => {
                 side::tell_release(&released);
                 ChildEvent::Released(released)
             }
             // A package's chunks have to be in the store before the question that names them.
-            Ok(Frame::Event(ask @ ChildEvent::Ask { .. })) => match uploads.finish().await {
-                Ok(()) => ask,
-                Err(why) => return why,
-            },
+            Ok(Frame::Event(ChildEvent::Ask { id, question })) => {
+                if let Err(why) = uploads.finish().await {
+                    return why;
+                }
+                if let Question::Shelving(package) = &question
+                    && let Err(failure) = uploads
+                        .known
+                        .check(package.chunks.iter().filter_map(|(name, _)| BlobId::from_hex(name)))
+                {
+                    return uploads.lost(failure).await;
+                }
+                ChildEvent::Ask { id, question }
+            }
             Ok(Frame::Event(event)) => event,
             Ok(Frame::Hello | Frame::Begun) => continue,
             Err(error) => return format!("its side channel broke: {error}"),
@@ -123,9 +152,12 @@ async fn pump_side(read: OwnedReadHalf, outlet: Outlet, chunks: Chunks, answers:
 /// Chunks on their way from the child to the store. While the store has no room nothing more is read, and the child waits.
 struct Uploads {
     /// Each gives the number of the save point that its chunk belongs to, if it does.
-    tasks: JoinSet<(Option<u64>, Result<BlobId, Refusal>)>,
+    tasks: JoinSet<(Option<u64>, BlobId, Result<Hold, Refusal>)>,
     outlet: Outlet,
     chunks: Chunks,
+    known: Known,
+    /// One for each chunk since the last change.
+    holds: Vec<Hold>,
     /// The last save point of which a chunk could not be stored. The process goes on without it.
     refused: Option<(u64, Refusal)>,
 }
@@ -142,10 +174,10 @@ impl Uploads {
         self.tasks.spawn(async move {
             let waits = |failure| outlet.tell(ChildEvent::ChunkWaits(failure));
             let taken = match save {
-                Some(_) => chunks.for_running_cell(0).take_in(id, bytes, drop).await,
-                None => chunks.take_in(id, bytes, waits).await,
+                Some(_) => chunks.for_running_cell(0).capture(id, bytes, drop).await,
+                None => chunks.capture(id, bytes, waits).await,
             };
-            (save, taken.map(|()| id))
+            (save, id, taken)
         });
         Ok(())
     }
@@ -165,28 +197,47 @@ impl Uploads {
 
     async fn next(&mut self) -> Result<(), String> {
         match self.tasks.join_next().await {
-            Some(Ok((_, Ok(id)))) => self.outlet.put(ChildEvent::Chunk(id), 0).await,
-            Some(Ok((Some(save), Err(failure)))) => {
+            Some(Ok((_, id, Ok(hold)))) => {
+                self.holds.push(hold);
+                self.known.add([id], &self.chunks);
+                self.outlet.put(ChildEvent::Chunk(id), 0).await;
+            }
+            Some(Ok((Some(save), _, Err(failure)))) => {
                 self.chunks.forget_progress();
                 // A save point that was given up may fail after a later one.
                 if self.refused.as_ref().is_none_or(|(refused, _)| *refused < save) {
                     self.refused = Some((save, failure));
                 }
             }
-            Some(Ok((None, Err(failure)))) => {
-                let why = format!("what it captured could not be stored: {failure}");
-                self.outlet.put(ChildEvent::ChunkLost(failure), 0).await;
-                return Err(why);
-            }
+            Some(Ok((None, _, Err(failure)))) => return Err(self.lost(failure).await),
             Some(Err(broken)) => return Err(format!("what it captured could not be stored: {broken}")),
             None => {}
         }
         Ok(())
     }
+
+    /// Tells the replica that the change is lost, and says why the process ends.
+    async fn lost(&mut self, failure: Refusal) -> String {
+        let why = format!("what it captured could not be stored: {failure}");
+        self.outlet.put(ChildEvent::ChunkLost(failure), 0).await;
+        why
+    }
 }
 
-async fn pump_orders(mut write: OwnedWriteHalf, mut inbox: mpsc::Receiver<Order>, chunks: Chunks) -> String {
+async fn pump_orders(
+    mut write: OwnedWriteHalf,
+    mut inbox: mpsc::Receiver<Order>,
+    chunks: Chunks,
+    known: Known,
+) -> String {
     while let Some(order) = inbox.recv().await {
+        let given: Vec<BlobId> = match &order {
+            Order::Apply(apply) => apply.groups.iter().flat_map(Group::chunks).copied().collect(),
+            _ => Vec::new(),
+        };
+        // A slow process may still be reading a version when the next one replaces it.
+        let _hold = chunks.hold_for_reading(&given);
+        known.add(given, &chunks);
         if let Err(error) = side::write(&mut write, &order, &chunks).await {
             return format!("its side channel broke: {error}");
         }

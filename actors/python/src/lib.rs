@@ -15,6 +15,7 @@ mod environment;
 mod event;
 mod flood;
 mod guard_handle;
+mod known;
 mod launch;
 mod leftovers;
 mod options;

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use nbos_objects::SWEEP_GRACE;
-use nbos_supervision::{ChildSpec, Error, Options, Supervisor};
+use nbos_supervision::{BackOff, ChildSpec, Error, Options, Supervisor};
 use ractor::ActorRef;
+use ractor::rpc::CallResult;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::{Arguments, COLLECT_AGAIN, Message, RETRY, SWEEP_TOGETHER};
+use super::{Arguments, Message, RETRY};
 use crate::garbage::Collection;
 use crate::{load, memory, trespass};
 
@@ -20,9 +20,14 @@ const COLLECT_EVERY: Duration = Duration::from_secs(600);
 /// The host may be starting many replicas.
 const OFFER_WITHIN: Duration = Duration::from_secs(60);
 
-/// Save points and checkpoints replace their chunks every few seconds. A store is swept whenever it has grown by so many bytes, as soon as
-/// the grace of a sweep allows.
-const SWEEP_AFTER_BYTES: u64 = 256 << 20;
+/// How often a collection of old chunks is tried: a replica may disturb it by hibernating or waking.
+const COLLECT_ATTEMPTS: u32 = 4;
+
+/// The pauses between sweeps while garbage is left. A replica that is behind catches up within the first, and holds end after some of the last.
+const SWEEP_AGAIN: BackOff = BackOff::from_millis(50, 4_000);
+
+/// After a sweep the host rests for as long as it took, up to this time, so that sweeps leave most of a processor to cells.
+const LONGEST_REST: Duration = Duration::from_millis(200);
 
 /// Their supervisor stands beside that of the replicas.
 pub(super) fn path(arguments: &Arguments) -> String {
@@ -38,7 +43,7 @@ pub(super) async fn start(arguments: &Arguments, host: &ActorRef<Message>) -> Re
         task("placements", with, follow_placements),
         task("hibernation", with, pass_offers),
         task("garbage", with, collect_old),
-        task("sweeps", with, sweep_growth),
+        task("sweeps", with, sweep),
         task("heap", with, |it, _| it.services.sleepers.trim_heap()),
         task("load", with, |it, _| load::report(it.services.gpus, it.control)),
         task("memory", with, |it, _| {
@@ -91,23 +96,37 @@ async fn pass_offers(arguments: Arguments, host: ActorRef<Message>) {
 async fn collect_old(_: Arguments, host: ActorRef<Message>) {
     loop {
         tokio::time::sleep(COLLECT_EVERY).await;
-        let _ = host.cast(Message::CollectGarbage(Collection::Old, COLLECT_AGAIN));
+        for _ in 0..COLLECT_ATTEMPTS {
+            if collect(&host, Collection::Old).await {
+                break;
+            }
+            tokio::time::sleep(RETRY).await;
+        }
     }
 }
 
-/// Orders a sweep whenever the store has grown much since the last one.
-async fn sweep_growth(arguments: Arguments, host: ActorRef<Message>) {
+/// Sweeps when a replica has replaced chunks or room is short, and again until no garbage is left.
+async fn sweep(arguments: Arguments, host: ActorRef<Message>) {
     let objects = arguments.services.objects;
-    let (mut least, mut swept) = (objects.stats().stored_bytes, Instant::now());
+    let mut attempts: Option<u32> = None;
     loop {
-        tokio::time::sleep(SWEEP_TOGETHER).await;
-        let stored = objects.stats().stored_bytes;
-        least = least.min(stored);
-        if stored >= least + SWEEP_AFTER_BYTES && swept.elapsed() >= SWEEP_GRACE {
-            (least, swept) = (stored, Instant::now());
-            let _ = host.cast(Message::CollectGarbage(Collection::Sweep, COLLECT_AGAIN));
-        }
+        let again = tokio::time::sleep(SWEEP_AGAIN.pause(attempts.unwrap_or_default()));
+        let next = tokio::select! {
+            () = objects.sweep_wanted() => 0,
+            () = again, if attempts.is_some() => attempts.unwrap_or_default().saturating_add(1),
+        };
+        let began = Instant::now();
+        let is_empty = objects.stats().blobs == 0;
+        let is_done = is_empty || collect(&host, Collection::Sweep).await && !objects.has_leftovers();
+        attempts = (!is_done).then_some(next);
+        tokio::time::sleep(began.elapsed().min(LONGEST_REST)).await;
     }
+}
+
+/// False when the host does not know all its chunks now.
+async fn collect(host: &ActorRef<Message>, collection: Collection) -> bool {
+    let answer = host.call(|done| Message::CollectGarbage(collection, done), None).await;
+    matches!(answer, Ok(CallResult::Success(true)))
 }
 
 /// Tells the control group of this host, until it has heard.

@@ -124,7 +124,8 @@ impl Actor for Replica {
             services.objects.clone(),
             peers_of(&identity, services.mesh.local()),
             Duration::from_secs(services.options.store_within),
-        );
+        )
+        .of_session(identity.kernel, identity.spec.home().map(|_| identity.spec.owner()));
         let machine = LogMachine::new(myself.clone());
         let id = group_id(&identity)?;
         let replica = ReplicaId(identity.replica);
@@ -246,7 +247,7 @@ impl Actor for Replica {
             Message::Blobs(port) => {
                 let mut blobs = state.core.state().manifest().blobs();
                 blobs.extend(state.core.arriving());
-                let _ = port.send(blobs);
+                let _ = port.send((state.core.state().version(), blobs));
             }
         }
         Ok(())
@@ -277,6 +278,7 @@ impl State {
         self.schedule_tick();
         self.set_alarm();
         self.count_stored();
+        self.note_chunks();
     }
 
     pub(super) fn info(&self) -> nbos_protocol::ReplicaInfo {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nbos_objects::BlobId;
-use nbos_protocol::{Membership, ReplicaInfo};
+use nbos_protocol::{Membership, ReplicaInfo, Version};
 use ractor::rpc::CallResult;
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 
@@ -23,6 +23,11 @@ impl ReplicaHandle {
 
     /// Objects that the session's state refers to; `None` when it does not answer in time.
     pub async fn blobs(&self, within: Duration) -> Option<BTreeSet<BlobId>> {
+        Some(self.versioned_blobs(within).await?.1)
+    }
+
+    /// As [`Self::blobs`], with the version of that state.
+    pub async fn versioned_blobs(&self, within: Duration) -> Option<(Version, BTreeSet<BlobId>)> {
         self.ask(Message::Blobs, within).await
     }
 

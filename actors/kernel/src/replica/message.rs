@@ -53,7 +53,7 @@ pub(super) enum Message {
     /// What this replica knows, for the host's list.
     Info(RpcReplyPort<ReplicaInfo>),
     /// Objects that the session's state refers to.
-    Blobs(RpcReplyPort<BTreeSet<BlobId>>),
+    Blobs(RpcReplyPort<(nbos_protocol::Version, BTreeSet<BlobId>)>),
 }
 
 impl ractor::Message for Message {}

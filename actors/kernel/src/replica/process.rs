@@ -87,6 +87,8 @@ impl State {
         let (here, myself) = (self.chunks.clone(), self.myself.clone());
         apply.groups.retain(|group| !RECORDS.contains(&group.key.as_str()));
         let (files, newest) = (self.files(), named_files(&mut apply.groups));
+        let chunks: Vec<BlobId> = apply.groups.iter().flat_map(|group| group.chunks()).copied().collect();
+        let hold = here.hold_for_reading(&chunks);
         self.myself.spawn_task(async move {
             if let Some((files, folder)) = files {
                 // Modules are imported from files, and variables open them.
@@ -107,6 +109,11 @@ impl State {
             }));
             // A closed channel means that the process is gone, which its own event tells.
             let _ = orders.send(Order::Apply(Box::new(apply))).await;
+            if !chunks.is_empty() {
+                // The side channel holds the chunks once it has taken the order out of its queue.
+                drop(orders.reserve_many(orders.max_capacity()).await);
+            }
+            drop(hold);
         });
     }
 
@@ -212,7 +219,7 @@ impl State {
                 let _ = myself.cast(Message::Event(Event::StoreWaits { change, failure }));
             };
             let result = match allowed.await {
-                Ok(()) => here.settle(&ids, bytes, waits).await,
+                Ok(()) => here.settle_change(&ids, bytes, waits).await,
                 refused => refused,
             };
             Event::Stored { change, result }

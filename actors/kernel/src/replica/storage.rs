@@ -1,4 +1,4 @@
-//! What a session stores, where its owner has a limit for that.
+//! What a session stores: the store hears of its garbage, and the accounts of its size where its owner has a limit for that.
 
 use nbos_protocol::users::Limit;
 use nbos_protocol::{Refusal, Version};
@@ -13,6 +13,9 @@ pub(super) struct Storage {
     /// The state that was counted last, by its version and its cells, and the bytes that the accounts know.
     counted: Option<(Version, u64)>,
     told: u64,
+    /// The state that the store has heard of.
+    noted: (Version, u64),
+    kept: std::collections::BTreeSet<nbos_objects::BlobId>,
 }
 
 impl Storage {
@@ -41,6 +44,19 @@ impl State {
                 let _ = myself.cast(Message::Event(Event::Warning(warning)));
             }
             Ok(())
+        }
+    }
+
+    /// Comes after each step: tells the store of a new state, so that the chunks that it has replaced go at once.
+    pub(super) fn note_chunks(&mut self) {
+        let state = self.core.state();
+        if self.storage.noted.0 != state.version() {
+            let kept = state.manifest().blobs();
+            let released =
+                self.storage.noted.1 + self.storage.kept.difference(&kept).count() as u64 * nbos_objects::CHUNK_BYTES;
+            self.chunks
+                .note_state(state.version(), released, |id| kept.contains(id));
+            (self.storage.noted, self.storage.kept) = ((state.version(), released), kept);
         }
     }
 

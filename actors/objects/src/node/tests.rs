@@ -21,6 +21,7 @@ use crate::serve;
 
 mod once;
 mod restart;
+mod users;
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -114,8 +115,10 @@ async fn host_in(net: &Arc<Net>, name: &str, dir: TempDir, options: &Options) ->
                 });
                 continue;
             }
+            let (node, incarnation) = ("any".into(), nbos_mesh::Incarnation(1));
+            let peer = nbos_mesh::Peer { node, incarnation };
             std::thread::spawn(move || {
-                runtime.block_on(token.run_until_cancelled(serve::connection(store, Box::new(stream))));
+                runtime.block_on(token.run_until_cancelled(serve::connection(store, peer, Box::new(stream))));
             });
         }
     }));
@@ -147,8 +150,7 @@ impl Host {
     }
 
     async fn read(&self, id: BlobId) -> Result<Bytes, Error> {
-        let store = Arc::clone(&self.node.store);
-        blocking(move || store.read(&id)).await
+        self.node.read(id).await
     }
 }
 
@@ -171,7 +173,7 @@ fn noise(seed: u64, len: usize) -> Bytes {
 
 async fn ingest(host: &Host, bytes: &Bytes, peers: &[NodeName]) -> BlobId {
     let id = BlobId::of(bytes);
-    host.node.ingest(id, bytes.clone(), peers).await.expect("ingests");
+    host.node.ingest(id, bytes.clone(), peers, None).await.expect("ingests");
     id
 }
 
@@ -202,13 +204,16 @@ async fn a_quorum_has_it_and_all_get_it_once() {
     for bytes in &contents {
         ids.push(ingest(&a, bytes, &peers).await);
     }
-    a.node.settle(&ids, &peers, 1, SOON).await.expect("settles");
+    a.node.settle(&ids, &peers, 1, SOON, None).await.expect("settles");
     assert!(
         [&b, &c]
             .iter()
             .any(|host| ids.iter().all(|id| host.node.store.contains(id)))
     );
-    a.node.settle(&ids, &peers, 2, SOON).await.expect("settles on all");
+    a.node
+        .settle(&ids, &peers, 2, SOON, None)
+        .await
+        .expect("settles on all");
     let packed = a.node.stats().stored_bytes;
     assert!(packed < 2_600_000, "{packed} stored");
     for host in [&b, &c] {
@@ -222,11 +227,11 @@ async fn a_quorum_has_it_and_all_get_it_once() {
         for bytes in &contents {
             ingest(&a, bytes, &peers).await;
         }
-        a.node.settle(&ids, &peers, 2, SOON).await.expect("is settled");
+        a.node.settle(&ids, &peers, 2, SOON, None).await.expect("is settled");
     }
     assert_eq!(a.node.stats().pushed_bytes, 2 * packed);
     let back = names(&[&a, &c]);
-    b.node.settle(&ids, &back, 2, SOON).await.expect("is settled");
+    b.node.settle(&ids, &back, 2, SOON, None).await.expect("is settled");
     assert_eq!(b.node.stats().pushed_bytes, 0);
     assert_eq!(a.node.stats().in_flight_bytes, 0);
 }
@@ -237,12 +242,12 @@ async fn what_is_small_is_on_the_disk_and_what_is_large_later() {
     let (a, b) = (host(&net, "a").await, host(&net, "b").await);
     let peers = names(&[&b]);
     let id = ingest(&a, &noise(1, 500_000), &peers).await;
-    a.node.settle(&[id], &peers, 1, SOON).await.expect("settles");
+    a.node.settle(&[id], &peers, 1, SOON, None).await.expect("settles");
     for host in [&a, &b] {
         assert_eq!(host.node.store.touch(&id, Instant::now()), Some(Level::Durable));
     }
     let large = ingest(&a, &noise(2, 4 << 20), &peers).await;
-    a.node.settle(&[large], &peers, 1, SOON).await.expect("settles");
+    a.node.settle(&[large], &peers, 1, SOON, None).await.expect("settles");
     until("flushed in the background", || {
         let durable = |host: &Host| host.node.store.touch(&large, Instant::now()) == Some(Level::Durable);
         durable(&a) && durable(&b)
@@ -261,7 +266,7 @@ async fn always_means_on_the_disks() {
     let (a, b) = (host_in(&net, "a", dir, &options).await, host(&net, "b").await);
     let peers = names(&[&b]);
     let id = ingest(&a, &noise(1, 3 << 20), &peers).await;
-    a.node.settle(&[id], &peers, 1, SOON).await.expect("settles");
+    a.node.settle(&[id], &peers, 1, SOON, None).await.expect("settles");
     for host in [&a, &b] {
         assert_eq!(host.node.store.touch(&id, Instant::now()), Some(Level::Durable));
     }
@@ -274,9 +279,13 @@ async fn bytes_that_are_not_what_the_name_says_are_taken_nowhere() {
     let peers = names(&[&b]);
     let id = BlobId::of(b"something else");
     for bytes in [noise(1, 5000), Bytes::from(vec![1; 5000])] {
-        let wrong = a.node.ingest(id, bytes, &peers).await.expect_err("is wrong");
+        let wrong = a.node.ingest(id, bytes, &peers, None).await.expect_err("is wrong");
         assert_eq!(wrong.code(), Code::ChunkDamaged);
-        let nothing = a.node.settle(&[id], &peers, 1, SOON).await.expect_err("is not here");
+        let nothing = a
+            .node
+            .settle(&[id], &peers, 1, SOON, None)
+            .await
+            .expect_err("is not here");
         assert_eq!(nothing.code(), Code::ChunkMissing);
     }
     assert!(!a.node.store.contains(&id) && !b.node.store.contains(&id));
@@ -290,12 +299,15 @@ async fn a_peer_that_is_away_is_replaced_by_one_that_is_not() {
     // This peer takes connections and does not answer.
     b.deaf.store(true, Ordering::SeqCst);
     let id = ingest(&a, &noise(1, 2 << 20), &peers).await;
-    a.node.settle(&[id], &peers, 1, SOON).await.expect("the other has it");
+    a.node
+        .settle(&[id], &peers, 1, SOON, None)
+        .await
+        .expect("the other has it");
     assert!(c.node.store.contains(&id) && !b.node.store.contains(&id));
     // And this one cannot be reached at all.
     c.kill(&net);
     let id = ingest(&a, &noise(2, 2 << 20), &peers).await;
-    let both = a.node.settle(&[id], &peers, 2, Duration::from_millis(300)).await;
+    let both = a.node.settle(&[id], &peers, 2, Duration::from_millis(300), None).await;
     let few = both.expect_err("nobody is there");
     assert!(
         few.code() == Code::ChunkCopiesMissing && few.to_string().contains("0 of the 2"),
@@ -320,13 +332,13 @@ async fn a_peer_killed_in_the_middle_goes_on_where_it_was() {
     for bytes in &contents[6..] {
         ids.push(ingest(&a, bytes, &peers).await);
     }
-    let late = a.node.settle(&ids, &peers, 1, Duration::from_millis(100)).await;
+    let late = a.node.settle(&ids, &peers, 1, Duration::from_millis(100), None).await;
     assert_eq!(late.expect_err("it is gone").code(), Code::ChunkCopiesMissing);
     let b = host_in(&net, name.as_str(), dir, &Options::default()).await;
     let had = b.node.stats().blobs;
     assert!(had >= 2);
     let before = a.node.stats().pushed_bytes;
-    a.node.settle(&ids, &peers, 1, SOON).await.expect("settles");
+    a.node.settle(&ids, &peers, 1, SOON, None).await.expect("settles");
     let sent = (a.node.stats().pushed_bytes - before) >> 20;
     assert_eq!(sent, 12 - had, "only what it lacked");
     for (id, bytes) in ids.iter().zip(&contents) {
@@ -423,9 +435,9 @@ async fn small_settlements_do_not_wait_behind_large_ones() {
         large.push(ingest(&a, &noise(seed, 4 << 20), &peers).await);
     }
     let small = ingest(&a, &noise(99, 10_000), &peers).await;
-    let settled = a.node.settle(&large, &peers, 1, SOON);
+    let settled = a.node.settle(&large, &peers, 1, SOON, None);
     let small = async {
-        a.node.settle(&[small], &peers, 1, SOON).await.expect("settles");
+        a.node.settle(&[small], &peers, 1, SOON, None).await.expect("settles");
         large.iter().filter(|id| b.node.store.contains(id)).count()
     };
     let (settled, arrived) = tokio::join!(settled, small);
@@ -461,7 +473,7 @@ async fn garbage_ends_its_connection_and_nothing_else() {
         let _ = ended.expect("it ends");
     }
     let id = ingest(&a, &noise(1, 100_000), &peers).await;
-    a.node.settle(&[id], &peers, 1, SOON).await.expect("settles");
+    a.node.settle(&[id], &peers, 1, SOON, None).await.expect("settles");
 }
 
 /// A peer that answers nonsense is not believed, and does not hold up a call.
@@ -500,7 +512,7 @@ async fn nonsense_from_a_peer_is_no_acknowledgement() {
     });
     let peers = [fake];
     let id = ingest(&a, &noise(1, 1000), &peers).await;
-    let few = a.node.settle(&[id], &peers, 1, Duration::from_millis(500)).await;
+    let few = a.node.settle(&[id], &peers, 1, Duration::from_millis(500), None).await;
     assert_eq!(few.expect_err("nobody has it").code(), Code::ChunkCopiesMissing);
     let wanted = BlobId::of(&noise(2, 1000));
     let late = a
@@ -530,7 +542,7 @@ proptest! {
             for bytes in &contents {
                 ids.push(ingest(&a, bytes, &peers).await);
             }
-            a.node.settle(&ids, &peers, 1, SOON).await.expect("settles");
+            a.node.settle(&ids, &peers, 1, SOON, None).await.expect("settles");
             c.node.fetch(&ids, &names(&[&a, &b]), SOON, |_| {}).await.expect("arrives");
             for (id, bytes) in ids.iter().zip(&contents) {
                 for host in [&a, &b, &c] {

@@ -1,12 +1,13 @@
 //! A chunk that is written to a file piece by piece, and hashed while each piece is in the processor's cache.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use super::{Store, failed, fresh_name};
+use super::{Entry, Store, failed, fresh_name};
 use crate::encoding::Encoding;
+use crate::user::User;
 use crate::{BlobId, Error};
 
 /// A chunk that is being written. If this value is dropped before `finish`, no file is left.
@@ -14,6 +15,7 @@ pub(crate) struct Arrival<'a> {
     store: &'a Store,
     id: BlobId,
     encoding: Encoding,
+    user: Option<User>,
     serial: u64,
     path: PathBuf,
     file: File,
@@ -23,18 +25,23 @@ pub(crate) struct Arrival<'a> {
 }
 
 impl Store {
-    /// Begins a file for a chunk. Other calls may write the same chunk at the same time.
-    pub(crate) fn arrive(&self, id: BlobId, encoding: Encoding) -> Result<Arrival<'_>, Error> {
-        if self.is_full() {
-            return Err(failed(id, "begin a chunk", ErrorKind::StorageFull.into()));
-        }
+    /// Begins a file for a chunk of about `len` bytes. Other calls may write the same chunk at the same time.
+    pub(crate) fn arrive(
+        &self,
+        id: BlobId,
+        encoding: Encoding,
+        len: usize,
+        user: Option<User>,
+    ) -> Result<Arrival<'_>, Error> {
         let serial = self.serial();
         let path = self.fresh.join(fresh_name(&id, encoding, serial));
-        let file = nbos_private::create_new(&path).map_err(|error| failed(id, "begin a chunk", error))?;
+        let file = self.make_file(&path, len as u64);
+        let file = file.map_err(|error| failed(id, "begin a chunk", error))?;
         Ok(Arrival {
             store: self,
             id,
             encoding,
+            user,
             serial,
             path,
             file,
@@ -75,7 +82,12 @@ impl Arrival<'_> {
     }
 
     pub(super) fn adopt(mut self, now: Instant) -> Result<(), Error> {
-        self.adopted = self.store.admit(self.id, self.encoding, self.len, self.serial, now);
+        if self.file.metadata().map(|file| file.len()).ok() != Some(self.len) {
+            let cut = self.file.set_len(self.len);
+            cut.map_err(|error| failed(self.id, "write a chunk", error))?;
+        }
+        let entry = Entry::fresh(self.encoding, self.len, self.serial, now);
+        self.adopted = self.store.admit(self.id, entry, self.user);
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::Store;
 use crate::BlobId;
+use crate::user::User;
 use crate::wire::Has;
 
 /// A bringer that has not brought a chunk in this time may have given it up, so another one may bring it. This is longer than a chunk that
@@ -62,10 +63,10 @@ impl Store {
 
     /// The answer to a peer that asks about a chunk. If the answer is that the chunk is not here, the peer's connection becomes its
     /// bringer.
-    pub(crate) fn has(&self, id: &BlobId, bringer: Bringer, now: Instant) -> Has {
+    pub(crate) fn has(&self, id: &BlobId, user: Option<User>, bringer: Bringer, now: Instant) -> Has {
         // Answered under the lock. A bringer stores the chunk before it ends its turn, so the chunk is either here or on its way.
         let mut state = self.coming.state.lock();
-        match self.touch(id, now) {
+        match self.touch_for(id, user, now) {
             Some(level) => Has::Held(level),
             None if state.take(id, bringer, now) => Has::Nothing,
             None => Has::Coming,
@@ -123,6 +124,13 @@ impl Store {
     }
 }
 
+impl Coming {
+    /// Forgets the turns for chunks that never came, because a later version had replaced them first.
+    pub(super) fn forget_stale(&self, now: Instant) {
+        self.state.lock().chunks.retain(|_, (_, since)| now < *since + STALE);
+    }
+}
+
 impl State {
     /// Makes `bringer` the chunk's bringer, unless another one is.
     fn take(&mut self, id: &BlobId, bringer: Bringer, now: Instant) -> bool {
@@ -157,7 +165,7 @@ mod tests {
         let (hints, mut hinted) = mpsc::channel(1);
         let (pushes, fetches) = (store.bringer(Some(hints)), store.bringer(None));
         let id = BlobId::of(b"bytes");
-        assert_eq!(store.has(&id, pushes, now), Has::Nothing);
+        assert_eq!(store.has(&id, None, pushes, now), Has::Nothing);
         assert_eq!(store.turn(&id, fetches, now), Turn::Another);
         store.hurry(&id);
         assert_eq!(
@@ -166,20 +174,20 @@ mod tests {
             "the pushing connection knows that a call waits for it"
         );
         assert_eq!(
-            store.has(&id, pushes, now),
+            store.has(&id, None, pushes, now),
             Has::Nothing,
             "asked again, it is still the one"
         );
         store.retire(pushes);
         assert_eq!(store.turn(&id, fetches, now), Turn::Own);
         let again = store.bringer(None);
-        assert_eq!(store.has(&id, again, now), Has::Coming);
+        assert_eq!(store.has(&id, None, again, now), Has::Coming);
         store
-            .keep(id, &Encoded::of(b"bytes".as_slice().into()), now)
+            .keep(id, &Encoded::of(b"bytes".as_slice().into()), None, now)
             .expect("keeps");
         store.ended(&id, fetches);
         assert_eq!(store.turn(&id, fetches, now), Turn::Here);
-        assert_eq!(store.has(&id, again, now), Has::Held(Level::Stored));
+        assert_eq!(store.has(&id, None, again, now), Has::Held(Level::Stored));
     }
 
     #[test]

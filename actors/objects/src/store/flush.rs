@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::room::SPARE_FOR;
 use super::{Entry, Place, Store, failed, name, storage, sync_dir};
 use crate::background_pool::{self, ThreadEnd};
 use crate::{BlobId, Error};
@@ -74,13 +75,18 @@ impl Store {
 
     /// Waits for chunks and flushes some of them. False when the flusher of this number is to end.
     pub(super) fn flush_batch(&self, flusher: u64) -> bool {
+        self.drop_spares(Instant::now());
         {
             let mut index = self.index.lock();
-            while index.unflushed.is_empty() && index.flusher == flusher {
-                self.to_flush.wait(&mut index);
+            if index.unflushed.is_empty() && index.flusher == flusher {
+                if index.spares.is_empty() {
+                    self.to_flush.wait(&mut index);
+                } else {
+                    self.to_flush.wait_for(&mut index, SPARE_FOR / 10);
+                }
             }
-            if index.flusher != flusher {
-                return false;
+            if index.flusher != flusher || index.unflushed.is_empty() {
+                return index.flusher == flusher;
             }
         }
         let began = Instant::now();
@@ -122,7 +128,7 @@ impl Store {
         self.sync(id, &file, &entry)?;
         let _files = self.files.lock();
         let path = match self.index.lock().entries.get(id) {
-            Some(entry) if entry.serial == serial && entry.place == Place::Fresh => self.path(id, entry),
+            Some(entry) if entry.serial == serial && entry.place != Place::Blobs => self.path(id, entry),
             Some(_) | None => return Err(Error::NotFound(*id)),
         };
         fs::rename(path, self.blobs.join(name(id, entry.encoding)))

@@ -7,9 +7,8 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 use super::*;
+use crate::collection::{GRACE, Retention};
 use crate::encoding::Encoding;
-
-const GRACE: Duration = Duration::from_secs(60);
 
 fn store() -> (TempDir, Store) {
     let dir = TempDir::new().expect("temporary directory");
@@ -20,7 +19,7 @@ fn store() -> (TempDir, Store) {
 fn put(store: &Store, bytes: &[u8], now: Instant) -> Result<BlobId, Error> {
     let id = BlobId::of(bytes);
     if store.touch(&id, now).is_none() {
-        let mut arrival = store.arrive(id, Encoding::Raw)?;
+        let mut arrival = store.arrive(id, Encoding::Raw, bytes.len(), None)?;
         bytes.chunks(3000).try_for_each(|piece| arrival.add(piece))?;
         arrival.finish(now)?;
     }
@@ -84,7 +83,7 @@ fn gives_back_what_was_stored_also_after_a_restart() {
     let text = Bytes::from(b"words ".repeat(10_000));
     let packed = Encoded::of(text.clone());
     assert_eq!(packed.encoding, Encoding::Zstd);
-    store.keep(BlobId::of(&text), &packed, now).expect("stores");
+    store.keep(BlobId::of(&text), &packed, None, now).expect("stores");
     store.flush(&[empty]).expect("flushes");
     let again = Store::open(dir.path(), now).expect("opens");
     for store in [&store, &again] {
@@ -193,13 +192,13 @@ fn the_last_room_on_the_disk_is_for_others() {
 fn wrong_or_unfinished_bytes_never_become_a_chunk() {
     let (_dir, store) = store();
     let id = BlobId::of(b"state");
-    let mut arrival = store.arrive(id, Encoding::Raw).expect("begins");
+    let mut arrival = store.arrive(id, Encoding::Raw, 0, None).expect("begins");
     arrival.add(b"stale").expect("writes");
     assert_eq!(
         arrival.finish(Instant::now()).expect_err("is not it").code(),
         Code::ChunkDamaged
     );
-    let mut arrival = store.arrive(id, Encoding::Raw).expect("begins");
+    let mut arrival = store.arrive(id, Encoding::Raw, 0, None).expect("begins");
     arrival.add(b"sta").expect("writes");
     drop(arrival);
     assert!(!store.contains(&id));
@@ -210,7 +209,7 @@ fn wrong_or_unfinished_bytes_never_become_a_chunk() {
 fn two_arrivals_of_one_chunk_leave_one_file() {
     let (_dir, store) = store();
     let id = BlobId::of(b"state");
-    let [mut first, mut second] = [(); 2].map(|()| store.arrive(id, Encoding::Raw).expect("begins"));
+    let [mut first, mut second] = [(); 2].map(|()| store.arrive(id, Encoding::Raw, 0, None).expect("begins"));
     first.add(b"state").expect("writes");
     second.add(b"state").expect("writes");
     first.finish(Instant::now()).expect("is it");
@@ -365,8 +364,57 @@ proptest! {
 
 fn retention(keep: &BTreeSet<BlobId>, now: Instant) -> Retention {
     Retention {
-        keep: keep.clone(),
+        live: keep.clone(),
+        held: BTreeSet::new(),
         at: now,
-        grace: GRACE,
+        asked: None,
+        unheard: None,
     }
+}
+
+#[test]
+fn a_new_chunk_overwrites_the_file_of_a_dropped_one_and_unused_files_go() {
+    use std::os::unix::fs::MetadataExt;
+    let ((dir, store), start) = (store(), Instant::now());
+    let inode = |id: &BlobId| store.open_file(id).expect("opens").0.metadata().expect("has one").ino();
+    let old = [400_000, 900_000].map(|len| put(&store, &vec![1; len], start).expect("stores"));
+    store.flush_batch(0);
+    let (inodes, later) = (old.map(|id| inode(&id)), start + GRACE);
+    assert_eq!(store.retain(&retention(&BTreeSet::new(), later)).expect("retains"), 2);
+    assert_eq!(
+        (files(&store.blobs), files(&store.fresh), store.totals()),
+        (0, 2, (0, 0))
+    );
+    let new = put(&store, &vec![2; 300_000], later).expect("stores");
+    assert_eq!((inode(&new), files(&store.fresh)), (inodes[0], 2));
+    store.drop_spares(later + room::SPARE_FOR);
+    assert_eq!(files(&store.fresh), 1);
+    let again = Store::open(dir.path(), later).expect("opens");
+    assert_eq!(again.read(&new).expect("is whole, and no longer"), vec![2; 300_000]);
+}
+
+#[test]
+fn the_copy_of_a_second_user_replaces_the_first_without_a_moment_of_danger() {
+    let ((_dir, store), now) = (store(), Instant::now());
+    let (id, encoded) = (BlobId::of(b"weights"), Encoded::of(b"weights".as_slice().into()));
+    let [ada, bob, eve] = ["ada", "bob", "eve"].map(|name| Some(User::named(name)));
+    let folders = || (files(&store.blobs), files(&store.fresh));
+    store.keep(id, &encoded, ada, now).expect("stores");
+    store.flush_batch(0);
+    assert_eq!(store.touch_for(&id, bob, now), None);
+    store.keep(id, &encoded, bob, now).expect("stores");
+    assert_eq!(
+        (store.touch_for(&id, bob, now), folders()),
+        (Some(Level::Stored), (1, 1))
+    );
+    store.flush_batch(0);
+    assert_eq!(
+        (store.touch_for(&id, ada, now), folders()),
+        (Some(Level::Durable), (1, 0))
+    );
+    store.keep(id, &encoded, eve, now).expect("stores");
+    store
+        .retain(&retention(&BTreeSet::new(), now + GRACE))
+        .expect("retains");
+    assert_eq!((folders(), store.index.lock().users.len()), ((0, 0), 0));
 }

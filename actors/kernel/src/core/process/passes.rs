@@ -175,6 +175,8 @@ impl Passes {
     /// The log has made this version of the change of the cell at hand.
     pub(in crate::core) fn cell_committed(&mut self, version: Version) {
         self.rebase(self.cell_base, version);
+        // Cells that follow each other without a pause must not keep the chunks of all of them.
+        self.forget_chunks();
     }
 
     /// The process has made a pass, that which was asked for under this number if there is one.

@@ -284,6 +284,7 @@ impl World {
             println!("{} {}: {heard}\n    {actions:?}", self.now, HOSTS[node]);
         }
         self.nodes[node].runs_until = self.nodes[node].core.runs_until();
+        self.note_state(node);
         let mut answers = Vec::new();
         for action in actions {
             match action {

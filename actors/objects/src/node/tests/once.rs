@@ -28,7 +28,7 @@ async fn what_is_pushed_and_fetched_at_the_same_time_travels_once() {
             for chunk in &chunks {
                 ingest(&a, chunk, &peers).await;
             }
-            a.node.settle(&ids, &peers, 1, SOON).await
+            a.node.settle(&ids, &peers, 1, SOON, None).await
         };
         // Two calls of one host and one of the other, while all chunks are on their way.
         let (of_b, of_c) = (names(&[&a, &c]), names(&[&a, &b]));
@@ -48,7 +48,7 @@ async fn what_is_pushed_and_fetched_at_the_same_time_travels_once() {
     until("all is counted", || moved().as_flattened().iter().sum::<u64>() >= total).await;
     // The peers are asked once more about chunks that were still to be pushed, and are not sent them.
     a.node
-        .settle(&all, &names(&[&b, &c]), 2, SOON)
+        .settle(&all, &names(&[&b, &c]), 2, SOON, None)
         .await
         .expect("settles on all");
     let [of_a, of_b, of_c] = moved();

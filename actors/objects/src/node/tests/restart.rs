@@ -13,7 +13,7 @@ async fn chunks_reach_the_peer_and_the_disk_although_the_loops_are_restarted() {
             a.supervisor.restart(name).await.expect("restarts");
         }
     }
-    a.node.settle(&ids, &peers, 1, SOON).await.expect("settles");
+    a.node.settle(&ids, &peers, 1, SOON, None).await.expect("settles");
     let last = ingest(&a, &noise(9, 1_000), &[]).await;
     let level = || a.node.store.touch(&last, Instant::now());
     until("the flush in the background", || level() == Some(Level::Durable)).await;

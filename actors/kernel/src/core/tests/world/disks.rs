@@ -5,9 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use nbos_objects::decisions::{self, FetchPlan, Followers, Has, Holds, Level, Outcomes, PushQueue, Rank, Source, Step};
+use nbos_mesh::Incarnation;
+use nbos_objects::decisions::{
+    self, Age, Dependents, FetchPlan, Followers, Has, Holder, Holds, Level, Outcomes, PushQueue, Rank, Source, Step,
+};
 use nbos_objects::{BlobId, Census, MAX_CHUNK, Sweep};
-use nbos_protocol::{Code, Member, Refusal};
+use nbos_protocol::{Code, KernelId, Member, Refusal};
 
 use super::hosts::What;
 use super::{HOSTS, World, position};
@@ -25,7 +28,12 @@ pub(super) enum Disk {
 /// The part of a host's store that is in memory.
 #[derive(Default)]
 pub(super) struct Transfers {
+    /// The start of the process that has all this.
+    incarnation: u64,
     holds: Holds,
+    dependents: Dependents,
+    /// The chunks of the last settled change, until a version has them.
+    settled: Vec<BlobId>,
     /// The chunks of the change at hand, each of which has a hold.
     change: Vec<BlobId>,
     peers: BTreeMap<usize, Peer>,
@@ -35,6 +43,23 @@ pub(super) struct Transfers {
 struct Peer {
     queue: PushQueue,
     outcomes: Outcomes,
+}
+
+impl Transfers {
+    /// A new replica finds the store of its host as it was, unless the node has started again.
+    pub(super) fn carried_over(mut self, incarnation: u64, kernel: KernelId, now: u64) -> Self {
+        if self.incarnation != incarnation {
+            return Self {
+                incarnation,
+                dependents: Dependents::new(Some(instant(now))),
+                ..Self::default()
+            };
+        }
+        self.holds
+            .end(Holder::Session(kernel), &std::mem::take(&mut self.change), instant(now));
+        self.settled.clear();
+        self
+    }
 }
 
 pub(super) fn no_room() -> Refusal {
@@ -80,8 +105,30 @@ impl World {
             return;
         };
         let transfers = &mut self.nodes[node].transfers;
-        transfers.holds.end(&std::mem::take(&mut transfers.change), now);
+        transfers.holds.end(
+            Holder::Session(self.control.kernel),
+            &std::mem::take(&mut transfers.change),
+            now,
+        );
+        if is_settled {
+            transfers.settled = chunks;
+        }
         self.step(node, Event::Stored { change, result });
+    }
+
+    /// Comes after each step of a core.
+    pub(super) fn note_state(&mut self, node: usize) {
+        let host = &mut self.nodes[node];
+        let (state, transfers) = (host.core.state(), &mut host.transfers);
+        if !transfers.settled.is_empty()
+            && transfers
+                .settled
+                .iter()
+                .all(|chunk| state.manifest().blobs().contains(chunk))
+        {
+            let logged = std::mem::take(&mut transfers.settled);
+            transfers.holds.logged(self.control.kernel, state.version(), &logged);
+        }
     }
 
     /// Copies chunks from the members' hosts. Returns those that may come later, and those of which every member says that it lacks them.
@@ -121,11 +168,12 @@ impl World {
         if !self.nodes[node].up || self.nodes[node].disk == Disk::Stalled {
             return;
         }
-        let sweep = self.chance.one_in(2).then(|| self.prepare_sweep(node));
-        let (mut census, now) = (Census::new(sweep.flatten()), instant(self.now));
+        let sweep = (!self.chance.one_in(4)).then(|| self.prepare_sweep(node));
+        let (mut census, now) = (Census::new(sweep), instant(self.now));
         let host = &mut self.nodes[node];
         if host.replica.is_some() {
-            census.count(host.core.state().manifest().blobs());
+            let state = host.core.state();
+            census.count_session(self.control.kernel, state.version(), state.manifest().blobs());
             census.count(host.core.arriving().copied());
             if host.applied < self.log.len() {
                 census.doubt();
@@ -136,36 +184,47 @@ impl World {
         } else {
             "a chunk was collected"
         };
-        let (retention, before) = (census.retention(host.transfers.holds.held(now), now), host.chunks.len());
-        host.chunks
-            .retain(|chunk, used| !retention.drops(chunk, instant(*used)));
+        let (held, before) = (host.transfers.holds.held(now), host.chunks.len());
+        let retention = census.retention(held, &host.transfers.dependents, now);
+        host.chunks.retain(|chunk, age| !retention.drops(chunk, *age));
         self.counts.note(case, host.chunks.len() < before);
         self.check_chunks();
     }
 
     /// Asks every host for its holds.
-    fn prepare_sweep(&mut self, node: usize) -> Option<Sweep> {
-        let (now, started) = (instant(self.now), self.nodes[node].incarnation);
-        let mut sweep = Sweep::begin(now, (started > 0).then(|| instant(started)))?;
-        for other in 0..HOSTS.len() {
+    fn prepare_sweep(&mut self, node: usize) -> Sweep {
+        let now = instant(self.now);
+        let mut sweep = Sweep::begin(now, self.nodes[node].transfers.holds.held(now));
+        for other in (0..HOSTS.len()).filter(|other| *other != node) {
             let has_replicas = self.nodes[node].replica.is_some() && self.nodes[other].replica.is_some();
             if !self.nodes[other].up || has_replicas && !self.are_linked(node, other) {
-                return None;
+                continue;
             }
             let transfers = &mut self.nodes[other].transfers;
-            let held = transfers.holds.held(now);
+            let mut held = transfers.holds.held(now);
             if let Some(sweeper) = transfers.peers.get_mut(&node) {
-                sweeper.outcomes.expect_sweep(&held, now);
+                sweeper.outcomes.expect_sweep(&held.firm);
+                held.firm.extend(sweeper.queue.chunks());
             }
-            sweep.spare(held);
+            sweep.spare(self.process_of(other), held);
         }
-        Some(sweep)
+        sweep
+    }
+
+    fn process_of(&self, node: usize) -> nbos_mesh::Peer {
+        nbos_mesh::Peer {
+            node: HOSTS[node].into(),
+            incarnation: Incarnation(self.nodes[node].incarnation),
+        }
     }
 
     /// Holds chunks of the change at hand, and pushes them to the members that have not acknowledged them.
     fn spread(&mut self, node: usize, chunks: &[BlobId], rank: Rank) {
         let now = instant(self.now);
-        self.nodes[node].transfers.holds.begin(chunks, now);
+        self.nodes[node]
+            .transfers
+            .holds
+            .begin(Holder::Session(self.control.kernel), chunks, now);
         self.nodes[node].transfers.change.extend(chunks);
         for to in self.peers_of(node) {
             let mut peer = self.nodes[node].transfers.peers.remove(&to).unwrap_or_default();
@@ -209,6 +268,8 @@ impl World {
                 }
                 Step::Flush { .. } => unreachable!("no chunk is wanted on the disk"),
             };
+            let pusher = self.process_of(node);
+            self.nodes[to].transfers.dependents.note(&pusher, now);
             peer.outcomes.note(news, now);
         }
     }
@@ -229,7 +290,8 @@ impl World {
     /// False when the disk does not take the chunk.
     fn keep(&mut self, node: usize, chunk: BlobId) -> bool {
         if self.nodes[node].disk == Disk::Fine {
-            self.nodes[node].chunks.insert(chunk, self.now);
+            let (arrived, touched) = (instant(self.now), instant(self.now));
+            self.nodes[node].chunks.entry(chunk).or_insert(Age { arrived, touched });
         }
         self.touch(node, &chunk)
     }
@@ -237,7 +299,7 @@ impl World {
     /// Whether the host has the chunk, which counts as used from now on.
     fn touch(&mut self, node: usize, chunk: &BlobId) -> bool {
         let used = self.nodes[node].chunks.get_mut(chunk);
-        used.map(|used| *used = self.now).is_some()
+        used.map(|age| age.touched = instant(self.now)).is_some()
     }
 }
 

@@ -76,6 +76,9 @@ impl World {
         };
         let old = std::mem::replace(&mut self.nodes[node], Node::new(node, start));
         (self.nodes[node].chunks, self.nodes[node].disk) = (old.chunks, old.disk);
+        self.nodes[node].transfers =
+            old.transfers
+                .carried_over(self.nodes[node].incarnation, self.control.kernel, self.now);
     }
 
     pub(super) fn begin_move(&mut self, from: usize) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
+use nbos_objects::decisions::Age;
 use nbos_protocol::{CellSeq, KernelId, KernelSpec, Membership};
 
 use super::HOSTS;
@@ -33,8 +34,8 @@ pub(super) struct Node {
     /// The members and their hosts' states, as the core was told.
     pub(super) membership: Membership,
     pub(super) peers: BTreeMap<NodeName, Liveness>,
-    /// Chunks on its disk, with the time of their last use.
-    pub(super) chunks: BTreeMap<BlobId, u64>,
+    /// Chunks on its disk.
+    pub(super) chunks: BTreeMap<BlobId, Age>,
     pub(super) disk: Disk,
     pub(super) transfers: Transfers,
     /// The note on its disk, while the session sleeps.

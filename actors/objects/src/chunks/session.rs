@@ -1,0 +1,89 @@
+//! The way of a session's chunks from their capture to the log, and from there to the garbage.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use nbos_protocol::{KernelId, Refusal, Version};
+
+use super::Chunks;
+use crate::holds::Holder;
+use crate::user::User;
+use crate::{BlobId, Hold};
+
+/// A sweep asks every node, so it is made for two full chunks at least. Less garbage waits for the next sweep, or for ten minutes.
+const WORTH_A_SWEEP: u64 = 8 << 20;
+
+/// The state of one replica between its changes.
+#[derive(Default)]
+pub(super) struct Ledger {
+    /// The chunks of the last settled change, until a version has them.
+    settled: Vec<BlobId>,
+    /// Bytes that may have become garbage since the last sweep that this replica asked for.
+    garbage: u64,
+    /// Bytes that have ever left the session.
+    pub(super) released: u64,
+}
+
+impl Chunks {
+    /// For the replica of a session. With a `user`, nothing that the session can measure depends on the chunks of other users.
+    #[must_use]
+    pub fn of_session(self, kernel: KernelId, user: Option<&str>) -> Self {
+        Self {
+            holder: Holder::Session(kernel),
+            user: user.map(User::named),
+            ..self
+        }
+    }
+
+    /// As [`Self::take_in`], for a chunk of the session's process. The hold goes to [`Self::end_capture`].
+    pub async fn capture(&self, id: BlobId, raw: Bytes, waits: impl Fn(Refusal)) -> Result<Hold, Refusal> {
+        let hold = self.objects.node.hold(self.holder, &[id]);
+        self.ingest(id, raw, waits).await.map(|()| hold)
+    }
+
+    /// Comes after the replica was told of the change that these chunks were captured for.
+    pub fn end_capture(&self, holds: Vec<Hold>) {
+        let mut capture = self.progress.lock();
+        capture.is_complete = true;
+        if self.holds_back.load(Ordering::Relaxed) && !holds.is_empty() {
+            // No peer has these chunks, and the replica keeps them here unless a later capture replaces them first.
+            self.ledger.lock().garbage += capture.bytes;
+            holds.into_iter().for_each(Hold::cancel);
+        }
+    }
+
+    /// As [`Self::settle`], for a change that goes into the session's log. One change is settled at a time.
+    pub async fn settle_change(&self, ids: &[BlobId], bytes: u64, waits: impl Fn(Refusal)) -> Result<(), Refusal> {
+        self.settle_for(self.holder, ids, bytes, waits).await?;
+        self.ledger.lock().settled = ids.to_vec();
+        Ok(())
+    }
+
+    /// Tells the state that the replica has applied: its version, the bytes of all chunks that have ever left it, and the chunks that it has.
+    pub fn note_state(&self, version: Version, released: u64, keeps: impl Fn(&BlobId) -> bool) {
+        let mut ledger = self.ledger.lock();
+        if let Holder::Session(kernel) = self.holder
+            && !ledger.settled.is_empty()
+            && ledger.settled.iter().all(keeps)
+        {
+            let logged = std::mem::take(&mut ledger.settled);
+            self.objects.node.holds.lock().logged(kernel, version, &logged);
+        }
+        // A snapshot begins the count again.
+        ledger.garbage += released.abs_diff(std::mem::replace(&mut ledger.released, released));
+        if ledger.garbage >= WORTH_A_SWEEP {
+            ledger.garbage = 0;
+            self.objects.collect_soon();
+        }
+    }
+
+    /// As [`crate::Objects::hold_for_reading`].
+    pub fn hold_for_reading(&self, ids: &[BlobId]) -> Hold {
+        self.objects.hold_for_reading(ids)
+    }
+
+    /// Whether the chunk is stored on this host.
+    pub fn contains(&self, id: &BlobId) -> bool {
+        self.objects.contains(id)
+    }
+}
