@@ -64,7 +64,7 @@ pub(crate) async fn collect(services: HostServices, sessions: Vec<Source>, colle
     }
     match services.objects.collect(census).await {
         Ok(0) => {}
-        Ok(dropped) => tracing::debug!(dropped, kept = services.objects.stats().blobs, "objects dropped"),
+        Ok(dropped) => tracing::info!(dropped, kept = services.objects.stats().blobs, "objects dropped"),
         Err(error) => tracing::warn!(%error, "objects not dropped"),
     }
     true

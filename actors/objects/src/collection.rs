@@ -7,7 +7,7 @@ use nbos_mesh::Peer;
 use nbos_protocol::{KernelId, Version};
 
 use crate::BlobId;
-use crate::holds::{Held, SWEEP_GRACE};
+use crate::holds::Held;
 
 /// How long a chunk is kept that no session refers to, unless a sweep shows that it is garbage. This is much longer than the way from
 /// `ingest` to the log entry that names the chunk, which ends with the deadlines of a settlement (minutes) and a proposal (seconds).
@@ -20,7 +20,7 @@ pub struct Sweep {
     answered: BTreeSet<Peer>,
 }
 
-/// The peers that may rely on chunks of this node, each with the time at which it was last told of one.
+/// The processes of peers that may rely on chunks of this node, each with the time at which it was last told of one.
 #[derive(Debug, Default)]
 pub struct Dependents {
     peers: BTreeMap<Peer, Instant>,
@@ -90,12 +90,8 @@ impl Dependents {
     /// The last time at which a peer that is not among the answers was told of a chunk, while that still matters.
     fn unheard(&self, answered: &BTreeSet<Peer>, now: Instant) -> Option<Instant> {
         let silent = self.peers.iter().filter(|(peer, _)| !answered.contains(peer));
-        // A process that has a successor proposes nothing more, and what it has proposed is soon in the log.
-        let has_ended = |peer: &Peer| answered.iter().any(|other| other.node == peer.node);
-        let graces = silent.map(|(peer, told)| (*told, if has_ended(peer) { SWEEP_GRACE } else { GRACE }));
-        let graces = graces.chain(self.found_chunks_at.map(|start| (start, GRACE)));
-        let recent = graces.filter(|(told, grace)| now < *told + *grace);
-        recent.map(|(told, _)| told).max()
+        let told = silent.map(|(_, told)| *told).chain(self.found_chunks_at);
+        told.filter(|told| now < *told + GRACE).max()
     }
 }
 
@@ -208,10 +204,9 @@ mod tests {
             let retention = Census::new(Some(sweep)).retention(Held::default(), &dependents, now);
             [start, start + 2 * SECOND].map(|arrived| retention.drops(&BlobId::of(b"1"), since(arrived)))
         };
-        let (soon, later) = (start + 3 * SECOND, start + 2 * SWEEP_GRACE);
+        let (soon, later) = (start + 3 * SECOND, start + GRACE / 2);
         assert_eq!(drops(Some(peer(1)), soon), [true, true]);
         assert_eq!(drops(Some(peer(2)), soon), [false, true], "it has lost its holds");
-        assert_eq!(drops(Some(peer(2)), later), [true, true]);
         assert_eq!(drops(None, later), [false, true]);
         assert_eq!(drops(None, start + GRACE), [true, true]);
     }

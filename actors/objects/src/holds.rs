@@ -119,6 +119,10 @@ impl Hold {
         }
     }
 
+    pub(crate) fn ids(&self) -> &[BlobId] {
+        &self.ids
+    }
+
     /// Ends the hold without a grace.
     pub(crate) fn cancel(mut self) {
         let ids = std::mem::take(&mut self.ids);

@@ -314,6 +314,7 @@ impl Store {
             (entry.place, entry.age) = (Place::Both, first.age);
         }
         index.insert(id, entry);
+        index.spares.last_arrival = Some(entry.age.touched);
         index.unflushed.push_back((id, entry.serial));
         drop(index);
         self.to_flush.notify_all();

@@ -230,11 +230,12 @@ async fn pump_orders(
     chunks: Chunks,
     known: Known,
 ) -> String {
-    while let Some(order) = inbox.recv().await {
-        let given: Vec<BlobId> = match &order {
-            Order::Apply(apply) => apply.groups.iter().flat_map(Group::chunks).copied().collect(),
-            _ => Vec::new(),
-        };
+    while let Some(mut order) = inbox.recv().await {
+        let mut given = Vec::new();
+        if let Order::Apply(apply) = &mut order {
+            apply.groups.iter_mut().for_each(crate::about::detach);
+            given.extend(apply.groups.iter().flat_map(Group::chunks));
+        }
         // A slow process may still be reading a version when the next one replaces it.
         let _hold = chunks.hold_for_reading(&given);
         known.add(given, &chunks);

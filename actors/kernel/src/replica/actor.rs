@@ -125,7 +125,10 @@ impl Actor for Replica {
             peers_of(&identity, services.mesh.local()),
             Duration::from_secs(services.options.store_within),
         )
-        .of_session(identity.kernel, identity.spec.home().map(|_| identity.spec.owner()));
+        .of_session(
+            identity.kernel,
+            Some(identity.spec.owner()).filter(|owner| *owner != nbos_protocol::KernelSpec::ADMIN),
+        );
         let machine = LogMachine::new(myself.clone());
         let id = group_id(&identity)?;
         let replica = ReplicaId(identity.replica);
@@ -203,6 +206,7 @@ impl Actor for Replica {
         match message {
             Message::Event(event) => state.step(event),
             Message::Delivery(delivery) => state.deliver(delivery),
+            Message::Question(request, responder) => state.answer_session(request, responder),
             Message::Child(flow) => {
                 if state.is_process(flow.id) {
                     state.child_event(flow.event);
@@ -270,6 +274,7 @@ impl State {
         let actions = self.core.step(now(), event);
         // The guard knows of a cell before its process does.
         self.update_guard(&actions);
+        self.note_chunks();
         for action in actions {
             self.perform(action);
         }
@@ -278,7 +283,6 @@ impl State {
         self.schedule_tick();
         self.set_alarm();
         self.count_stored();
-        self.note_chunks();
     }
 
     pub(super) fn info(&self) -> nbos_protocol::ReplicaInfo {
@@ -302,6 +306,9 @@ impl State {
         let (request, kind) = match decoded.or_else(|error| codec::decode(&delivery.body).map_err(|_| error)) {
             Ok(decoded) => decoded,
             Err(error) => {
+                if let Some(question) = super::questions::question_in(&delivery.body) {
+                    return self.take_question(question, responder);
+                }
                 let why = format!("the request is not readable: {error}");
                 return responder.send(Err(Refusal::new(Code::RequestUnreadable, why)));
             }

@@ -213,6 +213,7 @@ impl State {
             false => self.chunks.clone(),
         };
         let myself = self.myself.clone();
+        self.storage.change = Some(change);
         let allowed = self.may_store(change);
         let storing = self.pipe(async move {
             let waits = |failure| {

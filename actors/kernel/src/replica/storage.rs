@@ -13,7 +13,8 @@ pub(super) struct Storage {
     /// The state that was counted last, by its version and its cells, and the bytes that the accounts know.
     counted: Option<(Version, u64)>,
     told: u64,
-    /// The state that the store has heard of.
+    /// The change that was last given to the store.
+    pub(super) change: Option<Arrival>,
     noted: (Version, u64),
     kept: std::collections::BTreeSet<nbos_objects::BlobId>,
 }
@@ -47,17 +48,20 @@ impl State {
         }
     }
 
-    /// Comes after each step: tells the store of a new state, so that the chunks that it has replaced go at once.
+    /// Comes after each step, before its actions: tells the store of the session's state, so that replaced chunks go at once.
     pub(super) fn note_chunks(&mut self) {
         let state = self.core.state();
         if self.storage.noted.0 != state.version() {
             let kept = state.manifest().blobs();
             let released =
                 self.storage.noted.1 + self.storage.kept.difference(&kept).count() as u64 * nbos_objects::CHUNK_BYTES;
-            self.chunks
-                .note_state(state.version(), released, |id| kept.contains(id));
             (self.storage.noted, self.storage.kept) = ((state.version(), released), kept);
         }
+        if !self.storage.change.is_some_and(|change| self.core.is_pending(change)) {
+            self.chunks
+                .end_change(state.version(), |id| self.storage.kept.contains(id));
+        }
+        self.chunks.note_released(self.storage.noted.1);
     }
 
     /// Comes after each step: tells the accounts what the log says, so that deleted variables and changes that failed count no more.

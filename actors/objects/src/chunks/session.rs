@@ -16,8 +16,8 @@ const WORTH_A_SWEEP: u64 = 8 << 20;
 /// The state of one replica between its changes.
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// The chunks of the last settled change, until a version has them.
-    settled: Vec<BlobId>,
+    /// The chunks of the settled change, while the log may still take it.
+    settled: Option<Hold>,
     /// Bytes that may have become garbage since the last sweep that this replica asked for.
     garbage: u64,
     /// Bytes that have ever left the session.
@@ -52,23 +52,30 @@ impl Chunks {
         }
     }
 
-    /// As [`Self::settle`], for a change that goes into the session's log. One change is settled at a time.
+    /// As [`Self::settle`], for a change that goes into the session's log. Its chunks stay held until [`Self::end_change`].
     pub async fn settle_change(&self, ids: &[BlobId], bytes: u64, waits: impl Fn(Refusal)) -> Result<(), Refusal> {
         self.settle_for(self.holder, ids, bytes, waits).await?;
-        self.ledger.lock().settled = ids.to_vec();
+        self.ledger.lock().settled = Some(self.objects.node.hold(self.holder, ids));
         Ok(())
     }
 
-    /// Tells the state that the replica has applied: its version, the bytes of all chunks that have ever left it, and the chunks that it has.
-    pub fn note_state(&self, version: Version, released: u64, keeps: impl Fn(&BlobId) -> bool) {
-        let mut ledger = self.ledger.lock();
+    /// The settled change is committed or void. `version` is the state that the replica has applied, and `keeps` tells its chunks.
+    pub fn end_change(&self, version: Version, keeps: impl Fn(&BlobId) -> bool) {
+        let Some(hold) = self.ledger.lock().settled.take() else {
+            return;
+        };
+        let ids = hold.ids().to_vec();
+        drop(hold);
         if let Holder::Session(kernel) = self.holder
-            && !ledger.settled.is_empty()
-            && ledger.settled.iter().all(keeps)
+            && ids.iter().all(keeps)
         {
-            let logged = std::mem::take(&mut ledger.settled);
-            self.objects.node.holds.lock().logged(kernel, version, &logged);
+            self.objects.node.holds.lock().logged(kernel, version, &ids);
         }
+    }
+
+    /// Tells the bytes of all chunks that have ever left the session, and starts a sweep when that is worth it.
+    pub fn note_released(&self, released: u64) {
+        let mut ledger = self.ledger.lock();
         // A snapshot begins the count again.
         ledger.garbage += released.abs_diff(std::mem::replace(&mut ledger.released, released));
         if ledger.garbage >= WORTH_A_SWEEP {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::{Entry, Place, Store, name, remove_if_there, storage, sync_dir};
@@ -14,8 +15,8 @@ use crate::collection::Retention;
 use crate::push::EXPRESS_BYTES;
 use crate::{BlobId, Error};
 
-/// How long a spare file waits for a new chunk. Beside a longer cell, the cost of new files is small.
-pub(super) const SPARE_FOR: Duration = Duration::from_secs(20);
+/// How long spare files wait after the arrival of the chunks that replaced theirs. Beside a longer cell, the cost of new files is small.
+pub(super) const SPARE_FOR: Duration = Duration::from_secs(10);
 
 /// Room is short when fewer bytes than this are left above the reserve. A disk takes them in a fraction of a second, as long as a sweep.
 const MARGIN: u64 = 256 << 20;
@@ -28,6 +29,7 @@ const BATCH: usize = 64;
 pub(super) struct Spares {
     files: BTreeMap<(u64, u64), Instant>,
     bytes: u64,
+    pub(super) last_arrival: Option<Instant>,
 }
 
 /// The file of a chunk that has left the index.
@@ -77,7 +79,7 @@ impl Store {
         }
         self.coming.forget_stale(retention.at);
         let is_live = self.index.lock().entries.keys().all(|id| retention.live.contains(id));
-        self.has_leftovers.store(!is_live, std::sync::atomic::Ordering::Relaxed);
+        self.has_leftovers.store(!is_live, Ordering::Relaxed);
         if self.is_short_of_room() {
             self.shortages.send_replace(());
         }
@@ -162,8 +164,9 @@ impl Store {
             sync_dir(&self.blobs)?;
         }
         let mut index = self.index.lock();
+        let until = index.spares.last_arrival.map_or(now, |last| last + SPARE_FOR);
         for file in large {
-            index.spares.files.insert((file.len, file.serial), now + SPARE_FOR);
+            index.spares.files.insert((file.len, file.serial), until);
             index.spares.bytes += file.len;
         }
         drop(index);

@@ -1,7 +1,7 @@
 //! The hosts' chunk stores, on disks that may be full or stand still. The real code of `nbos_objects` decides what is pushed, which
 //! acknowledgements count, what is fetched where and what is garbage. Files and connections are models.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use nbos_mesh::Incarnation;
 use nbos_objects::decisions::{
     self, Age, Dependents, FetchPlan, Followers, Has, Holder, Holds, Level, Outcomes, PushQueue, Rank, Source, Step,
 };
-use nbos_objects::{BlobId, Census, MAX_CHUNK, Sweep};
+use nbos_objects::{BlobId, Census, MAX_CHUNK, SWEEP_GRACE, Sweep};
 use nbos_protocol::{Code, KernelId, Member, Refusal};
 
 use super::hosts::What;
@@ -32,8 +32,12 @@ pub(super) struct Transfers {
     incarnation: u64,
     holds: Holds,
     dependents: Dependents,
-    /// The chunks of the last settled change, until a version has them.
-    settled: Vec<BlobId>,
+    /// The chunks of the settled change, each of which has a hold while the log may still take it.
+    settled: Option<(Arrival, Vec<BlobId>)>,
+    /// When the replica had last applied the whole log.
+    caught_up_at: u64,
+    /// The chunks that settlements have counted as being here, since the replica started.
+    acknowledged: BTreeSet<BlobId>,
     /// The chunks of the change at hand, each of which has a hold.
     change: Vec<BlobId>,
     peers: BTreeMap<usize, Peer>,
@@ -55,9 +59,11 @@ impl Transfers {
                 ..Self::default()
             };
         }
-        self.holds
-            .end(Holder::Session(kernel), &std::mem::take(&mut self.change), instant(now));
-        self.settled.clear();
+        self.acknowledged.clear();
+        let settled = self.settled.take().map(|(_, chunks)| chunks);
+        for chunks in settled.into_iter().chain([std::mem::take(&mut self.change)]) {
+            self.holds.end(Holder::Session(kernel), &chunks, instant(now));
+        }
         self
     }
 }
@@ -94,6 +100,12 @@ impl World {
             "an acknowledgement counts for a chunk that was collected"
         );
         let result = if is_settled {
+            for host in self.peers_of(node).into_iter().chain([node]) {
+                let peer = self.nodes[node].transfers.peers.get(&host);
+                let counts = |chunk: &&BlobId| peer.is_none_or(|peer| peer.outcomes.held(chunk, now).is_some());
+                let counted: Vec<BlobId> = chunks.iter().filter(counts).copied().collect();
+                self.nodes[host].transfers.acknowledged.extend(counted);
+            }
             Ok(())
         } else if !self.calm && self.chance.one_in(3) {
             self.counts.note("a change was not stored", true);
@@ -111,7 +123,12 @@ impl World {
             now,
         );
         if is_settled {
-            transfers.settled = chunks;
+            transfers
+                .holds
+                .begin(Holder::Session(self.control.kernel), &chunks, now);
+            if let Some((_, before)) = transfers.settled.replace((change, chunks)) {
+                transfers.holds.end(Holder::Session(self.control.kernel), &before, now);
+            }
         }
         self.step(node, Event::Stored { change, result });
     }
@@ -120,15 +137,23 @@ impl World {
     pub(super) fn note_state(&mut self, node: usize) {
         let host = &mut self.nodes[node];
         let (state, transfers) = (host.core.state(), &mut host.transfers);
-        if !transfers.settled.is_empty()
-            && transfers
-                .settled
-                .iter()
-                .all(|chunk| state.manifest().blobs().contains(chunk))
-        {
-            let logged = std::mem::take(&mut transfers.settled);
-            transfers.holds.logged(self.control.kernel, state.version(), &logged);
+        if host.applied == self.log.len() {
+            transfers.caught_up_at = self.now;
         }
+        if let Some((_, chunks)) = transfers.settled.take_if(|(change, _)| !host.core.is_pending(*change)) {
+            let (kernel, kept) = (self.control.kernel, state.manifest().blobs());
+            transfers.holds.end(Holder::Session(kernel), &chunks, instant(self.now));
+            if chunks.iter().all(|chunk| kept.contains(chunk)) {
+                transfers.holds.logged(kernel, state.version(), &chunks);
+            }
+        }
+    }
+
+    /// A node that starts again does not know when its chunks came or were used.
+    pub(super) fn find_chunks(&mut self, node: usize) {
+        let (arrived, touched) = (instant(self.now), instant(self.now));
+        let ages = self.nodes[node].chunks.values_mut();
+        ages.for_each(|age| *age = Age { arrived, touched });
     }
 
     /// Copies chunks from the members' hosts. Returns those that may come later, and those of which every member says that it lacks them.
@@ -175,7 +200,8 @@ impl World {
             let state = host.core.state();
             census.count_session(self.control.kernel, state.version(), state.manifest().blobs());
             census.count(host.core.arriving().copied());
-            if host.applied < self.log.len() {
+            // For a short time a replica may not know that the log has more.
+            if host.applied < self.log.len() && instant(host.transfers.caught_up_at) + SWEEP_GRACE / 2 < now {
                 census.doubt();
             }
         }
@@ -186,7 +212,21 @@ impl World {
         };
         let (held, before) = (host.transfers.holds.held(now), host.chunks.len());
         let retention = census.retention(held, &host.transfers.dependents, now);
-        host.chunks.retain(|chunk, age| !retention.drops(chunk, *age));
+        let session = self.oracle.session.manifest().blobs();
+        let relied_on = |chunk: &BlobId| {
+            host.replica.is_some() && session.contains(chunk) && host.transfers.acknowledged.contains(chunk)
+        };
+        host.chunks.retain(|chunk, age| {
+            let drops = retention.drops(chunk, *age);
+            assert!(
+                !(drops && relied_on(chunk)),
+                "a copy that a commit has counted was dropped"
+            );
+            !drops
+        });
+        host.transfers
+            .acknowledged
+            .retain(|chunk| host.chunks.contains_key(chunk));
         self.counts.note(case, host.chunks.len() < before);
         self.check_chunks();
     }
