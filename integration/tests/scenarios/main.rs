@@ -78,4 +78,5 @@ mod t69_many_variables;
 mod t70_corpus;
 mod t71_guards;
 mod t73_writing;
+mod t74_durable;
 mod t90_issue_02;
