@@ -105,6 +105,7 @@ fn command(entry: Entry) -> Command {
             executor: executor(by),
             epoch: Epoch(epoch),
             gpus: 1,
+            point: None,
         }),
         Entry::CellFinished { seq, epoch } => Command::CellFinished(Box::new(CellFinished {
             seq: CellSeq(seq),
@@ -113,6 +114,7 @@ fn command(entry: Entry) -> Command {
             reply: reply(),
             outputs: Vec::new(),
             delta: Delta::default(),
+            history: None,
         })),
         Entry::CellAborted { seq, by, epoch } => Command::CellAborted(CellAborted {
             seq: CellSeq(seq),

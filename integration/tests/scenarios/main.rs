@@ -79,4 +79,5 @@ mod t70_corpus;
 mod t71_guards;
 mod t73_writing;
 mod t74_durable;
+mod t75_members;
 mod t90_issue_02;

@@ -15,8 +15,6 @@ pub(super) struct Storage {
     told: u64,
     /// The change that was last given to the store.
     pub(super) change: Option<Arrival>,
-    noted: (Version, u64),
-    kept: std::collections::BTreeSet<nbos_objects::BlobId>,
 }
 
 impl Storage {
@@ -38,10 +36,14 @@ impl State {
         // A training would repeat the warning with each save point.
         let warns = !self.core.is_save_point(change);
         async move {
-            if let Some(bytes) = bytes
-                && let Some(warning) = meter.may_store(person, kernel, bytes).await?
-                && warns
-            {
+            let Some(bytes) = bytes else {
+                return Ok(());
+            };
+            let verdict = meter.may_store(person, kernel, bytes).await;
+            if verdict != Ok(None) {
+                let _ = myself.cast(Message::Event(Event::ShortOfRoom));
+            }
+            if let Some(warning) = verdict?.filter(|_| warns) {
                 let _ = myself.cast(Message::Event(Event::Warning(warning)));
             }
             Ok(())
@@ -51,17 +53,10 @@ impl State {
     /// Comes after each step, before its actions: tells the store of the session's state, so that replaced chunks go at once.
     pub(super) fn note_chunks(&mut self) {
         let state = self.core.state();
-        if self.storage.noted.0 != state.version() {
-            let kept = state.manifest().blobs();
-            let released =
-                self.storage.noted.1 + self.storage.kept.difference(&kept).count() as u64 * nbos_objects::CHUNK_BYTES;
-            (self.storage.noted, self.storage.kept) = ((state.version(), released), kept);
-        }
         if !self.storage.change.is_some_and(|change| self.core.is_pending(change)) {
-            self.chunks
-                .end_change(state.version(), |id| self.storage.kept.contains(id));
+            self.chunks.end_change(state.version(), |id| state.manifest().keeps(id));
         }
-        self.chunks.note_released(self.storage.noted.1);
+        self.chunks.note_released(state.manifest().released_bytes());
     }
 
     /// Comes after each step: tells the accounts what the log says, so that deleted variables and changes that failed count no more.

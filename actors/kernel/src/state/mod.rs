@@ -10,6 +10,7 @@ mod cell_started;
 mod cell_suspended;
 mod delta;
 mod executor_changed;
+mod history;
 mod manifest;
 mod outcomes;
 mod permit;
@@ -29,6 +30,10 @@ pub(crate) use cell_started::CellStarted;
 pub(crate) use cell_suspended::CellSuspended;
 pub(crate) use delta::Delta;
 pub(crate) use executor_changed::ExecutorChanged;
+pub(crate) use history::{
+    CHECKOUT, Cause, CellNote, History, HistoryAct, HistoryTrimmed, NewPoint, Point, Report, Room, Size,
+    checkout_marker,
+};
 pub(crate) use manifest::Manifest;
 pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};
 pub(crate) use permit::{Granted, PermitId, PermitRenewed};
@@ -66,6 +71,7 @@ pub(crate) enum Command {
     PermitRevoked(PermitId),
     /// The user was told that the changes of the cells up to this one are lost.
     LossTold(CellSeq),
+    HistoryTrimmed(HistoryTrimmed),
 }
 
 /// What a command did.
@@ -102,7 +108,7 @@ pub(crate) enum Applied {
     /// The running cell has a new permit, or will get none.
     Renewed,
     Revoked,
-    /// Only a record has changed.
+    /// Only a record or the history has changed.
     Noted,
 }
 
@@ -134,8 +140,7 @@ pub(crate) struct KernelState {
     manifest: Manifest,
     pinned: Vec<Pinned>,
     outcomes: Outcomes,
-    /// The permit of the running cell. Snapshots of released versions do not have it, so it is stored beside the rest.
-    #[serde(skip)]
+    /// The permit of the running cell.
     granted: Granted,
 }
 
@@ -156,6 +161,7 @@ impl KernelState {
             Command::PermitRenewed(command) => self.permit_renewed(command),
             Command::PermitRevoked(id) => self.permit_revoked(*id),
             Command::LossTold(seq) => self.loss_told(*seq),
+            Command::HistoryTrimmed(command) => self.history_trimmed(command),
         };
         debug_assert!(self.epoch >= epoch_before, "invariant 6: epochs never fall");
         debug_assert!(
@@ -199,6 +205,10 @@ impl KernelState {
 
     pub(crate) fn manifest(&self) -> &Manifest {
         &self.manifest
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.manifest.history
     }
 
     pub(crate) fn pinned(&self) -> &[Pinned] {

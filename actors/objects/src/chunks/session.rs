@@ -76,7 +76,7 @@ impl Chunks {
     /// Tells the bytes of all chunks that have ever left the session, and starts a sweep when that is worth it.
     pub fn note_released(&self, released: u64) {
         let mut ledger = self.ledger.lock();
-        // A snapshot begins the count again.
+        // A snapshot begins the count again, and may have released as much.
         ledger.garbage += released.abs_diff(std::mem::replace(&mut ledger.released, released));
         if ledger.garbage >= WORTH_A_SWEEP {
             ledger.garbage = 0;

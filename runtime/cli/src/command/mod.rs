@@ -9,6 +9,8 @@ mod handover;
 mod helper;
 mod history;
 mod hosts;
+mod join;
+mod join_token;
 mod kernel;
 mod kernel_id;
 mod kernels;
@@ -16,6 +18,7 @@ mod kernelspec;
 mod layout;
 mod limits;
 mod load;
+mod member;
 mod migrate;
 mod node;
 mod restart;
@@ -49,7 +52,7 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Up(up::Up),
-    Node(node::Node),
+    Node(Box<node::Node>),
     Helper(helper::Helper),
     Run(Box<run::Run>),
     Tree(tree::Tree),
@@ -65,6 +68,8 @@ enum Command {
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
+    Member(member::Member),
+    JoinToken(join_token::JoinToken),
     Environment(environment::Environment),
     Restart(restart::Restart),
     Files(files::Files),
@@ -147,6 +152,8 @@ impl Command {
             Self::Forget(forget) => Box::pin(forget.run()).await,
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
+            Self::Member(member) => Box::pin(member.run()).await,
+            Self::JoinToken(token) => Box::pin(token.run()).await,
             Self::Drain(drain) => Box::pin(drain.run()).await,
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,

@@ -195,10 +195,10 @@ impl World {
         }
         let sweep = (!self.chance.one_in(4)).then(|| self.prepare_sweep(node));
         let (mut census, now) = (Census::new(sweep), instant(self.now));
+        let (kept, needed) = (self.keep_set(node), self.needed_here(node));
         let host = &mut self.nodes[node];
         if host.replica.is_some() {
-            let state = host.core.state();
-            census.count_session(self.control.kernel, state.version(), state.manifest().blobs());
+            census.count_session(self.control.kernel, host.core.state().version(), kept);
             census.count(host.core.arriving().copied());
             // For a short time a replica may not know that the log has more.
             if host.applied < self.log.len() && instant(host.transfers.caught_up_at) + SWEEP_GRACE / 2 < now {
@@ -228,6 +228,7 @@ impl World {
             .acknowledged
             .retain(|chunk| host.chunks.contains_key(chunk));
         self.counts.note(case, host.chunks.len() < before);
+        assert_eq!(self.needed_here(node), needed, "invariant 15: a needed chunk is gone");
         self.check_chunks();
     }
 
