@@ -65,12 +65,12 @@ async fn live(
     let (read, write) = stream.into_split();
     let outlet = driver.outlet.clone();
     let known = Known::default();
-    let side = async {
+    let side = Box::pin(async {
         tokio::select! {
             why = pump_side(read, outlet, start.chunks.clone(), known.clone(), answers) => why,
             why = pump_orders(write, orders, start.chunks.clone(), known.clone()) => why,
         }
-    };
+    });
     let connected = async { Ok(sockets) };
     Ok(driver
         .run(process, &guard, &files.dir, connected, side, pending())
