@@ -129,6 +129,10 @@ impl Actor for Replica {
             services.objects.clone(),
             peers_of(&identity, services.mesh.local()),
             Duration::from_secs(services.options.store_within),
+        )
+        .of_session(
+            identity.kernel,
+            Some(identity.spec.owner()).filter(|owner| *owner != nbos_protocol::KernelSpec::ADMIN),
         );
         let machine = LogMachine::new(myself.clone());
         let id = group_id(&identity)?;
@@ -253,7 +257,7 @@ impl Actor for Replica {
             Message::Blobs(port) => {
                 let mut blobs = state.core.state().manifest().blobs();
                 blobs.extend(state.core.arriving());
-                let _ = port.send(blobs);
+                let _ = port.send((state.core.state().version(), blobs));
             }
         }
         Ok(())
@@ -276,6 +280,7 @@ impl State {
         let actions = self.core.step(now(), event);
         // The guard knows of a cell before its process does.
         self.update_guard(&actions);
+        self.note_chunks();
         self.restore_priority();
         self.chunks.hold_back(self.core.holds_chunks_back());
         for action in actions {

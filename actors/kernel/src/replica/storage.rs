@@ -1,4 +1,4 @@
-//! What a session stores, where its owner has a limit for that.
+//! What a session stores: the store hears of its garbage, and the accounts of its size where its owner has a limit for that.
 
 use nbos_protocol::users::Limit;
 use nbos_protocol::{Refusal, Version};
@@ -13,6 +13,8 @@ pub(super) struct Storage {
     /// The state that was counted last, by its version and its cells, and the bytes that the accounts know.
     counted: Option<(Version, u64)>,
     told: u64,
+    /// The change that was last given to the store.
+    pub(super) change: Option<Arrival>,
 }
 
 impl Storage {
@@ -46,6 +48,15 @@ impl State {
             }
             Ok(())
         }
+    }
+
+    /// Comes after each step, before its actions: tells the store of the session's state, so that replaced chunks go at once.
+    pub(super) fn note_chunks(&mut self) {
+        let state = self.core.state();
+        if !self.storage.change.is_some_and(|change| self.core.is_pending(change)) {
+            self.chunks.end_change(state.version(), |id| state.manifest().keeps(id));
+        }
+        self.chunks.note_released(state.manifest().released_bytes());
     }
 
     /// Comes after each step: tells the accounts what the log says, so that deleted variables and changes that failed count no more.

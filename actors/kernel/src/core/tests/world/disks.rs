@@ -1,13 +1,16 @@
 //! The hosts' chunk stores, on disks that may be full or stand still. The real code of `nbos_objects` decides what is pushed, which
 //! acknowledgements count, what is fetched where and what is garbage. Files and connections are models.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use nbos_objects::decisions::{self, FetchPlan, Followers, Has, Holds, Level, Outcomes, PushQueue, Rank, Source, Step};
-use nbos_objects::{BlobId, Census, MAX_CHUNK, Sweep};
-use nbos_protocol::{Code, Member, Refusal};
+use nbos_mesh::Incarnation;
+use nbos_objects::decisions::{
+    self, Age, Dependents, FetchPlan, Followers, Has, Holder, Holds, Level, Outcomes, PushQueue, Rank, Source, Step,
+};
+use nbos_objects::{BlobId, Census, MAX_CHUNK, SWEEP_GRACE, Sweep};
+use nbos_protocol::{Code, KernelId, Member, Refusal};
 
 use super::hosts::What;
 use super::{HOSTS, World, position};
@@ -25,7 +28,16 @@ pub(super) enum Disk {
 /// The part of a host's store that is in memory.
 #[derive(Default)]
 pub(super) struct Transfers {
+    /// The start of the process that has all this.
+    incarnation: u64,
     holds: Holds,
+    dependents: Dependents,
+    /// The chunks of the settled change, each of which has a hold while the log may still take it.
+    settled: Option<(Arrival, Vec<BlobId>)>,
+    /// When the replica had last applied the whole log.
+    caught_up_at: u64,
+    /// The chunks that settlements have counted as being here, since the replica started.
+    acknowledged: BTreeSet<BlobId>,
     /// The chunks of the change at hand, each of which has a hold.
     change: Vec<BlobId>,
     peers: BTreeMap<usize, Peer>,
@@ -35,6 +47,25 @@ pub(super) struct Transfers {
 struct Peer {
     queue: PushQueue,
     outcomes: Outcomes,
+}
+
+impl Transfers {
+    /// A new replica finds the store of its host as it was, unless the node has started again.
+    pub(super) fn carried_over(mut self, incarnation: u64, kernel: KernelId, now: u64) -> Self {
+        if self.incarnation != incarnation {
+            return Self {
+                incarnation,
+                dependents: Dependents::new(Some(instant(now))),
+                ..Self::default()
+            };
+        }
+        self.acknowledged.clear();
+        let settled = self.settled.take().map(|(_, chunks)| chunks);
+        for chunks in settled.into_iter().chain([std::mem::take(&mut self.change)]) {
+            self.holds.end(Holder::Session(kernel), &chunks, instant(now));
+        }
+        self
+    }
 }
 
 pub(super) fn no_room() -> Refusal {
@@ -69,6 +100,12 @@ impl World {
             "an acknowledgement counts for a chunk that was collected"
         );
         let result = if is_settled {
+            for host in self.peers_of(node).into_iter().chain([node]) {
+                let peer = self.nodes[node].transfers.peers.get(&host);
+                let counts = |chunk: &&BlobId| peer.is_none_or(|peer| peer.outcomes.held(chunk, now).is_some());
+                let counted: Vec<BlobId> = chunks.iter().filter(counts).copied().collect();
+                self.nodes[host].transfers.acknowledged.extend(counted);
+            }
             Ok(())
         } else if !self.calm && self.chance.one_in(3) {
             self.counts.note("a change was not stored", true);
@@ -80,8 +117,43 @@ impl World {
             return;
         };
         let transfers = &mut self.nodes[node].transfers;
-        transfers.holds.end(&std::mem::take(&mut transfers.change), now);
+        transfers.holds.end(
+            Holder::Session(self.control.kernel),
+            &std::mem::take(&mut transfers.change),
+            now,
+        );
+        if is_settled {
+            transfers
+                .holds
+                .begin(Holder::Session(self.control.kernel), &chunks, now);
+            if let Some((_, before)) = transfers.settled.replace((change, chunks)) {
+                transfers.holds.end(Holder::Session(self.control.kernel), &before, now);
+            }
+        }
         self.step(node, Event::Stored { change, result });
+    }
+
+    /// Comes after each step of a core.
+    pub(super) fn note_state(&mut self, node: usize) {
+        let host = &mut self.nodes[node];
+        let (state, transfers) = (host.core.state(), &mut host.transfers);
+        if host.applied == self.log.len() {
+            transfers.caught_up_at = self.now;
+        }
+        if let Some((_, chunks)) = transfers.settled.take_if(|(change, _)| !host.core.is_pending(*change)) {
+            let (kernel, kept) = (self.control.kernel, state.manifest().blobs());
+            transfers.holds.end(Holder::Session(kernel), &chunks, instant(self.now));
+            if chunks.iter().all(|chunk| kept.contains(chunk)) {
+                transfers.holds.logged(kernel, state.version(), &chunks);
+            }
+        }
+    }
+
+    /// A node that starts again does not know when its chunks came or were used.
+    pub(super) fn find_chunks(&mut self, node: usize) {
+        let (arrived, touched) = (instant(self.now), instant(self.now));
+        let ages = self.nodes[node].chunks.values_mut();
+        ages.for_each(|age| *age = Age { arrived, touched });
     }
 
     /// Copies chunks from the members' hosts. Returns those that may come later, and those of which every member says that it lacks them.
@@ -121,14 +193,15 @@ impl World {
         if !self.nodes[node].up || self.nodes[node].disk == Disk::Stalled {
             return;
         }
-        let sweep = self.chance.one_in(2).then(|| self.prepare_sweep(node));
-        let (mut census, now) = (Census::new(sweep.flatten()), instant(self.now));
+        let sweep = (!self.chance.one_in(4)).then(|| self.prepare_sweep(node));
+        let (mut census, now) = (Census::new(sweep), instant(self.now));
         let (kept, needed) = (self.keep_set(node), self.needed_here(node));
         let host = &mut self.nodes[node];
         if host.replica.is_some() {
-            census.count(kept);
+            census.count_session(self.control.kernel, host.core.state().version(), kept);
             census.count(host.core.arriving().copied());
-            if host.applied < self.log.len() {
+            // For a short time a replica may not know that the log has more.
+            if host.applied < self.log.len() && instant(host.transfers.caught_up_at) + SWEEP_GRACE / 2 < now {
                 census.doubt();
             }
         }
@@ -137,37 +210,62 @@ impl World {
         } else {
             "a chunk was collected"
         };
-        let (retention, before) = (census.retention(host.transfers.holds.held(now), now), host.chunks.len());
-        host.chunks
-            .retain(|chunk, used| !retention.drops(chunk, instant(*used)));
+        let (held, before) = (host.transfers.holds.held(now), host.chunks.len());
+        let retention = census.retention(held, &host.transfers.dependents, now);
+        let session = self.oracle.session.manifest().blobs();
+        let relied_on = |chunk: &BlobId| {
+            host.replica.is_some() && session.contains(chunk) && host.transfers.acknowledged.contains(chunk)
+        };
+        host.chunks.retain(|chunk, age| {
+            let drops = retention.drops(chunk, *age);
+            assert!(
+                !(drops && relied_on(chunk)),
+                "a copy that a commit has counted was dropped"
+            );
+            !drops
+        });
+        host.transfers
+            .acknowledged
+            .retain(|chunk| host.chunks.contains_key(chunk));
         self.counts.note(case, host.chunks.len() < before);
         assert_eq!(self.needed_here(node), needed, "invariant 15: a needed chunk is gone");
         self.check_chunks();
     }
 
     /// Asks every host for its holds.
-    fn prepare_sweep(&mut self, node: usize) -> Option<Sweep> {
-        let (now, started) = (instant(self.now), self.nodes[node].incarnation);
-        let mut sweep = Sweep::begin(now, (started > 0).then(|| instant(started)))?;
-        for other in 0..HOSTS.len() {
+    fn prepare_sweep(&mut self, node: usize) -> Sweep {
+        let now = instant(self.now);
+        let mut sweep = Sweep::begin(now, self.nodes[node].transfers.holds.held(now));
+        for other in (0..HOSTS.len()).filter(|other| *other != node) {
             let has_replicas = self.nodes[node].replica.is_some() && self.nodes[other].replica.is_some();
             if !self.nodes[other].up || has_replicas && !self.are_linked(node, other) {
-                return None;
+                continue;
             }
             let transfers = &mut self.nodes[other].transfers;
-            let held = transfers.holds.held(now);
+            let mut held = transfers.holds.held(now);
             if let Some(sweeper) = transfers.peers.get_mut(&node) {
-                sweeper.outcomes.expect_sweep(&held, now);
+                sweeper.outcomes.expect_sweep(&held.firm);
+                held.firm.extend(sweeper.queue.chunks());
             }
-            sweep.spare(held);
+            sweep.spare(self.process_of(other), held);
         }
-        Some(sweep)
+        sweep
+    }
+
+    fn process_of(&self, node: usize) -> nbos_mesh::Peer {
+        nbos_mesh::Peer {
+            node: HOSTS[node].into(),
+            incarnation: Incarnation(self.nodes[node].incarnation),
+        }
     }
 
     /// Holds chunks of the change at hand, and pushes them to the members that have not acknowledged them.
     fn spread(&mut self, node: usize, chunks: &[BlobId], rank: Rank) {
         let now = instant(self.now);
-        self.nodes[node].transfers.holds.begin(chunks, now);
+        self.nodes[node]
+            .transfers
+            .holds
+            .begin(Holder::Session(self.control.kernel), chunks, now);
         self.nodes[node].transfers.change.extend(chunks);
         for to in self.peers_of(node) {
             let mut peer = self.nodes[node].transfers.peers.remove(&to).unwrap_or_default();
@@ -211,6 +309,8 @@ impl World {
                 }
                 Step::Flush { .. } => unreachable!("no chunk is wanted on the disk"),
             };
+            let pusher = self.process_of(node);
+            self.nodes[to].transfers.dependents.note(&pusher, now);
             peer.outcomes.note(news, now);
         }
     }
@@ -231,7 +331,8 @@ impl World {
     /// False when the disk does not take the chunk.
     fn keep(&mut self, node: usize, chunk: BlobId) -> bool {
         if self.nodes[node].disk == Disk::Fine {
-            self.nodes[node].chunks.insert(chunk, self.now);
+            let (arrived, touched) = (instant(self.now), instant(self.now));
+            self.nodes[node].chunks.entry(chunk).or_insert(Age { arrived, touched });
         }
         self.touch(node, &chunk)
     }
@@ -239,7 +340,7 @@ impl World {
     /// Whether the host has the chunk, which counts as used from now on.
     fn touch(&mut self, node: usize, chunk: &BlobId) -> bool {
         let used = self.nodes[node].chunks.get_mut(chunk);
-        used.map(|used| *used = self.now).is_some()
+        used.map(|age| age.touched = instant(self.now)).is_some()
     }
 }
 
