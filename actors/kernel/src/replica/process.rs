@@ -92,6 +92,8 @@ impl State {
         apply.groups.retain(|group| !RECORDS.contains(&group.key.as_str()));
         self.name_restored(&mut apply.groups);
         let (files, newest) = (self.files(), named_files(&mut apply.groups));
+        let chunks: Vec<BlobId> = apply.groups.iter().flat_map(|group| group.chunks()).copied().collect();
+        let hold = here.hold_for_reading(&chunks);
         self.myself.spawn_task(async move {
             if let Some((files, folder)) = files {
                 // Modules are imported from files, and variables open them.
@@ -112,6 +114,11 @@ impl State {
             }));
             // A closed channel means that the process is gone, which its own event tells.
             let _ = orders.send(Order::Apply(Box::new(apply))).await;
+            if !chunks.is_empty() {
+                // The side channel holds the chunks once it has taken the order out of its queue.
+                drop(orders.reserve_many(orders.max_capacity()).await);
+            }
+            drop(hold);
         });
     }
 
@@ -228,13 +235,14 @@ impl State {
             false => self.chunks.clone(),
         };
         let myself = self.myself.clone();
+        self.storage.change = Some(change);
         let allowed = self.may_store(change);
         let storing = self.pipe(async move {
             let waits = |failure| {
                 let _ = myself.cast(Message::Event(Event::StoreWaits { change, failure }));
             };
             let result = match allowed.await {
-                Ok(()) => here.settle(&ids, bytes, waits).await,
+                Ok(()) => here.settle_change(&ids, bytes, waits).await,
                 refused => refused,
             };
             Event::Stored { change, result }
