@@ -3,13 +3,15 @@
 //! Frames: magic `NBOS`, protocol version `u16`, length `u16` (little-endian), body. The dialer sends its hello,
 //! the acceptor its own, the dialer proves that it knows the secret, then the acceptor does. A proof is an
 //! HMAC-SHA256 over both hellos (with 32 random bytes each) and the TLS session if there is one, under a label that
-//! names the role, so that neither proof can be reflected or replayed. A refusal is one line of text that begins
-//! with the error code.
+//! names the role, so that neither proof can be reflected or replayed. While the secret is being changed, a node has
+//! two: the dialer then sends a proof for each, and the acceptor answers with one that it shares. A refusal is one line of
+//! text that begins with the error code.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nbos_protocol::Code;
+use nbos_protocol::{Code, Levels, Subcode};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,12 +21,14 @@ use uuid::Uuid;
 use crate::clock::PeerClock;
 use crate::shared::Shared;
 use crate::socket::{Duplex, Socket};
-use crate::{NodeName, Peer, Timing, codec, socket};
+use crate::{NodeName, Peer, Secret, Timing, codec, keyless, socket, tls};
 
 const MAGIC: &[u8; 4] = b"NBOS";
-/// Raised when nodes of different versions no longer understand each other.
-const VERSION: u16 = 5;
-/// A hello with two names of the largest size is under 250 bytes.
+/// The layout of the handshake. A new one needs a stop of all nodes, so other changes get a [`Level`](nbos_protocol::Level) instead.
+const VERSION: u16 = 6;
+/// The bytes of one proof.
+const PROOF: usize = 32;
+/// A hello with two names of the largest size is under 300 bytes.
 const MAX_FRAME: usize = 512;
 /// Longest refusal line. After a refusal, so much of a stranger's input is read before the connection is closed, so that the stranger can
 /// read the line.
@@ -42,6 +46,9 @@ struct Hello {
     clock: u64,
     /// The times by which the sender ends its cells.
     timing: Timing,
+    levels: Levels,
+    /// The id of the sender's cluster, if it knows one.
+    cluster: Option<String>,
     nonce: [u8; 32],
 }
 
@@ -86,6 +93,8 @@ pub(crate) enum Error {
     WrongSecret,
     #[error("this node speaks mesh protocol version {VERSION}, not {0}")]
     Version(u16),
+    #[error("the node that dials works at {theirs}, and the node that answers at {ours}")]
+    Levels { ours: Levels, theirs: Levels },
     #[error("too many connections are in their handshake")]
     TooMany,
     #[error("the handshake took too long")]
@@ -94,6 +103,8 @@ pub(crate) enum Error {
     Stranger(String),
     #[error("the TLS handshake failed: {0}")]
     Tls(io::Error),
+    #[error("the links of this cluster are encrypted")]
+    Plain,
     #[error("the peer refused: {0}")]
     Refused(String),
     /// The other side closed the connection before it sent anything, as a port probe does.
@@ -108,11 +119,11 @@ impl Error {
         match self {
             Self::Garbage => Code::MeshStrangeConnection,
             Self::WrongSecret => Code::MeshWrongSecret,
-            Self::Version(_) => Code::MeshVersionMismatch,
+            Self::Version(_) | Self::Levels { .. } => Code::MeshVersionMismatch,
             Self::TooMany => Code::MeshTooManyHandshakes,
             Self::TooLate => Code::MeshHandshakeLate,
             Self::Stranger(_) => Code::MeshNotAPeer,
-            Self::Tls(_) => Code::MeshTls,
+            Self::Tls(_) | Self::Plain => Code::MeshTls,
             Self::Refused(_) | Self::Closed | Self::Io(_) => Code::MeshConnectionFailed,
         }
     }
@@ -126,6 +137,8 @@ impl Error {
             Self::Garbage
             | Self::WrongSecret
             | Self::Version(_)
+            | Self::Levels { .. }
+            | Self::Plain
             | Self::TooMany
             | Self::TooLate
             | Self::Stranger(_) => Some(format!("{} {self}\n", self.code())),
@@ -137,11 +150,15 @@ impl Error {
 pub(crate) const LINK: &str = "";
 
 /// The accepting side. The caller sets the deadline and limits the handshakes under way.
-pub(crate) async fn accept(shared: &Shared, stream: TcpStream, purpose: &str) -> Result<Proved, Error> {
+pub(crate) async fn accept(shared: &Shared, mut stream: TcpStream, purpose: &str) -> Result<Proved, Error> {
     socket::tune(&stream)?;
-    let mut socket = match &shared.tls {
-        None => Socket::Plain(stream),
-        Some(tls) => {
+    let mut socket = match tls_for(shared, &stream).await {
+        Err(error) => {
+            refuse(&mut stream, &error).await;
+            return Err(error);
+        }
+        Ok(None) => Socket::Plain(stream),
+        Ok(Some(tls)) => {
             let accepting = tls.acceptor.accept(stream).into_fallible();
             match tokio::time::timeout(shared.options.handshake(), accepting).await {
                 Ok(Ok(stream)) => Socket::Server(Box::new(stream)),
@@ -165,11 +182,32 @@ pub(crate) async fn accept(shared: &Shared, stream: TcpStream, purpose: &str) ->
     }
 }
 
+/// The TLS with which a connection is accepted. A dialer may know sooner than this node that links are encrypted.
+async fn tls_for(shared: &Shared, stream: &TcpStream) -> Result<Option<tls::Context>, Error> {
+    if let Some(tls) = shared.tls.clone() {
+        return Ok(Some(tls));
+    }
+    match first_byte(shared, stream).await? {
+        keyless::TLS_MARK => Ok(Some(keyless::context())),
+        byte if byte == MAGIC[0] && shared.encrypts() => Err(Error::Plain),
+        _ => Ok(None),
+    }
+}
+
+/// The first byte of a connection, which stays to be read. Zero if the connection ends before it.
+pub(crate) async fn first_byte(shared: &Shared, stream: &TcpStream) -> Result<u8, Error> {
+    let mut first = [0];
+    let peeked = tokio::time::timeout(shared.options.handshake(), stream.peek(&mut first)).await;
+    peeked.map_err(|_| Error::TooLate)??;
+    Ok(first[0])
+}
+
 /// The dialing side. It has a deadline of its own.
 pub(crate) async fn dial(shared: &Shared, stream: TcpStream, to: &NodeName, purpose: &str) -> Result<Proved, Error> {
     let work = async {
         socket::tune(&stream)?;
-        let mut socket = match &shared.tls {
+        let tls = shared.tls.clone();
+        let mut socket = match tls.or_else(|| shared.encrypts().then(keyless::context)) {
             None => Socket::Plain(stream),
             Some(tls) => {
                 let stream = tls
@@ -181,8 +219,12 @@ pub(crate) async fn dial(shared: &Shared, stream: TcpStream, to: &NodeName, purp
             }
         };
         let binding = bound(&socket, purpose)?;
-        let outcome = dial_on(shared, socket.duplex(), to, &binding).await?;
-        Ok(outcome.on(socket))
+        let outcome = dial_on(shared, socket.duplex(), to, &binding).await;
+        // A node that was down when the cluster began to encrypt learns it here, and its next dial uses TLS.
+        if matches!(&outcome, Err(Error::Refused(line)) if line.ends_with(&Error::Plain.to_string())) {
+            shared.encrypts.store(true, Ordering::Relaxed);
+        }
+        Ok(outcome?.on(socket))
     };
     tokio::time::timeout(shared.options.handshake(), work)
         .await
@@ -204,8 +246,15 @@ async fn accept_on(shared: &Shared, stream: &mut dyn Duplex, binding: &[u8]) -> 
     write_frame(stream, &second).await?;
     let transcript: [&[u8]; 3] = [&first, &second, binding];
     let proof = read_frame(stream).await?;
-    check(shared, "nbos mesh dialer", &transcript, &proof)?;
+    let secret = check(&shared.secrets(), "nbos mesh dialer", &transcript, &proof)?;
     // The names are checked after the proof, so that strangers do not learn them.
+    let cluster = shared.membership.lock().cluster.clone();
+    if let Some((ours, other)) = cluster.zip(theirs.cluster).filter(|(ours, other)| ours != other) {
+        let (code, dialer) = (Subcode::OtherCluster, &theirs.from.node);
+        return Err(Error::Stranger(format!(
+            "{code}: node `{dialer}` belongs to cluster {other}, and this node to {ours}"
+        )));
+    }
     if theirs.to != shared.me.node {
         return Err(Error::Stranger(format!(
             "this is node `{}`, not `{}`",
@@ -218,10 +267,15 @@ async fn accept_on(shared: &Shared, stream: &mut dyn Duplex, binding: &[u8]) -> 
             theirs.from.node, shared.me.node
         )));
     }
-    write_frame(stream, &shared.secret.sign("nbos mesh acceptor", &transcript)).await?;
+    let ours = *shared.levels.lock();
+    if !ours.overlap(theirs.levels) {
+        let theirs = theirs.levels;
+        return Err(Error::Levels { ours, theirs });
+    }
+    write_frame(stream, &secret.sign("nbos mesh acceptor", &transcript)).await?;
     Ok(Outcome {
         peer: theirs.from,
-        epoch: epoch(shared, &transcript),
+        epoch: epoch(&secret, &transcript),
         clock,
         timing: theirs.timing,
     })
@@ -234,9 +288,12 @@ async fn dial_on(shared: &Shared, stream: &mut dyn Duplex, to: &NodeName, bindin
     let theirs: Hello = codec::decode(&second).map_err(|_| Error::Garbage)?;
     let clock = PeerClock::seen(shared.micros(), theirs.clock);
     let transcript: [&[u8]; 3] = [&first, &second, binding];
-    write_frame(stream, &shared.secret.sign("nbos mesh dialer", &transcript)).await?;
+    let secrets = shared.secrets();
+    let prove = |secret: &Secret| secret.sign("nbos mesh dialer", &transcript);
+    let proofs: Vec<u8> = secrets.iter().flat_map(prove).collect();
+    write_frame(stream, &proofs).await?;
     let proof = read_frame(stream).await?;
-    check(shared, "nbos mesh acceptor", &transcript, &proof)?;
+    let secret = check(&secrets, "nbos mesh acceptor", &transcript, &proof)?;
     if theirs.from.node != *to {
         return Err(Error::Stranger(format!(
             "node `{}` answered in place of `{to}`",
@@ -245,7 +302,7 @@ async fn dial_on(shared: &Shared, stream: &mut dyn Duplex, to: &NodeName, bindin
     }
     Ok(Outcome {
         peer: theirs.from,
-        epoch: epoch(shared, &transcript),
+        epoch: epoch(&secret, &transcript),
         clock,
         timing: theirs.timing,
     })
@@ -260,22 +317,25 @@ fn hello(shared: &Shared, to: &NodeName) -> Result<Vec<u8>, Error> {
         to: to.clone(),
         clock: shared.micros(),
         timing: Timing::of(&shared.options),
+        levels: *shared.levels.lock(),
+        cluster: shared.membership.lock().cluster.clone(),
         nonce,
     };
     Ok(codec::encode(&hello).map_err(io::Error::other)?.to_vec())
 }
 
-fn check(shared: &Shared, role: &str, transcript: &[&[u8]], proof: &[u8]) -> Result<(), Error> {
-    let expected = shared.secret.sign(role, transcript);
-    if bool::from(expected.ct_eq(proof)) {
-        Ok(())
-    } else {
-        Err(Error::WrongSecret)
-    }
+/// The first of this node's secrets that the other side has proved. A side has two at most.
+fn check(secrets: &[Secret], role: &str, transcript: &[&[u8]], proofs: &[u8]) -> Result<Secret, Error> {
+    let is_proved = |secret: &&Secret| {
+        let expected = secret.sign(role, transcript);
+        let mut proofs = proofs.chunks(PROOF).take(2);
+        proofs.any(|proof| bool::from(expected.ct_eq(proof)))
+    };
+    secrets.iter().find(is_proved).cloned().ok_or(Error::WrongSecret)
 }
 
-fn epoch(shared: &Shared, transcript: &[&[u8]]) -> u64 {
-    let digest = shared.secret.sign("nbos mesh session", transcript);
+fn epoch(secret: &Secret, transcript: &[&[u8]]) -> u64 {
+    let digest = secret.sign("nbos mesh session", transcript);
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&digest[..8]);
     u64::from_le_bytes(bytes)

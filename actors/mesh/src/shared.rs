@@ -3,20 +3,21 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use nbos_protocol::Levels;
 use parking_lot::{Mutex, RwLock};
 use ractor::{ActorRef, ActorStatus, DerivedActorRef};
 use ractor_cluster::NodeServerMessage;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::hold::Holds;
 use crate::link::Link;
 use crate::mesh::PeerStatus;
 use crate::presence::Presence;
-use crate::{Delivery, NodeName, Options, Peer, Secret, Timing, tls};
+use crate::{Address, Delivery, Guest, Membership, NodeName, Options, Peer, Secret, Timing, tls};
 
 /// The state of one node's mesh that outlives restarts of its actors.
 pub(crate) struct Shared {
@@ -24,13 +25,18 @@ pub(crate) struct Shared {
     pub options: Options,
     /// The longest wait for the silent host of a running cell.
     pub patience: Mutex<Duration>,
-    pub secret: Secret,
+    /// The secret, and the next one while it is being changed.
+    pub secrets: Mutex<(Secret, Option<Secret>)>,
+    pub levels: Mutex<Levels>,
     pub tls: Option<tls::Context>,
     /// The address on which this node listens.
     pub address: SocketAddr,
     pub runtime: Handle,
-    /// The names and addresses of the other nodes.
-    pub peers: Mutex<BTreeMap<NodeName, SocketAddr>>,
+    pub membership: Mutex<Membership>,
+    /// Whether connections use TLS even without certificates.
+    pub encrypts: AtomicBool,
+    /// The node's queue of machines that want to join.
+    pub guests: Mutex<Option<mpsc::Sender<Guest>>>,
     pub status: watch::Sender<Arc<BTreeMap<NodeName, PeerStatus>>>,
     pub node_server: Mutex<Option<ActorRef<NodeServerMessage>>>,
     links: RwLock<HashMap<NodeName, Arc<Link>>>,
@@ -52,7 +58,7 @@ impl Shared {
         secret: Secret,
         tls: Option<tls::Context>,
         address: SocketAddr,
-        peers: BTreeMap<NodeName, SocketAddr>,
+        membership: Membership,
     ) -> Self {
         let presence = Presence::show(me.incarnation)
             .inspect_err(|error| tracing::warn!(%error, "peers on this machine cannot see at once when this node ends"))
@@ -64,11 +70,14 @@ impl Shared {
             me,
             options,
             patience: Mutex::new(Timing::default().patience()),
-            secret,
+            secrets: Mutex::new((secret, None)),
+            levels: Mutex::new(Levels::ALL),
             tls,
             address,
             runtime: Handle::current(),
-            peers: Mutex::new(peers),
+            encrypts: AtomicBool::new(membership.is_encrypted),
+            membership: Mutex::new(membership),
+            guests: Mutex::new(None),
             status: watch::Sender::default(),
             node_server: Mutex::new(None),
             links: RwLock::default(),
@@ -95,8 +104,27 @@ impl Shared {
         self.next.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// The secret with which this node signs.
+    pub(crate) fn secret(&self) -> Secret {
+        self.secrets.lock().0.clone()
+    }
+
+    /// Every secret that this node accepts.
+    pub(crate) fn secrets(&self) -> Vec<Secret> {
+        let (secret, next) = self.secrets.lock().clone();
+        std::iter::once(secret).chain(next).collect()
+    }
+
     pub(crate) fn knows(&self, node: &NodeName) -> bool {
-        self.peers.lock().contains_key(node)
+        self.address_of(node).is_some()
+    }
+
+    pub(crate) fn address_of(&self, node: &NodeName) -> Option<Address> {
+        self.membership.lock().peers.get(node).cloned()
+    }
+
+    pub(crate) fn encrypts(&self) -> bool {
+        self.encrypts.load(Ordering::Relaxed)
     }
 
     pub(crate) fn link(&self, node: &NodeName) -> Option<Arc<Link>> {

@@ -17,15 +17,18 @@ mod chunks;
 #[cfg_attr(not(feature = "s3"), path = "cold_none.rs")]
 mod cold;
 mod collection;
+mod depot;
 mod dial;
 mod encoding;
 mod error;
+pub mod export;
 mod fetch;
 mod fetch_plan;
 mod group;
 mod handle;
 mod holds;
 mod id;
+mod image;
 mod node;
 mod options;
 mod outcomes;
@@ -37,25 +40,28 @@ mod serve;
 mod settle;
 mod stats;
 mod store;
+mod user;
 mod wire;
 mod write_buffer;
 
 pub use chunks::{Chunks, FetchFailure, FetchPriority, Peers};
 pub use collection::{Census, Sweep};
+pub use depot::{DEPOT_PATH, Depot, DepotRequest};
 pub use error::Error;
 pub use group::{Buffer, CHUNK_BYTES, FIRST_DEFERRABLE_RANK, Group};
 pub use handle::{MAX_CHUNK, Objects};
 pub use holds::{Hold, SWEEP_GRACE};
 pub use id::BlobId;
+pub use image::Image;
 pub use options::{Durability, Options, S3};
 pub use stats::Stats;
 
 /// The pure parts, for the simulator of the kernel. They are no interface for programs, and change without notice.
 #[doc(hidden)]
 pub mod decisions {
-    pub use crate::collection::Retention;
+    pub use crate::collection::{Age, Dependents, Retention};
     pub use crate::fetch_plan::{FetchPlan, Source};
-    pub use crate::holds::Holds;
+    pub use crate::holds::{Held, Holder, Holds};
     pub use crate::outcomes::Outcomes;
     pub use crate::push_queue::{Followers, Nonsense, Outcome, PushQueue, Rank, Step};
     pub use crate::store::Level;

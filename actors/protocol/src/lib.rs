@@ -3,15 +3,19 @@
 //! A room whose messages only its own parts exchange keeps them itself: `mesh`, `consensus`, `objects` and `scheduler` do.
 
 pub mod admin;
+#[doc(hidden)]
+pub mod backup;
 mod code;
 mod environment;
 mod events;
 mod gpu;
 mod gpu_options;
+pub mod history;
 mod host;
 mod id;
 mod info;
 mod installed;
+mod level;
 mod membership;
 mod message;
 mod meta;
@@ -19,8 +23,10 @@ mod node;
 mod refusal;
 mod replica;
 mod search;
+mod session;
 mod spec;
 mod subcode;
+pub mod table;
 pub mod time;
 mod tree;
 pub mod usage;
@@ -38,6 +44,7 @@ pub use host::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, NODE_PATH,
 pub use id::{CellSeq, Epoch, KernelId, Version};
 pub use info::{ExecutionState, Pinned, ReplicaInfo, Replicating, Role, Work, WorkItem};
 pub use installed::InstalledKernel;
+pub use level::{Level, Levels};
 pub use membership::{Member, Membership, Replacement};
 pub use message::{HeaderFields, JupyterMessage, execution_state};
 pub use meta::{LentDevice, ReplyMeta, RequestMeta};
@@ -48,6 +55,7 @@ pub use replica::{
     ShownCell, replica_path,
 };
 pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
+pub use session::{SessionReply, SessionRequest};
 pub use spec::KernelSpec;
 pub use subcode::Subcode;
 pub use tree::{Status, TreeNode};

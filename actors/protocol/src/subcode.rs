@@ -50,6 +50,36 @@ subcodes! {
     CommandFailed = "NB0173" of UnknownReason,
     /// a cell of `nbos run` took too long
     CellTooLong = "NB0174" of KernelNotInTime,
+    /// a backup is damaged
+    BackupDamaged = "NB0180" of FileFailed,
+    /// a backup was made by a newer version
+    BackupNewer = "NB0181" of FileFailed,
+    /// the place of the backups cannot be used
+    BackupPlaceUnusable = "NB0182" of FileFailed,
+    /// a backup lacks a part of the cluster
+    BackupIncomplete = "NB0183" of FileFailed,
+    /// a backup cannot be restored into this cluster
+    RestoreRefused = "NB0184" of BadRequest,
+    /// a cluster cannot go on without these nodes
+    RecoveryRefused = "NB0185" of BadRequest,
+    /// the join token is wrong
+    JoinTokenWrong = "NB0221" of MembersNotChanged,
+    /// the join token has expired
+    JoinTokenExpired = "NB0222" of MembersNotChanged,
+    /// the join token is used up
+    JoinTokenUsedUp = "NB0223" of MembersNotChanged,
+    /// a node cannot be added
+    MemberNotAdded = "NB0224" of MembersNotChanged,
+    /// a node cannot be removed
+    MemberNeeded = "NB0225" of MembersNotChanged,
+    /// this node has been removed
+    NodeRemoved = "NB0226" of MembersNotChanged,
+    /// a node belongs to another cluster
+    OtherCluster = "NB0227" of MeshNotAPeer,
+    /// this machine could not join
+    JoinFailed = "NB0228" of MeshConnectionFailed,
+    /// the cluster has no such member
+    MemberUnknown = "NB0229" of UnknownNode,
     /// a node has no guard process
     GuardMissing = "NB0286" of ActorNotStarted,
     /// an entry of a replica's log cannot be read
@@ -66,6 +96,36 @@ subcodes! {
     PlannedStop = "NB0419" of ExecutorLost,
     /// a cell held GPUs without using them
     GpusUnused = "NB0423" of GpuMemoryLeft,
+    /// the session's history has no such point
+    PointUnknown = "NB0450" of BadRequest,
+    /// a magic of the history is written wrongly
+    HistoryMisused = "NB0451" of BadRequest,
+    /// a checkout would end pinned variables or background work
+    CheckoutNeedsForce = "NB0452" of WorkLeftBehind,
+    /// a session cannot have another mark
+    MarkRefused = "NB0453" of LimitReached,
+    /// a point, or a part of it, cannot be restored
+    PointNotRestored = "NB0454" of StateNotStored,
+    /// the history cannot be changed while a cell runs
+    SessionBusy = "NB0460" of HandoverLate,
+    /// a kernel in another language cannot be forked or exported
+    NoImage = "NB0465" of NotReplicated,
+    /// a fork or an import has not received its session
+    OriginMissing = "NB0466" of StateNotStored,
+    /// the data of a session went away while it was being copied
+    OriginGone = "NB0467" of StateNotStored,
+    /// an export is damaged
+    ExportDamaged = "NB0468" of BadRequest,
+    /// an export is of a newer version
+    ExportNewer = "NB0469" of BadRequest,
+    /// a session has too many small variables to be copied
+    ImageTooLarge = "NB0470" of StateNotStored,
+    /// an import was not confirmed
+    ImportNotTrusted = "NB0471" of BadRequest,
+    /// the session is back at its last safe cell
+    SessionWentBack = "NB0480" of ExecutorLost,
+    /// a `%nbos` line is not understood
+    MagicNotUnderstood = "NB0481" of BadRequest,
     /// the gateway cannot check named tokens
     TokenNotCheckable = "NB0554" of NoControlNode,
     /// an authenticator does not answer
@@ -74,6 +134,8 @@ subcodes! {
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded
     UvmMissing = "NB0719" of DriverUnusable,
+    /// a Python process named data that it had not sent
+    ChunkNotSent = "NB0811" of ChunkMissing,
     /// the history of a tensor is gone
     TensorHistoryGone = "NB0908" of VariableNotHere,
     /// a GPU reported an error that lasts as long as the process

@@ -4,6 +4,7 @@
 //! keeps some started ahead, forked by the zygote; the [`Guard`] ends them when the node cannot. Sockets are made new for every process: a
 //! ZMQ client that outlives its peer loses messages silently. Kernels in other languages use the same [`Driver`].
 
+pub mod about;
 mod boot;
 mod buffers;
 mod change;
@@ -15,6 +16,7 @@ mod environment;
 mod event;
 mod flood;
 mod guard_handle;
+mod known;
 mod launch;
 mod leftovers;
 mod options;

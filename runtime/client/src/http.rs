@@ -43,7 +43,7 @@ pub struct Client {
 pub(super) struct Answer {
     url: String,
     what: String,
-    body: Bytes,
+    pub(super) body: Bytes,
 }
 
 /// An answer whose body has yet to be read.
@@ -173,7 +173,18 @@ impl Client {
         body: Option<&Value>,
         within: Duration,
     ) -> Result<Opened, Error> {
-        let body = &body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        self.open_with(method, path, &body, within).await
+    }
+
+    /// As [`Self::open`], with any bytes as the body.
+    pub(super) async fn open_with(
+        &self,
+        method: &Method,
+        path: &str,
+        body: &Bytes,
+        within: Duration,
+    ) -> Result<Opened, Error> {
         let send = |reuse| self.at_first_reachable(move |at| self.send(at, reuse, method, path, body.clone(), within));
         // When an old connection breaks, it is unknown whether its gateway died before or after it acted. Only a GET can be sent
         // again then: a PUT may append to a file, and a second DELETE is refused. All others take a new connection.
@@ -189,12 +200,15 @@ impl Client {
         if let Err(Error::Broken { .. } | Error::Timeout { .. }) = sent {
             self.avoid_current();
         }
-        let opened = sent?;
+        self.unless_refused(sent?, &format!("{method} {path}")).await
+    }
+
+    pub(super) async fn unless_refused(&self, opened: Opened, what: &str) -> Result<Opened, Error> {
         let status = opened.response.status();
         if status.is_success() {
             return Ok(opened);
         }
-        let Answer { url, what, body } = self.read_answer(opened, format!("{method} {path}")).await?;
+        let Answer { url, what, body } = self.read_answer(opened, what.to_owned()).await?;
         Err(Error::Refused {
             url,
             what,
@@ -245,7 +259,7 @@ impl Client {
         }
     }
 
-    async fn read_answer(
+    pub(super) async fn read_answer(
         &self,
         Opened {
             url,
@@ -261,6 +275,18 @@ impl Client {
         };
         let body = body.inspect_err(|_| self.avoid_current())?.to_bytes();
         Ok(Answer { url, what, body })
+    }
+}
+
+impl Opened {
+    /// The caller ends the wait itself.
+    pub(super) fn without_deadline(url: String, response: Response<Incoming>) -> Self {
+        let deadline = Box::pin(std::future::pending());
+        Self {
+            url,
+            response,
+            deadline,
+        }
     }
 }
 

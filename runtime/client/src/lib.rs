@@ -15,14 +15,18 @@
 //! ```
 
 mod admin;
+mod backup;
 mod connection;
 mod endpoint;
 mod error;
 mod events;
 mod execute;
 mod files;
+mod forks;
+mod history;
 mod http;
 mod kernels;
+mod members;
 mod message;
 mod people;
 mod pool;
@@ -31,14 +35,16 @@ mod tls;
 mod wire;
 
 pub use self::admin::{
-    Awaited, Drained, Environment, EnvironmentHost, Gpu, Host, Kernel, Lease, Left, Memory, Move, PinnedVariable,
-    Replica, Replicating, Resources, ScaledHost, Scaling, TreeNode,
+    Awaited, ClusterMember, Drained, Environment, EnvironmentHost, Gpu, Host, JoinToken, Kernel, Lease, Left, Members,
+    Memory, Move, PinnedVariable, Removal, Replica, Replicating, Resources, ScaledHost, Scaling, TreeNode,
 };
 pub use self::connection::{Framing, KernelConnection};
 pub use self::error::Error;
 pub use self::events::{Event, Events, ExecutorChange, GpuChange, HostChange, KernelChange, PeerChange, ReplicaChange};
 pub use self::execute::{CellError, Execute, ExecuteOutcome, Silent};
 pub use self::files::{Download, FileModel};
+pub use self::forks::{Begun, ExportOptions, ForkOptions, HeldSession, ImportOptions};
+pub use self::history::Checkout;
 pub use self::http::Client;
 pub use self::kernels::{KernelModel, StartOptions};
 pub use self::message::{Channel, Message};
@@ -46,5 +52,6 @@ pub use self::people::UsageQuery;
 pub use self::session::KernelSession;
 pub use nbos_notebook::{DisplayUpdate, Outputs};
 pub use nbos_protocol::Health;
+pub use nbos_protocol::history::{Change, History, Point, PointCell, Report, Variable, VariablesQuery};
 pub use nbos_protocol::usage::{LimitInUse, MeasuredRow, MeasuredUsage, NamedToken, Usage, UsageRecord, UsageRow};
 pub use nbos_protocol::users::{Access, Resource, UserRole};

@@ -1,5 +1,6 @@
 //! The command line, one command a file.
 
+mod backup;
 mod drain;
 mod environment;
 mod explain;
@@ -7,7 +8,10 @@ mod files;
 mod guard;
 mod handover;
 mod helper;
+mod history;
 mod hosts;
+mod join;
+mod join_token;
 mod kernel;
 mod kernel_id;
 mod kernels;
@@ -15,9 +19,11 @@ mod kernelspec;
 mod layout;
 mod limits;
 mod load;
+mod member;
 mod migrate;
 mod node;
 mod restart;
+mod restore;
 mod run;
 mod share;
 mod sim;
@@ -48,18 +54,28 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Up(up::Up),
-    Node(node::Node),
+    Node(Box<node::Node>),
     Helper(helper::Helper),
     Run(Box<run::Run>),
     Tree(tree::Tree),
     Hosts(hosts::Hosts),
     Kernels(kernels::Kernels),
     Kernel(kernel::Kernel),
+    History(history::History),
+    Vars(history::Vars),
+    Undo(history::Undo),
+    Checkout(history::Checkout),
+    Mark(history::Mark),
+    Forget(history::Forget),
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
+    Member(member::Member),
+    JoinToken(join_token::JoinToken),
     Environment(environment::Environment),
     Restart(restart::Restart),
+    Backup(backup::Backup),
+    Restore(restore::Restore),
     Files(files::Files),
     Kernelspec(kernelspec::Kernelspec),
     Token(token::Token),
@@ -132,11 +148,21 @@ impl Command {
             Self::Hosts(hosts) => Box::pin(hosts.run()).await,
             Self::Kernels(kernels) => Box::pin(kernels.run()).await,
             Self::Kernel(kernel) => Box::pin(kernel.run()).await,
+            Self::History(history) => Box::pin(history.run()).await,
+            Self::Vars(vars) => Box::pin(vars.run()).await,
+            Self::Undo(undo) => Box::pin(undo.run()).await,
+            Self::Checkout(checkout) => Box::pin(checkout.run()).await,
+            Self::Mark(mark) => Box::pin(mark.run()).await,
+            Self::Forget(forget) => Box::pin(forget.run()).await,
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
+            Self::Member(member) => Box::pin(member.run()).await,
+            Self::JoinToken(token) => Box::pin(token.run()).await,
             Self::Drain(drain) => Box::pin(drain.run()).await,
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,
+            Self::Backup(backup) => Box::pin(backup.run()).await,
+            Self::Restore(restore) => Box::pin(restore.run()).await,
             Self::Files(files) => Box::pin(files.run()).await,
             Self::Kernelspec(kernelspec) => Box::pin(kernelspec.run()).await,
             Self::Token(token) => Box::pin(token.run()).await,

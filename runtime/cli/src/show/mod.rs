@@ -1,11 +1,13 @@
 //! What people see: tables, trees and progress. Nothing else in the crate prints.
 
+pub(crate) mod backup;
 mod bar;
 mod cell_progress;
 mod environments;
 mod files;
 mod health;
 mod load;
+mod members;
 mod move_progress;
 mod notebooks;
 mod output;
@@ -13,15 +15,17 @@ mod people;
 mod python_progress;
 mod sim;
 mod status;
-mod table;
 mod trace;
 mod tree;
+
+use nbos_protocol::table;
 
 pub(crate) use self::cell_progress::{CellProgress, Shown};
 pub(crate) use self::environments::{environments, failures, states as environment_states};
 pub(crate) use self::files::files;
 pub(crate) use self::health::too_few_replicas;
 pub(crate) use self::load::{follow, load};
+pub(crate) use self::members::members;
 pub(crate) use self::move_progress::MoveProgress;
 pub(crate) use self::notebooks::{NamedKernel, still_running};
 pub(crate) use self::output::{Output, understood};
