@@ -77,6 +77,7 @@ mod t68_hibernation;
 mod t69_many_variables;
 mod t70_corpus;
 mod t71_guards;
+mod t72_reading;
 mod t73_writing;
 mod t74_durable;
 mod t75_members;

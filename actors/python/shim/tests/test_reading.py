@@ -236,15 +236,16 @@ def test_an_inference_that_writes_loses_nothing(session: Watched) -> None:
     is_in_own_delta("model.eval();", f"y = torch.nn.functional.batch_norm(x, {statistics}, training=True)")
     is_in_own_delta("model[0].weight.data.add_(1);")
     is_in_own_delta("def raw(): model[0].weight.data[0, 0] = 7", "raw()")
-    is_in_own_delta("view = model[0].weight.detach()[1]\ndef through(): view.mul_(2)", "through()")
+    is_in_own_delta("def through(): view[0] += 1", "view = model[0].weight.detach()[1]", "through()")
+    is_in_own_delta("view = model[0].weight.data", "through()")
     is_in_own_delta("handle = model.register_forward_hook(lambda m, _, y: setattr(m, 'seen', y.detach()))", "y = model(x).detach()")
     assert session.after_a_crash(state) == session.run(state).text.strip()
 
     # A library that writes a large tensor behind its version counter: the idle kernel finds that, and so does a planned move.
-    session.run("handle.remove(); model[0].register_forward_pre_hook(sly.bump);")
+    session.run("y = None; handle.remove(); model[0].register_forward_pre_hook(sly.bump);")
     session.reads("with torch.no_grad(): y = model(x)", "model")
     session.until_idle_pass("model")
     assert any("model" in group["names"] for header, _ in session.run("pass").deltas for group in header["groups"])
     session.reads("with torch.no_grad(): y = model(x)", "model")
     session.manifest.barrier(session.here)
-    assert session.after_a_crash("print(float(model[0].weight[0, 0].detach()))") == "9.0"
+    assert session.after_a_crash("print(float(model[0].weight[0, 0].detach()))") == "10.0"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from replica import Child, Manifest, Result, Store
@@ -158,3 +159,28 @@ def test_any_order_of_reads_writes_and_crashes_leaves_what_one_process_has(sessi
         run(f"a = rows[{chance.randrange(7000)}]['tags']")
         session.here = session.rebuilt()
         assert session.run("print(shape(rows, kept, a, b, c))").text == f"{eval('shape(rows, kept, a, b, c)', names)}\n", done[2:]
+
+
+def test_a_standby_loads_only_the_segments_that_changed_until_a_cell_has_run_there(session: Session, tmp_path: Path) -> None:
+    standby, manifest, log = session.rebuilt(), session.manifest, tmp_path / "loads"
+    spy = "from nbos_kernel.objects import survey; own = survey.loads\n"
+    spy += f"survey.loads = lambda *it: open({str(log)!r}, 'a').write('.') and own(*it)"
+    assert standby.execute(f"exec({spy!r}, {{}})").status == "ok"
+
+    def loads(code: str) -> int:
+        log.write_text("")
+        session.run(code)
+        assert manifest.follow(standby) == []
+        return len(log.read_text())
+
+    whole = loads("rows = [[0] * 20 for _ in range(50_000)]")  # most segments have the same bytes
+    assert whole > 10
+    assert loads("rows = [[i, f'{i:080}'] for i in range(20_000)]") > 10
+    assert loads("first = rows[9000]") == 0
+    assert loads("first.append(1); rows.append([])") <= 2
+    # The session never gets this change.
+    assert standby.execute("rows[15_000].clear(); print(first is rows[9000], len(first))").text == "True 3\n"
+    assert loads("rows.pop()") > 10
+    assert loads("rows = [[0] * 20 for _ in range(50_000)]") == whole
+    loads("rows.append([])")
+    assert standby.execute("print(len(set(map(id, rows))))").text == "50001\n"

@@ -29,9 +29,10 @@ from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.codes import SOURCES, Unmarked
+from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, absent, is_absent
-from nbos_kernel.objects.segments import Cutter
+from nbos_kernel.objects.segments import AsLoaded
 from nbos_kernel.packages import environment
 from nbos_kernel.packages.parcel import KEY_PREFIX as PACKAGE
 from nbos_kernel.settings import collector, history, imports
@@ -271,6 +272,13 @@ class Apply:
                 session.unread.difference_update(group.names)
 
     def _load(self, group: dict[str, Any], payload: Body, salvage: str | None = None) -> None:
+        groups = self._session.groups
+        with FILLING.group(groups.by_member[name].untouched for name in group["names"] if name in groups.by_member) as untouched:
+            self._install(group, payload, salvage)
+        if untouched.contents and group["key"] in groups.by_key:
+            groups.by_key[group["key"]].untouched = untouched
+
+    def _install(self, group: dict[str, Any], payload: Body, salvage: str | None) -> None:
         session = self._session
         let_go(session, group["names"])
         finalizers = stdlib.finalizers()
@@ -313,7 +321,7 @@ class Apply:
         for member in members:
             if member in groups.by_member:
                 groups.remove(groups.by_member[member])
-        walker = Walker(session.namespace, session.codec.by_name, session.codec.singletons, {}, cutter=Cutter(session.chunks))
+        walker = Walker(session.namespace, session.codec.by_name, session.codec.singletons, {}, cutter=AsLoaded())
         facts = None
         for member in members:
             if is_class(member):

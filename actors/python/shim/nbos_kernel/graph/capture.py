@@ -29,6 +29,7 @@ from nbos_kernel.graph.reading import Reading
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
+from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import BOOK, HISTORY, is_absent
 from nbos_kernel.settings import collector, history
 from nbos_kernel.settings.places import CALLBACKS, Scope
@@ -131,6 +132,7 @@ class Capture:
             session.places.before(self._scope())
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
+        FILLING.touched(goes_on=self._beside_cells)
         if has_gpus:
             self._reading.with_gpus()
         self._reading.planned(self._plan, self._before, hot, is_open=self._everything() or self.narrow)
@@ -330,6 +332,7 @@ class Capture:
         session = self._session
         if not plain:
             self._beside_cells = self._background.runs()
+        FILLING.touched(goes_on=self._beside_cells)
         session.chunks.check, session.chunks.copies = check, self._beside_cells
         return Delta()
 

@@ -25,8 +25,9 @@ from nbos_kernel.graph.pickler import (
 from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.kinds import classes
+from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder
-from nbos_kernel.objects.segments import Cutter, Loaded
+from nbos_kernel.objects.segments import Cutter
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import private_objects
 from nbos_kernel.wire.frames import Buffer
@@ -177,16 +178,12 @@ class Codec:
         def unpickler(persistent: Persistent) -> Any:
             return StateUnpickler(source, persistent, buffers) if salvage is None else Salvager(source, persistent, buffers, salvage)
 
-        Loaded.cuts = []
-        try:
-            first = unpickler(Persistent(self.tags()))
-            _, variables, made = first.load()
-            if source.read(SKELETON_LENGTH.size):  # an appendix, which has no skeletons
-                persistent = Persistent(self.tags())
-                persistent.resolve = _resolver(first.memo.copy())
-                variables.update(unpickler(persistent).load()[1])
-        finally:
-            Loaded.segments = {}
+        first = unpickler(Persistent(self.tags()))
+        _, variables, made = first.load()
+        if source.read(SKELETON_LENGTH.size):  # an appendix, which has no skeletons
+            persistent = Persistent(self.tags())
+            persistent.resolve = _resolver(first.memo.copy())
+            variables.update(unpickler(persistent).load()[1])
         return variables, made
 
     def dump_value(self, value: Any) -> Payload:
@@ -208,7 +205,8 @@ def _resolver(memo: dict[int, Any]) -> Callable[..., Any]:
 
     @functools.cache
     def private(container: int, segment: int) -> list[Any]:
-        return list(private_objects(*Loaded.segments[id(memo[container])][segment]))
+        items, outside = FILLING.filled[id(memo[container])].segments[segment]
+        return list(private_objects(items, outside or []))
 
     return lambda number, *inside: private(number, inside[0])[inside[1]] if inside else memo[number]
 

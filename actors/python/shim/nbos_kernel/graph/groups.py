@@ -12,6 +12,7 @@ from typing import Any
 
 from nbos_kernel.graph.base import Base
 from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.objects.filling import Untouched
 from nbos_kernel.objects.pins import Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
 from nbos_kernel.settings.places import PLACE_PREFIX, is_place
@@ -80,6 +81,8 @@ class Group:
     pinned_names: list[tuple[str, Pin]] = field(default_factory=list)
     # Of a large group: its last look, on which a cell that only reads can build.
     base: Base | None = None
+    # Of a group that was loaded: segments that the next version need not load again.
+    untouched: Untouched | None = None
     names: list[str] = field(init=False)
 
     def __post_init__(self) -> None:

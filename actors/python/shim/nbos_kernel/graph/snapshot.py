@@ -64,9 +64,8 @@ class Snapshot:
         self._tables: list[Any] = []
         self._tensors: list[Any] = []
         self._arrays: list[Any] = []
-        values = session.values(group)
-        unseen = set(group.facts.tokens[: base.tokens])
-        level = [*(values[member] for member in base.members - base.appended), *base.replaced]
+        unseen = set(group.facts.tokens)
+        level = [*session.values(group).values(), *base.replaced]
         holders: set[int] = set()
         while level:
             found = dict(zip(map(id, level), level))

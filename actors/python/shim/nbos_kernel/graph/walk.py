@@ -26,7 +26,7 @@ from nbos_kernel.objects.classify import (
 )
 from nbos_kernel.objects.kind import Known, Sharing, known
 from nbos_kernel.objects.pins import Placeholder
-from nbos_kernel.objects.segments import TABLES, Cut, Cutter
+from nbos_kernel.objects.segments import TABLES, AsLoaded, Cut, Cutter
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
@@ -105,7 +105,7 @@ class Walker:
         owner: dict[int, Any],
         nans: frozenset[int] | None = None,
         check: Callable[[], None] | None = None,
-        cutter: Cutter | None = None,
+        cutter: Cutter | AsLoaded | None = None,
     ) -> None:
         """Without a `cutter` it meets every object of a large container, too."""
         self.namespace = namespace

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import absent
-from nbos_kernel.objects.segments import Loaded
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
@@ -135,7 +135,7 @@ def set_objects(array: Any, state: tuple[list[Any], Any]) -> None:
     flat = in_memory_order(array.view(numpy.ndarray)).reshape(-1)
     if flat.dtype == object:
         flat[:] = numpy.fromiter(elements, object, len(elements))
-        Loaded.moved(elements, array)
+        FILLING.moved(elements, array)
     else:
         for index, element in enumerate(elements):
             flat[index] = element

@@ -18,9 +18,9 @@ from typing import Any
 from xxhash import xxh3_128_digest
 
 from nbos_kernel.objects import survey
+from nbos_kernel.objects.filling import FILLING, Filled, fill
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.survey import Irregular, Survey
-from nbos_kernel.stored import stored
 from nbos_kernel.wire.chunks import Chunks, Layout
 
 # Dictionaries of exactly these classes are cut.
@@ -233,14 +233,24 @@ class Cutter:
             old = _CUTS.get(id(container))
             made.run([] if old is None else old.segments, nans)
             self._made[id(container)] = container, made if any(it.digest is not None for it in made.cut.segments) else None
-        return self.of(container)
-
-    def of(self, container: Any) -> Cutting | None:
-        return self._made.get(id(container), (None, None))[1]
+        return self._made[id(container)][1]
 
     def cuttings(self, containers: Iterable[int]) -> dict[int, Cutting]:
         """Of the containers with these identities."""
         return {key: made for key in containers if (made := self._made.get(key, (None, None))[1]) is not None}
+
+
+class AsLoaded:
+    """In place of a cutter, for the walk that follows a load. The next look cuts where the sender did, so that a small change sends a
+    small delta from this host too."""
+
+    class _Cutting:
+        def __init__(self, filled: Filled) -> None:
+            self.cut, self.left_out = Cut([Segment(len(items)) for items, _ in filled.segments], {object}), filled.left_out
+
+    def cut(self, container: Any, _values: Any, _nans: Any) -> _Cutting | None:
+        filled = FILLING.filled.get(id(container))
+        return None if filled is None else self._Cutting(filled)
 
 
 def _wanted(like: Segment | None, items: int) -> int:
@@ -298,39 +308,3 @@ class _OfCutting(Kind):
 
     def reduce(self, pickler: Any, cutting: Any) -> Any:
         return cutting.reduced()
-
-
-# Loading.
-
-
-class Loaded:
-    """The containers that the last load has filled, by their identities."""
-
-    # The items and the outside objects of each segment. Only while a group is loaded, for its appendix.
-    segments: dict[int, list[tuple[list[Any], list[Any]]]] = {}
-    # The walk that follows the load cuts where the sender did, so that the next change sends one segment from here too.
-    cuts: list[Cut] = []
-
-    @classmethod
-    def moved(cls, elements: list[Any], to: Any) -> None:
-        """The list that was filled only brought the elements of an array."""
-        if (cut := _CUTS.pop(id(elements), None)) is not None:
-            _CUTS[id(to)] = cut
-
-
-@stored("rebuild.fill_segments")
-def fill(container: Any, pieces: list[tuple[Any, Any]]) -> None:
-    """A piece is the pickle of a segment and its outside objects, or None and the items themselves."""
-    cut, loaded = Cut([]), []
-    for data, rest in pieces:
-        content = rest if data is None else survey.loads(data, rest)
-        if type(container) is list:
-            items = content
-            container += items
-        else:
-            items = content[1]
-            dict.update(container, zip(*content))
-        cut.segments.append(Segment(len(items)))
-        loaded.append((items, rest))
-    _CUTS[id(container)], Loaded.segments[id(container)] = cut, loaded
-    Loaded.cuts.append(cut)
