@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use nbos_accounts::Accounts;
 use nbos_contents::Homes;
+use nbos_control::LiveRules;
 use nbos_lab::Lab;
-use nbos_protocol::users::Users;
 
 use crate::audit::Audit;
 use crate::auth::Authenticators;
@@ -16,14 +16,12 @@ use crate::events::Feed;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::output_saver::OutputSaver;
-use crate::prices::Prices;
 
 pub(crate) struct App {
     pub(crate) authenticators: Authenticators,
-    pub(crate) users: Arc<Users>,
+    pub(crate) rules: LiveRules,
     pub(crate) audit: Audit,
     pub(crate) accounts: Accounts,
-    pub(crate) prices: Prices,
     pub(crate) options: Arc<Options>,
     pub(crate) defaults: KernelDefaults,
     pub(crate) cluster: Arc<Cluster>,

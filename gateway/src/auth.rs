@@ -17,15 +17,16 @@ use nbos_protocol::KernelSpec;
 use nbos_web::{Error, Proof};
 use serde::Deserialize;
 use subtle::ConstantTimeEq;
+use tokio::sync::watch;
 
 pub use self::authenticator::{Authentication, Authenticator, Credentials, Identity};
 pub(crate) use self::browser::{Entrance, LOGIN, local};
 pub(crate) use self::chain::Authenticators;
 pub(crate) use self::named_tokens::new_token;
 
-/// The cluster's own token, which is the admin's. Never printed.
+/// The cluster's own token, which is the admin's. Never printed. All clones see its replacement.
 #[derive(Clone)]
-pub(crate) struct Token(Arc<str>);
+pub(crate) struct Token(watch::Sender<Arc<str>>);
 
 #[derive(Deserialize)]
 struct TokenQuery {
@@ -34,7 +35,23 @@ struct TokenQuery {
 
 impl Token {
     pub(crate) fn new(secret: &str) -> Self {
-        Self(Arc::from(secret))
+        Self(watch::Sender::new(Arc::from(secret)))
+    }
+
+    pub(crate) fn replace(&self, secret: &str) {
+        if !self.matches(secret) {
+            self.0.send_replace(Arc::from(secret));
+        }
+    }
+
+    /// Returns when the token is replaced by another one.
+    async fn replaced(&self) {
+        // The channel stays open, because this is a sender.
+        let _ = self.0.subscribe().changed().await;
+    }
+
+    fn secret(&self) -> Arc<str> {
+        Arc::clone(&self.0.borrow())
     }
 
     /// The token that a request shows: `?token=` (browsers cannot set headers on a WebSocket; it wins as in kernel_gateway),
@@ -59,7 +76,8 @@ impl Token {
 
     /// Takes the same time for every wrong token of the right length. An empty secret lets no request in.
     pub(crate) fn matches(&self, offered: &str) -> bool {
-        !self.0.is_empty() && bool::from(self.0.as_bytes().ct_eq(offered.as_bytes()))
+        let secret = self.secret();
+        !secret.is_empty() && bool::from(secret.as_bytes().ct_eq(offered.as_bytes()))
     }
 }
 

@@ -97,12 +97,16 @@ fn work(work: &Work) -> Vec<admin::BackgroundWork> {
 
 /// A replica on its way.
 pub(crate) fn moving(moving: &Move) -> admin::Move {
+    let (from, why) = match moving.is_growth() {
+        true => ("", "growth"),
+        false => (moving.from.host.as_str(), moving.why.name()),
+    };
     admin::Move {
-        from: moving.from.host.to_string(),
+        from: from.to_owned(),
         to: moving.to.host.to_string(),
         replica_id: moving.to.replica,
         phase: moving.phase.name().to_owned(),
-        why: moving.why.name().to_owned(),
+        why: why.to_owned(),
         began: iso8601(moving.began_us),
     }
 }

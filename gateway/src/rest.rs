@@ -7,6 +7,7 @@ mod kernelspecs;
 mod login;
 mod middleware;
 mod notebook;
+mod operation;
 mod owner;
 mod permission;
 mod routes;

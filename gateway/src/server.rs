@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use nbos_accounts::Accounts;
 use nbos_contents::Homes;
-use nbos_control::ControlHandle;
+use nbos_control::{ControlHandle, LiveRules};
 use nbos_files::Files;
 use nbos_lab::{Lab, LabFiles};
 use nbos_mesh::Mesh;
 use nbos_protocol::Refusal;
+use nbos_protocol::rules::{Prices, Rules};
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::Users;
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
@@ -29,8 +30,8 @@ use crate::http::{Http, HttpArguments, Threads};
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::output_saver::OutputSaver;
-use crate::prices::Prices;
-use crate::tls::Tls;
+use crate::reload::Reloader;
+use crate::tls::Certificate;
 
 /// Name of the gateway's supervisor under its node's.
 const NAME: &str = "gateway";
@@ -72,6 +73,8 @@ pub struct GatewayExtras {
     pub kernel_defaults: KernelDefaults,
     /// Ways to log in beside the gateway's own, in the order in which they are asked.
     pub authenticators: Vec<Arc<dyn Authenticator>>,
+    /// The rules that the gateway follows. Without them, its options count as the file.
+    pub rules: Option<LiveRules>,
 }
 
 /// Starts gateways.
@@ -83,6 +86,7 @@ pub struct GatewayHandle {
     registry: Arc<Registry>,
     metrics: Arc<Metrics>,
     threads: Threads,
+    reloader: Reloader,
     parent: SupervisorHandle,
 }
 
@@ -125,7 +129,10 @@ impl Gateway {
         control: ControlHandle,
         parent: &SupervisorHandle,
     ) -> Result<GatewayHandle, Error> {
-        let tls = options.tls.as_ref().map(Tls::server).transpose()?;
+        let certificate = options.tls.as_ref().map(Certificate::read).transpose()?;
+        let tls = certificate.clone().map(Certificate::server);
+        let fixed = || LiveRules::with_fixed_file(control.watch(), Rules::new(0, &users, prices));
+        let rules = extras.rules.unwrap_or_else(fixed);
         if !options.is_protected() && !listen.ip().is_loopback() {
             let error = Error::PlainHttp(listen);
             tracing::warn!(code = %error.code(), %error, "the token and all code cross the network unencrypted");
@@ -160,19 +167,17 @@ impl Gateway {
             registry: Arc::clone(&registry),
             output_saver: Arc::clone(&output_saver),
         };
-        let authenticators = Authenticators::new(
-            &token,
-            extras.authenticators,
-            &options,
-            Arc::clone(&users),
-            Arc::clone(&cluster),
-        );
+        let authenticators = Authenticators::new(&token, extras.authenticators, &options, users, Arc::clone(&cluster));
+        let reloader = Reloader {
+            token: authenticators.token.clone(),
+            users: authenticators.users.clone(),
+            certificate,
+        };
         let app = Arc::new(App {
             authenticators,
             audit,
-            users,
+            rules,
             accounts,
-            prices,
             lab: Arc::new(Lab::new(pages, cluster.control.clone())),
             homes,
             output_saver,
@@ -204,6 +209,7 @@ impl Gateway {
             registry,
             metrics,
             threads,
+            reloader,
             parent: parent.clone(),
         })
     }
@@ -213,6 +219,11 @@ impl GatewayHandle {
     /// Where HTTP is served.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The way to change the gateway while it runs.
+    pub fn reloader(&self) -> Reloader {
+        self.reloader.clone()
     }
 
     /// Asks every client to connect again (close code 1012), then stops the server and waits for its threads.

@@ -4,11 +4,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nbos_web::Error;
+use parking_lot::RwLock;
 use serde::Deserialize;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
+use tokio_rustls::rustls::sign::CertifiedKey;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -19,25 +22,29 @@ pub struct Tls {
     pub key: PathBuf,
 }
 
+/// The certificate that new connections get.
+#[derive(Debug)]
+pub(crate) struct Certificate {
+    files: Tls,
+    current: RwLock<Arc<CertifiedKey>>,
+}
+
 impl Tls {
     /// The gateway's own certificate in DER, once both files are known to be usable.
     ///
     /// # Errors
     /// [`Error::Tls`]
     pub fn certificate(&self) -> Result<Vec<u8>, Error> {
-        self.server()?;
+        self.certified()?;
         Ok(self.chain()?[0].to_vec())
     }
 
-    pub(crate) fn server(&self) -> Result<ServerConfig, Error> {
+    fn certified(&self) -> Result<CertifiedKey, Error> {
         let chain = self.chain()?;
         // The parser's own words may quote a line of the key.
         let key = PrivateKeyDer::from_pem_slice(&read(&self.key)?)
             .map_err(|_| bad(&self.key, &"it holds no key in PEM without a passphrase"))?;
-        ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
-            .map_err(|error| bad(&self.key, &error))
+        CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).map_err(|error| bad(&self.key, &error))
     }
 
     /// Not empty.
@@ -47,6 +54,33 @@ impl Tls {
             .ok()
             .filter(|chain| !chain.is_empty())
             .ok_or_else(|| bad(&self.cert, &"it holds no certificate in PEM"))
+    }
+}
+
+impl Certificate {
+    pub(crate) fn read(files: &Tls) -> Result<Arc<Self>, Error> {
+        let (files, current) = (files.clone(), RwLock::new(Arc::new(files.certified()?)));
+        Ok(Arc::new(Self { files, current }))
+    }
+
+    pub(crate) fn reload(&self) -> Result<(), Error> {
+        let certified = self.files.certified()?;
+        *self.current.write() = Arc::new(certified);
+        Ok(())
+    }
+
+    pub(crate) fn server(self: Arc<Self>) -> ServerConfig {
+        ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("invariant: the provider supports the default protocol versions")
+            .with_no_client_auth()
+            .with_cert_resolver(self)
+    }
+}
+
+impl ResolvesServerCert for Certificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.current.read()))
     }
 }
 

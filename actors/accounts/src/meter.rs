@@ -26,7 +26,8 @@ pub struct Meter(Arc<Inner>);
 
 struct Inner {
     accounts: Accounts,
-    users: Arc<Users>,
+    /// The groups and limits of the moment.
+    users: Box<dyn Fn() -> Arc<Users> + Send + Sync>,
     notes: Mutex<Notes>,
     /// There is something to report.
     news: Notify,
@@ -57,9 +58,14 @@ pub struct Metered {
 
 impl Meter {
     pub fn new(accounts: Accounts, users: Arc<Users>) -> Self {
+        Self::following(accounts, move || Arc::clone(&users))
+    }
+
+    /// As [`Self::new`], for groups and limits that change while the host runs.
+    pub fn following(accounts: Accounts, users: impl Fn() -> Arc<Users> + Send + Sync + 'static) -> Self {
         Self(Arc::new(Inner {
             accounts,
-            users,
+            users: Box::new(users),
             notes: Mutex::default(),
             news: Notify::new(),
             urgent: Notify::new(),
@@ -79,7 +85,7 @@ impl Meter {
         waited: Duration,
     ) -> Result<(Metered, Option<String>), Refusal> {
         let limits = [Resource::Gpus, Resource::GpuSeconds]
-            .map(|resource| self.0.users.limits_of(&person, resource))
+            .map(|resource| (self.0.users)().limits_of(&person, resource))
             .concat();
         let asked_us = now_us().saturating_sub(waited.as_micros() as u64);
         let wanted = Use {
@@ -128,7 +134,7 @@ impl Meter {
 
     /// The lowest limit on what this person's kernels store.
     pub fn storage_limit(&self, person: &Person) -> Option<Limit> {
-        self.0.users.tightest(person, Resource::StoredBytes)
+        (self.0.users)().tightest(person, Resource::StoredBytes)
     }
 
     /// Asks whether a kernel may store so many bytes in all. Gives a warning where a limit is near.
@@ -136,7 +142,7 @@ impl Meter {
     /// # Errors
     /// `NB0640`. Without a control node the answer is yes: the cell has run, and its work is worth more than the limit.
     pub async fn may_store(&self, person: Person, kernel: KernelId, bytes: u64) -> Result<Option<String>, Refusal> {
-        let limits = self.0.users.limits_of(&person, Resource::StoredBytes);
+        let limits = (self.0.users)().limits_of(&person, Resource::StoredBytes);
         match self
             .0
             .accounts

@@ -237,13 +237,13 @@ impl ControlHandle {
         }
     }
 
-    async fn ask<A: DeserializeOwned>(&self, request: &Request, deadline: Instant) -> Result<A, Error> {
+    pub(crate) async fn ask<A: DeserializeOwned>(&self, request: &Request, deadline: Instant) -> Result<A, Error> {
         let answer = self.client.ask_until(request, deadline).await;
         answer.map_err(Error::Unreachable)
     }
 
     /// Waits until this node's view shows a change that the group has made.
-    async fn seen(&self, deadline: Instant, shown: impl Fn(&ControlState) -> bool) -> Result<(), Error> {
+    pub(crate) async fn seen(&self, deadline: Instant, shown: impl Fn(&ControlState) -> bool) -> Result<(), Error> {
         let mut view = self.watch();
         let waiting = view.wait_for(|state| shown(state));
         match tokio::time::timeout_at(deadline, waiting).await {

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nbos_consensus::stored;
 use nbos_mesh::codec::{self, to_bytes};
-use nbos_protocol::KernelId;
+use nbos_protocol::{KernelId, Level};
 use tokio::sync::watch;
 
 use crate::documents::Documents;
+use crate::operation::RULES_FORMAT;
 use crate::people::People;
 use crate::state::{Command, ControlState, Outcome};
 use crate::view::History;
@@ -20,13 +21,31 @@ pub(crate) const FORMAT: u8 = 1;
 /// Of its snapshots.
 const SNAPSHOT_FORMAT: u8 = 4;
 
-pub struct ControlMachine(watch::Sender<Arc<ControlState>>);
+/// The level is the highest whose entries this replica reads.
+pub struct ControlMachine(watch::Sender<Arc<ControlState>>, Level);
 
 impl ControlMachine {
     /// The receiver sees every state that this replica has applied.
     pub fn new() -> (Self, watch::Receiver<Arc<ControlState>>) {
         let (publish, view) = watch::channel(with_new_history(ControlState::default()));
-        (Self(publish), view)
+        (Self(publish, Level::NEWEST), view)
+    }
+
+    /// The machine of a node that is held at a level. Like an older version, it cannot read the entries of higher levels.
+    #[must_use]
+    pub fn up_to(self, level: Level) -> Self {
+        Self(self.0, level)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut ControlState) -> Outcome) -> Bytes {
+        let mut outcome = Outcome::Done;
+        self.0.send_if_modified(|state| {
+            let version = state.version;
+            // The state is copied only if a reader still has it, and then without its people and documents.
+            outcome = change(Arc::make_mut(state));
+            state.version != version
+        });
+        to_bytes(&outcome)
     }
 }
 
@@ -36,15 +55,12 @@ impl nbos_consensus::StateMachine for ControlMachine {
     }
 
     fn try_apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
+        if stored::split(command).0 == RULES_FORMAT && self.1 >= Level::RULES {
+            let rules = stored::decode(RULES_FORMAT, command).map_err(|error| error.to_string())?;
+            return Ok(self.change(|state| state.set_rules(rules)));
+        }
         let command = stored::decode::<Command>(FORMAT, command).map_err(|error| error.to_string())?;
-        let mut outcome = Outcome::Done;
-        self.0.send_if_modified(|state| {
-            let version = state.version;
-            // The state is copied only if a reader still has it, and then without its people and documents.
-            outcome = Arc::make_mut(state).apply_and_keep(command);
-            state.version != version
-        });
-        Ok(to_bytes(&outcome))
+        Ok(self.change(|state| state.apply_and_keep(command)))
     }
 
     fn snapshot(&self) -> Bytes {

@@ -5,6 +5,8 @@
 //!
 //! `Joining` (the new one learns the log) → `Leaving` (it is a member, the old one takes no role any more) → done
 //!
+//! A kernel that gains a replica takes the same steps, without an old one.
+//!
 //! When the new one is lost, both ways lead back over `Undoing`. Every command names the move and the phase that it continues: of two
 //! who act on the same knowledge only the first changes anything.
 
@@ -106,6 +108,14 @@ impl Mark {
 }
 
 impl Move {
+    /// Stands for the old replica in a move that adds one. Real ids begin with 1. From [`Level::RULES`](nbos_protocol::Level::RULES) on.
+    pub const NO_REPLICA: u64 = 0;
+
+    /// Whether the kernel gains a replica and loses none.
+    pub fn is_growth(&self) -> bool {
+        self.from.replica == Self::NO_REPLICA
+    }
+
     /// Whether the new replica's host has the session, so that the old copy can go. Large variables may come later where the old replica
     /// is lost: the kernel is short of a voter until then.
     pub fn has_copy(&self, new: &ReplicaInfo, mark: Mark) -> bool {
@@ -146,6 +156,14 @@ impl KernelRecord {
             }),
         };
         match &self.moving {
+            // No member has the id that leaves, so the two quorums are those without and with the new replica.
+            Some(moving) if moving.is_growth() && moving.phase == Phase::Leaving => Membership {
+                members: self.placements().map(to_member).collect(),
+                change: Some(Replacement {
+                    leaving: Move::NO_REPLICA,
+                    staying: moving.to.replica,
+                }),
+            },
             Some(Move {
                 from,
                 to,
@@ -211,7 +229,12 @@ impl ControlState {
                 format!("host {to} already has a replica of kernel {kernel}"),
             );
         }
-        let Some(from) = record.replicas.iter().find(|placement| placement.replica == from) else {
+        let none = Placement {
+            replica: Move::NO_REPLICA,
+            host: to.clone(),
+        };
+        let mut sources = record.replicas.iter().chain([&none]);
+        let Some(from) = sources.find(|placement| placement.replica == from) else {
             return refused(Code::ReplicaUnknown, format!("kernel {kernel} has no replica {from}"));
         };
         if moving >= MAX_MOVES {
@@ -252,8 +275,10 @@ impl ControlState {
             }
             (Phase::Leaving, Step::Finish) => {
                 let slot = record.replicas.iter_mut().find(|placement| **placement == moving.from);
-                if let Some(slot) = slot {
-                    slot.clone_from(&moving.to);
+                match slot {
+                    Some(slot) => slot.clone_from(&moving.to),
+                    None if moving.is_growth() => record.replicas.push(moving.to.clone()),
+                    None => {}
                 }
                 record.moving = None;
             }

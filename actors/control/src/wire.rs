@@ -1,13 +1,15 @@
 //! The requests of nodes to the control nodes. Only the scheduler uses this module, and it changes with the messages between nodes.
 
-use nbos_consensus::Group;
+use bytes::Bytes;
 use nbos_consensus::service::{AGREE_WITHIN, Answer, WATCH_PATIENCE};
+use nbos_consensus::{Group, stored};
 use nbos_mesh::{Mesh, NodeName, codec};
-use nbos_protocol::{Code, KernelId, KernelSpec, Refusal};
+use nbos_protocol::{Code, KernelId, KernelSpec, Level, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::handle::leader_silence;
 use crate::machine::FORMAT;
+use crate::operation::{RULES_FORMAT, SetRules};
 use crate::scheduling::{GpuModel, HostLoad, JournalRequest};
 use crate::state::{Command, Duty, Outcome};
 use crate::view::{Position, Update, View};
@@ -40,12 +42,32 @@ pub enum Request {
     Journal(JournalRequest),
     /// Answered with an `Update` as soon as there is a newer version, or with none after a while.
     Watch(Position),
+    /// Replace the settings that commands have set. From [`Level::RULES`] on.
+    SetRules(SetRules),
+}
+
+impl Request {
+    /// The lowest level that has this request.
+    pub fn level(&self) -> Level {
+        match self {
+            Self::SetRules(_) => Level::RULES,
+            _ => Level::FIRST,
+        }
+    }
 }
 
 /// Has the control group apply a command. An error says why the outcome is not known.
 pub async fn propose(group: &Group, command: &Command) -> Result<Outcome, Refusal> {
-    let command = nbos_consensus::stored::encode(FORMAT, command);
-    let answer = group.propose(command, AGREE_WITHIN).await?;
+    propose_entry(group, stored::encode(FORMAT, command)).await
+}
+
+/// As [`propose`], for [`Request::SetRules`].
+pub async fn set_rules(group: &Group, rules: &SetRules) -> Result<Outcome, Refusal> {
+    propose_entry(group, stored::encode(RULES_FORMAT, rules)).await
+}
+
+async fn propose_entry(group: &Group, entry: Bytes) -> Result<Outcome, Refusal> {
+    let answer = group.propose(entry, AGREE_WITHIN).await?;
     codec::decode(&answer).map_err(|error| Refusal::new(error.code(), error.to_string()))
 }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nbos_control::{ControlHandle, Duty};
+use nbos_control::{ControlHandle, Duty, LiveRules};
 use nbos_kernel::{PlannedStop, ReplicaHandle};
 use nbos_mesh::NodeName;
 use nbos_protocol::KernelId;
+use nbos_protocol::rules::Rules;
 use nbos_supervision::SupervisorHandle;
 
 use crate::plan::placed;
@@ -28,16 +29,24 @@ pub struct PlannedStops {
     host: NodeName,
     control: ControlHandle,
     replicas: SupervisorHandle,
+    rules: LiveRules,
 }
 
 impl PlannedStops {
     /// `replicas` supervises the host's replicas.
     pub fn new(host: NodeName, control: ControlHandle, replicas: SupervisorHandle) -> Self {
         Self {
+            rules: LiveRules::with_fixed_file(control.watch(), Rules::default()),
             host,
             control,
             replicas,
         }
+    }
+
+    /// Takes the witnesses from these rules.
+    #[must_use]
+    pub fn following(self, rules: LiveRules) -> Self {
+        Self { rules, ..self }
     }
 
     /// Returns when the node can end without cutting a cell, or when the grace time and what follows it are over.
@@ -64,31 +73,39 @@ impl PlannedStops {
         }
     }
 
-    /// Follows `nbos drain` for as long as the node runs. A host that scaling has added is emptied without cutting a cell, because scaling
+    /// Follows drains, pauses and the list of witnesses for as long as the node runs. A host that scaling has added is emptied without cutting a cell, because scaling
     /// drains it whenever it is not needed.
     pub async fn follow_drains(self, grace: Duration) {
-        let mut states = self.control.watch();
+        let mut rules = self.rules.clone();
         // An earlier run of this loop may have told any replica of a drain that is over.
         let mut told: BTreeSet<_> = placed(&self.control.view(), &self.host)
             .map(|record| record.id)
             .collect();
         loop {
-            let state = states.borrow_and_update().clone();
+            let (state, witnesses) = (self.control.view(), rules.get().witnesses);
             let is_drained = |host: &NodeName| state.hosts.get(host).is_some_and(|it| it.duty == Duty::Draining);
             let before = std::mem::take(&mut told);
-            if is_drained(&self.host) && !state.scaled.hosts.contains_key(&self.host) {
+            let serves = |host: &NodeName| !is_drained(host) && !state.is_paused(host) && !witnesses.contains(host);
+            let is_cut = is_drained(&self.host) && !state.scaled.hosts.contains_key(&self.host);
+            let is_witness = witnesses.contains(&self.host);
+            if is_cut || is_witness || state.is_paused(&self.host) {
                 for record in placed(&state, &self.host) {
                     let hosts = record.placements().map(|placement| placement.host.clone());
-                    let successors = hosts.filter(|host| !is_drained(host)).collect();
-                    self.tell(record.id, Some(PlannedStop::drain(grace, successors)));
+                    let successors = hosts.filter(serves).collect();
+                    let plan = match (is_cut, is_witness) {
+                        (true, _) => PlannedStop::drain(grace, successors),
+                        (false, true) => PlannedStop::witness(successors),
+                        (false, false) => PlannedStop::pause(successors),
+                    };
+                    self.tell(record.id, Some(plan));
                     told.insert(record.id);
                 }
             }
             before.difference(&told).for_each(|kernel| self.tell(*kernel, None));
             if !told.is_empty() {
                 tokio::time::sleep(DRAIN_EVERY).await;
-            } else if states.changed().await.is_err() {
-                return;
+            } else {
+                rules.changed().await;
             }
         }
     }

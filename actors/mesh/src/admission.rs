@@ -2,9 +2,30 @@
 
 use nbos_protocol::Levels;
 
-use crate::{Mesh, Secret};
+use crate::{Mesh, Secret, StartError, Tls, tls};
+
+impl Tls {
+    /// Reads the files as a node would.
+    ///
+    /// # Errors
+    /// [`StartError::Tls`], [`StartError::Config`].
+    pub fn check(&self) -> Result<(), StartError> {
+        tls::load(self).map(drop)
+    }
+}
 
 impl Mesh {
+    /// Reads the files of `[mesh.tls]` again.
+    ///
+    /// # Errors
+    /// [`StartError::Tls`]. The mesh keeps its certificates then.
+    pub fn reload_tls(&self) -> Result<(), StartError> {
+        if let Some(files) = &self.0.options.tls {
+            let _context = tls::load(files)?; // TODO
+        }
+        Ok(())
+    }
+
     /// Replaces the secret. With `next`, peers that have either of the two can connect.
     pub fn set_secrets(&self, secret: Secret, next: Option<Secret>) {
         *self.0.secrets.lock() = (secret, next);

@@ -1,5 +1,6 @@
 //! The state that every policy keeps: hosts, kernels, and an index of the hosts by their free GPUs.
 
+mod absent;
 mod open;
 
 use std::collections::BTreeSet;

@@ -336,6 +336,6 @@ pub struct BackgroundWork {
 
 impl<G> Host<G> {
     pub fn is_up(&self) -> bool {
-        matches!(self.status.as_str(), "up" | "draining")
+        matches!(self.status.as_str(), "up" | "draining" | "paused")
     }
 }

@@ -19,6 +19,8 @@ mod meta;
 mod node;
 mod refusal;
 mod replica;
+mod report;
+pub mod rules;
 mod search;
 mod spec;
 mod subcode;
@@ -49,6 +51,7 @@ pub use replica::{
     Channel, Known, Listener, Origin, ReplicaReply, ReplicaRequest, SUBSCRIPTION_LEASE, SUBSCRIPTION_RENEWAL,
     ShownCell, replica_path,
 };
+pub use report::{NodeReport, REPORT_PATH, Versions};
 pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
 pub use spec::KernelSpec;
 pub use subcode::Subcode;

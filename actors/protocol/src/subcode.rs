@@ -50,6 +50,22 @@ subcodes! {
     CommandFailed = "NB0173" of UnknownReason,
     /// a cell of `nbos run` took too long
     CellTooLong = "NB0174" of KernelNotInTime,
+    /// the cluster's level is too low for this change
+    LevelTooLow = "NB0240" of MeshVersionMismatch,
+    /// a node cannot work at the level of its cluster
+    LevelUnsupported = "NB0241" of MeshVersionMismatch,
+    /// an upgrade cannot go on
+    UpgradeStopped = "NB0242" of ClusterNotReady,
+    /// a node could not read its files again
+    NotReloaded = "NB0243" of ConfigUnreadable,
+    /// the configurations of two nodes differ
+    FilesDiffer = "NB0244" of ConfigBadValue,
+    /// kernels have two replicas
+    TwoReplicas = "NB0245" of ConfigBadValue,
+    /// a drained host keeps a standby
+    StandbyStays = "NB0246" of NoHostForReplica,
+    /// the settings were changed at the same time
+    RulesChanged = "NB0247" of OutcomeUnknown,
     /// a node has no guard process
     GuardMissing = "NB0286" of ActorNotStarted,
     /// an entry of a replica's log cannot be read

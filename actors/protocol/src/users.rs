@@ -58,7 +58,7 @@ pub enum Access {
 }
 
 /// The `[users]` table of `cluster.toml`.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Users {
     /// The users of JupyterHub or of a proxy who have the role `admin`.
@@ -77,7 +77,7 @@ pub struct Users {
 }
 
 /// One `[[users.limits]]`: for one user, for a group's members together, or else for each user.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LimitTable {
     /// The user to whom this table applies.

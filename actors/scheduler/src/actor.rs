@@ -12,6 +12,7 @@ use nbos_control::wire::{self, CONTROL_PATH, Request};
 use nbos_control::{Command, ControlState, Duty, KernelRecord, Outcome, Why};
 use nbos_mesh::codec::to_bytes;
 use nbos_mesh::{Mesh, NodeName, PeerState};
+use nbos_protocol::rules::Rules;
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::{Limit, Resource, Users};
 use nbos_protocol::{Code, KernelId, KernelSpec, Refusal, ReplicaInfo};
@@ -91,11 +92,19 @@ impl Handler for Arguments {
 
 impl Arguments {
     async fn serve(&self, request: Request) -> Answer {
+        if request.level() > self.mesh.levels().newest {
+            let why = format!(
+                "the request is of level {}, which this node cannot read",
+                request.level()
+            );
+            return Err(Refusal::new(Code::ControlRequestUnreadable, why));
+        }
         let outcome = match request {
             Request::Create { id, spec } => self.create(id, spec).await?,
             Request::CreateForeign { id, spec } => self.create_foreign(id, spec).await?,
             Request::Change(command) => self.propose(command).await?,
             Request::Move { kernel, from, to } => self.begin_move(kernel, (from, to), When::Ever, Why::Asked).await?,
+            Request::SetRules(rules) => wire::set_rules(&self.group, &rules).await?,
             Request::Load(..) => Outcome::Done,
             Request::Drain { host, duty } => return self.drain(host, duty).await,
             Request::Scaling => return Ok(to_bytes(&self.planner.info(self.loads.newest()))),
@@ -122,11 +131,14 @@ impl Arguments {
         if let Some(refusal) = state.one_too_many(id, &self.kernel_limits(&spec)) {
             return Ok(Outcome::Refused(refusal));
         }
-        let hosts = match self.planner.place(self, &state, id, &spec) {
+        let mut hosts = match self.planner.place(self, &state, id, &spec) {
             Ok(hosts) => hosts,
             // Hosts that are missing may be on their way: who asks is told why not now, and asks again.
             Err(why) => return Ok(Outcome::Refused(Refusal::new(why.code(), why.to_string()))),
         };
+        // The order is the preference as executor.
+        let witnesses = self.rules().witnesses;
+        hosts.sort_by_key(|host| (witnesses.contains(host), state.is_paused(host)));
         // A state that is still held would have to be copied for the change.
         drop(state);
         let at_us = now_us();
@@ -136,6 +148,10 @@ impl Arguments {
     /// The newest state that this node's replica has applied.
     pub(crate) fn state(&self) -> Arc<ControlState> {
         Arc::clone(&self.view.borrow())
+    }
+
+    pub(crate) fn rules(&self) -> Rules {
+        self.planner.rules(self)
     }
 
     pub(crate) fn standing(&self, host: &NodeName) -> Standing {
@@ -230,7 +246,7 @@ impl Arguments {
     }
 
     fn kernel_limits(&self, spec: &KernelSpec) -> Vec<Limit> {
-        self.users.limits_of(&spec.person(), Resource::Kernels)
+        self.rules().users.limits_of(&spec.person(), Resource::Kernels)
     }
 
     /// A command that creates a kernel takes its owner's limits along.
@@ -256,8 +272,8 @@ impl Arguments {
     pub(crate) async fn record(&self, command: Command) -> bool {
         match self.propose(command).await {
             Ok(Outcome::Done | Outcome::Kernel(_)) => return true,
-            Ok(Outcome::Refused(refusal)) => tracing::warn!(%refusal, "scaling refused"),
-            Err(why) => tracing::warn!(%why, "scaling not agreed on yet"),
+            Ok(Outcome::Refused(refusal)) => tracing::warn!(%refusal, "a decision of the scheduler is refused"),
+            Err(why) => tracing::warn!(%why, "a decision of the scheduler is not agreed on yet"),
         }
         false
     }

@@ -148,6 +148,23 @@ fn target(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<N
     })
 }
 
+/// The hosts that can take one more replica of a kernel: first those with its GPUs, then those with few replicas.
+pub(crate) fn newcomers(cluster: &Cluster<'_>, kernel: &KernelRecord) -> Vec<NodeName> {
+    let need = need(&kernel.spec);
+    let standby = Wish {
+        need: Need {
+            gpus: 0,
+            vram: 0,
+            ..need
+        },
+        ..Wish::default()
+    };
+    let mut hosts: Vec<_> = cluster.state.replicas_by_host().into_iter().collect();
+    hosts.retain(|(host, _)| objection(cluster, kernel, &standby, host).is_none());
+    hosts.sort_by_key(|(host, replicas)| (lacks_gpus(cluster, need, host).is_some(), *replicas));
+    hosts.into_iter().map(|(host, _)| host.clone()).collect()
+}
+
 /// Why a host cannot take a replica of a kernel.
 fn objection(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish, host: &NodeName) -> Option<String> {
     let record = cluster.state.hosts.get(host)?;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use nbos_control::RemainingReplica;
-use nbos_protocol::NodeName;
+use nbos_control::{Duty, KernelRecord, RemainingReplica};
+use nbos_protocol::{NodeName, Subcode};
 
 use crate::choice::{Cluster, Wish, choose, need};
 
@@ -21,10 +21,21 @@ pub(crate) fn left(cluster: &Cluster<'_>, host: &NodeName) -> BTreeMap<nbos_prot
             Some(moving) => RemainingReplica::Moving(moving.phase),
             None => match choose(cluster, kernel, &away) {
                 Ok(_) => RemainingReplica::Waits,
+                Err(_) if is_spared(cluster, kernel) => {
+                    let why = "every host has a replica of the kernel, so this one stays as a standby";
+                    RemainingReplica::Stays(Subcode::StandbyStays.refusal(why))
+                }
                 Err(refusal) => RemainingReplica::Stays(refusal),
             },
         };
         (kernel.id, left)
     })
     .collect()
+}
+
+/// Whether the cluster has no host to move a replica to, and the kernel can do without its drained hosts.
+fn is_spared(cluster: &Cluster<'_>, kernel: &KernelRecord) -> bool {
+    let hosts = &cluster.state.hosts;
+    let serves = |host: &&NodeName| cluster.up.contains(*host) && hosts[*host].duty == Duty::Serving;
+    kernel.replicas.len() >= hosts.len() && hosts.keys().filter(serves).count() * 2 > kernel.replicas.len()
 }

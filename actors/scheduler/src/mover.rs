@@ -188,7 +188,9 @@ impl Mover {
             return Some(Step::Undo { why });
         }
         let staying = staying(record, moving);
-        if !self.is_down(&moving.from.host) {
+        if moving.is_growth() {
+            // No replica leaves, so no cell has to end first.
+        } else if !self.is_down(&moving.from.host) {
             match self.info(&moving.from).await {
                 Some(info) if info.retired => {}
                 Some(info) if info.role == Role::Executor => {
@@ -250,9 +252,9 @@ impl Mover {
         if !self.progress.lock().is_stuck(now_us()) {
             return None;
         }
-        Some(match moving.phase {
-            Phase::Joining => format!("the replica on {to} did not catch up in time"),
-            Phase::Leaving | Phase::Undoing => format!("a cell on {} did not end in time", moving.from.host),
+        Some(match moving.phase == Phase::Joining || moving.is_growth() {
+            true => format!("the replica on {to} did not catch up in time"),
+            false => format!("a cell on {} did not end in time", moving.from.host),
         })
     }
 

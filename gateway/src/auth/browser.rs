@@ -74,13 +74,13 @@ impl Token {
 
     /// Says nothing about the token, and is worth nothing with another one.
     fn cookie_value(&self) -> String {
-        let key = blake3::derive_key("nbos 2026 login cookie of browsers", self.0.as_bytes());
+        let key = blake3::derive_key("nbos 2026 login cookie of browsers", self.secret().as_bytes());
         blake3::Hash::from_bytes(key).to_string()
     }
 
     /// Tells this cluster's cookies from those of another one on the host. It is too short to test guesses of the token against.
     fn cookie_mark(&self) -> String {
-        let key = blake3::derive_key("nbos 2026 mark of users' cookies", self.0.as_bytes());
+        let key = blake3::derive_key("nbos 2026 mark of users' cookies", self.secret().as_bytes());
         format!("{:02x}{:02x}.", key[0], key[1])
     }
 
@@ -95,7 +95,7 @@ impl Token {
             .into_iter()
             .find_map(|(_, value)| match value.strip_prefix(&mark) {
                 Some(token) => String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok(),
-                None => bool::from(value.as_bytes().ct_eq(admin.as_bytes())).then(|| self.0.to_string()),
+                None => bool::from(value.as_bytes().ct_eq(admin.as_bytes())).then(|| self.secret().to_string()),
             });
         token.filter(|token| !token.is_empty())
     }

@@ -8,6 +8,7 @@ use actix_web::http::header::ORIGIN;
 use nbos_protocol::users::{NAME_RULE, Person, Users, is_user_name};
 use nbos_protocol::{KernelSpec, Subcode};
 use nbos_web::{Caller, Error, Proof};
+use tokio::sync::watch;
 
 use super::hub::Hub;
 use super::named_tokens::NamedTokens;
@@ -24,7 +25,7 @@ const RECHECK_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct Authenticators {
     pub(crate) token: Token,
     chain: Vec<Arc<dyn Authenticator>>,
-    users: Arc<Users>,
+    pub(crate) users: watch::Sender<Arc<Users>>,
     cluster: Arc<Cluster>,
     /// There is TLS, or the operator has said that none is needed.
     is_protected: bool,
@@ -38,16 +39,16 @@ impl Authenticators {
         users: Arc<Users>,
         cluster: Arc<Cluster>,
     ) -> Self {
-        let token = Token::new(token);
+        let (token, hub, users) = (Token::new(token), users.hub.clone(), watch::Sender::new(users));
         let named = NamedTokens {
-            users: Arc::clone(&users),
+            users: users.subscribe(),
             cluster: Arc::clone(&cluster),
         };
         let mut chain: Vec<Arc<dyn Authenticator>> = vec![Arc::new(token.clone()), Arc::new(named)];
         chain.extend(plugins);
         // The Hub is last, so that it does not get the tokens of the others.
-        if let Some(api) = &users.hub {
-            chain.push(Arc::new(Hub::new(api.clone())));
+        if let Some(api) = hub {
+            chain.push(Arc::new(Hub::new(api)));
         }
         Self {
             token,
@@ -89,6 +90,10 @@ impl Authenticators {
     pub(crate) async fn lapsed(&self, caller: &Caller, request: &HttpRequest) -> Error {
         match caller.proof {
             Proof::Named(_) | Proof::Proxy(_) => self.cluster.cut_off().await,
+            Proof::Cluster => {
+                self.token.replaced().await;
+                Error::Forbidden("the cluster's token has changed".to_owned())
+            }
             Proof::Plugin(pause) => loop {
                 tokio::time::sleep(pause.max(RECHECK_PAUSE)).await;
                 match self.caller(request).await {
@@ -121,7 +126,7 @@ impl Authenticators {
         }
         // The names and roles of the cluster's own tokens were checked when these were made.
         if !matches!(proof, Proof::Cluster | Proof::Named(_)) {
-            is_admin |= self.users.admins.contains(&name);
+            is_admin |= self.users.borrow().admins.contains(&name);
             groups.retain(|group| is_user_name(group));
             if !is_user_name(&name) {
                 return Err(Error::Forbidden(format!(

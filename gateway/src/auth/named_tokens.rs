@@ -6,6 +6,7 @@ use std::sync::Arc;
 use nbos_control::TokenHash;
 use nbos_protocol::users::{UserRole, Users};
 use nbos_web::{Error, Proof};
+use tokio::sync::watch;
 
 use super::{Authentication, Authenticator, Credentials, Identity};
 use crate::cluster::Cluster;
@@ -14,7 +15,7 @@ use crate::cluster::Cluster;
 pub(super) const PREFIX: &str = "nbos_";
 
 pub(super) struct NamedTokens {
-    pub(super) users: Arc<Users>,
+    pub(super) users: watch::Receiver<Arc<Users>>,
     pub(super) cluster: Arc<Cluster>,
 }
 
@@ -53,7 +54,7 @@ impl Authenticator for NamedTokens {
 impl NamedTokens {
     fn forwarded_user(&self, request: Credentials<'_>, hash: TokenHash) -> Result<Identity, Error> {
         let refused = |why: &str| Error::Forbidden(why.to_owned());
-        let is_proxy = |from: IpAddr| from.is_loopback() || self.users.proxies.contains(&from);
+        let is_proxy = |from: IpAddr| from.is_loopback() || self.users.borrow().proxies.contains(&from);
         if !request.peer().is_some_and(is_proxy) {
             return Err(refused(
                 "a proxy's token counts only from an address of [users] proxies",

@@ -16,7 +16,11 @@ use super::{ASK_HOST_WITHIN, CONTROL_WITHIN, Cluster, unexpected_answer};
 impl Cluster {
     /// Takes a host out of service, or back into it, and tells what is still there.
     pub(crate) async fn drain(&self, host: &str, duty: Duty) -> Result<BTreeMap<KernelId, RemainingReplica>, Error> {
-        let left = self.control.drain(NodeName::from(host), duty, CONTROL_WITHIN).await;
+        let name = NodeName::from(host);
+        if duty == Duty::Serving && self.view().is_paused(&name) {
+            self.control.resume(&name, CONTROL_WITHIN).await?;
+        }
+        let left = self.control.drain(name, duty, CONTROL_WITHIN).await;
         left.map_err(|error| match error.code() {
             Code::HostUnknown => Error::NoSuchHost(host.to_owned()),
             _ => error.into(),
@@ -34,6 +38,7 @@ impl Cluster {
             let answer = self.host(host).await;
             let status = match (self.mesh.peer_state(host), &answer) {
                 (_, Some(_)) if record.duty == Duty::Draining => "draining",
+                (_, Some(_)) if state.is_paused(host) => "paused",
                 (_, Some(_)) => "up",
                 (PeerState::Down, None) => "down",
                 (PeerState::Suspected | PeerState::Up { .. }, None) => "suspected",

@@ -128,7 +128,7 @@ pub(super) async fn start(
         return Err(Error::TooManyKernels { limit });
     }
     let disk = app.homes.of(&person.name);
-    owner::assign(&mut spec, person, disk.root(), &app.users);
+    owner::assign(&mut spec, person, disk.root(), &app.rules.get().users);
     if spec.home().is_some() {
         // The first work in a home makes it.
         disk.run(|_| Ok(())).await?;

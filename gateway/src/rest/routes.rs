@@ -8,7 +8,9 @@ use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
-use super::{admin, environments, kernels, kernelspecs, login, middleware, sessions, shares, status, tokens, usage};
+use super::{
+    admin, environments, kernels, kernelspecs, login, middleware, operation, sessions, shares, status, tokens, usage,
+};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -96,6 +98,10 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Kernel(Own),  Method::POST,   "/api/cluster/kernels/{id}/handover",   web::to(admin::handover)),
         row(Admin,        Method::POST,   "/api/cluster/kernels/{id}/migrate",    web::to(admin::migrate)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/drain",      web::to(admin::drain)),
+        row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/pause",      web::to(operation::pause)),
+        row(Admin,        Method::GET,    "/api/cluster/settings",                web::to(operation::settings)),
+        row(Admin,        Method::POST,   "/api/cluster/settings",                web::to(operation::change_settings)),
+        row(Admin,        Method::GET,    "/api/cluster/versions",                web::to(operation::versions)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/gpus/{index}/fault", web::to(admin::fault)),
         row(Admin,        Method::POST,   "/api/cluster/restart",                 web::to(admin::restart)),
         row(Admin,        Method::GET,    "/api/cluster/scaling",                 web::to(admin::scaling)),

@@ -78,7 +78,7 @@ pub(super) async fn sums(asked: web::Query<Asked>, app: web::Data<App>, caller: 
     let mut usage = MeasuredUsage::default();
     usage.by = format!("{:?}", asked.by).to_lowercase();
     (usage.since, usage.until) = (iso8601(selection.since_us), iso8601(selection.until_us));
-    usage.currency.clone_from(&app.prices.currency);
+    usage.currency.clone_from(&app.rules.get().prices.currency);
     usage.rows = rows(&app, selection, asked.by).await?;
     Ok(HttpResponse::Ok().json(usage))
 }
@@ -105,7 +105,7 @@ pub(super) async fn limits(
         _ => caller.person,
     };
     let limits = Resource::ALL
-        .map(|resource| app.users.limits_of(&person, resource))
+        .map(|resource| app.rules.get().users.limits_of(&person, resource))
         .concat();
     let used = app.accounts.used(limits.clone()).await.map_err(Error::Refused)?;
     let view = app.cluster.current_view().await?;
@@ -145,12 +145,13 @@ async fn rows(app: &App, selection: Selection, by: By) -> Result<Vec<MeasuredRow
         By::Gpu => Detail::Device,
         By::Kernel => Detail::Kernel,
     };
+    let rules = app.rules.get();
     let mut rows: BTreeMap<String, MeasuredRow> = BTreeMap::new();
     for (key, total) in app.accounts.totals(selection, detail).await.map_err(Error::Refused)? {
         let (sum, detail) = (total.sum, key.detail.as_deref().unwrap_or(UNNAMED));
         let mut names = match by {
             By::User => vec![key.person.name],
-            By::Group => app.users.groups_of(&key.person),
+            By::Group => rules.users.groups_of(&key.person),
             By::Host => vec![key.host.to_string()],
             By::Gpu => vec![format!("{}/{detail}", key.host)],
             By::Kernel => vec![detail.to_owned()],
@@ -164,7 +165,7 @@ async fn rows(app: &App, selection: Selection, by: By) -> Result<Vec<MeasuredRow
             row.held.leases += sum.leases;
             row.held.gpu_seconds += gpu_seconds;
             row.held.waited_seconds += sum.waited_us as f64 / 1e6;
-            row.held.cost += app.prices.cost(key.host.as_str(), gpu_seconds);
+            row.held.cost += rules.prices.cost(key.host.as_str(), gpu_seconds);
             row.in_use_seconds += sum.gpu_us.saturating_sub(total.rested_us) as f64 / 1e6;
         }
     }

@@ -24,6 +24,7 @@ mod files;
 mod http;
 mod kernels;
 mod message;
+mod operation;
 mod people;
 mod pool;
 mod session;

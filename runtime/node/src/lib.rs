@@ -5,6 +5,7 @@ pub mod connection;
 mod control_groups;
 mod environments;
 pub mod node;
+mod operation;
 mod peers;
 pub mod plugin;
 pub mod program;

@@ -6,6 +6,7 @@ mod gateway;
 mod handle;
 mod host;
 mod life;
+mod operation;
 mod plugins;
 mod pythons;
 mod services;
@@ -19,6 +20,7 @@ pub use self::handle::{Context, Node};
 use self::life::Plan;
 use self::plugins::Plugins;
 use crate::config::{ClusterConfig, Settings};
+pub use crate::operation::Reload;
 use crate::python::PythonEnv;
 use crate::secrets::Secrets;
 use crate::stop::Stop;
@@ -58,13 +60,28 @@ pub async fn run_with(
     paths: NodePaths,
     secrets: Secrets,
 ) -> anyhow::Result<()> {
+    run_reloading(config, settings, name, paths, secrets, None).await
+}
+
+/// As [`run_with`], for a node that reads its files again when `reload` says so.
+pub async fn run_reloading(
+    config: Arc<ClusterConfig>,
+    settings: &Settings,
+    name: &str,
+    paths: NodePaths,
+    secrets: Secrets,
+    reload: Option<Reload>,
+) -> anyhow::Result<()> {
     let plan = Plan {
         config,
         settings: settings.clone(),
         name: name.to_owned(),
         paths,
         secrets,
-        plugins: Plugins::default(),
+        plugins: Plugins {
+            reload,
+            ..Plugins::default()
+        },
     };
     // The future is boxed, so that the caller's crate does not compile the node's start again.
     plan.live(Box::new(drop)).await

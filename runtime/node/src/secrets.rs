@@ -26,6 +26,14 @@ const STRONG_TOKEN: usize = 8;
 const TOKEN: Kept = Kept { name: "token", min: 1 };
 /// A recorded handshake lets an attacker try secrets without asking a node.
 const MESH: Kept = Kept { name: "mesh", min: 16 };
+/// The mesh secret that a node accepts too, while the secret is being changed.
+const NEXT_MESH: Kept = Kept {
+    name: "mesh.next",
+    ..MESH
+};
+
+/// Begins a mesh secret that carries on the hash seed of an earlier one: `seed-NUMBER.RANDOM`.
+const SEED: &str = "seed-";
 
 /// A text that is never logged.
 #[derive(Clone, PartialEq, Eq)]
@@ -39,6 +47,20 @@ impl Secret {
     /// The text itself, for the place where it is compared or sent.
     pub fn expose(&self) -> &str {
         &self.0
+    }
+
+    /// The mesh secret as the mesh uses it. Clusters with different names refuse each other.
+    pub(crate) fn of_mesh(&self, cluster: &str) -> nbos_mesh::Secret {
+        nbos_mesh::Secret::new(format!("{cluster}/{}", self.0).into_bytes())
+    }
+
+    /// The `PYTHONHASHSEED` that belongs to a mesh secret. It is the same on every node, also on one that has only a later secret.
+    pub(crate) fn hash_seed(&self) -> u32 {
+        let carried = || self.0.strip_prefix(SEED)?.split_once('.')?.0.parse().ok();
+        carried().unwrap_or_else(|| {
+            let seed = blake3::derive_key("nbos 2026 hash seed of kernels", self.0.as_bytes());
+            u32::from_le_bytes([seed[0], seed[1], seed[2], seed[3]])
+        })
     }
 
     /// Refuses a short token if a gateway of this cluster listens beyond loopback. Otherwise it gives the warning for a short token.
@@ -102,6 +124,27 @@ impl Secrets {
             token,
             mesh: kept_or_new(state, MESH)?,
         })
+    }
+
+    /// Writes a successor of the mesh secret to `secrets/mesh.next`, unless one is there, and gives that path. Sessions keep their hashes
+    /// with it.
+    pub fn make_next_mesh(state: &StateDir) -> Result<String, Error> {
+        let (seed, path) = (
+            Self::shared(state, Clients::None)?.mesh.hash_seed(),
+            path(state, NEXT_MESH),
+        );
+        if Self::next_mesh(state)?.is_none() {
+            let random = generate().map_err(|source| Error::Io {
+                path: path.clone(),
+                source,
+            })?;
+            keep(state, NEXT_MESH, format!("{SEED}{seed}.{random}"))?;
+        }
+        Ok(path)
+    }
+
+    pub(crate) fn next_mesh(state: &StateDir) -> Result<Option<Secret>, Error> {
+        kept(state, NEXT_MESH)
     }
 
     /// The secrets that a node shares with others. None is generated: the others would refuse the node, or clients be refused by it.

@@ -334,7 +334,7 @@ impl Core {
             }
         }
         let is_news = !matches!(**command, Command::Restarted(_) | Command::PermitRenewed(_));
-        if self.process.is_off() && !self.still_sleeps() && is_news {
+        if self.process.is_off() && !self.still_sleeps() && is_news && !self.is_witness() {
             // Something happens in this session: be ready to take it over.
             self.start_child();
         }

@@ -23,6 +23,8 @@ const STEP_US: Micros = 30_000_000;
 const HAND_OVER_US: Micros = 10_000_000;
 /// A drained host asks the others again after this pause, and serves cells meanwhile.
 const ASK_AGAIN_US: Micros = 30_000_000;
+/// The grace time of a stop that interrupts no cell: a century, which can still be added to a time.
+const ENDLESS: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// Why and how a replica gives up its cells.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +32,8 @@ pub struct PlannedStop {
     grace: Duration,
     /// The hosts that may take the session. None when the node ends: then any other one may.
     successors: Option<Vec<NodeName>>,
+    /// The replica keeps no Python process while it is a standby.
+    is_witness: bool,
 }
 
 impl PlannedStop {
@@ -38,13 +42,29 @@ impl PlannedStop {
         Self {
             grace,
             successors: None,
+            is_witness: false,
         }
     }
 
     /// The host is drained and stays up. One of these hosts is to run the session's cells.
     pub fn drain(grace: Duration, successors: Vec<NodeName>) -> Self {
-        let successors = Some(successors);
-        Self { grace, successors }
+        Self {
+            successors: Some(successors),
+            ..Self::of_node(grace)
+        }
+    }
+
+    /// As [`Self::drain`], but a running cell has all the time that it needs.
+    pub fn pause(successors: Vec<NodeName>) -> Self {
+        Self::drain(ENDLESS, successors)
+    }
+
+    /// As [`Self::pause`], for a host that only stores the session. It has a Python process only while no other host runs the cells.
+    pub fn witness(successors: Vec<NodeName>) -> Self {
+        Self {
+            is_witness: true,
+            ..Self::pause(successors)
+        }
     }
 
     /// The longest time that the stop can take.
@@ -88,7 +108,9 @@ impl Core {
         }
         let now = self.step.now;
         match (&mut self.stopping, plan) {
-            (Some(drain), Some(plan)) if plan.successors.is_some() => drain.plan = plan,
+            (Some(drain), Some(plan)) if plan.successors.is_some() && plan.grace == drain.plan.grace => {
+                drain.plan = plan
+            }
             (_, plan) => {
                 self.stopping = plan.map(|plan| Stopping {
                     plan,
@@ -108,6 +130,11 @@ impl Core {
     /// This replica's node is about to end.
     pub(super) fn is_stopping(&self) -> bool {
         self.stopping.as_ref().is_some_and(|it| it.plan.successors.is_none())
+    }
+
+    /// This replica starts a Python process only to run cells.
+    pub(super) fn is_witness(&self) -> bool {
+        self.stopping.as_ref().is_some_and(|it| it.plan.is_witness)
     }
 
     /// Why this replica does not become the executor.
@@ -157,6 +184,9 @@ impl Core {
     }
 
     pub(super) fn advance_stop(&mut self) {
+        if self.is_witness() && self.process.is_live() && !self.acting_here() {
+            self.unload();
+        }
         let (now, is_executor, is_stopping) = (self.step.now, self.is_executor(), self.is_stopping());
         let Some(stopping) = &mut self.stopping else {
             return;
@@ -206,6 +236,10 @@ impl Core {
     fn next_successor(&self) -> Option<&NodeName> {
         let stopping = self.stopping.as_ref()?;
         let may_take = |host: &&NodeName| match &stopping.plan.successors {
+            // An endless stop is over only when the session has left, so it gives way only to what cannot leave the process.
+            Some(successors) if stopping.plan.grace == ENDLESS => {
+                successors.contains(host) && !(stopping.has_left && self.process_is_kept())
+            }
             Some(successors) => successors.contains(host) && !stopping.has_left,
             None => true,
         };
@@ -241,6 +275,7 @@ impl Core {
         let next = match (phase, stage) {
             (Phase::Asking { .. } | Phase::AwaitingGpus, _) => return self.requeue_cell(),
             (&Phase::Ready { seq }, _) if now >= grace_ends => return self.cut_cell(seq, AbortReason::Stopped, None),
+            _ if stopping.plan.grace == ENDLESS => return,
             (Phase::Running { .. }, Stage::Untold) if now >= (stopping.idle_at + NOTICE_US).min(grace_ends) => {
                 let (code, what) = (Subcode::PlannedStop, self.what_happens());
                 let left = grace_ends.saturating_sub(now).div_ceil(1_000_000);

@@ -27,6 +27,7 @@ impl Storage {
 impl State {
     /// Asks the accounts before a change with chunks is committed.
     pub(super) fn may_store(&mut self, change: Arrival) -> impl Future<Output = Result<(), Refusal>> + use<> {
+        self.storage.limit = self.services.meter.storage_limit(&self.identity.spec.person());
         let bytes = self.storage.limit.as_ref().map(|_| self.core.stored_after(change));
         self.storage.told = bytes.unwrap_or_default();
         let (meter, myself) = (self.services.meter.clone(), self.myself.clone());

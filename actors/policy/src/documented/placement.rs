@@ -24,7 +24,7 @@ impl Documented {
                 let coming = self.coming();
                 self.add(now, lacking.saturating_sub(coming), actions);
             } else {
-                hosts = self.choose(need, None);
+                hosts = self.board.with_absent(self.choose(need, None), need, replicas);
             }
         }
         if hosts.len() == replicas {

@@ -37,6 +37,7 @@ impl Own {
                 return actions.push(Action::Refuse { kernel, refusal });
             }
             hosts = self.with_standbys(self.choose(need, None), need, wanted);
+            hosts = self.board.with_absent(hosts, need, wanted);
             if hosts.len() < wanted {
                 return actions.push(Action::Refuse { kernel, refusal });
             }

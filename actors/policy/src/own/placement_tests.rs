@@ -262,3 +262,15 @@ fn a_lost_standby_is_replaced_without_gpus_and_the_only_replica_with_gpus_is_not
     );
     assert_eq!(moves(2), []);
 }
+
+#[test]
+fn a_kernel_starts_while_one_of_three_hosts_is_drained_or_lost() {
+    let host = HostId(0);
+    for absence in [Event::HostDraining { host }, Event::HostLost { host }] {
+        let mut scene = Scene::new(3, 3, 7_000);
+        scene.step(&absence);
+        assert_eq!(hosts(&scene.want(0)), [1, 2, 0]);
+        scene.step(&Event::HostDraining { host: HostId(1) });
+        assert!(matches!(scene.want(1).last(), Some(Action::Refuse { .. })));
+    }
+}

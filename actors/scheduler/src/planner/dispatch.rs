@@ -13,6 +13,7 @@ use ractor::ActorCell;
 use super::orders::Order;
 use crate::actor::{Arguments, homes};
 use crate::choice::When;
+use crate::growth::Growth;
 use crate::mover::{self, HANDOVER_WITHIN, INFO_WITHIN};
 use crate::scaling::Provisioning;
 
@@ -30,6 +31,7 @@ pub(crate) async fn dispatch(scheduler: Arguments, actor: ActorCell) {
     let mut view = scheduler.view.clone();
     let provider = scheduler.planner.provider(&scheduler.mesh);
     let mut provisioning = Provisioning::default();
+    let mut growth = Growth::default();
     let (mut learned_at, mut written_at) = (Instant::now(), Instant::now());
     loop {
         tokio::select! {
@@ -49,6 +51,7 @@ pub(crate) async fn dispatch(scheduler: Arguments, actor: ActorCell) {
         for order in orders {
             carry_out(&scheduler, &actor, order).await;
         }
+        growth.look(&scheduler).await;
         if learned_at.elapsed() >= LEARN_EVERY {
             learned_at = Instant::now();
             let learned = scheduler

@@ -11,14 +11,15 @@ mod recorder;
 pub(crate) mod rehearsal;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use nbos_control::{ControlState, HostLoad, JournalPage, JournalRequest, Learned, Provider, ScalingInfo};
+use nbos_control::{ControlState, HostLoad, JournalPage, JournalRequest, Learned, LiveRules, Provider, ScalingInfo};
 use nbos_mesh::{Mesh, NodeName};
 use nbos_policy::{
     Action, Bounds, Documented, DocumentedOptions, Event, HostId, KernelNo, Micros, NotPlaced, Own, OwnOptions, Policy,
 };
+use nbos_protocol::rules::{Prices, Rules};
 use nbos_protocol::time::now_us;
 use nbos_protocol::{GpuOptions, KernelId, KernelSpec, Relocate};
 use parking_lot::Mutex;
@@ -57,7 +58,9 @@ struct Shared {
     options: Options,
     /// Hosts of the configuration.
     configured: Vec<NodeName>,
+    /// The bounds at the start. The number of replicas follows the rules.
     bounds: Bounds,
+    rules: OnceLock<LiveRules>,
     policy: PolicyFactory,
     /// A journal can be replayed only with the policy `"own"`.
     keeps_journal: bool,
@@ -71,6 +74,7 @@ struct Shared {
 /// What one policy is and knows.
 struct PlannerState {
     policy: Box<dyn Policy>,
+    bounds: Bounds,
     observer: Observer,
     /// Cells that wait, and when they said so last.
     waits: BTreeMap<KernelId, Instant>,
@@ -104,11 +108,12 @@ impl Planner {
         let keeps_journal = policy.is_none() && options.policy == nbos_control::Policy::Own;
         let policy = policy.unwrap_or_else(|| configured_policy(&options));
         let bounds = bounds(&options, &configured, replicas);
-        let state = PlannerState::new(policy(bounds));
+        let state = PlannerState::new(&policy, bounds);
         Self(Arc::new(Shared {
             options,
             configured,
             bounds,
+            rules: OnceLock::new(),
             policy,
             keeps_journal,
             provider,
@@ -118,9 +123,24 @@ impl Planner {
         }))
     }
 
+    /// Follows these rules, in place of the replicas and users that the planner and its scheduler were made with.
+    #[must_use]
+    pub fn following(self, rules: LiveRules) -> Self {
+        self.0.rules.get_or_init(|| rules);
+        self
+    }
+
+    pub(crate) fn rules(&self, scheduler: &Arguments) -> Rules {
+        let fixed = || {
+            let file = Rules::new(self.0.bounds.replicas as usize, &scheduler.users, Prices::default());
+            LiveRules::with_fixed_file(scheduler.view.clone(), file)
+        };
+        self.0.rules.get_or_init(fixed).get()
+    }
+
     /// Forgets everything: a policy that failed in the middle of a step is not to be trusted. What is written in the control state it learns again.
     pub(crate) fn begin(&self) {
-        *self.0.state.lock() = PlannerState::new((self.0.policy)(self.0.bounds));
+        *self.0.state.lock() = PlannerState::new(&self.0.policy, self.0.bounds);
     }
 
     fn provider(&self, mesh: &Mesh) -> Option<Arc<dyn HostProvider>> {
@@ -254,13 +274,22 @@ impl Planner {
         let mut state = self.0.state.lock();
         if *request == JournalRequest::Begin && self.0.keeps_journal {
             // A policy that knows nothing yet, so that another one can follow it from the first step.
-            *state = PlannerState::new((self.0.policy)(self.0.bounds));
-            state.recorder = Some(Recorder::new(self.0.bounds, own_options(&self.0.options), now_us()));
+            *state = PlannerState::new(&self.0.policy, state.bounds);
+            state.recorder = Some(Recorder::new(state.bounds, own_options(&self.0.options), now_us()));
         }
         recorder::page(state.recorder.as_mut(), request)
     }
 
     fn observe(&self, state: &mut PlannerState, scheduler: &Arguments, control: &ControlState) {
+        let replicas = u32::try_from(self.rules(scheduler).replicas).unwrap_or(u32::MAX);
+        if replicas != state.bounds.replicas {
+            // A policy has its bounds for life.
+            let bounds = Bounds {
+                replicas,
+                ..state.bounds
+            };
+            *state = PlannerState::new(&self.0.policy, bounds);
+        }
         let events = state.observer.observe(&Seen {
             state: control,
             loads: &scheduler.loads.newest(),
@@ -310,9 +339,10 @@ impl Planner {
 }
 
 impl PlannerState {
-    fn new(policy: Box<dyn Policy>) -> Self {
+    fn new(make: &PolicyFactory, bounds: Bounds) -> Self {
         Self {
-            policy,
+            policy: make(bounds),
+            bounds,
             observer: Observer::default(),
             waits: BTreeMap::new(),
             wanted: BTreeMap::new(),

@@ -3,8 +3,10 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use serde_json::Value;
+use nbos_protocol::Subcode;
+use serde_json::{Value, json};
 
+use super::departure::Departure;
 use super::target::Target;
 use crate::client::{Client, Drained, Error, Left};
 use crate::show::{MoveProgress, Output, understood};
@@ -20,8 +22,9 @@ const FAILURES: u32 = 20;
 
 /// Move all replicas away from a host
 ///
-/// The host takes no new replicas until you run the command with --undo. The command returns when the host is empty, or
-/// when the remaining replicas cannot move.
+/// The host stays out of service until you run the command with --undo. The command returns when the host is empty, or
+/// when the remaining replicas cannot move. In a cluster without a spare host, they stay as standbys and only the cells
+/// leave.
 #[derive(Debug, clap::Args)]
 pub(super) struct Drain {
     /// Name of the host
@@ -29,6 +32,9 @@ pub(super) struct Drain {
     /// Let the host take replicas again
     #[arg(long)]
     undo: bool,
+    /// For a restart: move only the cells away, interrupt none, and take cells again when the node has restarted
+    #[arg(long, conflicts_with = "undo")]
+    pause: bool,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -44,13 +50,20 @@ impl Drain {
                 format!("host {} takes replicas again\n", drained.name)
             });
         }
+        if self.pause {
+            client.pause(&self.host).await?;
+            cells_have_left(&client, &self.host).await?;
+            let answer = json!({"name": self.host, "status": "paused"});
+            let done = |_: &Value| format!("host {} runs no cells until its node has restarted\n", self.host);
+            return self.output.print(answer, done);
+        }
         let (answer, drained) = emptied(&client, &self.host).await?;
+        let is_done = drained.left.iter().all(is_standby);
+        if is_done && !drained.left.is_empty() {
+            cells_have_left(&client, &self.host).await?;
+        }
         self.output.print(answer, |drained: &Drained| describe(drained))?;
-        Ok(if drained.left.is_empty() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        })
+        Ok(if is_done { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
 
@@ -68,7 +81,7 @@ async fn emptied(client: &Client, host: &str) -> anyhow::Result<(Value, Drained)
                 } else {
                     0
                 };
-                if drained.left.is_empty() || stuck >= PATIENCE {
+                if drained.left.iter().all(is_standby) || stuck >= PATIENCE {
                     progress.finish();
                     return Ok((answer, drained));
                 }
@@ -81,7 +94,32 @@ async fn emptied(client: &Client, host: &str) -> anyhow::Result<(Value, Drained)
     }
 }
 
-fn is_final(error: &Error) -> bool {
+async fn cells_have_left(client: &Client, host: &str) -> anyhow::Result<()> {
+    let (mut progress, mut departure, mut failures) = (MoveProgress::new(), Departure::from(host), 0);
+    loop {
+        match client.cluster_kernels().await.map(|all| departure.obstacle(&all)) {
+            Ok(None) => {
+                progress.finish();
+                return Ok(());
+            }
+            Ok(Some(obstacle)) => {
+                failures = 0;
+                progress.say(obstacle);
+            }
+            Err(error) if failures >= FAILURES || is_final(&error) => return Err(error.into()),
+            Err(_) => failures += 1,
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Whether a replica stays because the cluster has no spare host.
+fn is_standby(left: &Left) -> bool {
+    let subcode = left.why.as_deref().and_then(Subcode::split);
+    matches!(subcode, Some((Subcode::StandbyStays, _)))
+}
+
+pub(super) fn is_final(error: &Error) -> bool {
     matches!(error.status(), Some(400..=499))
 }
 
@@ -89,7 +127,11 @@ fn describe(drained: &Drained) -> String {
     if drained.left.is_empty() {
         return format!("host {} is empty\n", drained.name);
     }
-    let stay = drained.left.iter().map(|left| {
+    if drained.left.iter().all(is_standby) {
+        let (name, count) = (&drained.name, drained.left.len());
+        return format!("the cells have left host {name}; there is no spare host, so it keeps its standbys: {count}\n");
+    }
+    let stay = drained.left.iter().filter(|left| !is_standby(left)).map(|left| {
         let why = left.why.as_deref().unwrap_or("unknown");
         format!("kernel {} stays on {}: {why}\n", left.kernel, drained.name)
     });

@@ -1,5 +1,7 @@
 //! The command line, one command a file.
 
+mod check;
+mod departure;
 mod drain;
 mod environment;
 mod explain;
@@ -16,9 +18,11 @@ mod layout;
 mod limits;
 mod load;
 mod migrate;
+mod next_secret;
 mod node;
 mod restart;
 mod run;
+mod settings;
 mod share;
 mod sim;
 mod start;
@@ -27,6 +31,7 @@ mod token;
 mod trace;
 mod tree;
 mod up;
+mod upgrade;
 mod usage;
 
 use std::process::ExitCode;
@@ -58,6 +63,10 @@ enum Command {
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
+    Upgrade(upgrade::Upgrade),
+    Settings(settings::Settings),
+    Check(check::Check),
+    NextSecret(next_secret::NextSecret),
     Environment(environment::Environment),
     Restart(restart::Restart),
     Files(files::Files),
@@ -135,6 +144,10 @@ impl Command {
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
             Self::Drain(drain) => Box::pin(drain.run()).await,
+            Self::Upgrade(upgrade) => Box::pin(upgrade.run()).await,
+            Self::Settings(settings) => Box::pin(settings.run()).await,
+            Self::Check(check) => check.run(),
+            Self::NextSecret(secret) => secret.run(),
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,
             Self::Files(files) => Box::pin(files.run()).await,

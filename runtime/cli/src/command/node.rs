@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::start::{environment, fetch_pages, log_to_stderr, python};
 use crate::config::{Ports, Role, Source, load};
-use crate::node::{self, NodePaths};
+use crate::node::{self, NodePaths, Reload};
 use crate::python::PythonEnv;
 use crate::state_dir::StateDir;
 use crate::stop::Stop;
@@ -51,7 +51,9 @@ impl Node {
         if self.supervised {
             handle.fire_at_stdin_eof();
         }
-        let loaded = load(&Source::find(self.config.as_deref()), &environment(), Ports::AsWritten)?;
+        let source = Source::find(self.config.as_deref());
+        let reload = Reload::on_sighup(source.clone(), environment())?;
+        let loaded = load(&source, &environment(), Ports::AsWritten)?;
         let (settings, mut config) = (loaded.settings(), loaded.config);
         if let Some(mesh) = self.mesh.filter(|_| config.node(&self.name).is_none()) {
             config.add_host(&self.name, mesh);
@@ -85,7 +87,7 @@ impl Node {
             stop: stop.clone(),
         };
 
-        let running = node::run_with(Arc::new(config), &settings, &self.name, paths, secrets);
+        let running = node::run_reloading(Arc::new(config), &settings, &self.name, paths, secrets, Some(reload));
         let overdue = async {
             let grace = nbos_kernel::PlannedStop::of_node(settings.cells.stop_grace()).within();
             stop.wait().await;

@@ -153,5 +153,7 @@ pub(super) fn log_to_stderr(default: &str) {
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         .with_ansi(false)
+        // A node outlives its terminal, and the report of a failed write would panic there.
+        .log_internal_errors(false)
         .try_init();
 }

@@ -26,12 +26,17 @@ impl Output {
             true => format!("{answer:#}\n"),
             false => render(&understood(answer)?),
         };
-        // A pager that was closed is no failure of ours, but the exit code must not say that everything was shown.
-        std::io::stdout()
-            .write_all(text.as_bytes())
-            .context("cannot write the answer")?;
-        Ok(ExitCode::SUCCESS)
+        print(&text)
     }
+}
+
+/// Prints a command's result to standard output.
+pub(crate) fn print(text: &str) -> anyhow::Result<ExitCode> {
+    // A pager that was closed is no failure of ours, but the exit code must not say that everything was shown.
+    std::io::stdout()
+        .write_all(text.as_bytes())
+        .context("cannot write the answer")?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// A gateway's answer as the type that this version expects.

@@ -205,10 +205,13 @@ pub(crate) fn kernel(named: &NamedKernel) -> String {
         &replicas.collect::<Vec<_>>(),
     ));
     for moving in &kernel.moves {
-        text.push_str(&format!(
-            "\na replica moves from {} to {} ({}): {}\n",
-            moving.from, moving.to, moving.why, moving.phase
-        ));
+        text.push_str(&match moving.from.as_str() {
+            "" => format!("\na replica is added on {}\n", moving.to),
+            from => format!(
+                "\na replica moves from {from} to {} ({}): {}\n",
+                moving.to, moving.why, moving.phase
+            ),
+        });
     }
     if !kernel.pinned.is_empty() {
         text.push_str("\nvariables that live on one host only:\n");

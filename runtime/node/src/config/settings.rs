@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use nbos_gateway::KernelDefaults;
 use nbos_gpu::GpuOptions;
+use nbos_protocol::rules::Rules;
+use nbos_protocol::{Level, NodeName};
 use nbos_scheduler::Provider;
 use serde::Deserialize;
 use toml::Spanned;
@@ -18,12 +20,34 @@ use super::table::ClusterConfig;
 #[serde(default)]
 #[non_exhaustive]
 pub struct Settings {
+    /// Of `[cluster]`.
+    pub cluster: ClusterSettings,
     /// Of `[kernel]`.
     pub kernel: KernelSettings,
     /// Of `[environments.NAME]`, by name.
     pub environments: BTreeMap<String, KernelSettings>,
     /// How long nbos waits for a running cell when its host is silent, stops or is drained.
     pub cells: CellSettings,
+    /// How a new version of nbos is taken into use.
+    pub upgrade: UpgradeSettings,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterSettings {
+    /// The names of hosts that store sessions without keeping Python processes for them. They run cells only when no
+    /// other host of a kernel can.
+    pub witnesses: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct UpgradeSettings {
+    /// The highest level at which the node works. While one node is held, the cluster uses no newer messages and
+    /// formats, so you can go back to the version before. Default: the newest level of the program.
+    pub hold_level: Option<u16>,
 }
 
 /// How long running cells are waited for.
@@ -75,6 +99,20 @@ pub struct KernelSettings {
 }
 
 impl Settings {
+    /// The rules of a configuration. Commands may have set others.
+    pub fn rules(&self, config: &ClusterConfig) -> Rules {
+        let mut rules = Rules::new(config.cluster.replicas, &config.users, config.prices.clone());
+        let witnesses = self.cluster.witnesses.iter();
+        rules.witnesses = witnesses.map(|name| NodeName::from(name.as_str())).collect();
+        rules
+    }
+
+    /// The highest level at which a node with these settings works.
+    pub fn newest_level(&self) -> Level {
+        let held = self.upgrade.hold_level.map_or(Level::NEWEST, Level::new);
+        held.min(Level::NEWEST)
+    }
+
     /// The GPUs that gateways give to new kernels.
     pub(crate) fn kernel_defaults(&self, config: &ClusterConfig) -> KernelDefaults {
         let hosts = &config.scheduler.hosts;
@@ -102,6 +140,10 @@ pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::E
         }
     };
     document.get_mut().remove("cells");
+    document.get_mut().remove("upgrade");
+    if let Some(DeValue::Table(cluster)) = document.get_mut().get_mut("cluster").map(Spanned::get_mut) {
+        cluster.remove("witnesses");
+    }
     document.get_mut().get_mut("kernel").into_iter().for_each(forget);
     if let Some(DeValue::Table(environments)) = document.get_mut().get_mut("environments").map(Spanned::get_mut) {
         environments.iter_mut().for_each(|(_, table)| forget(table));

@@ -49,7 +49,7 @@ pub struct ClusterConfig {
     pub users: nbos_protocol::users::Users,
     /// The prices that `nbos usage` and the metrics use.
     #[serde(default)]
-    pub prices: nbos_gateway::Prices,
+    pub prices: nbos_protocol::rules::Prices,
     /// The audit log of each gateway.
     #[serde(default)]
     pub audit: nbos_gateway::AuditOptions,

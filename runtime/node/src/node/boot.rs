@@ -14,6 +14,7 @@ use nbos_supervision::{ChildSpec, Options, SupervisorHandle, Tree};
 use super::{Context, NodePaths, Plugins};
 use crate::config::{ClusterConfig, NodeTable, Role, Settings};
 use crate::control_groups::ControlGroups;
+use crate::operation::Operation;
 use crate::peers;
 use crate::secrets::Secrets;
 
@@ -25,6 +26,7 @@ pub(super) struct Boot<'a> {
     pub(super) sockets: &'a Path,
     pub(super) secrets: &'a Secrets,
     pub(super) plugins: &'a Plugins,
+    pub(super) operation: &'a Operation,
     pub(super) tree: &'a Tree,
     pub(super) root: &'a SupervisorHandle,
 }
@@ -33,6 +35,7 @@ pub(super) struct Boot<'a> {
 pub(super) struct Parts {
     pub(super) context: Context,
     pub(super) consensus: ControlGroups,
+    pub(super) control: nbos_control::ControlHandle,
     pub(super) lender: Option<Lender>,
     pub(super) stops: Option<PlannedStops>,
     pub(super) gateway: Option<nbos_gateway::GatewayHandle>,
@@ -42,6 +45,7 @@ pub(super) struct Parts {
 impl Boot<'_> {
     pub(super) async fn start(&self, guard: Guard) -> anyhow::Result<Parts> {
         let mesh = self.mesh().await?;
+        self.admit(&mesh)?;
         mesh.set_patience(self.settings.cells.patience());
         let farewell = |(mesh, guard)| peers::keep_farewell(mesh, guard);
         let farewell = ChildSpec::task_with("farewell", (mesh.clone(), guard.clone()), farewell);
@@ -80,11 +84,13 @@ impl Boot<'_> {
             Some(listen) => Some(self.gateway(listen, &mesh, &control, files).await?),
             None => None,
         };
-        let context = Context::new(self, mesh, control)?;
+        self.operate(&mesh, &control, gateway.as_ref()).await?;
+        let context = Context::new(self, mesh, control.clone())?;
         self.plugins.start_actors(&context, self.root).await?;
         Ok(Parts {
             context,
             consensus,
+            control,
             lender,
             stops,
             gateway,
@@ -97,9 +103,7 @@ impl Boot<'_> {
             local: NodeName::from(self.table.name.as_str()),
             listen: self.table.mesh,
             peers: self.peers(),
-            secret: nbos_mesh::Secret::new(
-                format!("{}/{}", self.config.cluster.name, self.secrets.mesh.expose()).into_bytes(),
-            ),
+            secret: self.secrets.mesh.of_mesh(&self.config.cluster.name),
             options: self.config.mesh.clone(),
         };
         Ok(Mesh::start(options, self.tree, self.root).await?)

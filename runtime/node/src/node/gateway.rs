@@ -54,6 +54,7 @@ impl Boot<'_> {
         };
         let mut extras = GatewayExtras::default();
         extras.kernel_defaults = self.settings.kernel_defaults(self.config);
+        extras.rules = Some(self.rules(control));
         extras.authenticators.clone_from(&self.plugins.authenticators);
         Ok(Gateway::start_with(options, extras, mesh.clone(), control.clone(), self.root).await?)
     }

@@ -1,7 +1,6 @@
 //! The parts of a node with the role `host`.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use nbos_accounts::Meter;
 use nbos_consensus::Groups;
@@ -43,10 +42,12 @@ impl Boot<'_> {
         let pythons = self.pythons(&host, &warm, control, &guard).await?;
         let objects = self.objects(mesh, &object_supervisor).await?;
         let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
-        let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
+        let rules = self.rules(control);
+        let meter = Meter::following(self.accounts(mesh), move || rules.get().users);
         host.add(ChildSpec::task_with("usage", meter.clone(), Meter::keep_reporting))
             .await?;
         let stops = PlannedStops::new(mesh.local().clone(), control.clone(), replicas.clone());
+        let stops = stops.following(self.rules(control));
         let drains = (stops.clone(), self.settings.cells.drain_grace());
         host.add(ChildSpec::task_with("drains", drains, |(stops, grace)| {
             stops.follow_drains(grace)
@@ -54,7 +55,7 @@ impl Boot<'_> {
         .await?;
         let services = HostServices {
             meter,
-            kernel_limits: nbos_host::kernel_limits(control.clone(), self.config.users.clone()),
+            kernel_limits: nbos_host::live_kernel_limits(control.clone(), self.rules(control)),
             spill: self.paths.dir.clone(),
             sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.sleep_after),
             mesh: mesh.clone(),

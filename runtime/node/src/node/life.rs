@@ -13,6 +13,7 @@ use nbos_supervision::{Options, Supervisor, Tree};
 
 use super::{Boot, Context, NodePaths, Plugins};
 use crate::config::{ClusterConfig, Settings};
+use crate::operation::{Operation, outgrown};
 use crate::secrets::Secrets;
 use crate::socket_dir;
 use crate::stop::Stop;
@@ -41,6 +42,7 @@ impl Plan {
             if table.gateway.is_some() {
                 self.secrets.check_token(&self.config)?;
             }
+            let operation = Operation::open(&self.config, &self.settings, &self.paths.dir)?;
             let sockets = socket_dir::make(&self.paths.dir).context("cannot make a temporary directory for sockets")?;
             let guard = crate::program::program()
                 .and_then(|program| Guard::start(&program, sockets.path()))
@@ -57,6 +59,7 @@ impl Plan {
                 sockets: sockets.path(),
                 secrets: &self.secrets,
                 plugins: &self.plugins,
+                operation: &operation,
                 tree: &tree,
                 root: &root,
             };
@@ -79,6 +82,7 @@ async fn serve(boot: &Boot<'_>, guard: &Guard, on_started: OnStarted) -> anyhow:
         () = wind_down(&boot.paths.stop, parts.stops.as_ref(), boot.settings) => Ok(()),
         () = boot.root.ended() => Err(gave_up(boot.tree).into()),
         Some(refusal) = async { parts.lender.as_ref()?.find_rival().await } => Err(refusal.into()),
+        Some(refusal) = outgrown(&parts.control, boot.operation.levels.newest) => Err(refusal.into()),
         () = guard.lost() => Err(Subcode::GuardMissing.refusal("the guard process ended, and a node runs no cells without it").into()),
         error = parts.consensus.failed() => Err(error.into()),
         why = log_failed(parts.health) => Err(Refusal::new(Code::LogFailed, format!("a write to the log failed: {why}")).into()),

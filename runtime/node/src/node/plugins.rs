@@ -8,6 +8,7 @@ use nbos_scheduler::{HostProvider, PolicyFactory};
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle};
 
 use super::Context;
+use crate::operation::Reload;
 
 /// Makes an embedder's child once the node runs.
 pub(super) type MakeChild = Box<dyn Fn(&Context) -> ChildSpec + Send + Sync>;
@@ -21,6 +22,8 @@ pub(super) struct Plugins {
     pub(super) policy: Option<PolicyFactory>,
     pub(super) provider: Option<Arc<dyn HostProvider>>,
     pub(super) authenticators: Vec<Arc<dyn Authenticator>>,
+    /// Without it, the node reads its files only at its start.
+    pub(super) reload: Option<Reload>,
 }
 
 impl Plugins {

@@ -68,7 +68,7 @@ impl Boot<'_> {
             interpreter: env.interpreter,
             shim_path: env.shim_path,
             socket_dir: self.sockets.to_owned(),
-            hash_seed: self.hash_seed(),
+            hash_seed: self.secrets.mesh.hash_seed(),
         }
     }
 
@@ -98,12 +98,6 @@ impl Boot<'_> {
             options.env.entry("CUDA_VISIBLE_DEVICES".to_owned()).or_default();
         }
         options
-    }
-
-    /// The same on every node, and known only to nodes.
-    fn hash_seed(&self) -> u32 {
-        let seed = blake3::derive_key("nbos 2026 hash seed of kernels", self.secrets.mesh.expose().as_bytes());
-        u32::from_le_bytes([seed[0], seed[1], seed[2], seed[3]])
     }
 
     /// The environment of the cluster's own Python.

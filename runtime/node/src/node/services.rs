@@ -26,6 +26,7 @@ impl Boot<'_> {
     pub(super) async fn control(&self, mesh: &Mesh, consensus: &mut ControlGroups) -> anyhow::Result<ControlHandle> {
         let nodes = consensus.nodes();
         let (machine, view) = ControlMachine::new();
+        let machine = machine.up_to(self.operation.levels.newest);
         let Some(group) = consensus
             .join(GroupId::control(), Box::new(machine), GroupOptions::control())
             .await?
@@ -56,7 +57,8 @@ impl Boot<'_> {
                 self.config.cluster.replicas,
                 self.plugins.policy.clone(),
                 self.plugins.provider.clone(),
-            ),
+            )
+            .following(self.rules(&handle)),
         };
         self.root.add(Scheduler::child(arguments)).await?;
         Ok(handle)

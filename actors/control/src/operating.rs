@@ -1,0 +1,122 @@
+//! The requests with which admins change a running cluster: its rules, its level, and the pause of a host.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nbos_protocol::rules::{Change, Overrides};
+use nbos_protocol::time::now_us;
+use nbos_protocol::{Code, Level, NodeName, NodeReport, REPORT_PATH, Refusal, Subcode, Versions};
+use tokio::time::Instant;
+
+use crate::error::Error;
+use crate::handle::ControlHandle;
+use crate::live_rules::LiveRules;
+use crate::operation::{SetRules, level_document, pause_document};
+use crate::state::Outcome;
+use crate::wire::Request;
+
+/// A node answers from memory.
+const REPORT_WITHIN: Duration = Duration::from_secs(2);
+
+impl ControlHandle {
+    /// The report of one node. None if it does not answer.
+    pub async fn report_of(&self, node: &NodeName) -> Option<NodeReport> {
+        let asked = self.client.mesh().ask(node, REPORT_PATH, &(), REPORT_WITHIN);
+        let text: String = asked.await.ok()?;
+        serde_json::from_str(&text).ok()
+    }
+
+    /// The cluster's level, and the reports of all its nodes.
+    pub async fn versions(&self) -> Versions {
+        let mesh = self.client.mesh();
+        let mut nodes: BTreeSet<NodeName> = mesh.subscribe().borrow().keys().cloned().collect();
+        nodes.extend(self.view().hosts.keys().chain([mesh.local()]).cloned());
+        let reports = join_all(nodes.iter().map(|node| self.report_of(node))).await;
+        Versions::new(self.view().level(), nodes.into_iter().zip(reports).collect())
+    }
+
+    /// Raises the cluster's level to the highest at which all nodes can work. False while that is not known or not agreed.
+    pub async fn raise_level(&self, within: Duration) -> bool {
+        let versions = self.versions().await;
+        match versions.common_level() {
+            Some(level) if level > versions.level => {
+                let raised = self.put_document(level_document(level), "".into(), within);
+                raised.await.is_ok()
+            }
+            common => common.is_some(),
+        }
+    }
+
+    /// Changes the cluster's rules. On return this node's view shows the change.
+    ///
+    /// # Errors
+    /// `NB0504` for a change that is not valid, `NB0240` while a node is below [`Level::RULES`].
+    pub async fn change_rules(&self, rules: &LiveRules, change: Change, within: Duration) -> Result<Overrides, Error> {
+        let deadline = Instant::now() + within;
+        self.reach(Level::RULES, within).await?;
+        loop {
+            let before = self.view().rules_text().cloned();
+            let known = before.clone().map(|text| rules.parse(text)).unwrap_or_default();
+            let next = known.after(change.clone(), &rules.file());
+            let next = next.map_err(|why| Error::Refused(Refusal::new(Code::BadRequest, why)))?;
+            let text = serde_json::to_string(&next).expect("invariant: rules are JSON");
+            let request = Request::SetRules(SetRules {
+                before: before.clone(),
+                after: text.as_str().into(),
+                at_us: now_us(),
+            });
+            let refusal = match self.ask(&request, deadline).await? {
+                Outcome::Refused(refusal) if refusal.subcode() != Some(Subcode::RulesChanged) => {
+                    return Err(Error::Refused(refusal));
+                }
+                Outcome::Refused(refusal) => Some(refusal),
+                Outcome::Done | Outcome::Kernel(_) if before.as_deref() == Some(&text) => return Ok(next),
+                Outcome::Done | Outcome::Kernel(_) => None,
+            };
+            let seen = self.seen(deadline, |state| state.rules_text() != before.as_ref()).await;
+            match refusal {
+                None => return seen.map(|()| next),
+                Some(refusal) if seen.is_err() || Instant::now() >= deadline => return Err(Error::Refused(refusal)),
+                // The change is made again, from the settings that came first.
+                Some(_) => {}
+            }
+        }
+    }
+
+    /// Has a host give its cells to other hosts until its node has started again. Its replicas stay, and no cell is interrupted.
+    ///
+    /// # Errors
+    /// `NB0615` when there is no such host.
+    pub async fn pause(&self, host: &NodeName, within: Duration) -> Result<(), Error> {
+        let view = self.view();
+        let unknown = || Refusal::new(Code::HostUnknown, format!("host {host} is not registered"));
+        let record = view.hosts.get(host).ok_or_else(|| Error::Refused(unknown()))?;
+        if view.is_paused(host) {
+            return Ok(());
+        }
+        let incarnation = record.incarnation.to_string().into();
+        self.put_document(pause_document(host), incarnation, within).await
+    }
+
+    /// Ends the pause of a host, if it has one.
+    pub async fn resume(&self, host: &NodeName, within: Duration) -> Result<(), Error> {
+        self.delete_document(pause_document(host), within).await
+    }
+
+    /// Refuses while the cluster is below a level and cannot rise to it.
+    async fn reach(&self, level: Level, within: Duration) -> Result<(), Error> {
+        if self.view().level() < level {
+            self.raise_level(within).await;
+        }
+        if self.view().level() >= level {
+            return Ok(());
+        }
+        let versions = self.versions().await;
+        let why = match versions.below(level).join(", ") {
+            nodes if nodes.is_empty() => return Err(Error::Unreachable("the level is not raised yet".to_owned())),
+            nodes => format!("this needs level {level}, and these nodes are older, held back or down: {nodes}"),
+        };
+        Err(Error::Refused(Subcode::LevelTooLow.refusal(why)))
+    }
+}

@@ -1,0 +1,79 @@
+//! `nbos check`.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use nbos_protocol::{Code, Level, Subcode};
+
+use super::start::environment;
+use crate::config::{ClusterConfig, FoundPorts, Loaded, Parts, Ports, Role, Settings, Source, load, load_here};
+use crate::show;
+
+/// Test a configuration file without starting anything
+#[derive(Debug, clap::Args)]
+pub(super) struct Check {
+    /// The file to test
+    #[arg(default_value = "cluster.toml")]
+    file: PathBuf,
+    /// The file with which the nodes run now; the command then says whether SIGHUP is enough
+    #[arg(long, value_name = "FILE")]
+    against: Option<PathBuf>,
+    /// The file is for `nbos up`, which finds ports that the file does not name
+    #[arg(long)]
+    up: bool,
+}
+
+impl Check {
+    pub(super) fn run(self) -> anyhow::Result<ExitCode> {
+        let loaded = self.load(&self.file)?;
+        let (config, settings) = (&loaded.config, loaded.settings());
+        if settings.newest_level() < Level::OLDEST {
+            let why = format!("`[upgrade] hold_level` must be at least {}", Level::OLDEST);
+            return Err(Subcode::LevelUnsupported.refusal(why).into());
+        }
+        let mut lines = warnings(config, &settings);
+        lines.push(format!("{} is valid", self.file.display()));
+        if let Some(running) = &self.against {
+            let running = self.load(running)?;
+            let running = Parts::of(&running.config, &running.settings());
+            lines.push(match running.need_restart(&Parts::of(config, &settings)) {
+                parts if parts.is_empty() => "no change needs a restart".to_owned(),
+                parts => format!("these changes need a restart: {}", parts.join(", ")),
+            });
+        }
+        show::print(&(lines.join("\n") + "\n"))
+    }
+
+    fn load(&self, file: &Path) -> Result<Loaded, crate::config::Error> {
+        let source = Source::File(file.to_owned());
+        match self.up {
+            true => load_here(&source, &environment(), Ports::AsWritten, &mut FoundPorts::default()),
+            false => load(&source, &environment(), Ports::AsWritten),
+        }
+    }
+}
+
+/// The file may be meant for other machines, so files that it names need not be here.
+fn warnings(config: &ClusterConfig, settings: &Settings) -> Vec<String> {
+    let mut warnings: Vec<String> = settings
+        .rules(config)
+        .warning()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    for name in &settings.cluster.witnesses {
+        if !config.node(name).is_some_and(|node| node.has(Role::Host)) {
+            warnings.push(format!(
+                "{}: the witness {name:?} is no host of this file",
+                Code::UnknownNode
+            ));
+        }
+    }
+    if let Some(Err(error)) = config.gateway.tls.as_ref().map(nbos_gateway::Tls::certificate) {
+        warnings.push(format!("{}: on this machine, {error}", error.code()));
+    }
+    if let Some(Err(error)) = config.mesh.tls.as_ref().map(nbos_mesh::Tls::check) {
+        warnings.push(format!("{}: on this machine, {error}", error.code()));
+    }
+    warnings.iter().map(|warning| format!("warning {warning}")).collect()
+}

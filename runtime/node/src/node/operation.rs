@@ -1,0 +1,58 @@
+//! Connects a starting node to the parts that change it while it runs.
+
+use std::sync::Arc;
+
+use nbos_control::{ControlHandle, LiveRules};
+use nbos_gateway::GatewayHandle;
+use nbos_mesh::Mesh;
+use nbos_supervision::ChildSpec;
+
+use super::Boot;
+use crate::operation::{Reloading, set_mesh_secrets};
+use crate::secrets::Secrets;
+use crate::state_dir::StateDir;
+
+impl Boot<'_> {
+    /// Tells a new mesh which peers it may take.
+    pub(super) fn admit(&self, mesh: &Mesh) -> anyhow::Result<()> {
+        mesh.set_levels(self.operation.levels);
+        if self.plugins.reload.is_some() {
+            let next = Secrets::next_mesh(&StateDir::open(self.paths.state())?)?;
+            set_mesh_secrets(mesh, self.config, &self.secrets.mesh, next.as_ref());
+        }
+        Ok(())
+    }
+
+    pub(super) fn rules(&self, control: &ControlHandle) -> LiveRules {
+        self.operation.rules(control.watch())
+    }
+
+    /// Comes last, so that a node reports itself only when its parts run.
+    pub(super) async fn operate(
+        &self,
+        mesh: &Mesh,
+        control: &ControlHandle,
+        gateway: Option<&GatewayHandle>,
+    ) -> anyhow::Result<()> {
+        self.operation
+            .start(mesh, control, &self.table.roles, self.root)
+            .await?;
+        let Some(reload) = self.plugins.reload.clone() else {
+            return Ok(());
+        };
+        let reloading = Reloading {
+            reload,
+            operation: self.operation.clone(),
+            config: Arc::new(self.config.clone()),
+            state: StateDir::open(self.paths.state())?,
+            hash_seed: self.secrets.mesh.hash_seed(),
+            mesh: mesh.clone(),
+            control: control.clone(),
+            gateway: gateway.map(GatewayHandle::reloader),
+        };
+        self.root
+            .add(ChildSpec::task_with("reload", reloading, Reloading::run))
+            .await?;
+        Ok(())
+    }
+}
