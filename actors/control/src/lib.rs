@@ -33,7 +33,7 @@ pub use learned::Learned;
 pub use live_rules::LiveRules;
 pub use machine::ControlMachine;
 pub use moves::{MAX_MOVES, Mark, Move, Phase, Step, Undone, Why};
-pub use nbos_policy::JournalPage;
+pub use nbos_policy::{JournalPage, MAX_REPLICAS};
 pub use people::{People, PeopleCommand, TokenHash, TokenRecord};
 pub use scaled::{HostPhase, NAME_PREFIX, ScaleCommand, ScaledHost, ScaledHosts};
 pub use scheduling::{GpuModel, HostLoad, JournalRequest, Policy, Provider, RemainingReplica, ScalingInfo};

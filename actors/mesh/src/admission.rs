@@ -21,7 +21,8 @@ impl Mesh {
     /// [`StartError::Tls`]. The mesh keeps its certificates then.
     pub fn reload_tls(&self) -> Result<(), StartError> {
         if let Some(files) = &self.0.options.tls {
-            let _context = tls::load(files)?; // TODO
+            let context = tls::load(files)?;
+            *self.0.tls.lock() = Some(context);
         }
         Ok(())
     }

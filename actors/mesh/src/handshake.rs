@@ -146,7 +146,7 @@ pub(crate) const LINK: &str = "";
 /// The accepting side. The caller sets the deadline and limits the handshakes under way.
 pub(crate) async fn accept(shared: &Shared, stream: TcpStream, purpose: &str) -> Result<Proved, Error> {
     socket::tune(&stream)?;
-    let mut socket = match &shared.tls {
+    let mut socket = match &shared.tls() {
         None => Socket::Plain(stream),
         Some(tls) => {
             let accepting = tls.acceptor.accept(stream).into_fallible();
@@ -176,7 +176,7 @@ pub(crate) async fn accept(shared: &Shared, stream: TcpStream, purpose: &str) ->
 pub(crate) async fn dial(shared: &Shared, stream: TcpStream, to: &NodeName, purpose: &str) -> Result<Proved, Error> {
     let work = async {
         socket::tune(&stream)?;
-        let mut socket = match &shared.tls {
+        let mut socket = match &shared.tls() {
             None => Socket::Plain(stream),
             Some(tls) => {
                 let stream = tls

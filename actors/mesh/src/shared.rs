@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     /// The secret, and the next one while it is being changed.
     pub secrets: Mutex<(Secret, Option<Secret>)>,
     pub levels: Mutex<Levels>,
-    pub tls: Option<tls::Context>,
+    pub tls: Mutex<Option<tls::Context>>,
     /// The address on which this node listens.
     pub address: SocketAddr,
     pub runtime: Handle,
@@ -69,7 +69,7 @@ impl Shared {
             patience: Mutex::new(Timing::default().patience()),
             secrets: Mutex::new((secret, None)),
             levels: Mutex::new(Levels::ALL),
-            tls,
+            tls: Mutex::new(tls),
             address,
             runtime: Handle::current(),
             peers: Mutex::new(peers),
@@ -97,6 +97,11 @@ impl Shared {
 
     pub(crate) fn number(&self) -> u64 {
         self.next.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// The certificates of `[mesh.tls]`, as they were read last.
+    pub(crate) fn tls(&self) -> Option<tls::Context> {
+        self.tls.lock().clone()
     }
 
     /// The secret with which this node signs.

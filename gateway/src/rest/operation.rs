@@ -1,7 +1,7 @@
 //! The routes that change a running cluster: its settings, the pause of a host, and the versions of its nodes.
 
 use actix_web::{HttpResponse, web};
-use nbos_policy::MAX_REPLICAS;
+use nbos_control::MAX_REPLICAS;
 use nbos_protocol::rules::Change;
 use nbos_protocol::{Code, NodeName};
 use nbos_web::{Body, CONTROL_WITHIN, Error};
@@ -14,8 +14,7 @@ pub(super) async fn settings(app: web::Data<App>) -> Result<HttpResponse, Error>
 }
 
 pub(super) async fn change_settings(app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
-    let change = body.json::<Option<Change>>().await?;
-    let change = change.ok_or_else(|| Error::BadRequest("the body names no change".to_owned()))?;
+    let change = body.json().await?;
     check(&app, &change).await?;
     let changed = app.cluster.control.change_rules(&app.rules, change, CONTROL_WITHIN);
     let overrides = changed.await.map_err(|error| match error.code() {

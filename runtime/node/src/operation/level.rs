@@ -76,7 +76,7 @@ pub(super) async fn keep_raising(mesh: Mesh, control: ControlHandle) {
             let _ = tokio::time::timeout(ASK_AGAIN, peers.changed()).await;
         }
     }
-    // The tree shows a task that has ended as a fault.
+    // A task that ends would show as stopped in `nbos tree`.
     std::future::pending().await
 }
 
