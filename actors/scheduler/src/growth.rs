@@ -24,21 +24,10 @@ pub(crate) struct Growth(BTreeMap<KernelId, Instant>);
 impl Growth {
     /// Begins the growth of one kernel. The change of the control state leads to the next look.
     pub(crate) async fn look(&mut self, scheduler: &Arguments) {
-        let (state, rules) = (scheduler.state(), scheduler.rules());
         self.0.retain(|_, began| began.elapsed() < AGAIN_AFTER);
-        let rests = |kernel: &KernelRecord| kernel.undone.is_some() && self.0.contains_key(&kernel.id);
-        let kernels = state.kernels.values();
-        let mut short = kernels
-            .filter(|kernel| kernel.replicas.len() < rules.replicas && !rests(kernel))
-            .peekable();
-        if short.peek().is_none() || state.level() < Level::RULES || state.moves().count() >= AT_ONCE {
-            return;
-        }
-        let next = |cluster: &Cluster<'_>| short.find_map(|it| Some((it.id, next_host(cluster, it, &rules)?)));
-        let Some((kernel, to)) = scheduler.seen(&state, next) else {
+        let Some((kernel, to)) = self.next(scheduler) else {
             return;
         };
-        drop(state);
         tracing::info!(%kernel, %to, "kernel gains a replica");
         self.0.insert(kernel, Instant::now());
         let command = Command::BeginMove {
@@ -49,6 +38,19 @@ impl Growth {
             at_us: now_us(),
         };
         scheduler.record(command).await;
+    }
+
+    fn next(&self, scheduler: &Arguments) -> Option<(KernelId, NodeName)> {
+        let (state, rules) = (scheduler.state(), scheduler.rules());
+        let rests = |kernel: &KernelRecord| kernel.undone.is_some() && self.0.contains_key(&kernel.id);
+        let is_short = |kernel: &&KernelRecord| kernel.replicas.len() < rules.replicas && !rests(kernel);
+        let mut short = state.kernels.values().filter(is_short).peekable();
+        if short.peek().is_none() || state.level() < Level::RULES || state.moves().count() >= AT_ONCE {
+            return None;
+        }
+        scheduler.seen(&state, |cluster| {
+            short.find_map(|kernel| Some((kernel.id, next_host(cluster, kernel, &rules)?)))
+        })
     }
 }
 
