@@ -106,11 +106,11 @@ bench:
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench main_job
 
-# measures what keeping the state costs, in a release build; writes docs/internals/results/state.md
-bench-state:
-    .ci/python --version
+# measures real sessions beside jupyter_server and the machine's limits, in a release build; writes docs/internals/results/state.md
+bench-state *parts:
+    .ci/python --for-scenarios
     cargo build --release -p nbos
-    cargo bench -p nbos-integration --bench state
+    target/python-suites/bin/python integration/benches/state/main.py target/release/nbos target/python-libraries/bin/python {{parts}}
 
 # measures how fast a kernel starts beside jupyter_server, and as root also under isolation, in a release build; writes docs/internals/results/start.md
 bench-start:
@@ -127,6 +127,14 @@ bench-save-points:
     .ci/python --version
     cargo build --release -p nbos
     cargo bench -p nbos-integration --bench save_points
+
+# measures undo, forks and listings beside Kishu, in a release build, three minutes; writes docs/internals/results/history.md
+bench-history:
+    python3 -m venv target/python-history
+    target/python-history/bin/pip install --quiet numpy websocket-client
+    -target/python-history/bin/pip install --quiet kishu==0.3.4
+    cargo build --release -p nbos
+    target/python-history/bin/python -B integration/benches/history/main.py target/release/nbos
 
 # measures how fast the scheduling policy decides and simulates, two minutes; writes docs/internals/results/policy.md
 bench-policy:

@@ -221,7 +221,7 @@ impl ControlHandle {
         self.client.tell(&Request::Load(load, models));
     }
 
-    async fn change(&self, command: Command, deadline: Instant) -> Result<(), Error> {
+    pub(crate) async fn change(&self, command: Command, deadline: Instant) -> Result<(), Error> {
         match self.ask(&Request::Change(command), deadline).await? {
             Outcome::Done => Ok(()),
             Outcome::Refused(refusal) => Err(Error::Refused(refusal)),

@@ -19,7 +19,7 @@ use crate::view::History;
 pub(crate) const FORMAT: u8 = 1;
 
 /// Of its snapshots.
-const SNAPSHOT_FORMAT: u8 = 4;
+pub(crate) const SNAPSHOT_FORMAT: u8 = 4;
 
 /// The level is the highest whose entries this replica reads.
 pub struct ControlMachine(watch::Sender<Arc<ControlState>>, Level);
@@ -80,7 +80,7 @@ fn with_new_history(state: ControlState) -> Arc<ControlState> {
 }
 
 /// Format 1 ends before the documents, format 2 before the foreign kernels, and format 3 before the people.
-fn read(snapshot: &[u8]) -> Result<ControlState, stored::Unreadable> {
+pub(crate) fn read(snapshot: &[u8]) -> Result<ControlState, stored::Unreadable> {
     let (documents, foreign) = (to_bytes(&Documents::default()), to_bytes(&BTreeSet::<KernelId>::new()));
     let people = to_bytes(&People::default());
     match stored::split(snapshot) {

@@ -32,6 +32,12 @@ impl ControlHandle {
         let mesh = self.client.mesh();
         let mut nodes: BTreeSet<NodeName> = mesh.subscribe().borrow().keys().cloned().collect();
         nodes.extend(self.view().hosts.keys().chain([mesh.local()]).cloned());
+        nodes.extend(
+            self.view()
+                .roster()
+                .iter()
+                .flat_map(|roster| roster.members.keys().cloned()),
+        );
         let reports = join_all(nodes.iter().map(|node| self.report_of(node))).await;
         Versions::new(self.view().level(), nodes.into_iter().zip(reports).collect())
     }

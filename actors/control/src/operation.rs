@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use nbos_protocol::rules::Overrides;
 use nbos_protocol::{Level, NodeName, Subcode};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ const RULES: &str = "operation/settings";
 /// Each level that the cluster has reached has a document of its own, so a late proposal cannot lower the level.
 const LEVEL: &str = "level-";
 
-/// Replaces the JSON of the [`Overrides`](nbos_protocol::rules::Overrides), unless another change came first.
+/// Replaces the JSON of the [`Overrides`], unless another change came first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetRules {
     pub(crate) before: Option<Arc<str>>,
@@ -39,6 +40,11 @@ impl ControlState {
         pause
             .zip(record)
             .is_some_and(|(pause, record)| pause.text.parse() == Ok(record.incarnation))
+    }
+
+    /// The number of replicas, if a command has set it.
+    pub(crate) fn replicas_by_command(&self) -> Option<usize> {
+        serde_json::from_str::<Overrides>(self.rules_text()?).ok()?.replicas
     }
 
     pub(crate) fn rules_text(&self) -> Option<&Arc<str>> {

@@ -3,11 +3,14 @@
 //! A room whose messages only its own parts exchange keeps them itself: `mesh`, `consensus`, `objects` and `scheduler` do.
 
 pub mod admin;
+#[doc(hidden)]
+pub mod backup;
 mod code;
 mod environment;
 mod events;
 mod gpu;
 mod gpu_options;
+pub mod history;
 mod host;
 mod id;
 mod info;
@@ -22,8 +25,10 @@ mod replica;
 mod report;
 pub mod rules;
 mod search;
+mod session;
 mod spec;
 mod subcode;
+pub mod table;
 pub mod time;
 mod tree;
 pub mod usage;
@@ -53,6 +58,7 @@ pub use replica::{
 };
 pub use report::{NodeReport, REPORT_PATH, Versions};
 pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
+pub use session::{SessionReply, SessionRequest};
 pub use spec::KernelSpec;
 pub use subcode::Subcode;
 pub use tree::{Status, TreeNode};

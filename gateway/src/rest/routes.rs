@@ -7,9 +7,11 @@ use actix_web::middleware::from_fn;
 use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
+use super::backup;
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
 use super::{
-    admin, environments, kernels, kernelspecs, login, middleware, operation, sessions, shares, status, tokens, usage,
+    admin, environments, history, kernels, kernelspecs, login, members, middleware, operation, sessions, shares,
+    status, tokens, usage,
 };
 use crate::socket;
 
@@ -96,6 +98,12 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/api/cluster/kernels",                 web::to(admin::kernels)),
         row(Kernel(Read), Method::GET,    "/api/cluster/kernels/{id}",            web::to(admin::kernel)),
         row(Kernel(Own),  Method::POST,   "/api/cluster/kernels/{id}/handover",   web::to(admin::handover)),
+        row(Kernel(Run),  Method::GET,    "/api/cluster/kernels/{id}/history",    web::to(history::list)),
+        row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/history",    web::to(history::forget)),
+        row(Kernel(Run),  Method::GET,    "/api/cluster/kernels/{id}/variables",  web::to(history::variables)),
+        row(Kernel(Run),  Method::POST,   "/api/cluster/kernels/{id}/checkout",   web::to(history::checkout)),
+        row(Kernel(Own),  Method::PUT,    "/api/cluster/kernels/{id}/marks/{name}", web::to(history::mark)),
+        row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/marks/{name}", web::to(history::forget_one)),
         row(Admin,        Method::POST,   "/api/cluster/kernels/{id}/migrate",    web::to(admin::migrate)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/drain",      web::to(admin::drain)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/pause",      web::to(operation::pause)),
@@ -103,7 +111,13 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Admin,        Method::POST,   "/api/cluster/settings",                web::to(operation::change_settings)),
         row(Admin,        Method::GET,    "/api/cluster/versions",                web::to(operation::versions)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/gpus/{index}/fault", web::to(admin::fault)),
+        row(Admin,        Method::GET,    "/api/cluster/members",                 web::to(members::list)),
+        row(Admin,        Method::PUT,    "/api/cluster/members/{name}",          web::to(members::add)),
+        row(Admin,        Method::DELETE, "/api/cluster/members/{name}",          web::to(members::remove)),
+        row(Admin,        Method::POST,   "/api/cluster/join-tokens",             web::to(members::add_token)),
         row(Admin,        Method::POST,   "/api/cluster/restart",                 web::to(admin::restart)),
+        row(Admin,        Method::GET,    "/api/cluster/backup/{part}",           web::to(backup::read)),
+        row(Admin,        Method::PUT,    "/api/cluster/backup/{part}",           web::to(backup::write)),
         row(Admin,        Method::GET,    "/api/cluster/scaling",                 web::to(admin::scaling)),
         row(Admin,        Method::GET,    "/api/cluster/journal",                 web::to(admin::journal)),
         row(Admin,        Method::POST,   "/api/cluster/journal",                 web::to(admin::begin_journal)),

@@ -15,6 +15,7 @@
 //! ```
 
 mod admin;
+mod backup;
 mod connection;
 mod endpoint;
 mod error;
@@ -22,8 +23,10 @@ mod events;
 mod execute;
 mod files;
 mod forks;
+mod history;
 mod http;
 mod kernels;
+mod members;
 mod message;
 mod operation;
 mod people;
@@ -33,8 +36,8 @@ mod tls;
 mod wire;
 
 pub use self::admin::{
-    Awaited, Drained, Environment, EnvironmentHost, Gpu, Host, Kernel, Lease, Left, Memory, Move, PinnedVariable,
-    Replica, Replicating, Resources, ScaledHost, Scaling, TreeNode,
+    Awaited, ClusterMember, Drained, Environment, EnvironmentHost, Gpu, Host, JoinToken, Kernel, Lease, Left, Members,
+    Memory, Move, PinnedVariable, Removal, Replica, Replicating, Resources, ScaledHost, Scaling, TreeNode,
 };
 pub use self::connection::{Framing, KernelConnection};
 pub use self::error::Error;
@@ -42,6 +45,7 @@ pub use self::events::{Event, Events, ExecutorChange, GpuChange, HostChange, Ker
 pub use self::execute::{CellError, Execute, ExecuteOutcome, Silent};
 pub use self::files::{Download, FileModel};
 pub use self::forks::{Begun, ExportOptions, ForkOptions, HeldSession, ImportOptions};
+pub use self::history::Checkout;
 pub use self::http::Client;
 pub use self::kernels::{KernelModel, StartOptions};
 pub use self::message::{Channel, Message};
@@ -49,5 +53,6 @@ pub use self::people::UsageQuery;
 pub use self::session::KernelSession;
 pub use nbos_notebook::{DisplayUpdate, Outputs};
 pub use nbos_protocol::Health;
+pub use nbos_protocol::history::{Change, History, Point, PointCell, Report, Variable, VariablesQuery};
 pub use nbos_protocol::usage::{LimitInUse, MeasuredRow, MeasuredUsage, NamedToken, Usage, UsageRecord, UsageRow};
 pub use nbos_protocol::users::{Access, Resource, UserRole};

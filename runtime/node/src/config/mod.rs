@@ -19,5 +19,7 @@ pub use self::load::ONE_MACHINE;
 pub use self::load::{BUILT_IN, Loaded, Source, load, load_here};
 pub use self::parts::Parts;
 pub use self::ports::{FoundPorts, Ports};
-pub use self::settings::{CellSettings, ClusterSettings, KernelSettings, Settings, UpgradeSettings};
+pub use self::settings::{
+    CellSettings, ClusterSettings, Durability, KernelSettings, NodeSettings, Settings, UpgradeSettings,
+};
 pub use self::table::{ClusterConfig, ClusterTable, NodeTable, PythonTable, Role};

@@ -35,7 +35,7 @@ impl Parts {
         use Kind::{Common, Live, Own, Rule};
         let users = &config.users;
         let environments: Vec<_> = config.environments.keys().collect();
-        let parts: [(_, _, &dyn Debug); 20] = [
+        let parts: [(_, _, &dyn Debug); 21] = [
             ("[cluster] replicas", Rule("replicas"), &config.cluster.replicas),
             ("[cluster] witnesses", Rule("witnesses"), &settings.cluster.witnesses),
             (
@@ -52,14 +52,19 @@ impl Parts {
             ("[cells]", Common, &settings.cells),
             ("[python] packages", Common, &config.python.packages),
             ("the names of [environments]", Common, &environments),
-            ("[kernel] gpus", Common, &(settings.kernel, &settings.environments)),
+            ("[kernel] gpus", Common, &settings.kernel_defaults(config).gpus),
+            ("[history]", Common, &settings.history),
             (
                 "[python] and [environments]",
                 Own,
-                &(&config.python, &config.environments),
+                &(&config.python, &config.environments, &settings.environments),
             ),
-            ("[[node]]", Own, &config.nodes),
-            ("[kernel] and [gpu]", Own, &(&config.kernel, &config.gpu)),
+            ("[[node]]", Own, &(&config.nodes, &settings.nodes)),
+            (
+                "[kernel] and [gpu]",
+                Own,
+                &(&config.kernel, &settings.kernel, &config.gpu),
+            ),
             ("[objects]", Own, &config.objects),
             ("[mesh]", Own, &config.mesh),
             ("[gateway] and [audit]", Own, &(&config.gateway, config.audit)),

@@ -66,8 +66,8 @@ pub(super) async fn follow(operation: Operation, mesh: Mesh, control: ControlHan
 /// Raises the level when all nodes can work at a higher one. Only a node that starts or leaves changes that, so only then are they asked.
 pub(super) async fn keep_raising(mesh: Mesh, control: ControlHandle) {
     let (mut peers, mut states) = (mesh.subscribe(), control.watch());
-    // A state without hosts does not know the cluster's nodes yet.
-    let _ = states.wait_for(|state| !state.hosts.is_empty()).await;
+    // A state without a roster does not know the cluster's nodes yet.
+    let _ = states.wait_for(|state| state.roster().is_some()).await;
     while control.view().level() < mesh.levels().newest {
         peers.mark_unchanged();
         if control.raise_level(RAISE_WITHIN).await {
