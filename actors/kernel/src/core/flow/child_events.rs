@@ -438,4 +438,9 @@ impl Core {
     pub(crate) fn arriving(&self) -> impl Iterator<Item = &nbos_objects::BlobId> {
         self.passes.arriving()
     }
+
+    /// Whether this change is still on its way to the log.
+    pub(crate) fn is_pending(&self, change: crate::core::Arrival) -> bool {
+        self.turn.arrival() == Some(change) || self.passes.find(change).is_some()
+    }
 }
