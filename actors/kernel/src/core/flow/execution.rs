@@ -25,6 +25,8 @@ impl Core {
         };
         match *cell.phase() {
             Phase::Ready { .. } if self.gpus.lost().is_some() => self.cell_lost_child(),
+            // The copy of earlier cells has failed since this one was started.
+            Phase::Ready { seq } if self.lost_cells().is_some() => self.cut_cell(seq, AbortReason::NotStored, None),
             Phase::Ready { seq } if self.has_history_cell() => self.advance_history_cell(seq),
             Phase::Ready { .. } if self.child_is_to_go() => {}
             Phase::Ready { seq } if self.child_is_current_before(seq) && self.has_permit() => {
