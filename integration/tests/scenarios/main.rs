@@ -81,6 +81,8 @@ mod t72_reading;
 mod t73_writing;
 mod t74_durable;
 mod t75_members;
+mod t76_operating;
+mod t77_rolling;
 mod t78_backup;
 mod t80_history;
 mod t81_views;

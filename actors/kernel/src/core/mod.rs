@@ -362,7 +362,7 @@ impl Core {
             **command,
             Command::Restarted(_) | Command::PermitRenewed(_) | Command::HistoryTrimmed(_)
         );
-        if self.process.is_off() && !self.still_sleeps() && is_news {
+        if self.process.is_off() && !self.still_sleeps() && is_news && !self.is_witness() {
             // Something happens in this session: be ready to take it over.
             self.start_child();
         }

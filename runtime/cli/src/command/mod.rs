@@ -1,6 +1,8 @@
 //! The command line, one command a file.
 
 mod backup;
+mod check;
+mod departure;
 mod drain;
 mod environment;
 mod explain;
@@ -21,10 +23,12 @@ mod limits;
 mod load;
 mod member;
 mod migrate;
+mod next_secret;
 mod node;
 mod restart;
 mod restore;
 mod run;
+mod settings;
 mod share;
 mod sim;
 mod start;
@@ -33,6 +37,7 @@ mod token;
 mod trace;
 mod tree;
 mod up;
+mod upgrade;
 mod usage;
 
 use std::process::ExitCode;
@@ -72,6 +77,10 @@ enum Command {
     Drain(drain::Drain),
     Member(member::Member),
     JoinToken(join_token::JoinToken),
+    Upgrade(upgrade::Upgrade),
+    Settings(settings::Settings),
+    Check(check::Check),
+    NextSecret(next_secret::NextSecret),
     Environment(environment::Environment),
     Restart(restart::Restart),
     Backup(backup::Backup),
@@ -159,6 +168,10 @@ impl Command {
             Self::Member(member) => Box::pin(member.run()).await,
             Self::JoinToken(token) => Box::pin(token.run()).await,
             Self::Drain(drain) => Box::pin(drain.run()).await,
+            Self::Upgrade(upgrade) => Box::pin(upgrade.run()).await,
+            Self::Settings(settings) => Box::pin(settings.run()).await,
+            Self::Check(check) => check.run(),
+            Self::NextSecret(secret) => secret.run(),
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,
             Self::Backup(backup) => Box::pin(backup.run()).await,
