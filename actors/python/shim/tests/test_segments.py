@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import select
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -184,3 +185,15 @@ def test_a_standby_loads_only_the_segments_that_changed_until_a_cell_has_run_the
     assert loads("rows = [[0] * 20 for _ in range(50_000)]") == whole
     loads("rows.append([])")
     assert standby.execute("print(len(set(map(id, rows))))").text == "50001\n"
+
+
+def test_an_interrupt_stops_the_sending_of_segments_and_a_full_pass_makes_up_for_it(session: Session) -> None:
+    child = session.here
+    request = child.client.execute("rows = [f'{i:01000}' for i in range(40_000)]")
+    assert select.select([child.side], [], [], 180)[0]  # the first chunk; nothing reads it, so the process waits
+    child.interrupt()
+    result = child.result(request)
+    assert sent(result) < 20_000_000 and "interrupted" in result.delta["pinned"][0]["why"]
+    session.manifest.take(result, child.host)
+    session.manifest.barrier(child)
+    assert session.after_a_crash("print(sum(map(int, rows)))") == str(sum(range(40_000)))

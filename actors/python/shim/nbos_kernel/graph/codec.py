@@ -30,6 +30,7 @@ from nbos_kernel.objects.pins import BOOK, Pin, Placeholder
 from nbos_kernel.objects.segments import Cutter
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import private_objects
+from nbos_kernel.wire.chunks import Interrupted
 from nbos_kernel.wire.frames import Buffer
 from nbos_kernel.wire.streams import Body, Payload, Sink, Source
 
@@ -147,6 +148,8 @@ class Codec:
         placeholder as a whole: the others must not go down with it."""
         try:
             return self.dump(values, facts, context)
+        except Interrupted:
+            raise
         except Exception as whole:
             sound: dict[str, Any] = {}
             for member, value in values.items():

@@ -122,6 +122,8 @@ class StatePickler(cloudpickle_package.Pickler):
         shape = self._shapes.get(cls)
         if shape is not None:
             return self._instance(obj, shape)
+        if cls is Cutting:
+            return obj.reduced()  # it sends chunks, and an interrupt must not become a pin
         if id(obj) in ORIGINALS.names:
             return originals.original, ORIGINALS.names[id(obj)]
         if id(obj) in ORIGINALS.back and ORIGINALS.is_back(obj):

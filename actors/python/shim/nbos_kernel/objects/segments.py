@@ -19,7 +19,6 @@ from xxhash import xxh3_128_digest
 
 from nbos_kernel.objects import survey
 from nbos_kernel.objects.filling import FILLING, Filled, fill
-from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.survey import Irregular, Survey
 from nbos_kernel.wire.chunks import Chunks, Layout
 
@@ -201,8 +200,13 @@ class Cutting:
         if segment.layout is None:
             data, part.data = part.data, None
             if data is None:
-                data = survey.dumps(self._content(part.start, segment.count), part.outside, part.records)
-                segment.digest = xxh3_128_digest(data)  # a thread may have changed an item
+                content = self._content(part.start, segment.count)
+                try:  # a thread may have changed an item since the walk
+                    data = survey.dumps(content, part.outside, part.records)
+                except Irregular:
+                    segment.digest, segment.depth, segment.ids = None, None, array("Q")
+                    return None, content
+                segment.digest = xxh3_128_digest(data)
             if len(data) < _INLINE:
                 return data, outside
             segment.layout = self._store.chunks.put(data)
@@ -301,10 +305,3 @@ def _types_in(objects: Iterable[Any]) -> set[type]:
         elif not survey.is_value(kind):
             return {object}
     return {object} if len(work) > _IRREGULAR else set()
-
-
-class _OfCutting(Kind):
-    types = (Cutting,)
-
-    def reduce(self, pickler: Any, cutting: Any) -> Any:
-        return cutting.reduced()
