@@ -72,14 +72,14 @@ class _Fenced(Walker):
         self._spared = spared
         self.shared = _Variable(self.found)
 
-    def _share(self, memory: int) -> bool:
+    def share(self, memory: int) -> bool:
         for group, base in self._spared:
             if memory in base.numbers or memory in base.addresses:
                 self.shared.shares(group, {memory: (base.numbers[memory],)} if memory in base.numbers else {})
                 return False
         if len(self._seen) > _MOST:
             raise _Refused
-        return super()._share(memory)
+        return super().share(memory)
 
 
 class Appendices:

@@ -28,7 +28,6 @@ from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.segments import Cut
 from nbos_kernel.objects.survey import is_record, is_value
 from nbos_kernel.settings import collector
-from nbos_kernel.settings.torch_options import neutral
 
 _INERT = frozenset(
     "builtins.bytearray builtins.dict_keys builtins.dict_values builtins.dict_items builtins.slice collections.Counter numpy.ndarray "
@@ -88,8 +87,7 @@ class Reading:
         if spared is None or is_open or not session.shell.last_execution_succeeded:
             return None
         spared.rebound = rebound
-        with neutral():
-            unchanged = {key for key, snapshot in snapshots.items() if snapshot.holds()}
+        unchanged = {key for key, snapshot in snapshots.items() if snapshot.holds()}
         spared.groups = [
             group
             for group in spared.groups
@@ -112,7 +110,7 @@ class Reading:
             groups.closure(plan.names, reads)
             if not reads.isdisjoint(_WRITING):
                 raise Writes
-            with collector.held(), neutral():
+            with collector.held():
                 large = [group for group in large if self._snapshot(group)]
         before = {name: session.namespace[name] for group in large for name in syntax.stored.intersection(group.names)}
         return Spared(large, before=before, is_proved=is_proved)
@@ -156,12 +154,12 @@ class _Glance(Walker):
         self.found.types |= self._cuts[id(container)].types
         return True
 
-    def _share(self, memory: int) -> bool:
+    def share(self, memory: int) -> bool:
         types = self.found.types
         if len(self._seen) > _MOST or (len(types) > self._checked and not _are_inert(types, self._syntax)):
             raise Unknown
         self._checked = len(types)
-        return super()._share(memory)
+        return super().share(memory)
 
 
 def _are_inert(types: set[type], syntax: Syntax) -> bool:

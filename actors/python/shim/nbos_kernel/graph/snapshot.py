@@ -13,10 +13,12 @@ import gc
 import sys
 import types
 import weakref
+from collections.abc import Callable
 from itertools import chain, compress
 from operator import is_
 from typing import Any
 
+from nbos_kernel.compat.torch import version_of, without_overrides
 from nbos_kernel.graph.groups import Group, is_class
 from nbos_kernel.graph.session import Session
 from nbos_kernel.kinds.instances import attributes_of
@@ -107,13 +109,17 @@ class Snapshot:
         self._tables += of("table")
         self._tensors += tensors
         self._arrays += of("array")
-        return [*gc.get_referents(*objects), *map(_gradient, tensors)]
+        return [*gc.get_referents(*objects), *_ask(_gradient, tensors)]
 
     def _state(self) -> tuple[list[Any], list[Any]]:
         """What is compared by identity, and what by value."""
         # The collector is not shown keys that are texts.
-        references = [*gc.get_referents(*self._objects), *chain.from_iterable(map(dict.keys, self._tables)), *map(_gradient, self._tensors)]
-        return references, [list(map(len, self._sized)), list(map(_of_tensor, self._tensors)), list(map(_of_array, self._arrays))]
+        references = [
+            *gc.get_referents(*self._objects),
+            *chain.from_iterable(map(dict.keys, self._tables)),
+            *_ask(_gradient, self._tensors),
+        ]
+        return references, [list(map(len, self._sized)), _ask(_of_tensor, self._tensors), list(map(_of_array, self._arrays))]
 
 
 @functools.lru_cache(maxsize=4096)
@@ -141,6 +147,13 @@ def _is_own(method: Any, cls: type) -> bool:
     return getattr(method, "__objclass__", None) is cls or getattr(method, "__self__", None) is cls
 
 
+def _ask(question: Callable[[Any], Any], tensors: list[Any]) -> list[Any]:
+    if not tensors:
+        return []
+    with without_overrides():
+        return list(map(question, tensors))
+
+
 def _gradient(tensor: Any) -> Any:
     return tensor.grad if tensor.is_leaf else None
 
@@ -151,7 +164,7 @@ def _of_tensor(tensor: Any) -> tuple[Any, ...] | object:
         address, size, content = tensor.data_ptr(), tensor.nbytes, None
         if size <= _COMPARED and tensor.is_cpu and address:
             content = ctypes.string_at(address, size) if tensor.is_contiguous() else tensor.tolist()
-        version = None if content is not None and tensor.is_inference() else tensor._version
+        version = None if content is not None and tensor.is_inference() else version_of(tensor)
         return address, version, tensor.shape, tensor.stride(), tensor.dtype, tensor.requires_grad, tensor.is_leaf, content
     except RuntimeError:  # it has no storage, or no version counter
         return object()

@@ -183,7 +183,7 @@ class Walker:
 
     def _walk(self, stack: list[Any]) -> None:
         self._stack, facts = stack, self.found
-        atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self._share
+        atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
         classes: set[type] = set()
         steps = 0
@@ -310,12 +310,12 @@ class Walker:
         for objects in cutting.left_out():
             self.elements(objects)
         if values is not None and any(segment.ids for segment in cutting.cut.segments):
-            self._share(id(container) + 1)  # frames that have the array as a copy still share the objects in it
+            self.share(id(container) + 1)  # frames that have the array as a copy still share the objects in it
         return True
 
     def meet(self, obj: Any) -> bool:
         """It shares this mutable object; False when another visit has been there."""
-        return self._share(id(obj))
+        return self.share(id(obj))
 
     def ahead(self, obj: Any) -> None:
         """It shares this object, which is to be looked at only if something else leads to it as well."""
@@ -326,9 +326,10 @@ class Walker:
     def lies_at(self, memory: int) -> bool:
         """As `meet`, for memory that is known by its address."""
         self.found.addresses.add(memory)
-        return self._share(memory)
+        return self.share(memory)
 
-    def _share(self, memory: int) -> bool:
+    def share(self, memory: int) -> bool:
+        """Notes a token; False when another visit has been there."""
         member = self._member
         other = self._seen.get(memory)
         if other is not None:

@@ -227,7 +227,7 @@ class Cutter:
         """`values` gives those of an array in a new list. None when no segment comes of it."""
         if id(container) not in self._made:
             # One call copies it, so that no thread changes it meanwhile.
-            copy = values() if values is not None else container[:] if type(container) is list else dict(container)
+            copy: Any = values() if values is not None else container[:] if type(container) is list else dict(container)
             made = (
                 Cutting(self.store, container, list(copy.values()), list(copy))
                 if type(copy) is dict
