@@ -152,7 +152,7 @@ class Capture:
             plain = not self._everything() and self._plain.ended(self._plan.names | self._before_reads, names[1], names[2])
             self.was_plain = plain
             delta = self._begin_look(check, plain)
-            spared = self._reading.ended(names[1], is_open=self._everything() or bool(names[2]))
+            spared = self._reading.ended(names[1], names[2], is_open=self._everything())
             if not plain and (spared is None or not spared.is_proved):
                 self._session.groups.doubts += 1
             self._variables(delta, names, plain, spared)

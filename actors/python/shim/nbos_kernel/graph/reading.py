@@ -81,7 +81,7 @@ class Reading:
             if group.facts.addresses:
                 group.base = None
 
-    def ended(self, rebound: set[str], *, is_open: bool) -> Spared | None:
+    def ended(self, rebound: set[str], gone: list[str], *, is_open: bool) -> Spared | None:
         spared, snapshots, session = self._spared, self._snapshots, self._session
         self._spared, self._snapshots = None, {}
         if spared is None or is_open or not session.shell.last_execution_succeeded:
@@ -92,6 +92,7 @@ class Reading:
             group
             for group in spared.groups
             if session.groups.by_key.get(group.key) is group
+            and set(gone).isdisjoint(group.members)
             and spared.before.keys() >= rebound.intersection(group.members)
             and (spared.is_proved or group.key in unchanged)
         ]
