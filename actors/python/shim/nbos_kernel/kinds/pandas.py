@@ -42,6 +42,9 @@ class NDFrame(Kind):
             if not isinstance(block, numpy.ndarray) and _is_known(block):
                 walker.meet(block)  # what is written through `frame["x"].array` is in all frames that have it
             _walk_values(walker, block)
+        for block in getattr(manager, "blocks", ()):
+            if block.refs.has_reference():  # pandas writes in another way then, and keeps the frame's index
+                walker.meet(block.refs)
         own = [value for name, value in frame.__dict__.items() if name not in ("_mgr", "_attrs", "_flags")]
         walker.push(*manager.axes, frame.attrs, *own)  # the names of the axes can be changed
 
