@@ -108,7 +108,7 @@ async fn bad_tokens_and_requests_get_one_error_and_change_nothing() {
         (&["join-token", "--uses", "0"], "NB0504"),
     ] {
         let ended = fleet.nbos(command).await;
-        assert!(ended.stderr.starts_with(&format!("error {code}: ")), "{ended:?}");
+        assert!(ended.code == Some(1) && ended.stderr.contains(code), "{ended:?}");
     }
     assert_eq!(fleet.members().await, before);
     assert!(!fleet.log("h1").contains(&used) && !fleet.log("h2").contains(&used));
