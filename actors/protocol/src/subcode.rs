@@ -50,6 +50,18 @@ subcodes! {
     CommandFailed = "NB0173" of UnknownReason,
     /// a cell of `nbos run` took too long
     CellTooLong = "NB0174" of KernelNotInTime,
+    /// a backup is damaged
+    BackupDamaged = "NB0180" of FileFailed,
+    /// a backup was made by a newer version
+    BackupNewer = "NB0181" of FileFailed,
+    /// the place of the backups cannot be used
+    BackupPlaceUnusable = "NB0182" of FileFailed,
+    /// a backup lacks a part of the cluster
+    BackupIncomplete = "NB0183" of FileFailed,
+    /// a backup cannot be restored into this cluster
+    RestoreRefused = "NB0184" of BadRequest,
+    /// a cluster cannot go on without these nodes
+    RecoveryRefused = "NB0185" of BadRequest,
     /// the join token is wrong
     JoinTokenWrong = "NB0221" of MembersNotChanged,
     /// the join token has expired
@@ -84,6 +96,16 @@ subcodes! {
     PlannedStop = "NB0419" of ExecutorLost,
     /// a cell held GPUs without using them
     GpusUnused = "NB0423" of GpuMemoryLeft,
+    /// the session's history has no such point
+    PointUnknown = "NB0450" of BadRequest,
+    /// a magic of the history is written wrongly
+    HistoryMisused = "NB0451" of BadRequest,
+    /// a checkout would end pinned variables or background work
+    CheckoutNeedsForce = "NB0452" of WorkLeftBehind,
+    /// a session cannot have another mark
+    MarkRefused = "NB0453" of LimitReached,
+    /// a point, or a part of it, cannot be restored
+    PointNotRestored = "NB0454" of StateNotStored,
     /// the history cannot be changed while a cell runs
     SessionBusy = "NB0460" of HandoverLate,
     /// a kernel in another language cannot be forked or exported

@@ -66,6 +66,14 @@ impl Clients {
         JupyterMessage::build(&self.header("clear_output", now), parent, &json!({ "wait": true }))
     }
 
+    /// The output and the reply of a cell that the replica answers itself.
+    pub(in crate::core) fn success(&mut self, parent: &Bytes, text: &str, now: Micros) -> [JupyterMessage; 2] {
+        let output = self.stdout(parent.clone(), text, now);
+        let reply = json!({"status": "ok", "execution_count": NO_NUMBER, "user_expressions": {}, "payload": []});
+        let header = self.header("execute_reply", now);
+        [output, JupyterMessage::build(&header, parent.clone(), &reply)]
+    }
+
     /// The error that a failed cell shows below its code, and its reply.
     pub(in crate::core) fn failure(
         &mut self,
