@@ -1,12 +1,16 @@
 //! Connections beside the links, for bulk bytes: they use another port, and the same handshake and TLS.
 
+use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use nbos_protocol::Code;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::socket::Duplex;
+use crate::socket::{Duplex, Socket};
 use crate::{Address, Mesh, NodeName, Peer, handshake, socket};
 
 /// How long sent data may stay unacknowledged, or the peer's window closed, before the system ends a channel. The receiver writes to a
@@ -45,7 +49,7 @@ impl Mesh {
     ///
     /// # Errors
     /// None: the address is known since the start.
-    pub fn address(&self) -> std::io::Result<SocketAddr> {
+    pub fn address(&self) -> io::Result<SocketAddr> {
         Ok(self.0.address)
     }
 
@@ -60,7 +64,7 @@ impl Mesh {
     /// # Errors
     /// With the codes of refused links, NB0202 to NB0209.
     pub async fn accept_channel(&self, stream: TcpStream, purpose: &str) -> Result<Channel, ChannelError> {
-        channel(handshake::accept(&self.0, stream, purpose).await?)
+        self.channel(handshake::accept(&self.0, stream, purpose).await?)
     }
 
     /// Connects to a port of a peer. Takes at most `handshake_ms`, and a second for the connect.
@@ -88,14 +92,42 @@ impl Mesh {
 
     async fn dial(&self, address: &Address, to: &NodeName, purpose: &str) -> Result<Channel, ChannelError> {
         let stream = socket::connect(address).await.map_err(handshake::Error::Io)?;
-        channel(handshake::dial(&self.0, stream, to, purpose).await?)
+        self.channel(handshake::dial(&self.0, stream, to, purpose).await?)
+    }
+
+    fn channel(&self, proved: handshake::Proved) -> Result<Channel, ChannelError> {
+        proved.socket.be_patient(PATIENCE).map_err(handshake::Error::Io)?;
+        let stream: Box<dyn Duplex> = match proved.socket {
+            Socket::Plain(stream) => Box::new(PlainChannel(stream, self.clone())),
+            encrypted => encrypted.boxed(),
+        };
+        let peer = proved.peer;
+        Ok(Channel { peer, stream })
     }
 }
 
-fn channel(proved: handshake::Proved) -> Result<Channel, ChannelError> {
-    proved.socket.be_patient(PATIENCE).map_err(handshake::Error::Io)?;
-    Ok(Channel {
-        peer: proved.peer,
-        stream: proved.socket.boxed(),
-    })
+/// A channel without TLS. It breaks when the cluster begins to encrypt, and its user then makes another one.
+struct PlainChannel(TcpStream, Mesh);
+
+impl AsyncRead for PlainChannel {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, into)
+    }
+}
+
+impl AsyncWrite for PlainChannel {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if self.1.0.encrypts() {
+            return Poll::Ready(Err(io::Error::other(handshake::Error::Plain)));
+        }
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
 }

@@ -105,6 +105,7 @@ async fn bad_tokens_and_requests_get_one_error_and_change_nothing() {
         (&["member", "add", "h3"], "NB0229"),
         (&["member", "add", "h3", "--mesh", &taken], "NB0224"),
         (&["member", "add", "h3", "--mesh", "nowhere"], "NB0504"),
+        (&["member", "add", "h3", "--mesh", "0.0.0.0:7601"], "NB0224"),
         (&["join-token", "--uses", "0"], "NB0504"),
     ] {
         let ended = fleet.nbos(command).await;
@@ -142,12 +143,15 @@ async fn heavy_ship_of_theseus() {
     let is_over = Cell::new(false);
     let counts = join_all(counters.iter().map(async |kernel| {
         let (mut notebook, mut count) = (kernel.program(client.clone()), 0_usize);
-        notebook.ok("import time; n = 0").await;
+        notebook.ok("import os, time; n = 0").await;
         while !is_over.get() {
             count += 1;
-            // Every fifth cell leaves a usage record.
-            let lease = if count % 5 == 1 { "%%gpu 1\n" } else { "" };
-            notebook.ok(&format!("{lease}time.sleep(0.2); n += 1")).await;
+            // Every fifth cell leaves a usage record, and a variable that travels in chunks.
+            let more = match count % 5 {
+                1 => "%%gpu 1\nlarge = os.urandom(300_000)\n",
+                _ => "",
+            };
+            notebook.ok(&format!("{more}time.sleep(0.2); n += 1")).await;
         }
         assert_eq!(notebook.value("n").await, json!(count));
         count.div_ceil(5)
@@ -155,6 +159,7 @@ async fn heavy_ship_of_theseus() {
     let cell = format!("import os, time\nwhile not os.path.exists({end:?}): time.sleep(0.1)\nwaited = True");
     let long_cell = async { patient.run_within(&Execute::new(&cell), 6 * LONG).await };
     let replacing = async {
+        let minutes = tokio::time::sleep(Duration::from_secs(120));
         // The host of the long cell goes last, and has to wait for that cell.
         let others = ["h1", "h2", "h3"].into_iter().filter(|name| *name != first);
         for (old, new) in others.zip(["h4", "h5"]) {
@@ -168,6 +173,7 @@ async fn heavy_ship_of_theseus() {
             removal.is_ok_and(|it| it.left.iter().map(|left| &left.kernel).eq([&long.id]))
         })
         .await;
+        minutes.await;
         fs::write(&end, "").expect("the long cell is told to end");
         fleet.remove(&first).await;
         is_over.set(true);
@@ -264,7 +270,7 @@ async fn heavy_a_dead_control_node_is_replaced_under_another_name_from_the_file(
     .await;
     fleet.configure(&[("h2", ALL), ("h3", ALL), ("h4", ALL)], "");
     fleet.boot("h4");
-    fleet.is_up("h4").await;
+    fleet.hosts_are_up(3).await;
     fleet.remove("h1").await;
     fleet.voters_are(&["h2", "h3", "h4"]).await;
 

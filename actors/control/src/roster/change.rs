@@ -168,6 +168,12 @@ impl Roster {
                 "a node's name has letters, digits, `-` and `_`, and does not begin with `{NAME_PREFIX}`"
             ));
         }
+        if mesh
+            .numeric()
+            .is_some_and(|it| it.ip().is_unspecified() || it.port() == 0)
+        {
+            return refuse(format!("other nodes cannot connect to {mesh}"));
+        }
         let mut others = self.members.iter().filter(|(other, _)| *other != name);
         if let Some((other, _)) = others.find(|(_, member)| member.mesh == mesh) {
             return refuse(format!("node {other} has the address {mesh} already"));
