@@ -215,7 +215,7 @@ pub enum Action {
 pub struct Bounds {
     /// Fewest hosts, configured ones included.
     pub min: u32,
-    /// Most hosts.
+    /// Most hosts. Both numbers are 0 in a live cluster that cannot order hosts.
     pub max: u32,
     /// Replicas of a kernel. Each needs a host of its own, so fewer hosts than this could not place a kernel.
     pub replicas: u32,

@@ -355,7 +355,8 @@ fn bounds(options: &Options, configured: &[NodeName], replicas: usize) -> Bounds
     let hosts = &options.hosts;
     let configured = u32::try_from(configured.len()).unwrap_or(u32::MAX);
     let (min, max) = match hosts.provider {
-        Provider::None => (configured, configured),
+        // No host can be ordered, not even in place of a member that was removed.
+        Provider::None => (0, 0),
         Provider::Process | Provider::Command => (hosts.min, hosts.max.max(configured)),
     };
     Bounds {
