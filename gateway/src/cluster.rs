@@ -5,6 +5,7 @@ mod hosts;
 mod installed;
 mod kernels;
 mod people;
+mod recovery;
 mod sessions;
 mod tree;
 

@@ -12,6 +12,7 @@ mod middleware;
 mod notebook;
 mod owner;
 mod permission;
+mod recover;
 mod routes;
 mod sessions;
 mod shares;

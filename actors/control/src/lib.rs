@@ -22,6 +22,7 @@ mod scaled;
 mod scheduling;
 mod sessions;
 mod state;
+mod survivors;
 mod view;
 #[doc(hidden)]
 pub mod wire;

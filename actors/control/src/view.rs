@@ -64,6 +64,11 @@ impl History {
         let commands = VecDeque::new();
         Self { id, commands }
     }
+
+    /// Follows a change that the kept commands do not have. Followers then get the whole state.
+    pub(crate) fn restart(&mut self) {
+        *self = Self::new(self.id.wrapping_add(1));
+    }
 }
 
 impl PartialEq for History {
@@ -87,7 +92,7 @@ impl ControlState {
             history.commands.push_back((version, Arc::new(command)));
         } else if matches!(command, Command::Scale(ScaleCommand::Order { .. })) {
             // This is the one command that can be refused half-way, with a change that has no version.
-            *history = History::new(history.id.wrapping_add(1));
+            history.restart();
         }
         outcome
     }

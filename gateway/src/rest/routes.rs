@@ -7,7 +7,7 @@ use actix_web::middleware::from_fn;
 use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
-use super::backup;
+use super::{backup, recover};
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
 use super::{
     admin, environments, history, kernels, kernelspecs, login, members, middleware, sessions, shares, status, tokens,
@@ -114,6 +114,7 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Admin,        Method::POST,   "/api/cluster/restart",                 web::to(admin::restart)),
         row(Admin,        Method::GET,    "/api/cluster/backup/{part}",           web::to(backup::read)),
         row(Admin,        Method::PUT,    "/api/cluster/backup/{part}",           web::to(backup::write)),
+        row(Admin,        Method::POST,   "/api/cluster/recover",                 web::to(recover::recover)),
         row(Admin,        Method::GET,    "/api/cluster/scaling",                 web::to(admin::scaling)),
         row(Admin,        Method::GET,    "/api/cluster/journal",                 web::to(admin::journal)),
         row(Admin,        Method::POST,   "/api/cluster/journal",                 web::to(admin::begin_journal)),

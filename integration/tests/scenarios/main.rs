@@ -80,4 +80,5 @@ mod t71_guards;
 mod t74_durable;
 mod t75_members;
 mod t78_backup;
+mod t79_recovery;
 mod t90_issue_02;

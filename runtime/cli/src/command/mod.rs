@@ -22,6 +22,7 @@ mod load;
 mod member;
 mod migrate;
 mod node;
+mod recover;
 mod restart;
 mod restore;
 mod run;
@@ -76,6 +77,7 @@ enum Command {
     Restart(restart::Restart),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Recover(recover::Recover),
     Files(files::Files),
     Kernelspec(kernelspec::Kernelspec),
     Token(token::Token),
@@ -162,6 +164,7 @@ impl Command {
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,
             Self::Backup(backup) => Box::pin(backup.run()).await,
+            Self::Recover(recover) => Box::pin(recover.run()).await,
             Self::Restore(restore) => Box::pin(restore.run()).await,
             Self::Files(files) => Box::pin(files.run()).await,
             Self::Kernelspec(kernelspec) => Box::pin(kernelspec.run()).await,

@@ -1,8 +1,9 @@
-//! The reports of `nbos backup` and `nbos restore`.
+//! The reports of `nbos backup`, `nbos restore` and `nbos recover`.
 
 use indicatif::HumanBytes;
 use nbos_backup::{Backup, Progress, Restored, Written};
 use nbos_protocol::Refusal;
+use nbos_protocol::backup::{Fate, Recovered};
 
 use super::bar::bar;
 
@@ -52,6 +53,32 @@ pub(crate) fn restored(backup: &Backup, outcome: &Restored) -> String {
     let first = format!("restored backup {}: {}\n", backup.name, size(backup));
     let kept = lines("kept the file that was there", &outcome.kept);
     first + &remarks(backup) + &kept + &lines("not restored", &outcome.failures)
+}
+
+pub(crate) fn recovered(lost: &[String], outcome: &Recovered) -> String {
+    let lost = lost.join(" and ");
+    let mut text = format!("the cluster goes on without {lost}\n");
+    for group in &outcome.groups {
+        let what = match group.as_str() {
+            "control" => "changes of kernels, tokens, shares and settings; revoke again the tokens that you revoked last",
+            "accounts" => "records of usage",
+            _ => "changes of files and packages, and the content of files that only they had",
+        };
+        text += &format!("may be missing, if only {lost} had them: the last {what}\n");
+    }
+    for it in &outcome.kernels {
+        let (name, id) = (&it.kernel.name, &it.kernel.id);
+        text += &match &it.fate {
+            Fate::GoesOn { execution_count, lacks } => {
+                let chunks = (*lacks > 0).then(|| format!(", and {lacks} chunks of its large variables are not here"));
+                let chunks = chunks.unwrap_or_default();
+                format!("{name} goes on after cell [{execution_count}]: any later cell is missing{chunks}\n")
+            }
+            Fate::Lost => format!("{name} is lost: `nbos restore PLACE --kernel {id}` brings it back from a backup\n"),
+            Fate::Failed(why) => format!("{name} does not go on yet: {why}\n"),
+        };
+    }
+    text
 }
 
 fn size(backup: &Backup) -> String {
