@@ -184,7 +184,7 @@ pub(crate) async fn accept(shared: &Shared, mut stream: TcpStream, purpose: &str
 
 /// The TLS with which a connection is accepted. A dialer may know sooner than this node that links are encrypted.
 async fn tls_for(shared: &Shared, stream: &TcpStream) -> Result<Option<tls::Context>, Error> {
-    if let Some(tls) = shared.tls.clone() {
+    if let Some(tls) = shared.tls() {
         return Ok(Some(tls));
     }
     match first_byte(shared, stream).await? {
@@ -206,7 +206,7 @@ pub(crate) async fn first_byte(shared: &Shared, stream: &TcpStream) -> Result<u8
 pub(crate) async fn dial(shared: &Shared, stream: TcpStream, to: &NodeName, purpose: &str) -> Result<Proved, Error> {
     let work = async {
         socket::tune(&stream)?;
-        let tls = shared.tls.clone();
+        let tls = shared.tls();
         let mut socket = match tls.or_else(|| shared.encrypts().then(keyless::context)) {
             None => Socket::Plain(stream),
             Some(tls) => {

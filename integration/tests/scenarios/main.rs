@@ -79,6 +79,8 @@ mod t70_corpus;
 mod t71_guards;
 mod t74_durable;
 mod t75_members;
+mod t76_operating;
+mod t77_rolling;
 mod t78_backup;
 mod t79_recovery;
 mod t90_issue_02;

@@ -54,6 +54,7 @@ impl Boot<'_> {
         };
         let mut extras = GatewayExtras::default();
         extras.kernel_defaults = self.settings.kernel_defaults(self.config);
+        extras.rules = Some(self.rules(control));
         extras.backed_up.push(("projects", self.paths.projects()));
         // Packages that travel between hosts are in the sessions and in the index of files.
         if options.files.is_none() {
