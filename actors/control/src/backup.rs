@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::handle::ControlHandle;
 use crate::machine::{SNAPSHOT_FORMAT, read};
+use crate::operation::RULES;
 use crate::people::PeopleCommand;
 use crate::state::{Command, ControlState};
 
@@ -26,8 +27,6 @@ const BARRIER: &str = "backup/barrier";
 /// The documents that name the backup which is being restored, and the one that has been.
 const RESTORING: &str = "backup/restoring";
 const RESTORED: &str = "backup/restored";
-
-const RULES: &str = "operation/settings";
 
 /// The shelves whose documents are about the machines of one cluster.
 const NOT_RESTORED: [&str; 5] = ["backup", "cluster", "facts", "operation", "paused"];

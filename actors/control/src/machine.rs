@@ -13,6 +13,7 @@ use crate::documents::Documents;
 use crate::operation::RULES_FORMAT;
 use crate::people::People;
 use crate::state::{Command, ControlState, Outcome};
+use crate::survivors::SURVIVORS_FORMAT;
 use crate::view::History;
 
 /// Of the control group's commands. A change of their structures needs a new number, and code that reads the old one.
@@ -58,6 +59,10 @@ impl nbos_consensus::StateMachine for ControlMachine {
         if stored::split(command).0 == RULES_FORMAT && self.1 >= Level::RULES {
             let rules = stored::decode(RULES_FORMAT, command).map_err(|error| error.to_string())?;
             return Ok(self.change(|state| state.set_rules(rules)));
+        }
+        if stored::split(command).0 == SURVIVORS_FORMAT {
+            let survivors = stored::decode(SURVIVORS_FORMAT, command).map_err(|error| error.to_string())?;
+            return Ok(self.change(|state| state.keep_survivors(survivors)));
         }
         let command = stored::decode::<Command>(FORMAT, command).map_err(|error| error.to_string())?;
         Ok(self.change(|state| state.apply_and_keep(command)))

@@ -14,7 +14,7 @@ use crate::state::{Command, ControlState, Outcome};
 pub(crate) const RULES_FORMAT: u8 = 20;
 
 const SHELF: &str = "operation";
-const RULES: &str = "operation/settings";
+pub(crate) const RULES: &str = "operation/settings";
 /// Each level that the cluster has reached has a document of its own, so a late proposal cannot lower the level.
 const LEVEL: &str = "level-";
 

@@ -31,7 +31,10 @@ impl ControlState {
         let kept = record.placements().filter(|it| replicas.contains(&it.replica));
         let kept: Vec<_> = kept.cloned().collect();
         if kept.len() != replicas.len() || kept.is_empty() {
-            return refused(Code::ReplicaUnknown, format!("kernel {kernel} has other replicas by now"));
+            return refused(
+                Code::ReplicaUnknown,
+                format!("kernel {kernel} has other replicas by now"),
+            );
         }
         (record.replicas, record.moving) = (kept, None);
         self.version += 1;
@@ -42,7 +45,12 @@ impl ControlState {
 
 impl ControlHandle {
     /// Gives up all other replicas of a kernel, and its move. Its group must have given them up before.
-    pub async fn keep_survivors(&self, kernel: KernelId, replicas: BTreeSet<u64>, within: Duration) -> Result<(), Error> {
+    pub async fn keep_survivors(
+        &self,
+        kernel: KernelId,
+        replicas: BTreeSet<u64>,
+        within: Duration,
+    ) -> Result<(), Error> {
         let request = Request::KeepSurvivors(Survivors { kernel, replicas });
         match self.ask(&request, Instant::now() + within).await? {
             Outcome::Refused(refusal) => Err(Error::Refused(refusal)),

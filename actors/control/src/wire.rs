@@ -12,6 +12,7 @@ use crate::machine::FORMAT;
 use crate::operation::{RULES_FORMAT, SetRules};
 use crate::scheduling::{GpuModel, HostLoad, JournalRequest};
 use crate::state::{Command, Duty, Outcome};
+use crate::survivors::{SURVIVORS_FORMAT, Survivors};
 use crate::view::{Position, Update, View};
 
 /// Mesh path of the scheduler on a control node.
@@ -44,6 +45,8 @@ pub enum Request {
     Watch(Position),
     /// Replace the settings that commands have set. From [`Level::RULES`] on.
     SetRules(SetRules),
+    /// Record that a kernel has only these replicas left.
+    KeepSurvivors(Survivors),
 }
 
 impl Request {
@@ -64,6 +67,11 @@ pub async fn propose(group: &Group, command: &Command) -> Result<Outcome, Refusa
 /// As [`propose`], for [`Request::SetRules`].
 pub async fn set_rules(group: &Group, rules: &SetRules) -> Result<Outcome, Refusal> {
     propose_entry(group, stored::encode(RULES_FORMAT, rules)).await
+}
+
+/// As [`propose`], for [`Request::KeepSurvivors`].
+pub async fn keep_survivors(group: &Group, survivors: &Survivors) -> Result<Outcome, Refusal> {
+    propose_entry(group, stored::encode(SURVIVORS_FORMAT, survivors)).await
 }
 
 async fn propose_entry(group: &Group, entry: Bytes) -> Result<Outcome, Refusal> {

@@ -31,7 +31,8 @@ impl Cluster {
         let refuse = |why: String| Error::BadRequest(Subcode::RecoveryRefused.refusal(why).message);
         let state = self.view();
         let roster = state.roster();
-        let roster = roster.ok_or_else(|| refuse("this node knows no members; ask a surviving control node".to_owned()))?;
+        let roster =
+            roster.ok_or_else(|| refuse("this node knows no members; ask a surviving control node".to_owned()))?;
         for name in lost {
             if !roster.members.contains_key(name) && !roster.removed.contains(name) && !state.hosts.contains_key(name) {
                 return Err(refuse(format!("the cluster has no node {name}")));
@@ -41,12 +42,17 @@ impl Cluster {
             }
         }
         let seated = roster.members.iter().filter(|(_, member)| member.seat.is_some());
-        let survivors: Vec<NodeName> = seated.map(|(name, _)| name.clone()).filter(|it| !lost.contains(it)).collect();
+        let survivors: Vec<NodeName> = seated
+            .map(|(name, _)| name.clone())
+            .filter(|it| !lost.contains(it))
+            .collect();
         if survivors.is_empty() {
             return Err(refuse("no control node survives; restore a backup".to_owned()));
         }
         if let Some(down) = survivors.iter().find(|name| !self.is_up(name)) {
-            return Err(refuse(format!("control node {down} is down; start it, or name it as lost too")));
+            return Err(refuse(format!(
+                "control node {down} is down; start it, or name it as lost too"
+            )));
         }
         let mut groups = Vec::new();
         for name in GROUPS {
@@ -59,14 +65,20 @@ impl Cluster {
             if name == "control" {
                 let members = lost.iter().filter(|it| roster.members.contains_key(*it));
                 let names = members.cloned().collect();
-                self.control.change_members(MemberChange::Lost { names }, CONTROL_WITHIN).await?;
+                self.control
+                    .change_members(MemberChange::Lost { names }, CONTROL_WITHIN)
+                    .await?;
             }
         }
         Ok(groups)
     }
 
     /// Returns the kernels that had no majority.
-    pub(crate) async fn recover_kernels(&self, records: Vec<KernelRecord>, lost: &[NodeName]) -> Vec<(KernelRecord, Fate)> {
+    pub(crate) async fn recover_kernels(
+        &self,
+        records: Vec<KernelRecord>,
+        lost: &[NodeName],
+    ) -> Vec<(KernelRecord, Fate)> {
         let recovering = stream::iter(records).map(|record| async move {
             let fate = self.recover_kernel(&record, lost).await;
             let fate = fate.unwrap_or_else(|error| Some(Fate::Failed(error.to_string())));
@@ -102,7 +114,10 @@ impl Cluster {
         let deadline = Instant::now() + REPLICA_WITHIN;
         loop {
             let infos = self.known_infos(record).await;
-            if let Some(info) = infos.iter().max_by_key(|info| (info.log, std::cmp::Reverse(info.lacks))) {
+            if let Some(info) = infos
+                .iter()
+                .max_by_key(|info| (info.log, std::cmp::Reverse(info.lacks)))
+            {
                 let (execution_count, lacks) = (info.execution_count, info.lacks);
                 return Ok(Some(Fate::GoesOn { execution_count, lacks }));
             } else if Instant::now() >= deadline {

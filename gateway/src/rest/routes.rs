@@ -7,12 +7,12 @@ use actix_web::middleware::from_fn;
 use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
-use super::{backup, recover};
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
 use super::{
     admin, environments, history, kernels, kernelspecs, login, members, middleware, operation, sessions, shares,
     status, tokens, usage,
 };
+use super::{backup, recover};
 use crate::socket;
 
 /// One row of the table; tests walk it.

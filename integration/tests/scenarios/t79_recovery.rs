@@ -45,7 +45,10 @@ async fn heavy_one_survivor_of_three_goes_on_alone_and_new_machines_take_the_old
     fleet.boot("h1");
     let said = recover(&fleet, &["h2", "h3"]).await.stdout;
     assert_eq!(said.matches("may be missing").count(), 3, "{said}");
-    assert!(said.contains(&kernel.id) && said.contains("goes on after cell [1]"), "{said}");
+    assert!(
+        said.contains(&kernel.id) && said.contains("goes on after cell [1]"),
+        "{said}"
+    );
     let mut cells = kernel.visit().await;
     assert_eq!(cells.value(SHOWS).await, json!([41, true, "kept"]));
     cells.ok("n += 1; big += b''; open('g.txt', 'w').write('new')").await;
@@ -62,7 +65,10 @@ async fn heavy_one_survivor_of_three_goes_on_alone_and_new_machines_take_the_old
         fleet.join(name, "control,host,gateway").await;
     }
     fleet.voters_are(&["h1", "h2", "h3"]).await;
-    holds("the kernel has three replicas", LONG, async || kernel.record().await.replicas.len() == 3).await;
+    holds("the kernel has three replicas", LONG, async || {
+        kernel.record().await.replicas.len() == 3
+    })
+    .await;
     kernel.settled().await;
     kernel.handover(Some("h2")).await;
     fleet.kill_9("h1");
@@ -80,11 +86,22 @@ async fn heavy_kernels_lose_their_majority_while_the_control_group_keeps_its_own
     fleet.hosts_are_up(3).await;
     let kernel = session(&fleet).await;
     let executor = kernel.executor().await;
-    let survivor = hosts.iter().map(|host| host.0).find(|name| *name != executor).expect("a standby");
-    let lost: Vec<&str> = hosts.iter().map(|host| host.0).filter(|name| *name != survivor).collect();
+    let survivor = hosts
+        .iter()
+        .map(|host| host.0)
+        .find(|name| *name != executor)
+        .expect("a standby");
+    let lost: Vec<&str> = hosts
+        .iter()
+        .map(|host| host.0)
+        .filter(|name| *name != survivor)
+        .collect();
     lost.iter().for_each(|name| fleet.kill_9(name));
     let said = recover(&fleet, &lost).await.stdout;
-    assert!(said.contains("goes on after cell [1]") && !said.contains("may be missing"), "{said}");
+    assert!(
+        said.contains("goes on after cell [1]") && !said.contains("may be missing"),
+        "{said}"
+    );
     assert_eq!(kernel.visit().await.value(SHOWS).await, json!([41, true, "kept"]));
 
     fleet.kill_9(survivor);

@@ -60,7 +60,9 @@ pub(crate) fn recovered(lost: &[String], outcome: &Recovered) -> String {
     let mut text = format!("the cluster goes on without {lost}\n");
     for group in &outcome.groups {
         let what = match group.as_str() {
-            "control" => "changes of kernels, tokens, shares and settings; revoke again the tokens that you revoked last",
+            "control" => {
+                "changes of kernels, tokens, shares and settings; revoke again the tokens that you revoked last"
+            }
             "accounts" => "records of usage",
             _ => "changes of files and packages, and the content of files that only they had",
         };
