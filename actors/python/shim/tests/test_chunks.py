@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import threading
 import time
 
 import pytest
@@ -133,6 +134,33 @@ def chunks() -> tuple[Chunks, list[str]]:
     made, sent = Chunks(), []
     made.send = lambda name, data: sent.append(name)
     return made, sent
+
+
+@pytest.mark.parametrize("may_start", [True, False])
+def test_spare_cores_change_neither_names_nor_order(monkeypatch: pytest.MonkeyPatch, may_start: bool) -> None:
+    data = b"".join(bytes([byte]) * CHUNK for byte in [1, 2, 1, 3, 4]) + b"end"
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0})
+    (alone, sent_alone), (helped, sent) = chunks(), chunks()
+    layout = alone.put(data)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)))
+    started, start = [], threading.Thread.start
+
+    def note(thread: threading.Thread) -> None:
+        started.append(thread)
+        if not may_start:
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", note)
+    assert helped.put(data) == layout and sent == sent_alone and len(sent) == 5
+
+    def interrupt() -> None:
+        raise Interrupted
+
+    helped.check = interrupt
+    with pytest.raises(Interrupted):
+        helped.put(data)
+    assert started and not any(thread.is_alive() for thread in started)
 
 
 def test_known_chunks_follow_the_manifest() -> None:

@@ -7,7 +7,11 @@ the speed of the memory.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from itertools import zip_longest
 from typing import Any
 
 from blake3 import blake3
@@ -17,6 +21,11 @@ from nbos_kernel.wire.frames import Buffer, as_bytes_view
 
 # Contract of the side channel: every chunk of a buffer has this size but its last.
 CHUNK = 4 << 20
+
+# So many threads hash as fast as this one sends. More would only wait for the socket.
+HASHERS = 3
+# A buffer with fewer chunks is hashed before the threads would be of use.
+MANY = 4
 
 # {"size": bytes, "chunks": [names]}, as the side channel has it.
 Layout = dict[str, Any]
@@ -52,18 +61,37 @@ class Chunks:
     def put(self, data: Buffer) -> Layout:
         """Name a buffer's chunks, and send those that are not known."""
         view = as_bytes_view(data)
-        return {"size": len(view), "chunks": [self._put(view[at : at + CHUNK]) for at in range(0, len(view), CHUNK)]}
+        parts = [view[at : at + CHUNK] for at in range(0, len(view), CHUNK)]
+        threads = 0 if self.copies or len(parts) < MANY else _spare_cores()
+        names = self._put_in_parallel(parts, threads) if threads else [self._put(part) for part in parts]
+        return {"size": len(view), "chunks": names}
 
-    def _put(self, view: memoryview) -> str:
+    def _put_in_parallel(self, parts: list[memoryview], threads: int) -> list[str]:
+        """Later chunks are hashed while this thread sends an earlier one. The threads end with the call."""
+        pool = ThreadPoolExecutor(threads, "nbos-hash")
+        try:
+            hashes: list[Future[tuple[bytes, str]]] = []
+            # A process at its limit of threads hashes the rest itself.
+            with suppress(RuntimeError):
+                for part in parts:
+                    hashes.append(pool.submit(self._hash, part))
+            return [self._put(part, hashed) for part, hashed in zip_longest(parts, hashes)]
+        finally:
+            pool.shutdown(cancel_futures=True)
+
+    def _hash(self, view: memoryview) -> tuple[bytes, str]:
+        """A chunk's fingerprint and name."""
+        # The length tells chunks of zeros apart for certain.
+        fast = xxh3_128_digest(view) + len(view).to_bytes(4, "little")
+        return fast, self._names.get(fast) or blake3(view).hexdigest()
+
+    def _put(self, view: memoryview, hashed: Future[tuple[bytes, str]] | None = None) -> str:
         self.check()
         if self.copies:
             view = memoryview(bytes(view))
-        # The length tells chunks of zeros apart for certain.
-        fast = xxh3_128_digest(view) + len(view).to_bytes(4, "little")
-        known = self._names.get(fast)
-        if known is not None:
-            return known
-        name: str = blake3(view).hexdigest()
+        fast, name = self._hash(view) if hashed is None else hashed.result()
+        if fast in self._names:
+            return name
         if name not in self._references and name not in self._sent:
             self.check()
             self.send(name, view)
@@ -114,3 +142,8 @@ class Chunks:
         fast = self._fast.pop(name, None)
         if fast is not None:
             self._names.pop(fast, None)
+
+
+def _spare_cores() -> int:
+    """One core sends, and one is the node's."""
+    return max(0, min(HASHERS, len(os.sched_getaffinity(0)) - 2))
