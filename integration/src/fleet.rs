@@ -7,12 +7,13 @@ use std::process::{Child, Command, Stdio};
 
 use nbos::client::{Client, Members, StartOptions};
 use nbos::state_dir::{StateDir, write_private};
+use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
 use crate::client::Kernel;
 use crate::cluster::{Ended, free_ports, marked_dir, program, run, tail};
 use crate::oracle::whole;
-use crate::process::{MARK, kill_9, marked};
+use crate::process::{MARK, kill_9, marked, signal};
 use crate::wait::{LONG, eventually, holds};
 
 /// The machines that a fleet can have. Their ports are chosen at once, so that a client knows the gateways of later ones.
@@ -125,6 +126,26 @@ impl Fleet {
         let mut node = self.running.remove(name).expect("it runs");
         kill_9(node.id());
         let _ = node.wait();
+    }
+
+    /// SIGTERM; returns when the node has ended.
+    pub async fn terminate(&mut self, name: &str) {
+        let node = self.running.get_mut(name).expect("it runs");
+        signal(node.id(), Signal::SIGTERM);
+        eventually("the node ends", LONG, async || node.try_wait().ok().flatten()).await;
+        self.running.remove(name);
+    }
+
+    /// SIGHUP.
+    pub fn hang_up(&self, name: &str) {
+        signal(self.running[name].id(), Signal::SIGHUP);
+    }
+
+    /// `kill -9` of this fleet's runs of `nbos COMMAND`.
+    pub fn kill_9_commands(&self, command: &str) {
+        let mut processes = marked(&self.mark);
+        processes.retain(|process| process.command.contains(&format!("nbos {command} ")));
+        processes.iter().for_each(|process| kill_9(process.pid));
     }
 
     /// Returns when the node has ended by itself, with an error of this code.

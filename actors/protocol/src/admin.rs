@@ -336,7 +336,7 @@ pub struct BackgroundWork {
 
 impl<G> Host<G> {
     pub fn is_up(&self) -> bool {
-        matches!(self.status.as_str(), "up" | "draining")
+        matches!(self.status.as_str(), "up" | "draining" | "paused")
     }
 }
 

@@ -22,6 +22,8 @@ mod meta;
 mod node;
 mod refusal;
 mod replica;
+mod report;
+pub mod rules;
 mod search;
 mod session;
 mod spec;
@@ -54,6 +56,7 @@ pub use replica::{
     Channel, Known, Listener, Origin, ReplicaReply, ReplicaRequest, SUBSCRIPTION_LEASE, SUBSCRIPTION_RENEWAL,
     ShownCell, replica_path,
 };
+pub use report::{NodeReport, REPORT_PATH, Versions};
 pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
 pub use session::{SessionReply, SessionRequest};
 pub use spec::KernelSpec;

@@ -10,8 +10,8 @@ use nbos_protocol::users::Access::{Own, Read, Run};
 use super::backup;
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
 use super::{
-    admin, environments, history, kernels, kernelspecs, login, members, middleware, sessions, shares, status, tokens,
-    usage,
+    admin, environments, history, kernels, kernelspecs, login, members, middleware, operation, sessions, shares,
+    status, tokens, usage,
 };
 use crate::socket;
 
@@ -106,6 +106,10 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/marks/{name}", web::to(history::forget_one)),
         row(Admin,        Method::POST,   "/api/cluster/kernels/{id}/migrate",    web::to(admin::migrate)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/drain",      web::to(admin::drain)),
+        row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/pause",      web::to(operation::pause)),
+        row(Admin,        Method::GET,    "/api/cluster/settings",                web::to(operation::settings)),
+        row(Admin,        Method::POST,   "/api/cluster/settings",                web::to(operation::change_settings)),
+        row(Admin,        Method::GET,    "/api/cluster/versions",                web::to(operation::versions)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/gpus/{index}/fault", web::to(admin::fault)),
         row(Admin,        Method::GET,    "/api/cluster/members",                 web::to(members::list)),
         row(Admin,        Method::PUT,    "/api/cluster/members/{name}",          web::to(members::add)),

@@ -28,6 +28,7 @@ mod http;
 mod kernels;
 mod members;
 mod message;
+mod operation;
 mod people;
 mod pool;
 mod session;

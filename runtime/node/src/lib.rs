@@ -6,6 +6,7 @@ mod control_groups;
 mod environments;
 pub mod membership;
 pub mod node;
+mod operation;
 pub mod plugin;
 pub mod program;
 pub mod python;

@@ -16,6 +16,7 @@ use cell::AtHand;
 use reply::Owed;
 
 pub use bounds::HistoryBounds;
+pub(super) use magic::words_of;
 
 pub(super) struct Keeper {
     bounds: HistoryBounds,
