@@ -39,7 +39,8 @@ impl Files {
                 quorums: vec![files.peers().into_iter().take(COPIES).collect()],
                 priority: FetchPriority::Background,
             };
-            let chunks = Chunks::new(files.0.objects.clone(), peers, STORE_WITHIN);
+            // Each user has a directory of their own.
+            let chunks = Chunks::new(files.0.objects.clone(), peers, STORE_WITHIN).of_user(&folder.to_string_lossy());
             let waits: Waits =
                 Arc::new(|failure: Refusal| tracing::info!(%failure, "a file is on this host only for now"));
             for _ in 0..ATTEMPTS {

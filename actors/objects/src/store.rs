@@ -202,6 +202,14 @@ impl Store {
         self.index.lock().entries.contains_key(id)
     }
 
+    /// As [`Self::contains`], but for a user a chunk is here only if that user has brought it.
+    pub(crate) fn contains_for(&self, id: &BlobId, user: Option<User>) -> bool {
+        user.map_or_else(
+            || self.contains(id),
+            |user| self.index.lock().users.contains(&(*id, user)),
+        )
+    }
+
     /// How safe the chunk is, or None when it is not here. The chunk counts as relied on from now on.
     pub(crate) fn touch(&self, id: &BlobId, now: Instant) -> Option<Level> {
         self.touch_for(id, None, now)

@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use nbos::client::{Execute, Framing};
 use nbos_integration::{Cells, Cluster, LONG, Person, Shape, holds, small_disks_work};
+use serde_json::json;
 
 /// MiB that the store leaves to the log on every disk.
 const RESERVE: u64 = 256;
 
-/// A cell that makes `w` of so many MiB. The same seed gives the same bytes, which do not compress.
+/// A cell that makes `w` of so many MiB. The same seed gives the same bytes. Its chunks differ, and do not compress.
 fn weights(seed: u32, mib: u64) -> String {
-    format!("import numpy as np; w = np.random.default_rng({seed}).integers(1 << 62, size={mib} << 17)")
+    format!(
+        "import random; w = bytearray(random.Random({seed}).randbytes(1 << 20)) * {mib}\nfor i in range({mib}): w[i << 20] = 0; w[(i << 20) + 1] = i"
+    )
 }
 
 /// The MiB of all files in a host's store, those that wait for reuse included.
@@ -26,11 +29,11 @@ fn stored_mib(cluster: &Cluster, host: &str) -> u64 {
     sizes.values().sum::<u64>() >> 20
 }
 
-/// Changes all of `w` again and again. Returns the most MiB that one of the hosts has stored meanwhile.
+/// Changes every chunk of `w` again and again. Returns the most MiB that one of the hosts has stored meanwhile.
 async fn steps(cluster: &Cluster, cells: &mut Cells, hosts: &[&str], count: u32) -> u64 {
     let mut most = 0;
     for step in 0..count {
-        let run = Execute::new("w += 1");
+        let run = Execute::new("for i in range(0, len(w), 1 << 20): w[i] += 1");
         let work = cells.run(&run);
         tokio::pin!(work);
         let outcome = loop {
@@ -63,24 +66,29 @@ async fn rewrites_of_an_array_go_on_without_a_wait_on_disks_that_hold_few_of_the
     .await;
     let kernel = cluster.kernel().await;
     let mut cells = kernel.open(Framing::V1).await;
-    cells.ok(&format!("{}; first = int(w[-1])", weights(1, 16))).await;
+    cells.ok(&weights(1, 16)).await;
     for host in hosts {
         cluster.leave_room(host, RESERVE + 64);
     }
     steps(&cluster, &mut cells, &hosts, 12).await;
     kernel.handover(None).await;
-    assert_eq!(cells.value("int(w[-1]) - first").await, 12);
+    assert_eq!(cells.value("list(set(w[::1 << 20]))").await, json!([12]));
 }
 
 #[tokio::test]
 async fn heavy_a_disk_holds_little_more_than_two_versions_also_while_a_host_is_away() {
-    let (mib, cluster) = (256, Cluster::start().await);
+    let shape = Shape {
+        // The history of a larger session is bounded by that session's size alone.
+        extra: "[history]\nold_at_least = 0\n".to_owned(),
+        ..Shape::default()
+    };
+    let (mib, cluster) = (192, Cluster::shaped(shape).await);
     let kernel = cluster.kernel().await;
     let mut cells = kernel.open(Framing::V1).await;
-    cells.ok("import numpy").await;
+    cells.ok("pass").await;
     kernel.settled().await;
     kernel.handover(Some("h1")).await;
-    cells.ok(&format!("{}; first = int(w[-1])", weights(1, mib))).await;
+    cells.ok(&weights(1, mib)).await;
     let most = steps(&cluster, &mut cells, &["h1", "h2", "h3"], 20).await;
     println!("{most} MiB for a session of {mib}");
     assert!(most <= mib * 5 / 2, "{most} MiB for a session of {mib}");
@@ -92,7 +100,7 @@ async fn heavy_a_disk_holds_little_more_than_two_versions_also_while_a_host_is_a
     cluster.whole().await;
     kernel.settled().await;
     kernel.handover(Some("h3")).await;
-    assert_eq!(cells.value("int(w[-1]) - first").await, 28);
+    assert_eq!(cells.value("list(set(w[::1 << 20]))").await, json!([28]));
 }
 
 #[tokio::test]
@@ -117,8 +125,7 @@ async fn a_chunk_without_its_bytes_is_refused_alike_whether_or_not_another_sessi
     let cluster = Cluster::start().await;
     let (owner, other) = (cluster.kernel().await, cluster.kernel().await);
     let mut own = owner.open(Framing::V1).await;
-    let secret = |seed: u32| format!("import random; w = bytearray(random.Random({seed}).randbytes(1 << 20))");
-    own.ok(&secret(1)).await;
+    own.ok(&weights(1, 1)).await;
     owner.settled().await;
     let mut cells = other.open(Framing::V1).await;
     cells.ok("kept = 1").await;
@@ -126,14 +133,11 @@ async fn a_chunk_without_its_bytes_is_refused_alike_whether_or_not_another_sessi
     let zeros =
         "lambda name, data, send=get_ipython().kernel._state.chunks.send: send(name, memoryview(bytes(len(data))))";
     for (seed, send, code) in [(1, nothing, "NB0811"), (2, nothing, "NB0811"), (1, zeros, "NB0803")] {
-        let cell = format!("get_ipython().kernel._state.chunks.send = {send}\n{}", secret(seed));
+        let cell = format!("get_ipython().kernel._state.chunks.send = {send}\n{}", weights(seed, 1));
         let outcome = cells.run(&Execute::new(cell)).await;
         let error = outcome.error().expect("the change is refused");
         assert!(error.evalue.contains(code), "{}", error.evalue);
     }
-    assert_eq!(
-        cells.value("[kept, 'w' in globals()]").await,
-        serde_json::json!([1, false])
-    );
+    assert_eq!(cells.value("[kept, 'w' in globals()]").await, json!([1, false]));
     assert_eq!(own.value("len(w)").await, 1 << 20);
 }

@@ -130,10 +130,8 @@ impl Actor for Replica {
             peers_of(&identity, services.mesh.local()),
             Duration::from_secs(services.options.store_within),
         )
-        .of_session(
-            identity.kernel,
-            Some(identity.spec.owner()).filter(|owner| *owner != nbos_protocol::KernelSpec::ADMIN),
-        );
+        .of_session(identity.kernel)
+        .of_user(identity.spec.owner());
         let machine = LogMachine::new(myself.clone());
         let id = group_id(&identity)?;
         let replica = ReplicaId(identity.replica);
@@ -301,7 +299,7 @@ impl State {
         info.connections = self.outbox.connections();
         info.replicating = self.chunks.progress();
         info.log = self.group.status().applied.map_or(0, |applied| applied.0);
-        info.lacks = self.services.objects.missing(&self.core.awaited_chunks()).len() as u64;
+        info.lacks = self.chunks.count_missing(&self.core.awaited_chunks()) as u64;
         info
     }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use nbos_protocol::{KernelId, Refusal, Version};
+use nbos_protocol::{KernelId, KernelSpec, Refusal, Version};
 
 use super::Chunks;
 use crate::holds::Holder;
@@ -25,14 +25,18 @@ pub(super) struct Ledger {
 }
 
 impl Chunks {
-    /// For the replica of a session. With a `user`, nothing that the session can measure depends on the chunks of other users.
+    /// For the replica of a session.
     #[must_use]
-    pub fn of_session(self, kernel: KernelId, user: Option<&str>) -> Self {
-        Self {
-            holder: Holder::Session(kernel),
-            user: user.map(User::named),
-            ..self
-        }
+    pub fn of_session(self, kernel: KernelId) -> Self {
+        let holder = Holder::Session(kernel);
+        Self { holder, ..self }
+    }
+
+    /// For a user who must not learn which chunks other users have: times and counts do not depend on those. The admin needs no name.
+    #[must_use]
+    pub fn of_user(self, name: &str) -> Self {
+        let user = (name != KernelSpec::ADMIN).then(|| User::named(name));
+        Self { user, ..self }
     }
 
     /// As [`Self::take_in`], for a chunk of the session's process. The hold goes to [`Self::end_capture`].
@@ -87,6 +91,12 @@ impl Chunks {
     /// As [`crate::Objects::hold_for_reading`].
     pub fn hold_for_reading(&self, ids: &[BlobId]) -> Hold {
         self.objects.hold_for_reading(ids)
+    }
+
+    /// How many of the chunks are not on this host, as far as the user may know.
+    pub fn count_missing(&self, ids: &[BlobId]) -> usize {
+        let store = &self.objects.node.store;
+        ids.iter().filter(|id| !store.contains_for(id, self.user)).count()
     }
 
     /// Whether the chunk is stored on this host.
