@@ -57,7 +57,8 @@ impl Audit {
         })
     }
 
-    /// Notes a request that changes something, connects to a kernel or terminal, downloads a file or is denied. Pages ask for all else every few seconds.
+    /// Notes a request that changes something, connects to a kernel or terminal, downloads a file or a session, or is denied. Pages ask
+    /// for all else every few seconds.
     pub(crate) fn request(&self, request: &HttpRequest, status: StatusCode) {
         let (method, path, extensions) = (request.method(), request.path(), request.extensions());
         let (caller, kernel) = (extensions.get::<Caller>(), extensions.get::<Concerns>().map(|it| it.0));
@@ -65,6 +66,7 @@ impl Audit {
         let is_noted = match status.as_u16() {
             401 | 403 => true,
             101 | 404 if kernel.is_some() => true,
+            _ if path.ends_with("/export") && kernel.is_some() => true,
             _ => changes || path.starts_with("/files/") || path.starts_with("/terminals/"),
         };
         let second = now_us() / 1_000_000;

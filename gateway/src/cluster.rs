@@ -2,6 +2,7 @@
 
 mod environments;
 mod hosts;
+mod images;
 mod installed;
 mod kernels;
 mod people;
@@ -18,6 +19,7 @@ use nbos_protocol::{Code, NodeName, Refusal};
 use nbos_web::{CONTROL_WITHIN, ControlView, Error};
 use tokio::sync::watch;
 
+pub(crate) use self::images::Held;
 pub(crate) use self::installed::Installed;
 pub(crate) use self::kernels::CELLS_WITHIN;
 

@@ -2,6 +2,9 @@
 
 mod admin;
 mod environments;
+mod exports;
+mod forks;
+mod imports;
 mod kernels;
 mod kernelspecs;
 mod login;

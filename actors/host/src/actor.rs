@@ -65,6 +65,8 @@ pub struct State {
     running: Running,
     /// Those of `running` that have no actors.
     hibernating: BTreeMap<KernelId, Hibernating>,
+    /// The kernel after which each replica's directory is named, if the host makes one.
+    directories: BTreeMap<KernelId, KernelId>,
     /// Replicas whose last start has failed; the tree says why.
     not_started: Vec<KernelId>,
     foreign: Keeper,
@@ -121,6 +123,7 @@ impl Actor for Host {
             myself,
             running: Running::new(),
             hibernating: BTreeMap::new(),
+            directories: BTreeMap::new(),
             not_started: Vec::new(),
             sweep_ordered: None,
             retry: (0, None),
@@ -201,6 +204,9 @@ impl State {
     }
 
     async fn carry_out(&mut self, change: Change) -> Result<(), ()> {
+        if let Change::Start(Identity { kernel, spec, .. }) = &change {
+            self.directories.insert(*kernel, spec.directory_of(*kernel));
+        }
         match change {
             Change::Start(identity) if self.goes_on_hibernating(&identity) => Ok(()),
             Change::Start(identity) => self.start(identity).await,
@@ -220,9 +226,10 @@ impl State {
                 if let Err(error) = dropped {
                     tracing::warn!(%error, %kernel, replica, "replica's log not dropped");
                 }
-                let is_deleted = !self.arguments.control.view().kernels.contains_key(&kernel);
-                if let Some(files) = self.arguments.services.files.clone().filter(|_| is_deleted) {
-                    nbos_supervision::spawn(async move { files.forget(&kernel.to_string()).await });
+                let (view, name) = (self.arguments.control.view(), self.directories.remove(&kernel).unwrap_or(kernel));
+                let is_unused = !view.kernels.values().any(|it| it.spec.directory_of(it.id) == name);
+                if let Some(files) = self.arguments.services.files.clone().filter(|_| is_unused) {
+                    nbos_supervision::spawn(async move { files.forget(&name.to_string()).await });
                 }
                 Ok(())
             }

@@ -165,7 +165,8 @@ impl Options {
                 .chain([home.to_owned()]);
             return choices.find(|path| can_be(path)).or_else(|| Some(home.to_owned()));
         }
-        let own = self.projects.as_ref().map(|projects| projects.join(kernel.to_string()));
+        let name = spec.directory_of(kernel).to_string();
+        let own = self.projects.as_ref().map(|projects| projects.join(name));
         let choices = [asked, self.working_dir.clone(), own].into_iter().flatten();
         // An isolated kernel sees its directory under one name, without the links that lead there.
         let real = |path: PathBuf| {

@@ -122,7 +122,9 @@ impl Arguments {
         if let Some(refusal) = state.one_too_many(id, &self.kernel_limits(&spec)) {
             return Ok(Outcome::Refused(refusal));
         }
-        let hosts = match self.planner.place(self, &state, id, &spec) {
+        let max = self.planner.max_subscription();
+        let beside = self.seen(&state, |cluster| crate::forks::beside_source(cluster, &spec, max));
+        let hosts = match beside.map_or_else(|| self.planner.place(self, &state, id, &spec), Ok) {
             Ok(hosts) => hosts,
             // Hosts that are missing may be on their way: who asks is told why not now, and asks again.
             Err(why) => return Ok(Outcome::Refused(Refusal::new(why.code(), why.to_string()))),

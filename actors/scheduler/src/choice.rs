@@ -184,7 +184,7 @@ fn objection(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish, host: &N
 }
 
 /// Why a host cannot run the cells of a kernel, whatever its GPUs do now.
-fn lacks_gpus(cluster: &Cluster<'_>, Need { gpus, vram, .. }: Need, host: &NodeName) -> Option<String> {
+pub(crate) fn lacks_gpus(cluster: &Cluster<'_>, Need { gpus, vram, .. }: Need, host: &NodeName) -> Option<String> {
     let installed = cluster.state.hosts.get(host).map_or(0, |record| record.gpus);
     if installed < gpus {
         return Some(format!("has {installed} GPUs and needs {gpus}"));

@@ -5,6 +5,7 @@
 
 mod actor;
 mod choice;
+mod forks;
 mod idle;
 mod left;
 mod load;

@@ -83,12 +83,7 @@ pub(super) async fn create(
     if let Some(name) = &create.name {
         kernelspecs::find(&app, name).await?;
     }
-    let id = match &create.kernel_id {
-        Some(text) => {
-            KernelId::parse(text).ok_or_else(|| Error::BadRequest(format!("kernel_id is not a UUID: {text}")))?
-        }
-        None => KernelId::random(),
-    };
+    let id = wanted_id(create.kernel_id.as_deref())?;
     let (mut spec, gpus) = spec(create)?;
     if let Some(path) = spec.path.take() {
         spec.path = Some(working_directory(&disk, path).await);
@@ -100,8 +95,14 @@ pub(super) async fn create(
         .json(model))
 }
 
+/// The id that a request names for a new kernel, or a random one.
+pub(super) fn wanted_id(text: Option<&str>) -> Result<KernelId, Error> {
+    let parse = |text| KernelId::parse(text).ok_or_else(|| Error::BadRequest(format!("kernel_id is not a UUID: {text}")));
+    text.map_or_else(|| Ok(KernelId::random()), parse)
+}
+
 /// A path that counts from the directory of the notebooks, as Jupyter's clients name it, becomes that on the disk.
-async fn working_directory(disk: &Disk, path: String) -> String {
+pub(super) async fn working_directory(disk: &Disk, path: String) -> String {
     if path.starts_with('/') {
         return path;
     }

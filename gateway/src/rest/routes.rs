@@ -9,6 +9,7 @@ use nbos_protocol::users::Access::{Own, Read, Run};
 
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
 use super::{admin, environments, kernels, kernelspecs, login, middleware, sessions, shares, status, tokens, usage};
+use super::{exports, forks, imports};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -108,6 +109,12 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Kernel(Own),  Method::GET,    "/api/cluster/kernels/{id}/shares",     web::to(shares::list)),
         row(Kernel(Own),  Method::PUT,    "/api/cluster/kernels/{id}/shares/{user}", web::to(shares::put)),
         row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/shares/{user}", web::to(shares::delete)),
+        row(Kernel(Own),  Method::POST,   "/api/cluster/kernels/{id}/forks",      web::to(forks::create)),
+        row(Kernel(Own),  Method::GET,    "/api/cluster/kernels/{id}/export",     web::to(exports::export)),
+        row(User,         Method::POST,   "/api/cluster/imports",                 web::to(imports::import)),
+        row(Admin,        Method::POST,   "/api/cluster/kernels/{id}/holds",      web::to(exports::hold)),
+        row(Admin,        Method::GET,    "/api/cluster/holds/{hold}/{chunk}",    web::to(exports::chunk)),
+        row(Admin,        Method::DELETE, "/api/cluster/holds/{hold}",            web::to(exports::release)),
         row(Admin,        Method::GET,    "/api/cluster/tokens",                  web::to(tokens::list)),
         row(Admin,        Method::POST,   "/api/cluster/tokens",                  web::to(tokens::add)),
         row(Admin,        Method::DELETE, "/api/cluster/tokens/{name}",           web::to(tokens::remove)),

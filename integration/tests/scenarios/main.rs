@@ -77,4 +77,5 @@ mod t68_hibernation;
 mod t69_many_variables;
 mod t70_corpus;
 mod t71_guards;
+mod t82_forks;
 mod t90_issue_02;

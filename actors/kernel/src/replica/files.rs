@@ -76,7 +76,7 @@ impl State {
     fn shelf(&self, folder: &Path, environment: &Path) -> Option<Shelf> {
         let (options, files) = (&self.services.options, self.services.files.as_ref()?);
         let below = &options.environments.as_ref()?.below;
-        let is_own = folder.ends_with(self.identity.kernel.to_string());
+        let is_own = folder.ends_with(self.identity.spec.directory_of(self.identity.kernel).to_string());
         (!is_own).then(|| files.shelf(environment.strip_prefix(below).unwrap_or(environment)))
     }
 

@@ -9,6 +9,7 @@ Files that others name, and that therefore lie in no folder:
 
 - ``__main__``   starts a kernel; ``zygote`` imports once and forks kernels. The node runs both.
 - ``simulated``  memory of simulated GPUs, for notebooks
+- ``forks``      tells the forks of a session apart, for notebooks
 - ``stored``     the names that stored state has for functions and classes of this package
 
 The folders. Each imports from those above it only; a test compares the imports with this order:
@@ -84,8 +85,9 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``debugger``         debugpy, loaded only when a client debugs; ``comm_routes``  which shell gets the messages of a widget
 """
 
+from nbos_kernel.forks import fork_index
 from nbos_kernel.gpu.devices import Device, gpus
 from nbos_kernel.saves.loops import save, steps
 
-__all__ = ["Device", "gpus", "save", "steps"]
+__all__ = ["Device", "fork_index", "gpus", "save", "steps"]
 __version__ = "0.1.0"

@@ -10,7 +10,7 @@ import nbos_kernel
 
 PACKAGE = Path(nbos_kernel.__path__[0])
 # Each may import those before it. Files that lie in no folder: names that users and the node rely on.
-ORDER = ("stored", "compat", "wire", "project", "packages", "objects", "settings", "kinds", "extras", "gpu", "simulated", "graph", "audit", "saves", "callbacks", "run", "zygote", "__main__")
+ORDER = ("stored", "forks", "compat", "wire", "project", "packages", "objects", "settings", "kinds", "extras", "gpu", "simulated", "graph", "audit", "saves", "callbacks", "run", "zygote", "__main__")
 
 
 def imports(tree: ast.AST) -> Iterator[str]:

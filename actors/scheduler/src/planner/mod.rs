@@ -140,6 +140,10 @@ impl Planner {
         }
     }
 
+    pub(crate) fn max_subscription(&self) -> nbos_policy::Ratio {
+        self.0.options.max_subscription
+    }
+
     /// Hosts beyond those of the configuration, at most.
     fn most_ordered(&self) -> u32 {
         let configured = u32::try_from(self.0.configured.len()).unwrap_or(u32::MAX);

@@ -3,11 +3,14 @@
 mod drain;
 mod environment;
 mod explain;
+mod export;
 mod files;
+mod fork;
 mod guard;
 mod handover;
 mod helper;
 mod hosts;
+mod import;
 mod kernel;
 mod kernel_id;
 mod kernels;
@@ -55,6 +58,9 @@ enum Command {
     Hosts(hosts::Hosts),
     Kernels(kernels::Kernels),
     Kernel(kernel::Kernel),
+    Fork(fork::Fork),
+    Export(export::Export),
+    Import(import::Import),
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
@@ -132,6 +138,9 @@ impl Command {
             Self::Hosts(hosts) => Box::pin(hosts.run()).await,
             Self::Kernels(kernels) => Box::pin(kernels.run()).await,
             Self::Kernel(kernel) => Box::pin(kernel.run()).await,
+            Self::Fork(fork) => Box::pin(fork.run()).await,
+            Self::Export(export) => Box::pin(export.run()).await,
+            Self::Import(import) => Box::pin(import.run()).await,
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
             Self::Drain(drain) => Box::pin(drain.run()).await,

@@ -13,9 +13,11 @@ use anyhow::Context;
 
 use self::cells::{Cells, Ended, Rules};
 use self::parameters::ParameterOptions;
+use super::fork::tell_left_behind;
+use super::kernel_id;
 use super::start::{ClusterRequest, log_to_stderr, token};
 use super::target::Target;
-use crate::client::{CellError, Client, StartOptions};
+use crate::client::{CellError, Client, ForkOptions, StartOptions};
 use crate::config::{Ports, Source};
 use crate::notebook::{Echo, Error, MayFail, Notebook};
 use crate::show::Shown;
@@ -27,6 +29,9 @@ const INTERRUPTED: u8 = 130;
 
 /// The kernelspec that every cluster has.
 const COMMON: &str = "python3";
+
+/// The name under which Jupyter's own servers tell a kernel its notebook.
+const SESSION_NAME: &str = "JPY_SESSION_NAME";
 
 /// Run a notebook, starting a cluster if none is running
 ///
@@ -98,6 +103,12 @@ pub(super) struct Run {
     /// Number of GPUs for each cell that may use one. Default: the cluster's default for new kernels
     #[arg(long, value_name = "N")]
     gpus: Option<u32>,
+    /// Run in a fork of this kernel, which has its variables, its kernelspec and its directory
+    #[arg(long, value_name = "KERNEL", conflicts_with_all = ["kernel", "config", "python"])]
+    from: Option<String>,
+    /// With --from: the point or mark to begin with. Default: the present state
+    #[arg(long, value_name = "POINT", requires = "from")]
+    at: Option<String>,
     /// Configuration of the cluster that is started if none is running
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -209,7 +220,7 @@ impl Run {
 
     /// The cluster of this command alone; `None` when there is one to use.
     fn cluster(&self) -> anyhow::Result<Option<Cluster>> {
-        if !self.target.url.is_empty() {
+        if !self.target.url.is_empty() || self.from.is_some() {
             return Ok(None);
         }
         let state = StateDir::open(&self.target.state_dir)?;
@@ -249,16 +260,20 @@ impl Run {
         echo: Echo,
     ) -> anyhow::Result<ExitCode> {
         let began = Instant::now();
-        let kernelspec = self.kernelspec(client, notebook).await?;
-        let kernel = client
-            .start_kernel_of(&kernelspec, &self.options(directory)?)
-            .await
-            .context("cannot start a kernel")?;
+        let options = self.options(directory)?;
+        let (kernel, kernelspec) = match &self.from {
+            Some(source) => self.fork(client, source, options).await?,
+            None => {
+                let kernelspec = self.kernelspec(client, notebook).await?;
+                let started = client.start_kernel_of(&kernelspec, &options).await;
+                started.map(|it| (it.id, it.name)).context("cannot start a kernel")?
+            }
+        };
         notebook.clear();
-        notebook.name_kernel(&kernel.name);
+        notebook.name_kernel(&kernelspec);
         let cells = Cells {
             client,
-            kernel: &kernel.id,
+            kernel: &kernel,
             notebook,
             output,
             rules: Rules {
@@ -275,11 +290,24 @@ impl Run {
         };
         let ended = cells.run(echo).await;
         // The kernel goes whatever happened; a cluster that does not answer any more must not hold up the result.
-        if let Err(error) = client.delete_kernel(&kernel.id).await {
-            tracing::warn!(kernel = kernel.id, %error, "cannot delete the kernel");
+        if let Err(error) = client.delete_kernel(&kernel).await {
+            tracing::warn!(kernel, %error, "cannot delete the kernel");
         }
         notebook.write(output)?;
         Ok(self.tell(&ended?, notebook.code_cells().len(), output, began.elapsed()))
+    }
+
+    /// Gives the id and the kernelspec of the fork.
+    async fn fork(&self, client: &Client, source: &str, start: StartOptions) -> anyhow::Result<(String, String)> {
+        let mut options = ForkOptions::default();
+        (options.at, options.gpus) = (self.at.clone(), start.gpus);
+        // The source's packages and files belong to its directory.
+        options.path = start.path.filter(|_| self.cwd.is_some());
+        options.notebook = start.env.get(SESSION_NAME).cloned();
+        let source = kernel_id::resolve(client, source).await?;
+        let fork = client.fork(&source, &options).await.context("cannot make a fork")?;
+        tell_left_behind(&fork);
+        Ok((fork.id, fork.name))
     }
 
     fn options(&self, directory: Option<PathBuf>) -> std::io::Result<StartOptions> {
@@ -287,8 +315,7 @@ impl Run {
         Ok(StartOptions {
             gpus: self.gpus,
             path: directory.as_deref().and_then(Path::to_str).map(str::to_owned),
-            // The name under which Jupyter's own servers tell a kernel its notebook.
-            env: [("JPY_SESSION_NAME".to_owned(), notebook.display().to_string())].into(),
+            env: [(SESSION_NAME.to_owned(), notebook.display().to_string())].into(),
         })
     }
 

@@ -10,6 +10,7 @@ use nbos_gpu::{GpuOptions, Gpus};
 use nbos_host::{Host, Lender, PlannedStops};
 use nbos_kernel::{HostServices, Sleepers};
 use nbos_mesh::{Mesh, NodeName};
+use nbos_objects::Depot;
 use nbos_python::Guard;
 use nbos_scheduler::ControlHandle;
 use nbos_supervision::{ChildSpec, Intensity, Options};
@@ -42,6 +43,7 @@ impl Boot<'_> {
         let warm = self.warm(&host, &guard).await?;
         let pythons = self.pythons(&host, &warm, control, &guard).await?;
         let objects = self.objects(mesh, &object_supervisor).await?;
+        object_supervisor.add(Depot::child(mesh.clone(), objects.clone())).await?;
         let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
         let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
         host.add(ChildSpec::task_with("usage", meter.clone(), Meter::keep_reporting))

@@ -14,6 +14,7 @@
 
 mod background;
 mod copies;
+mod forks;
 mod gpus;
 mod leadership;
 mod leases;

@@ -31,7 +31,6 @@ use super::values::WORDS;
 use super::view::View;
 use crate::core::{Action, Event, GpuResiduePolicy, ProposalId, Settings, Ticket};
 use crate::state::Command;
-use chance::Chance;
 use hosts::{Call, Errand, What};
 use moves::Control;
 use network::Cut;
@@ -40,6 +39,7 @@ use oracle::Oracle;
 use requests::{gpus_in, request_message};
 use schedule::Faults;
 
+pub(in crate::core::tests) use chance::Chance;
 pub(in crate::core::tests) use counts::{CASES, Counts};
 
 /// The last one has no replica at first.

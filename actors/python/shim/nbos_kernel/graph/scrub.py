@@ -29,6 +29,8 @@ PART = 0.005
 AGAIN, REST = 1.0, 20.0
 # The same while only child processes do.
 AGAIN_FOR_PROCESSES = 5.0
+# An order for a pass with a number from here on waits for the idle pass instead (`OF_READER` in `core/readers.rs`).
+OF_READER = 1 << 48
 
 Send = Callable[[Delta, float], None]
 
@@ -50,6 +52,15 @@ class Scrub:
         self._took = 0.0
         self._stands_by = False
         self._idle = IDLE
+        self._after_pass: Callable[[], None] | None = None
+
+    def after_pass(self, then: Callable[[], None]) -> None:
+        """Call `then` once no cell so far can hide a change, in place of an earlier callback. Both happen under the lock."""
+        is_coming = self._timer is not None or (self._task is not None and not self._task.done())
+        if is_coming and self._idle == IDLE and not self._stands_by:
+            self._after_pass = then
+        else:
+            then()
 
     def stand_by(self) -> None:
         """No passes until a cell runs here: the session is in another process."""
@@ -119,6 +130,10 @@ class Scrub:
         if self._left:
             return False
         self._left, self._idle = None, IDLE_AFTER_PLAIN
+        with self._lock:
+            then, self._after_pass = self._after_pass, None
+            if then is not None:
+                then()
         if capture.watched():
             self._later(max(AGAIN, REST * self._took))
         elif capture.has_processes():

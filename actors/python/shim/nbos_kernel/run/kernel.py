@@ -35,7 +35,7 @@ from nbos_kernel.graph import static
 from nbos_kernel.graph.apply import Apply
 from nbos_kernel.graph.background import SUBSHELLS
 from nbos_kernel.graph.capture import Capture
-from nbos_kernel.graph.scrub import Scrub
+from nbos_kernel.graph.scrub import OF_READER, Scrub
 from nbos_kernel.graph.session import Session
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
@@ -538,6 +538,9 @@ class Kernel(TurnKernel):
         if header["t"] in ("filed", "answer"):
             self._calls.answered(header, bodies)
             return
+        if header["t"] == "scrub" and (header.get("id") or 0) >= OF_READER:
+            self._enqueue({**header, "t": "read"}, bodies)
+            return
         if header["t"] == "scrub" and (cell := Cell.running) is not None:
             cell.is_wanted = True  # the session is about to move
         if header["t"] not in ("apply", "scrub", "begin", "standby"):
@@ -568,6 +571,9 @@ class Kernel(TurnKernel):
             if self._audit is not None:
                 delta = self._audit.checked(delta)
             self._side_send({"kind": "scrub", "msg_id": None, "scrub": header.get("id")}, delta, start)
+        elif header["t"] == "read":
+            what = {"kind": "scrub", "msg_id": None, "scrub": header["id"]}
+            self._scrub.after_pass(lambda: self._side_send(what, self._capture.nothing(), time.perf_counter()))
         elif header["t"] == "begin":
             self._begin(header)
         elif header["t"] == "changed":

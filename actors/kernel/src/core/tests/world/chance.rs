@@ -1,10 +1,10 @@
 //! Numbers from a seed.
 
 /// Decides what happens next.
-pub(super) struct Chance(u64);
+pub(in crate::core::tests) struct Chance(u64);
 
 impl Chance {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(in crate::core::tests) fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
 
@@ -16,11 +16,11 @@ impl Chance {
         self.0.wrapping_mul(0x2545_F491_4F6C_DD1D)
     }
 
-    pub(super) fn below(&mut self, bound: usize) -> usize {
+    pub(in crate::core::tests) fn below(&mut self, bound: usize) -> usize {
         (self.next() % bound as u64) as usize
     }
 
-    pub(super) fn one_in(&mut self, bound: usize) -> bool {
+    pub(in crate::core::tests) fn one_in(&mut self, bound: usize) -> bool {
         self.below(bound) == 0
     }
 }

@@ -1,0 +1,114 @@
+//! Gateways that read the session's image, for a fork, an export or a backup. No cell waits for them, and no process starts.
+
+use nbos_objects::Image;
+use nbos_protocol::{Refusal, SessionReply};
+
+use super::process::pass_takes_us;
+use super::seeding::origin_missing;
+use super::{Action, Arrival, ChildCommand, Core, Micros, Ticket};
+use crate::state::{Record, SavePoint, Written};
+
+/// An order with a number from here on makes no pass of its own. The process answers it when its idle pass is complete, and that pass
+/// gives way to cells (`OF_READER` in `nbos_kernel/graph/scrub.py`).
+const OF_READER: u64 = 1 << 48;
+
+/// More gateways than these are told to ask again.
+const MAX_READERS: usize = 256;
+
+/// These groups describe a process or a cell of the source, which the new kernel does not have.
+const OF_SOURCE: [&str; 3] = ["@work", "@behind", Written::KEY];
+
+#[derive(Default)]
+pub(super) struct Readers {
+    waiting: Vec<Reader>,
+    orders: u64,
+}
+
+struct Reader {
+    ticket: Ticket,
+    /// The order that the process has yet to answer, and the end of the wait for it.
+    pass: Option<(u64, Micros)>,
+    /// All changes that the process has reported before this one belong in the image.
+    upto: Arrival,
+}
+
+impl Readers {
+    pub(super) fn are_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// The process has answered an order. It answers only the newest of the readers' orders.
+    pub(super) fn passed(&mut self, order: Option<u64>, arrival: Arrival) {
+        for reader in &mut self.waiting {
+            if reader.pass.take_if(|(awaited, _)| order >= Some(*awaited)).is_some() {
+                reader.upto = arrival;
+            }
+        }
+    }
+}
+
+impl Core {
+    /// The shell has made sure that this replica has all that was committed before the request.
+    pub(super) fn read(&mut self, ticket: Ticket, at: Option<&str>) {
+        if at.is_some() {
+            return self.give_image(ticket, at);
+        }
+        if self.readers.waiting.len() >= MAX_READERS {
+            return self.step.reply(ticket, SessionReply::Busy);
+        }
+        // The last cell may have made a change that only the idle pass finds.
+        let pass = self.may_hide_changes().then(|| {
+            self.readers.orders += 1;
+            let id = OF_READER + self.readers.orders;
+            self.step.push(Action::Child(ChildCommand::Scrub { id }));
+            (id, self.step.now + pass_takes_us(&self.log))
+        });
+        let upto = self.passes.next_arrival();
+        self.readers.waiting.push(Reader { ticket, pass, upto });
+    }
+
+    pub(super) fn advance_readers(&mut self) {
+        for reader in std::mem::take(&mut self.readers.waiting) {
+            let is_in_time = |(_, until)| self.step.now < until;
+            if reader.pass.is_some_and(is_in_time) && self.may_hide_changes() || self.passes.come_before(reader.upto) {
+                self.readers.waiting.push(reader);
+            } else {
+                self.give_image(reader.ticket, None);
+            }
+        }
+    }
+
+    /// While a cell is at hand no idle pass is made, so none is waited for.
+    fn may_hide_changes(&self) -> bool {
+        let has_passed = self.passes.have_passed_early(None);
+        self.is_executor() && self.child_is_current() && self.turn.is_idle() && !has_passed
+    }
+
+    fn give_image(&mut self, ticket: Ticket, at: Option<&str>) {
+        let reply = self.image(at).and_then(|image| {
+            let encoded = image.encode()?;
+            self.step.push(Action::Hold { chunks: image.chunks() });
+            Ok(SessionReply::Image(encoded))
+        });
+        self.step.reply(ticket, reply.unwrap_or_else(SessionReply::Refused));
+    }
+
+    fn image(&self, at: Option<&str>) -> Result<Image, Refusal> {
+        if self.awaits_origin() {
+            return Err(origin_missing());
+        }
+        let mut image = self.log.state().image(at)?;
+        image.groups.retain(|group| !OF_SOURCE.contains(&group.key.as_str()));
+        for group in &mut image.groups {
+            // The new kernel can `%resume`, but no cell goes on there by itself.
+            if let Some(point) = SavePoint::among([&*group]) {
+                let suspended = None;
+                *group = SavePoint { suspended, ..point }.group();
+            }
+        }
+        for pinned in image.pinned.iter_mut().filter(|pinned| !pinned.is_file()) {
+            pinned.home.clear();
+        }
+        Ok(image)
+    }
+}

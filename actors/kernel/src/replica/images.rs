@@ -1,0 +1,86 @@
+//! The session's image on its way out of this kernel, or into it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use nbos_mesh::{NodeName, Responder, codec};
+use nbos_objects::{BlobId, Error, Objects};
+use nbos_protocol::{Code, Refusal, SessionReply, Subcode};
+use nbos_supervision::{ScopedTask, SpawnTask};
+
+use super::actor::State;
+use super::message::Message;
+use crate::core::{Event, Seed};
+
+/// An election takes a second or two.
+const CURRENT_WITHIN: Duration = Duration::from_secs(5);
+
+/// The gateway has the depots hold an image's chunks within this time.
+const DEPOTS_WITHIN: Duration = Duration::from_secs(10);
+
+/// A fetch goes on for as long as something arrives within this time.
+const PROGRESS_WITHIN: Duration = Duration::from_secs(30);
+
+impl State {
+    /// The image has every cell that was acknowledged before the request, also when this replica has just started or was superseded.
+    pub(super) fn read_image(&mut self, at: Option<String>, caller: Responder) {
+        let (group, myself) = (self.group.clone(), self.myself.clone());
+        self.myself.spawn_task(async move {
+            match group.linearize(CURRENT_WITHIN).await {
+                Ok(()) => drop(myself.cast(Message::Read(at, caller))),
+                Err(_) => caller.answer(&SessionReply::Busy),
+            }
+        });
+    }
+
+    pub(super) fn seed(&mut self, image: &[u8], from: Vec<NodeName>, is_asleep: bool, caller: Responder) {
+        match codec::decode(image) {
+            Ok(image) => {
+                let (ticket, seed) = (self.ticket(caller), Box::new(Seed { image, from, is_asleep }));
+                self.step(Event::Seed { ticket, seed });
+            }
+            Err(error) => caller.send(Err(Refusal::new(Code::RequestUnreadable, error.to_string()))),
+        }
+    }
+
+    /// The hold outlives this actor, because the kernel may be deleted at once.
+    pub(super) fn hold_briefly(&self, chunks: &[BlobId]) {
+        let hold = self.services.objects.hold(chunks);
+        nbos_supervision::spawn(async move {
+            tokio::time::sleep(DEPOTS_WITHIN).await;
+            drop(hold);
+        });
+    }
+
+    pub(super) fn gather(&mut self, chunks: Vec<BlobId>, mut from: Vec<NodeName>, quota_bytes: Option<u64>) {
+        let (objects, meter, here) = (self.services.objects.clone(), self.services.meter.clone(), self.chunks.clone());
+        let (person, kernel) = (self.identity.spec.person(), self.identity.kernel);
+        let limited = quota_bytes.filter(|bytes| *bytes > 0 && self.storage.limit.is_some());
+        from.retain(|host| host != self.services.mesh.local());
+        let hold = objects.hold(&chunks);
+        let gathering = async move {
+            if let Some(bytes) = limited {
+                meter.may_store(person, kernel, bytes).await?;
+            }
+            fetch(&objects, &chunks, &from).await?;
+            here.settle(&chunks, quota_bytes.unwrap_or_default(), |_waits| ()).await
+        };
+        let task = self.pipe(async move { Event::Gathered(gathering.await) });
+        self.gathering = Some((hold, ScopedTask::new(task)));
+    }
+}
+
+async fn fetch(objects: &Objects, chunks: &[BlobId], from: &[NodeName]) -> Result<(), Refusal> {
+    loop {
+        let has_moved = AtomicBool::new(false);
+        let note = |bytes| has_moved.store(bytes > 0, Ordering::Relaxed);
+        match objects.fetch(chunks, from, PROGRESS_WITHIN, note).await {
+            Ok(()) => return Ok(()),
+            Err(Error::Late { .. }) if has_moved.load(Ordering::Relaxed) => {}
+            Err(Error::NotFound(_) | Error::Late { .. }) => {
+                return Err(Subcode::OriginGone.refusal("the hosts that had the session's data no longer give it"));
+            }
+            Err(error) => return Err(Refusal::new(error.code(), error.to_string())),
+        }
+    }
+}
