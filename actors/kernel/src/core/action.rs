@@ -7,7 +7,7 @@ use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
 use nbos_protocol::{
     CellSeq, Channel, ElectionId, EventBody, GpuKind, GpuReservation, GpuWish, JupyterMessage, LentCell, ReplicaReply,
-    ReplicaRequest, RequestMeta,
+    ReplicaRequest, RequestMeta, SessionReply,
 };
 use nbos_python::Apply;
 
@@ -40,6 +40,24 @@ pub(crate) enum Action {
         ticket: Ticket,
         reply: ReplicaReply,
     },
+    /// Answers a `SessionRequest`.
+    Reply {
+        ticket: Ticket,
+        reply: SessionReply,
+    },
+    /// Keeps the chunks of an image that was read, until its gateway has had them held.
+    Hold {
+        chunks: Vec<BlobId>,
+    },
+    /// Holds the chunks of the kernel's origin, and brings them from these hosts to a majority of its own; answered with `Gathered`.
+    Gather {
+        chunks: Vec<BlobId>,
+        from: Vec<NodeName>,
+        /// The owner's limit has to allow so many bytes.
+        quota_bytes: Option<u64>,
+    },
+    /// Ends the work and the hold of `Gather`.
+    StopGathering,
     /// Takes the gateway in, or renews it, and sends again what it has not seen.
     Subscribe {
         ticket: Ticket,

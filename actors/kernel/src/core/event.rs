@@ -11,7 +11,7 @@ use nbos_protocol::{
 };
 use nbos_python::{ChildEvent, FetchFailure};
 
-use super::{Attendance, PlannedStop, ProposalId};
+use super::{Attendance, PlannedStop, ProposalId, Seed};
 use crate::state::{Command, KernelState};
 
 /// Stands for a caller that waits for an answer.
@@ -51,6 +51,18 @@ pub(crate) enum Event {
         room: GpuReservation,
         kind: GpuKind,
     },
+    /// A gateway asks for the session's image, as it is or at a point.
+    Read {
+        ticket: Ticket,
+        at: Option<String>,
+    },
+    /// A gateway brings the image that the kernel is to begin with.
+    Seed {
+        ticket: Ticket,
+        seed: Box<Seed>,
+    },
+    /// The chunks of that image are on a quorum, or cannot be had.
+    Gathered(Result<(), Refusal>),
     Child(ChildEvent),
     /// An `execute_reply` of the Python process, with the shell's part of its metadata.
     Reply(JupyterMessage, Box<ReplyMeta>),

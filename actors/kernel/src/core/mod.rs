@@ -14,6 +14,7 @@
 //! - [`Saves`], [`Resuming`]: what the running cell commits on its way, and a cut cell that goes on from there;
 //! - [`OwnPermit`], [`Vigil`], [`Stopping`]: how long a cell may run here, how long its executor is waited for, and a planned stop;
 //! - [`Copies`]: the chunks of the session that this host has yet to get; [`Sleep`]: since when the session is idle;
+//! - [`Readers`], [`Seeding`]: the session on its way into another kernel, and another session on its way into this one;
 //! - [`Clients`]: who asked what, and what clients are told.
 //!
 //! Decisions that concern several of them are in [`flow`]. [`Core::advance`] says in which order facts travel.
@@ -27,9 +28,11 @@ mod gpus;
 mod log;
 mod permit;
 mod process;
+mod readers;
 mod resume;
 mod role;
 mod saves;
+mod seeding;
 mod sleep;
 mod step;
 mod stopping;
@@ -50,9 +53,11 @@ use gpus::Gpus;
 use log::{Change, Log};
 use permit::OwnPermit;
 use process::{Passes, Process, Residue, Subshells};
+use readers::Readers;
 use resume::Resuming;
 use role::{Handovers, Leadership, Members, Restarts};
 use saves::Saves;
+use seeding::Seeding;
 use sleep::Sleep;
 use step::Step;
 use stopping::Stopping;
@@ -65,6 +70,7 @@ pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
 pub(crate) use gpus::PREFERENCE_KEY;
 pub(crate) use process::GpuResiduePolicy;
 pub(crate) use saves::AfterSave;
+pub(crate) use seeding::Seed;
 pub(crate) use sleep::Attendance;
 pub use stopping::PlannedStop;
 
@@ -118,6 +124,8 @@ pub(crate) struct Core {
     subshell_cells: SubshellCells,
     clients: Clients,
     sleep: Sleep,
+    readers: Readers,
+    seeding: Option<Seeding>,
     /// The executor in whose process something was at work when the session moved on, unless that ended the process.
     predecessor: Option<Executor>,
     /// A host whose process has ended, with variables of the cell at hand.
@@ -163,6 +171,8 @@ impl Core {
             subshell_cells: SubshellCells::default(),
             clients: Clients::new(kernel, me.replica),
             sleep: Sleep::new(settings.sleep_after.map(micros)),
+            readers: Readers::default(),
+            seeding: None,
             predecessor: None,
             lost_home: None,
             executor_since: 0,
@@ -190,6 +200,9 @@ impl Core {
             }
             Event::Request { ticket, request } => self.request(ticket, request),
             Event::Reserve { ticket, room, kind } => self.reserve(ticket, room, kind),
+            Event::Read { ticket, at } => self.read(ticket, at.as_deref()),
+            Event::Seed { ticket, seed } => self.seed(ticket, *seed),
+            Event::Gathered(result) => self.gathered(result),
             Event::Child(event) => self.child_event(event),
             Event::Reply(reply, meta) => self.pass_on(Channel::Shell, reply, Some(*meta)),
             Event::Stored { change, result } => self.stored(change, result),
@@ -242,6 +255,8 @@ impl Core {
             || self.handovers.are_waiting()
             || self.passes.have_finds()
             || self.passes.are_awaited()
+            || self.readers.are_waiting()
+            || self.seeding.is_some()
             || self.restarts.are_waiting()
             || self.gpus.has_reservation()
             || self.residue.awaits_pass()
@@ -256,6 +271,7 @@ impl Core {
         self.log.advance(&mut self.step);
         // Requests that belong to another replica are dropped before they could make this one take over.
         self.drop_what_belongs_elsewhere();
+        self.advance_seeding();
         // All that follows depends on who the executor is.
         self.keep_vigil();
         self.take_over_if_needed();
@@ -281,6 +297,7 @@ impl Core {
         self.copies.advance(&self.log, &mut self.step);
         // Another replica that waits for a pass hears of it when all that the pass found is in the log.
         self.settle_passes();
+        self.advance_readers();
         if self.turn.cell().is_none() && !self.passes.have_finds() {
             self.passes.forget_chunks();
         }
@@ -322,6 +339,9 @@ impl Core {
         if let (true, Command::PermitRenewed(renewal)) = (is_ours, &**command) {
             self.renewal_applied(renewal, applied);
         }
+        if let (Command::Seeded(seeded), Applied::Seeded) = (&**command, applied) {
+            self.seed_applied(seeded);
+        }
         if is_ours && matches!(**command, Command::StateScrubbed(_)) {
             self.find_committed(applied);
         }
@@ -333,7 +353,7 @@ impl Core {
                 self.lost_executor_role();
             }
         }
-        let is_news = !matches!(**command, Command::Restarted(_) | Command::PermitRenewed(_));
+        let is_news = !matches!(**command, Command::Restarted(_) | Command::Seeded(_) | Command::PermitRenewed(_));
         if self.process.is_off() && !self.still_sleeps() && is_news {
             // Something happens in this session: be ready to take it over.
             self.start_child();

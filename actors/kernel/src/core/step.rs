@@ -1,6 +1,6 @@
 //! One step of the state machine: when it happens, and what comes of it.
 
-use nbos_protocol::ReplicaReply;
+use nbos_protocol::{ReplicaReply, SessionReply};
 
 use super::{Action, Micros, Ticket};
 
@@ -29,6 +29,10 @@ impl Step {
 
     pub(super) fn answer(&mut self, ticket: Ticket, reply: ReplicaReply) {
         self.push(Action::Answer { ticket, reply });
+    }
+
+    pub(super) fn reply(&mut self, ticket: Ticket, reply: SessionReply) {
+        self.push(Action::Reply { ticket, reply });
     }
 
     pub(super) fn extend(&mut self, actions: impl IntoIterator<Item = Action>) {

@@ -46,6 +46,8 @@ pub(super) struct State {
     pub(super) chunks: Chunks,
     /// Waits for a quorum to have a change's chunks.
     pub(super) storing: Option<JoinHandle<()>>,
+    /// Keeps and brings the chunks that the kernel is to begin with.
+    pub(super) gathering: Option<(nbos_objects::Hold, ScopedTask)>,
     pub(super) child: Option<ChildHandle>,
     pub(super) next_child: u64,
     /// The process that the guard was last told to stop, and the time for that.
@@ -164,6 +166,7 @@ impl Actor for Replica {
             myself,
             chunks,
             storing: None,
+            gathering: None,
             child: None,
             next_child: 0,
             guarded: None,
@@ -202,6 +205,10 @@ impl Actor for Replica {
         match message {
             Message::Event(event) => state.step(event),
             Message::Delivery(delivery) => state.deliver(delivery),
+            Message::Read(at, caller) => {
+                let ticket = state.ticket(caller);
+                state.step(Event::Read { ticket, at });
+            }
             Message::Child(flow) => {
                 if state.is_process(flow.id) {
                     state.child_event(flow.event);
@@ -320,9 +327,7 @@ impl State {
                     .spawn_task(async move { responder.answer(&ReplicaReply::Place(place.await)) });
             }
             request => {
-                self.next_ticket += 1;
-                self.tickets.insert(self.next_ticket, responder);
-                let ticket = Ticket(self.next_ticket);
+                let ticket = self.ticket(responder);
                 // A gateway that submits a cell wants its outputs, from the first one on, wherever the cell runs.
                 let origins = match &request {
                     ReplicaRequest::Submit { origin, .. } => std::slice::from_ref(origin),
@@ -338,6 +343,13 @@ impl State {
                 });
             }
         }
+    }
+
+    /// The caller waits until the core answers this ticket.
+    pub(super) fn ticket(&mut self, caller: Responder) -> Ticket {
+        self.next_ticket += 1;
+        self.tickets.insert(self.next_ticket, caller);
+        Ticket(self.next_ticket)
     }
 
     /// Runs a task that ends with the actor, and gives the actor its result.

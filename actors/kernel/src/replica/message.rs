@@ -13,6 +13,8 @@ use crate::core::{Event, PlannedStop, Suspension};
 pub(super) enum Message {
     /// A request that came over the mesh.
     Delivery(Delivery),
+    /// A gateway's request for the image at this point, once the log here is up to date.
+    Read(Option<String>, Responder),
     /// Something the core is to decide about.
     Event(Event),
     /// The Python child's doings.

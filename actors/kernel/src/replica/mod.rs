@@ -8,6 +8,7 @@ mod gpus;
 mod handle;
 mod heap;
 mod holders;
+mod images;
 mod limits;
 mod log;
 mod message;

@@ -22,6 +22,10 @@ impl State {
                 }
                 self.answer(ticket.0, &reply);
             }
+            Action::Reply { ticket, reply } => self.answer(ticket.0, &reply),
+            Action::Hold { chunks } => self.hold_briefly(&chunks),
+            Action::Gather { chunks, from, quota_bytes } => self.gather(chunks, from, quota_bytes),
+            Action::StopGathering => self.gathering = None,
             Action::Subscribe {
                 ticket,
                 gateway,
@@ -101,7 +105,7 @@ impl State {
         }
     }
 
-    fn answer(&mut self, ticket: u64, reply: &ReplicaReply) {
+    fn answer(&mut self, ticket: u64, reply: &impl serde::Serialize) {
         if let Some(responder) = self.tickets.remove(&ticket) {
             responder.answer(reply);
         }

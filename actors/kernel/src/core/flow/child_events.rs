@@ -16,7 +16,7 @@ const TELL_LOADING_US: Micros = 20_000_000;
 
 impl Core {
     pub(in crate::core) fn start_child(&mut self) {
-        if self.process.start(&mut self.step) {
+        if !self.awaits_origin() && self.process.start(&mut self.step) {
             self.passes.begin_process();
             self.sleep.wake(self.step.now);
         }
@@ -195,6 +195,7 @@ impl Core {
             self.start_child();
         }
         self.passes.answered(order, arrival);
+        self.readers.passed(order, self.passes.next_arrival());
     }
 
     /// Moves what full passes have found towards the log.

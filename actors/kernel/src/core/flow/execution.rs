@@ -200,6 +200,7 @@ impl Core {
             || self.log.is_proposing()
             || self.turn.yields(self.step.now)
             || self.holds_cells_back()
+            || self.awaits_origin()
             || self.child_is_to_go()
             || self.residue.is_leaving(&self.process)
             || !self.acting_here()

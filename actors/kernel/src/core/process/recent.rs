@@ -69,6 +69,7 @@ pub(in crate::core) fn delta_of(command: &Command) -> Option<&Delta> {
     match command {
         Command::CellFinished(finished) => Some(&finished.delta),
         Command::StateScrubbed(scrubbed) => Some(&scrubbed.delta),
+        Command::Seeded(seeded) => Some(&seeded.delta),
         Command::CellStarted(_)
         | Command::CellAborted(_)
         | Command::CellSuspended(_)

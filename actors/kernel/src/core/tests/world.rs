@@ -353,6 +353,10 @@ impl World {
                 Action::Publish { .. }
                 | Action::Forward { .. }
                 | Action::StopStoring
+                | Action::Reply { .. }
+                | Action::Hold { .. }
+                | Action::Gather { .. }
+                | Action::StopGathering
                 | Action::Spill { .. }
                 | Action::AskRelocation { .. }
                 | Action::Subscribe { .. }
