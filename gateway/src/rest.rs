@@ -4,6 +4,7 @@ mod admin;
 mod environments;
 mod exports;
 mod forks;
+mod history;
 mod imports;
 mod kernels;
 mod kernelspecs;

@@ -226,7 +226,10 @@ impl State {
                 if let Err(error) = dropped {
                     tracing::warn!(%error, %kernel, replica, "replica's log not dropped");
                 }
-                let (view, name) = (self.arguments.control.view(), self.directories.remove(&kernel).unwrap_or(kernel));
+                let (view, name) = (
+                    self.arguments.control.view(),
+                    self.directories.remove(&kernel).unwrap_or(kernel),
+                );
                 let is_unused = !view.kernels.values().any(|it| it.spec.directory_of(it.id) == name);
                 if let Some(files) = self.arguments.services.files.clone().filter(|_| is_unused) {
                     nbos_supervision::spawn(async move { files.forget(&name.to_string()).await });

@@ -66,6 +66,8 @@ subcodes! {
     PlannedStop = "NB0419" of ExecutorLost,
     /// a cell held GPUs without using them
     GpusUnused = "NB0423" of GpuMemoryLeft,
+    /// the history cannot be changed while a cell runs
+    SessionBusy = "NB0460" of HandoverLate,
     /// a kernel in another language cannot be forked or exported
     NoImage = "NB0465" of NotReplicated,
     /// a fork or an import has not received its session

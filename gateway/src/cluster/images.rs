@@ -44,7 +44,10 @@ impl Cluster {
             let why = "the variables of a kernel in another language cannot be copied";
             return Err(Error::Refused(Subcode::NoImage.refusal(why)));
         }
-        match self.ask_session(record, &SessionRequest::Image { at }, READ_WITHIN).await? {
+        match self
+            .ask_session(record, &SessionRequest::Image { at }, READ_WITHIN)
+            .await?
+        {
             SessionReply::Image(image) => codec::decode(&image).map_err(|_| unexpected_answer()),
             _ => Err(unexpected_answer()),
         }
@@ -63,9 +66,14 @@ impl Cluster {
         let view = self.current_view().await?;
         let (replicas, hosts) = (view.replicas_by_host(), view.hosts.iter());
         let best = hosts.filter(|(host, _)| self.is_up(host)).min_by_key(|(host, record)| {
-            (record.duty != Duty::Serving, *host != self.mesh.local(), replicas.get(host))
+            (
+                record.duty != Duty::Serving,
+                *host != self.mesh.local(),
+                replicas.get(host),
+            )
         });
-        self.hold(best.map(|(host, _)| host.clone()).into_iter().collect(), image).await
+        self.hold(best.map(|(host, _)| host.clone()).into_iter().collect(), image)
+            .await
     }
 
     /// The hold that [`Held::into_name`] has named, at whichever gateway.
@@ -98,7 +106,12 @@ impl Cluster {
         hosts.retain(|host| self.is_up(host));
         hosts.sort_by_key(|host| host != self.mesh.local());
         let (mesh, hold, chunks) = (self.mesh.clone(), Uuid::new_v4().as_u128(), image.chunks());
-        let held = Held { mesh, hold, hosts, is_scoped: true };
+        let held = Held {
+            mesh,
+            hold,
+            hosts,
+            is_scoped: true,
+        };
         let request = DepotRequest::Hold { hold, chunks };
         let answers = join_all(held.hosts.iter().map(|host| held.ask(host, &request, HOLD_WITHIN))).await;
         let none = || Err(Refusal::new(Code::NoSuitableHosts, "no host answers"));

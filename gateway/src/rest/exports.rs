@@ -67,7 +67,10 @@ pub(super) async fn export(
         .try_filter(|piece| std::future::ready(!piece.is_empty()));
     Ok(HttpResponse::Ok()
         .content_type("application/x-tar")
-        .insert_header((CONTENT_DISPOSITION, format!("attachment; filename=\"{}.nbos\"", source.id)))
+        .insert_header((
+            CONTENT_DISPOSITION,
+            format!("attachment; filename=\"{}.nbos\"", source.id),
+        ))
         .streaming(file))
 }
 
@@ -84,7 +87,8 @@ pub(super) async fn hold(path: web::Path<String>, app: web::Data<App>, body: Bod
 }
 
 pub(super) async fn chunk(path: web::Path<(String, String)>, app: web::Data<App>) -> Result<Bytes, Error> {
-    let id = BlobId::from_hex(&path.1).ok_or_else(|| Error::BadRequest("this is not the name of a chunk".to_owned()))?;
+    let id =
+        BlobId::from_hex(&path.1).ok_or_else(|| Error::BadRequest("this is not the name of a chunk".to_owned()))?;
     app.cluster.held(&path.0)?.get(id).await
 }
 

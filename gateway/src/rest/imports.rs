@@ -79,7 +79,8 @@ async fn receive(
     let asked = web::Query::<Import>::from_query(request.query_string());
     let asked = asked.map_err(|error| Error::BadRequest(error.to_string()))?.0;
     if !asked.trust {
-        let why = "an import runs the code of the file's author with your rights; confirm with `--trust` or `trust=true`";
+        let why =
+            "an import runs the code of the file's author with your rights; confirm with `--trust` or `trust=true`";
         return Err(bad(Subcode::ImportNotTrusted.refusal(why)));
     }
     if asked.restore && !caller.is_admin {
@@ -155,9 +156,16 @@ impl Upload {
 
 /// The control nodes and the accounts decide in the end. This spares the caller an upload that cannot succeed.
 fn check_limits(app: &App, person: &Person, index: &Index) -> Result<(), Error> {
-    let (bytes, kernels) = (index.image.stored_bytes(), app.users.limits_of(person, Resource::Kernels));
-    let exceeded = app.users.tightest(person, Resource::StoredBytes).filter(|limit| bytes > limit.most);
-    let refusal = exceeded.map(|limit| Refusal::new(Code::LimitReached, format!("this would be {}", limit.share(bytes))));
+    let (bytes, kernels) = (
+        index.image.stored_bytes(),
+        app.users.limits_of(person, Resource::Kernels),
+    );
+    let exceeded = app
+        .users
+        .tightest(person, Resource::StoredBytes)
+        .filter(|limit| bytes > limit.most);
+    let refusal =
+        exceeded.map(|limit| Refusal::new(Code::LimitReached, format!("this would be {}", limit.share(bytes))));
     let refusal = refusal.or_else(|| app.cluster.view().one_too_many(KernelId::random(), &kernels));
     refusal.map_or(Ok(()), |refusal| Err(Error::Refused(refusal)))
 }
@@ -176,8 +184,15 @@ fn imported_spec(index: &Index) -> KernelSpec {
 fn restored_spec(index: &Index, home: &Path) -> KernelSpec {
     let mut spec = index.spec.clone();
     spec.env.remove(KernelSpec::MEMORY_LIMIT);
-    for path in spec.path.iter_mut().chain(spec.env.get_mut(super::notebook::SESSION_NAME)) {
-        let below = index.spec.home().and_then(|old| Path::new(path.as_str()).strip_prefix(old).ok());
+    for path in spec
+        .path
+        .iter_mut()
+        .chain(spec.env.get_mut(super::notebook::SESSION_NAME))
+    {
+        let below = index
+            .spec
+            .home()
+            .and_then(|old| Path::new(path.as_str()).strip_prefix(old).ok());
         if let Some(below) = below {
             *path = home.iter().chain(below).collect::<PathBuf>().display().to_string();
         }

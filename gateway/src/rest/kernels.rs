@@ -97,7 +97,8 @@ pub(super) async fn create(
 
 /// The id that a request names for a new kernel, or a random one.
 pub(super) fn wanted_id(text: Option<&str>) -> Result<KernelId, Error> {
-    let parse = |text| KernelId::parse(text).ok_or_else(|| Error::BadRequest(format!("kernel_id is not a UUID: {text}")));
+    let parse =
+        |text| KernelId::parse(text).ok_or_else(|| Error::BadRequest(format!("kernel_id is not a UUID: {text}")));
     text.map_or_else(|| Ok(KernelId::random()), parse)
 }
 

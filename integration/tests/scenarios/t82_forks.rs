@@ -58,7 +58,9 @@ fn chunk_files(cluster: &Cluster) -> BTreeSet<(PathBuf, u64)> {
         });
         files.collect()
     }
-    let stores = cluster.nodes().map(|node| cluster.node_dir(node.name()).join("objects"));
+    let stores = cluster
+        .nodes()
+        .map(|node| cluster.node_dir(node.name()).join("objects"));
     stores.flat_map(|dir| below(&dir)).collect()
 }
 
@@ -69,7 +71,9 @@ async fn a_fork_has_the_session_and_a_life_of_its_own() {
     let mut cells = source.open(Framing::V1).await;
     cells.ok(PREPARE).await;
     cells.ok("%mark prepared").await;
-    cells.ok("log = open('log.txt', 'w'); log.write('of the source'); weights.append(3)").await;
+    cells
+        .ok("log = open('log.txt', 'w'); log.write('of the source'); weights.append(3)")
+        .await;
 
     let forks = made(&cluster, &["fork", &source.id[..8], "-n", "2"]).await;
     let drawn = cells.value("random.random()").await;
@@ -98,11 +102,17 @@ async fn a_fork_has_the_session_and_a_life_of_its_own() {
 #[tokio::test]
 async fn an_export_comes_back_whole_and_a_bad_one_changes_nothing() {
     let cluster = Cluster::shaped(one_node("")).await;
-    let (ada, bob) = (Person::at(&cluster, "h1", "ada").await, Person::at(&cluster, "h1", "bob").await);
+    let (ada, bob) = (
+        Person::at(&cluster, "h1", "ada").await,
+        Person::at(&cluster, "h1", "bob").await,
+    );
     let (source, mut cells) = ada.opens("a.ipynb").await;
     cells.ok(PREPARE).await;
     made(&cluster, &["export", &source.id, "a.nbos"]).await;
-    let mode = fs::metadata(cluster.path("a.nbos")).expect("the file").permissions().mode();
+    let mode = fs::metadata(cluster.path("a.nbos"))
+        .expect("the file")
+        .permissions()
+        .mode();
     assert_eq!(mode & 0o077, 0, "others can read it");
 
     let whole = fs::read(cluster.path("a.nbos")).expect("the file");
@@ -127,15 +137,26 @@ async fn an_export_comes_back_whole_and_a_bad_one_changes_nothing() {
     assert_eq!(cluster.client().cluster_kernels().await.expect("a list").len(), 1);
 
     // Across owners there is only the file.
-    ada.client.share(&source.id, "bob", Some(Access::Run)).await.expect("a share");
+    ada.client
+        .share(&source.id, "bob", Some(Access::Run))
+        .await
+        .expect("a share");
     let path = format!("/api/cluster/kernels/{}", source.id);
     assert_eq!(bob.http.send("POST", &format!("{path}/forks"), b"{}").await.status, 403);
     assert_eq!(bob.http.send("GET", &format!("{path}/export"), b"").await.status, 403);
-    let restore = bob.http.send("POST", "/api/cluster/imports?trust=true&restore=true", &whole);
+    let restore = bob
+        .http
+        .send("POST", "/api/cluster/imports?trust=true&restore=true", &whole);
     assert_eq!(restore.await.status, 403);
     let imported = bob.http.send("POST", "/api/cluster/imports?trust=true", &whole).await;
-    assert_eq!((imported.status, &imported.body["left_behind"]), (201, &json!(["pinned"])));
-    let his = Kernel::new(bob.client.clone(), imported.body["id"].as_str().expect("an id").to_owned());
+    assert_eq!(
+        (imported.status, &imported.body["left_behind"]),
+        (201, &json!(["pinned"]))
+    );
+    let his = Kernel::new(
+        bob.client.clone(),
+        imported.body["id"].as_str().expect("an id").to_owned(),
+    );
     assert_eq!(his.record().await.owner, "bob");
     let mut cells = his.open(Framing::V1).await;
     assert_eq!(cells.value(IS_WHOLE).await, json!([true, 4, true]));
@@ -147,12 +168,21 @@ async fn an_export_comes_back_whole_and_a_bad_one_changes_nothing() {
     })
     .await;
 
-    let shared = cluster.nbos(&["export", &source.id, "b.nbos", "--only", "weights"]).await;
+    let shared = cluster
+        .nbos(&["export", &source.id, "b.nbos", "--only", "weights"])
+        .await;
     assert!(shared.stderr.contains("`alias` shares objects") && !cluster.path("b.nbos").exists());
-    made(&cluster, &["export", &source.id, "b.nbos", "--only", "check,os", "--secrets"]).await;
+    made(
+        &cluster,
+        &["export", &source.id, "b.nbos", "--only", "check,os", "--secrets"],
+    )
+    .await;
     let part = &made(&cluster, &["import", "--trust", "b.nbos"]).await[0];
     let found = "[check > 0, 'large' in dir(), any('urand' + 'om' in cell for cell in In), os.environ['API_KEY']]";
-    assert_eq!(part.visit().await.value(found).await, json!([true, false, false, "secret"]));
+    assert_eq!(
+        part.visit().await.value(found).await,
+        json!([true, false, false, "secret"])
+    );
 }
 
 #[tokio::test]
@@ -182,7 +212,10 @@ async fn heavy_a_fork_waits_for_no_cell_and_wakes_no_source() {
     let fork = fork(&client, &source).await;
     assert_eq!(fork.visit().await.value("step").await, json!(2));
     let record = source.record().await;
-    assert!(record.asleep && record.replicas.iter().all(|it| it.pid.is_none()), "{record:?}");
+    assert!(
+        record.asleep && record.replicas.iter().all(|it| it.pid.is_none()),
+        "{record:?}"
+    );
 }
 
 #[tokio::test]
@@ -210,7 +243,11 @@ async fn heavy_eight_runs_start_from_one_session_and_use_eight_gpus() {
     })
     .await;
     let source = cluster.kernel().await;
-    source.visit().await.ok(&format!("{PREPARE}\nos.mkdir('runs'); import time")).await;
+    source
+        .visit()
+        .await
+        .ok(&format!("{PREPARE}\nos.mkdir('runs'); import time"))
+        .await;
     // No run ends before all eight hold a GPU.
     let train = "%%gpu 1\nopen(f\"runs/{os.environ['NBOS_HOST']}-{nbos_kernel.gpus()[0].index}\", 'x').close()\n\
         while len(os.listdir('runs')) < 8: time.sleep(0.05)\nprint('result', rate * model.twice(), zlib.crc32(large) == check)";
@@ -219,7 +256,10 @@ async fn heavy_eight_runs_start_from_one_session_and_use_eight_gpus() {
     let notebook = json!({"cells": cells, "metadata": {}, "nbformat": 4, "nbformat_minor": 4});
     fs::write(cluster.path("train.ipynb"), notebook.to_string()).expect("a notebook");
     let runs = (1..=8).map(async |rate: u32| {
-        let line = format!("run train.ipynb --from {} --gpus 1 -p rate {rate} -o {rate}.ipynb", source.id);
+        let line = format!(
+            "run train.ipynb --from {} --gpus 1 -p rate {rate} -o {rate}.ipynb",
+            source.id
+        );
         made(&cluster, &line.split(' ').collect::<Vec<_>>()).await;
         let written = fs::read_to_string(cluster.path(&format!("{rate}.ipynb"))).expect("the output");
         assert!(written.contains(&format!("result {} True", 4 * rate)), "{written}");
@@ -256,7 +296,10 @@ async fn heavy_a_held_session_outlives_its_kernel_and_is_restored_in_another_clu
     (options.trust, options.restore) = (true, true);
     for _repeated in 0..2 {
         let pieces = stream::iter(file.clone().into_iter().map(Ok));
-        assert_eq!(other.client().import(pieces, &options).await.expect("a kernel").id, source.id);
+        assert_eq!(
+            other.client().import(pieces, &options).await.expect("a kernel").id,
+            source.id
+        );
     }
     let restored = Kernel::new(other.client(), source.id.clone());
     let record = restored.record().await;
@@ -272,13 +315,19 @@ async fn heavy_a_held_session_outlives_its_kernel_and_is_restored_in_another_clu
 
 #[tokio::test]
 async fn heavy_forks_count_against_their_owners_limits() {
-    let cluster = Cluster::shaped(one_node("[users]\nlimits = [{ kernels = 2, stored_bytes = 8_000_000 }]")).await;
+    let cluster = Cluster::shaped(one_node(
+        "[users]\nlimits = [{ kernels = 2, stored_bytes = 8_000_000 }]",
+    ))
+    .await;
     let ada = Person::at(&cluster, "h1", "ada").await;
     let (source, mut cells) = ada.opens("a.ipynb").await;
     let mut options = ForkOptions::default();
     options.kernel_id = Some("7e57f04c-0000-4000-8000-000000000001".to_owned());
     let first = ada.client.fork(&source.id, &options).await.expect("a fork");
-    assert_eq!(ada.client.fork(&source.id, &options).await.expect("the same").id, first.id);
+    assert_eq!(
+        ada.client.fork(&source.id, &options).await.expect("the same").id,
+        first.id
+    );
     let is_refused = async || {
         let refused = ada.client.fork(&source.id, &ForkOptions::default()).await;
         assert_eq!(refused.expect_err("a limit").status(), Some(403));
@@ -299,7 +348,8 @@ async fn heavy_a_fork_of_a_gibibyte_answers_at_once_and_sends_no_chunk() {
     .await;
     let (client, source) = (cluster.client(), cluster.kernel_with(&StartOptions::default()).await);
     let mut notebook = source.notebook(client.clone());
-    let prepare = "import numpy as np\nlarge = np.random.default_rng(1).random(1 << 27); total = large[::4096].sum(); x = 7";
+    let prepare =
+        "import numpy as np\nlarge = np.random.default_rng(1).random(1 << 27); total = large[::4096].sum(); x = 7";
     assert!(notebook.run_within(&Execute::new(prepare), 5 * LONG).await.is_ok());
     holds("every host has all chunks", 5 * LONG, async || {
         source.record().await.replicas.iter().all(|it| it.lacks == Some(0))

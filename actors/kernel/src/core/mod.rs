@@ -38,6 +38,7 @@ mod step;
 mod stopping;
 mod subshell_cells;
 mod turn;
+mod views;
 mod vigil;
 
 use std::sync::Arc;
@@ -353,7 +354,10 @@ impl Core {
                 self.lost_executor_role();
             }
         }
-        let is_news = !matches!(**command, Command::Restarted(_) | Command::Seeded(_) | Command::PermitRenewed(_));
+        let is_news = !matches!(
+            **command,
+            Command::Restarted(_) | Command::Seeded(_) | Command::PermitRenewed(_)
+        );
         if self.process.is_off() && !self.still_sleeps() && is_news {
             // Something happens in this session: be ready to take it over.
             self.start_child();

@@ -4,6 +4,7 @@ use nbos_objects::Image;
 use nbos_protocol::{Refusal, SessionReply};
 
 use super::process::pass_takes_us;
+use super::role::Acting;
 use super::seeding::origin_missing;
 use super::{Action, Arrival, ChildCommand, Core, Micros, Ticket};
 use crate::state::{Record, SavePoint, Written};
@@ -50,6 +51,9 @@ impl Readers {
 impl Core {
     /// The shell has made sure that this replica has all that was committed before the request.
     pub(super) fn read(&mut self, ticket: Ticket, at: Option<&str>) {
+        if let Acting::There(executor) = self.acting() {
+            return self.step.reply(ticket, SessionReply::Redirect { executor });
+        }
         if at.is_some() {
             return self.give_image(ticket, at);
         }
@@ -97,7 +101,15 @@ impl Core {
         if self.awaits_origin() {
             return Err(origin_missing());
         }
-        let mut image = self.log.state().image(at)?;
+        let state = self.log.state();
+        if at.is_some() {
+            return Err(Refusal::new(
+                nbos_protocol::Code::StateNotStored,
+                "this session keeps no points",
+            ));
+        }
+        let groups = state.manifest().in_order().into_iter().cloned().collect();
+        let mut image = Image::new(groups, state.pinned().to_vec(), state.execution_count());
         image.groups.retain(|group| !OF_SOURCE.contains(&group.key.as_str()));
         for group in &mut image.groups {
             // The new kernel can `%resume`, but no cell goes on there by itself.

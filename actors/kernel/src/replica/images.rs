@@ -5,15 +5,11 @@ use std::time::Duration;
 
 use nbos_mesh::{NodeName, Responder, codec};
 use nbos_objects::{BlobId, Error, Objects};
-use nbos_protocol::{Code, Refusal, SessionReply, Subcode};
-use nbos_supervision::{ScopedTask, SpawnTask};
+use nbos_protocol::{Code, Refusal, Subcode};
+use nbos_supervision::ScopedTask;
 
 use super::actor::State;
-use super::message::Message;
 use crate::core::{Event, Seed};
-
-/// An election takes a second or two.
-const CURRENT_WITHIN: Duration = Duration::from_secs(5);
 
 /// The gateway has the depots hold an image's chunks within this time.
 const DEPOTS_WITHIN: Duration = Duration::from_secs(10);
@@ -22,17 +18,6 @@ const DEPOTS_WITHIN: Duration = Duration::from_secs(10);
 const PROGRESS_WITHIN: Duration = Duration::from_secs(30);
 
 impl State {
-    /// The image has every cell that was acknowledged before the request, also when this replica has just started or was superseded.
-    pub(super) fn read_image(&mut self, at: Option<String>, caller: Responder) {
-        let (group, myself) = (self.group.clone(), self.myself.clone());
-        self.myself.spawn_task(async move {
-            match group.linearize(CURRENT_WITHIN).await {
-                Ok(()) => drop(myself.cast(Message::Read(at, caller))),
-                Err(_) => caller.answer(&SessionReply::Busy),
-            }
-        });
-    }
-
     pub(super) fn seed(&mut self, image: &[u8], from: Vec<NodeName>, is_asleep: bool, caller: Responder) {
         match codec::decode(image) {
             Ok(image) => {
@@ -53,7 +38,11 @@ impl State {
     }
 
     pub(super) fn gather(&mut self, chunks: Vec<BlobId>, mut from: Vec<NodeName>, quota_bytes: Option<u64>) {
-        let (objects, meter, here) = (self.services.objects.clone(), self.services.meter.clone(), self.chunks.clone());
+        let (objects, meter, here) = (
+            self.services.objects.clone(),
+            self.services.meter.clone(),
+            self.chunks.clone(),
+        );
         let (person, kernel) = (self.identity.spec.person(), self.identity.kernel);
         let limited = quota_bytes.filter(|bytes| *bytes > 0 && self.storage.limit.is_some());
         from.retain(|host| host != self.services.mesh.local());

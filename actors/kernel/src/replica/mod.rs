@@ -16,6 +16,7 @@ mod peers;
 mod perform;
 mod process;
 mod progress;
+mod questions;
 mod sleep;
 mod span;
 mod spill;

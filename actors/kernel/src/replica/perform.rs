@@ -24,7 +24,11 @@ impl State {
             }
             Action::Reply { ticket, reply } => self.answer(ticket.0, &reply),
             Action::Hold { chunks } => self.hold_briefly(&chunks),
-            Action::Gather { chunks, from, quota_bytes } => self.gather(chunks, from, quota_bytes),
+            Action::Gather {
+                chunks,
+                from,
+                quota_bytes,
+            } => self.gather(chunks, from, quota_bytes),
             Action::StopGathering => self.gathering = None,
             Action::Subscribe {
                 ticket,

@@ -14,6 +14,7 @@ mod outcomes;
 mod permit;
 mod restarted;
 mod save_point;
+mod seeded;
 mod state_scrubbed;
 mod stored;
 mod work;
@@ -32,6 +33,7 @@ pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};
 pub(crate) use permit::{Granted, PermitId, PermitRenewed};
 pub(crate) use restarted::Restarted;
 pub(crate) use save_point::{Paths, Record, SavePoint, Written};
+pub(crate) use seeded::Seeded;
 pub(crate) use state_scrubbed::StateScrubbed;
 
 /// A replica's id in its group, as in the control state: fresh for every incarnation.
@@ -62,6 +64,7 @@ pub(crate) enum Command {
     ResumeRefused(Epoch),
     PermitRenewed(PermitRenewed),
     PermitRevoked(PermitId),
+    Seeded(Box<Seeded>),
 }
 
 /// What a command did.
@@ -98,6 +101,8 @@ pub(crate) enum Applied {
     /// The running cell has a new permit, or will get none.
     Renewed,
     Revoked,
+    /// The session has the groups that it begins with.
+    Seeded,
 }
 
 /// The cell that runs now.
@@ -149,6 +154,7 @@ impl KernelState {
             Command::ResumeRefused(epoch) => self.resume_refused(*epoch),
             Command::PermitRenewed(command) => self.permit_renewed(command),
             Command::PermitRevoked(id) => self.permit_revoked(*id),
+            Command::Seeded(command) => self.seeded(command),
         };
         debug_assert!(self.epoch >= epoch_before, "invariant 6: epochs never fall");
         debug_assert!(

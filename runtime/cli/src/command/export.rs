@@ -50,7 +50,11 @@ impl Export {
             save(download, &mut io::stdout()).await?;
         } else if self.file.exists() && !self.file.is_file() {
             // A pipe stays a pipe.
-            save(download, &mut File::options().write(true).open(&self.file).with_context(cannot)?).await?;
+            save(
+                download,
+                &mut File::options().write(true).open(&self.file).with_context(cannot)?,
+            )
+            .await?;
         } else {
             // A temporary file is its owner's alone, and an export that breaks off leaves nothing.
             let dir = self.file.parent().filter(|dir| !dir.as_os_str().is_empty());

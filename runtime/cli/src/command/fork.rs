@@ -66,6 +66,9 @@ impl Fork {
 pub(super) fn tell_left_behind(kernel: &Begun) {
     if !kernel.left_behind.is_empty() {
         let names = kernel.left_behind.join(", ");
-        eprintln!("these could not be copied, and have to be made again: {}", names.escape_debug());
+        eprintln!(
+            "these could not be copied, and have to be made again: {}",
+            names.escape_debug()
+        );
     }
 }

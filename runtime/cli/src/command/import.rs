@@ -57,13 +57,17 @@ impl Import {
             io::Result::Ok((read > 0).then(|| (Bytes::from(piece), file)))
         });
         let mut options = ImportOptions::default();
-        (options.trust, options.kernelspec, options.gpus, options.path) = (self.trust, self.kernel, self.gpus, self.cwd);
+        (options.trust, options.kernelspec, options.gpus, options.path) =
+            (self.trust, self.kernel, self.gpus, self.cwd);
         let kernel = self.target.client()?.import(pieces, &options).await?;
         println!("{}", kernel.id);
         tell_left_behind(&kernel);
         if !kernel.packages.is_empty() {
             let names = kernel.packages.join(" ");
-            eprintln!("the session had installed these packages, and may need them here: {}", names.escape_debug());
+            eprintln!(
+                "the session had installed these packages, and may need them here: {}",
+                names.escape_debug()
+            );
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -9,6 +9,7 @@ mod fork;
 mod guard;
 mod handover;
 mod helper;
+mod history;
 mod hosts;
 mod import;
 mod kernel;
@@ -58,6 +59,12 @@ enum Command {
     Hosts(hosts::Hosts),
     Kernels(kernels::Kernels),
     Kernel(kernel::Kernel),
+    History(history::History),
+    Vars(history::Vars),
+    Undo(history::Undo),
+    Checkout(history::Checkout),
+    Mark(history::Mark),
+    Forget(history::Forget),
     Fork(fork::Fork),
     Export(export::Export),
     Import(import::Import),
@@ -138,6 +145,12 @@ impl Command {
             Self::Hosts(hosts) => Box::pin(hosts.run()).await,
             Self::Kernels(kernels) => Box::pin(kernels.run()).await,
             Self::Kernel(kernel) => Box::pin(kernel.run()).await,
+            Self::History(history) => Box::pin(history.run()).await,
+            Self::Vars(vars) => Box::pin(vars.run()).await,
+            Self::Undo(undo) => Box::pin(undo.run()).await,
+            Self::Checkout(checkout) => Box::pin(checkout.run()).await,
+            Self::Mark(mark) => Box::pin(mark.run()).await,
+            Self::Forget(forget) => Box::pin(forget.run()).await,
             Self::Fork(fork) => Box::pin(fork.run()).await,
             Self::Export(export) => Box::pin(export.run()).await,
             Self::Import(import) => Box::pin(import.run()).await,

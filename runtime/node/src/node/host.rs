@@ -43,7 +43,9 @@ impl Boot<'_> {
         let warm = self.warm(&host, &guard).await?;
         let pythons = self.pythons(&host, &warm, control, &guard).await?;
         let objects = self.objects(mesh, &object_supervisor).await?;
-        object_supervisor.add(Depot::child(mesh.clone(), objects.clone())).await?;
+        object_supervisor
+            .add(Depot::child(mesh.clone(), objects.clone()))
+            .await?;
         let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
         let meter = Meter::new(self.accounts(mesh), Arc::new(self.config.users.clone()));
         host.add(ChildSpec::task_with("usage", meter.clone(), Meter::keep_reporting))

@@ -16,7 +16,8 @@ use nbos_python::ChildEvent;
 use serde_json::json;
 
 use super::seeds;
-use super::world::{Chance, usual_settings};
+use super::solo::settings;
+use super::world::Chance;
 use crate::core::{Action, ChildCommand, Core, Event, Liveness, ProposalId, Seed, Ticket};
 use crate::state::{Applied, Command, Executor, KernelState};
 
@@ -158,7 +159,10 @@ impl World {
             self.collect(turn % HOSTS);
         }
         let is_whole = self.gateway == Gateway::Succeeded && self.has_run;
-        self.check(self.crashes > 0 || is_whole, "a fork has failed although nothing has crashed");
+        self.check(
+            self.crashes > 0 || is_whole,
+            "a fork has failed although nothing has crashed",
+        );
         self
     }
 
@@ -167,8 +171,18 @@ impl World {
     }
 
     fn check_chunks(&mut self) {
-        let copies = |chunk| self.members.iter().filter(|host| self.hosts[**host].disk.contains(&chunk)).count();
-        let is_safe = self.state.manifest().blobs().into_iter().all(|chunk| copies(chunk) >= 2);
+        let copies = |chunk| {
+            self.members
+                .iter()
+                .filter(|host| self.hosts[**host].disk.contains(&chunk))
+                .count()
+        };
+        let is_safe = self
+            .state
+            .manifest()
+            .blobs()
+            .into_iter()
+            .all(|chunk| copies(chunk) >= 2);
         self.check(is_safe, "a chunk of the fork is not on a majority of its hosts");
     }
 
@@ -192,7 +206,7 @@ impl World {
         }
         let kernel = KernelId::parse("00000000-0000-4000-8000-000000000001").expect("a UUID");
         self.hosts[host].replica = Some(Replica {
-            core: Core::new(kernel, me, name(host), spec, membership, usual_settings()),
+            core: Core::new(kernel, me, name(host), spec, membership, settings(None)),
             applied: 0,
             gathering: None,
             keys: BTreeSet::new(),
@@ -269,12 +283,18 @@ impl World {
         };
         *awaited = false;
         let chunks = self.image.chunks();
-        let is_there = |chunk| [0, 1, 2, host].iter().any(|host| self.hosts[*host].disk.contains(chunk));
+        let is_there = |chunk| {
+            [0, 1, 2, host]
+                .iter()
+                .any(|host| self.hosts[*host].disk.contains(chunk))
+        };
         if !chunks.iter().all(is_there) {
             return self.step(host, Event::Gathered(Err(Subcode::OriginGone.refusal("gone"))));
         }
         let mut others = self.members.iter().copied().filter(|other| *other != host);
-        let other = others.nth(self.chance.below(2)).filter(|_| self.bug != Some(Bug::NotSettled));
+        let other = others
+            .nth(self.chance.below(2))
+            .filter(|_| self.bug != Some(Bug::NotSettled));
         for host in other.into_iter().chain([host]) {
             self.hosts[host].disk.extend(&chunks);
         }
@@ -368,12 +388,18 @@ fn a_fork_has_its_whole_origin_or_runs_no_cell() {
     let (mut failed, mut survived) = (0, 0);
     for seed in seeds(SEEDS) {
         let world = World::new(seed, None).run(seed % 3 > 0);
-        assert_eq!(world.violation, None, "NBOS_SEED={seed} cargo test -p nbos-kernel --lib forks");
+        assert_eq!(
+            world.violation, None,
+            "NBOS_SEED={seed} cargo test -p nbos-kernel --lib forks"
+        );
         failed += u64::from(world.gateway == Gateway::Failed);
         survived += u64::from(world.crashes > 0 && world.has_run);
     }
     let is_enough = failed > 0 && survived > SEEDS / 10;
-    assert!(is_enough || seeds(SEEDS).count() < SEEDS as usize, "{failed} failed, {survived} survived a crash");
+    assert!(
+        is_enough || seeds(SEEDS).count() < SEEDS as usize,
+        "{failed} failed, {survived} survived a crash"
+    );
 }
 
 #[test]

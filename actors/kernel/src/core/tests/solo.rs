@@ -52,6 +52,16 @@ pub(super) struct Solo {
     pub(super) answers: Vec<ReplicaReply>,
 }
 
+pub(super) fn settings(sleep_after: Option<Duration>) -> Settings {
+    Settings {
+        defer_above: 1_000,
+        gpu_wait: 600_000_000,
+        residue: GpuResiduePolicy::OnDemand,
+        timing: Timing::default(),
+        sleep_after,
+    }
+}
+
 impl Solo {
     /// The replica on the first of three hosts, all of which are up. It answers for a kernel that has run nothing.
     pub(super) fn new() -> Self {
@@ -78,13 +88,6 @@ impl Solo {
             incarnation: 1,
             life: 1,
         };
-        let settings = Settings {
-            defer_above: 1_000,
-            gpu_wait: 600_000_000,
-            residue: GpuResiduePolicy::OnDemand,
-            timing: Timing::default(),
-            sleep_after,
-        };
         let membership = Membership {
             members: members.collect(),
             change: None,
@@ -96,7 +99,7 @@ impl Solo {
             host,
             KernelSpec::default(),
             membership,
-            settings,
+            settings(sleep_after),
         );
         let mut solo = Self {
             core,
