@@ -57,7 +57,9 @@ impl Session {
             Applied::Aborted { seq } => Verdict::Aborted { seq: seq.0 },
             Applied::Executor => Verdict::Executor,
             Applied::Restarted | Applied::Scrubbed { .. } => unreachable!("invariant: no entry restarts or scrubs"),
-            Applied::Stale | Applied::Outdated { .. } | Applied::Renewed | Applied::Revoked => Verdict::Stale,
+            Applied::Stale | Applied::Outdated { .. } | Applied::Renewed | Applied::Revoked | Applied::Seeded => {
+                Verdict::Stale
+            }
         }
     }
 

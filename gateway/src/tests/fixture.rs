@@ -261,7 +261,14 @@ impl Actor for Replica {
     }
 
     async fn handle(&self, _: ActorRef<Asked>, Asked(delivery): Asked, (): &mut ()) -> Result<(), ActorProcessingErr> {
-        let request = codec::decode::<ReplicaRequest>(&delivery.body)?;
+        let Ok(request) = codec::decode::<ReplicaRequest>(&delivery.body) else {
+            codec::decode::<(u32, nbos_protocol::SessionRequest)>(&delivery.body)?;
+            let refusal = nbos_protocol::Subcode::OriginMissing.refusal("this replica has no session");
+            if let Some(responder) = delivery.reply {
+                responder.answer(&nbos_protocol::SessionReply::Refused(refusal));
+            }
+            return Ok(());
+        };
         let reply = match &request {
             ReplicaRequest::Submit { .. } if !self.script.lock().refusals.is_empty() => {
                 self.script.lock().refusals.remove(0)

@@ -204,7 +204,7 @@ proptest! {
                     prop_assert!(outcomes.insert(seq, kind).is_none(), "invariant 2: two outcomes of one cell");
                 }
                 Applied::Started { seq } => prop_assert_eq!(seq, state.cells().next()),
-                Applied::AlreadyDone { .. } | Applied::Executor | Applied::Restarted | Applied::Scrubbed { .. } | Applied::Stale | Applied::Outdated { .. } | Applied::Renewed | Applied::Revoked => {}
+                Applied::AlreadyDone { .. } | Applied::Executor | Applied::Restarted | Applied::Scrubbed { .. } | Applied::Stale | Applied::Outdated { .. } | Applied::Renewed | Applied::Revoked | Applied::Seeded => {}
             }
             prop_assert!(state.epoch() >= epoch);
         }

@@ -149,5 +149,6 @@ fn epoch_of(command: &Command) -> nbos_protocol::Epoch {
         Command::StateScrubbed(it) => it.epoch,
         Command::PermitRenewed(it) => it.after.epoch,
         Command::PermitRevoked(it) => it.epoch,
+        Command::Seeded(_) => unreachable!("this kernel has no origin"),
     }
 }
