@@ -7,7 +7,7 @@ use super::process::pass_takes_us;
 use super::role::Acting;
 use super::seeding::origin_missing;
 use super::{Action, Arrival, ChildCommand, Core, Micros, Ticket};
-use crate::state::{Record, SavePoint, Written};
+use crate::state::{Behind, Record, SavePoint, Written};
 
 /// An order with a number from here on makes no pass of its own. The process answers it when its idle pass is complete, and that pass
 /// gives way to cells (`OF_READER` in `nbos_kernel/graph/scrub.py`).
@@ -17,7 +17,7 @@ const OF_READER: u64 = 1 << 48;
 const MAX_READERS: usize = 256;
 
 /// These groups describe a process or a cell of the source, which the new kernel does not have.
-const OF_SOURCE: [&str; 3] = ["@work", "@behind", Written::KEY];
+const OF_SOURCE: [&str; 3] = ["@work", Behind::KEY, Written::KEY];
 
 #[derive(Default)]
 pub(super) struct Readers {

@@ -14,6 +14,7 @@ mod log;
 mod message;
 mod peers;
 mod perform;
+mod priority;
 mod process;
 mod progress;
 mod questions;
