@@ -16,6 +16,9 @@ const OF_READER: u64 = 1 << 48;
 /// More gateways than these are told to ask again.
 const MAX_READERS: usize = 256;
 
+/// A gateway waits no longer than this. A change that finds no room on the disks can take longer.
+const GIVE_UP_US: Micros = 120_000_000;
+
 /// These groups describe a process or a cell of the source, which the new kernel does not have.
 const OF_SOURCE: [&str; 3] = ["@work", Behind::KEY, Written::KEY];
 
@@ -27,6 +30,7 @@ pub(super) struct Readers {
 
 struct Reader {
     ticket: Ticket,
+    since: Micros,
     /// The order that the process has yet to answer, and the end of the wait for it.
     pass: Option<(u64, Micros)>,
     /// All changes that the process has reported before this one belong in the image.
@@ -67,17 +71,25 @@ impl Core {
             self.step.push(Action::Child(ChildCommand::Scrub { id }));
             (id, self.step.now + pass_takes_us(&self.log))
         });
-        let upto = self.passes.next_arrival();
-        self.readers.waiting.push(Reader { ticket, pass, upto });
+        let (upto, since) = (self.passes.next_arrival(), self.step.now);
+        self.readers.waiting.push(Reader {
+            ticket,
+            since,
+            pass,
+            upto,
+        });
     }
 
     pub(super) fn advance_readers(&mut self) {
         for reader in std::mem::take(&mut self.readers.waiting) {
             let is_in_time = |(_, until)| self.step.now < until;
-            if reader.pass.is_some_and(is_in_time) && self.may_hide_changes() || self.passes.come_before(reader.upto) {
+            let awaits_pass = reader.pass.is_some_and(is_in_time) && self.may_hide_changes();
+            if !awaits_pass && !self.passes.come_before(reader.upto) {
+                self.give_image(reader.ticket, None);
+            } else if self.step.now < reader.since + GIVE_UP_US {
                 self.readers.waiting.push(reader);
             } else {
-                self.give_image(reader.ticket, None);
+                self.step.reply(reader.ticket, SessionReply::Busy);
             }
         }
     }

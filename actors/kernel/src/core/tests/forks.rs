@@ -167,7 +167,7 @@ impl World {
     }
 
     fn check(&mut self, holds: bool, violation: &'static str) {
-        self.violation = self.violation.or((!holds).then_some(violation));
+        self.violation = self.violation.or_else(|| (!holds).then_some(violation));
     }
 
     fn check_chunks(&mut self) {
