@@ -1,6 +1,7 @@
 //! The HTTP API: Jupyter's, and the cluster's own beside it.
 
 mod admin;
+mod backup;
 mod environments;
 mod exports;
 mod forks;
@@ -9,6 +10,7 @@ mod imports;
 mod kernels;
 mod kernelspecs;
 mod login;
+mod members;
 mod middleware;
 mod notebook;
 mod owner;
@@ -20,6 +22,7 @@ mod status;
 mod tokens;
 mod usage;
 
+pub(crate) use backup::folders;
 pub(crate) use middleware::{authenticate, unreadable};
 pub use routes::Endpoint;
 pub(crate) use routes::configure;

@@ -38,7 +38,7 @@ use crate::transport::{CallError, Transport};
 use crate::types::{Voters, voters_of};
 use crate::wal::record::Owner;
 use crate::wal::{Health, Log, LogOptions};
-use crate::wire::RpcEnvelope;
+use crate::wire::{Ask, RpcEnvelope};
 
 /// The directories of the log and of the snapshots.
 pub(crate) const LOG: &str = "log";
@@ -74,7 +74,7 @@ enum Origin<'a> {
     /// The group adds it.
     Added,
     Founder(&'a Voters),
-    /// A founder of a group whose members never change.
+    /// A founder of a group that must have exactly these members.
     Fixed(&'a Voters),
 }
 
@@ -176,7 +176,7 @@ impl Groups {
             .await
     }
 
-    /// As [`Self::found`], for a group of the control nodes, whose members never change. Such a group is new only if all its members say
+    /// As [`Self::found`], for a group of the control nodes with the members of `cluster.toml`. Such a group is new only if all its members say
     /// so. A replica that learns from another one that the group has other members is in trouble with NB0127.
     pub async fn found_fixed(
         &self,
@@ -208,6 +208,8 @@ impl Groups {
                 _ => aside::read_meta(&SnapshotFile::new(&self.inner.snapshots, &owner))
                     .await
                     .unwrap_or_default()
+                    // Members that a later entry has set were changed on purpose.
+                    .filter(|meta| meta.last_membership.log_id().is_none_or(|entry| entry.index == 0))
                     .map(|meta| voters_of(meta.last_membership.membership())),
             };
             match stored.filter(|stored| stored != wanted) {
@@ -383,14 +385,18 @@ impl Groups {
         let envelope: RpcEnvelope = codec::decode(body).map_err(|error| refused(error.code(), error.to_string()))?;
         self.inner.absences.summon(&envelope.group).await;
         let replica = self.inner.running.lock().get(&envelope.group).cloned();
-        let Some(replica) = replica.filter(|replica| replica.me() == envelope.to) else {
+        let is_for_any = matches!(envelope.ask, Ask::Rescue(_));
+        let Some(replica) = replica.filter(|replica| is_for_any || replica.me() == envelope.to) else {
             let error = Error::NotMember {
                 group: envelope.group,
                 replica: envelope.to,
             };
             return Err(refused(error.code(), error.to_string()));
         };
-        let answer = replica.receive(node, envelope.from, envelope.ask).await;
+        let answer = match envelope.ask {
+            Ask::Rescue(step) => replica.rescue(step).await,
+            ask => replica.receive(node, envelope.from, ask).await,
+        };
         answer.map_err(|error| refused(error.code(), error.to_string()))
     }
 

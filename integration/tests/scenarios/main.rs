@@ -78,5 +78,7 @@ mod t69_many_variables;
 mod t70_corpus;
 mod t71_guards;
 mod t74_durable;
+mod t75_members;
+mod t78_backup;
 mod t82_forks;
 mod t90_issue_02;

@@ -14,6 +14,7 @@
 //! - [`Saves`], [`Resuming`]: what the running cell commits on its way, and a cut cell that goes on from there;
 //! - [`OwnPermit`], [`Vigil`], [`Stopping`]: how long a cell may run here, how long its executor is waited for, and a planned stop;
 //! - [`Copies`]: the chunks of the session that this host has yet to get; [`Sleep`]: since when the session is idle;
+//! - [`Keeper`]: the bounds of the session's history, and the cells such as `%undo` that run no code;
 //! - [`Readers`], [`Seeding`]: the session on its way into another kernel, and another session on its way into this one;
 //! - [`Clients`]: who asked what, and what clients are told.
 //!
@@ -26,6 +27,7 @@ mod durable;
 mod event;
 mod flow;
 mod gpus;
+mod history;
 mod log;
 mod permit;
 mod process;
@@ -52,6 +54,7 @@ use crate::state::{Applied, Command, Executor, KernelState};
 use clients::Clients;
 use copies::Copies;
 use gpus::Gpus;
+use history::Keeper;
 use log::{Change, Log};
 use permit::OwnPermit;
 use process::{Passes, Process, Residue, Subshells};
@@ -71,6 +74,7 @@ pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
 pub(crate) use durable::Durable;
 pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
 pub(crate) use gpus::PREFERENCE_KEY;
+pub use history::HistoryBounds;
 pub(crate) use process::GpuResiduePolicy;
 pub(crate) use saves::AfterSave;
 pub(crate) use seeding::Seed;
@@ -101,6 +105,9 @@ pub(crate) struct Settings {
     pub timing: Timing,
     /// An idle session sleeps after this time.
     pub sleep_after: Option<Duration>,
+    pub history: HistoryBounds,
+    /// The most bytes that the session's owner may store.
+    pub quota: Option<u64>,
 }
 
 pub(crate) struct Core {
@@ -127,6 +134,7 @@ pub(crate) struct Core {
     subshell_cells: SubshellCells,
     clients: Clients,
     sleep: Sleep,
+    keeper: Keeper,
     readers: Readers,
     seeding: Option<Seeding>,
     /// The executor in whose process something was at work when the session moved on, unless that ended the process.
@@ -174,6 +182,7 @@ impl Core {
             subshell_cells: SubshellCells::default(),
             clients: Clients::new(kernel, me.replica),
             sleep: Sleep::new(settings.sleep_after.map(micros)),
+            keeper: Keeper::new(settings.history, settings.quota),
             readers: Readers::default(),
             seeding: None,
             predecessor: None,
@@ -211,7 +220,10 @@ impl Core {
             Event::Stored { change, result } => self.stored(change, result),
             Event::StoreWaits { change, failure } => self.store_waits(change, &failure),
             Event::Copied(progress) => self.show_progress(progress),
-            Event::Fetched { key, result } => self.process.fetched(&key, result, self.step.now),
+            Event::Fetched { key, result } => {
+                self.keeper.fetched(&key, &result, self.step.now);
+                self.process.fetched(&key, result, self.step.now);
+            }
             Event::Pulled { missing } => self.copies.pulled(missing),
             Event::Progress => self.process.progresses(self.step.now),
             Event::Scrubbed { asked, version } => self.handovers.pass_answered(asked, version, self.step.now),
@@ -221,6 +233,7 @@ impl Core {
             Event::GpusWanted => self.gpus_wanted(),
             Event::Suspension(aside) => self.note_suspension(aside),
             Event::Unload => self.unload(),
+            Event::ShortOfRoom => self.keeper.lacks_room(),
             Event::Slept { since, cells } => self.slept(since, cells),
             Event::Alarm(attendance) => self.offer_hibernation(attendance),
             Event::Warning(text) => self.tell(&text),
@@ -262,6 +275,7 @@ impl Core {
             || self.readers.are_waiting()
             || self.seeding.is_some()
             || self.restarts.are_waiting()
+            || self.keeper.owes_reply()
             || self.gpus.has_reservation()
             || self.residue.awaits_pass()
             || self.process.is_changing()
@@ -289,6 +303,9 @@ impl Core {
         // What a full pass found before a cell ended reaches the log before that cell's result.
         self.advance_passes();
         self.advance_saves();
+        // Points make room before the next cell starts, and a checkout is answered before it.
+        self.advance_trims();
+        self.advance_owed_reply();
         // A console's cell follows its console's running cell before it could get a turn, and passes a cell that has just begun.
         self.advance_subshell_cells();
         self.advance_cell();
@@ -327,6 +344,7 @@ impl Core {
         if self.log.state().generation() != generation {
             self.session_restarted();
         } else if self.log.state().version() != version {
+            self.follow_checkout(command);
             self.remember_change(command);
         }
         if self.is_executor() && self.log.state().epoch() != epoch {
@@ -362,7 +380,7 @@ impl Core {
         }
         let is_news = !matches!(
             **command,
-            Command::Restarted(_) | Command::Seeded(_) | Command::PermitRenewed(_)
+            Command::Restarted(_) | Command::PermitRenewed(_) | Command::HistoryTrimmed(_) | Command::Seeded(_)
         );
         if self.process.is_off() && !self.still_sleeps() && is_news {
             // Something happens in this session: be ready to take it over.
@@ -385,6 +403,7 @@ impl Core {
     }
 
     fn store_waits(&mut self, change: Arrival, failure: &Refusal) {
+        self.keeper.hear_obstacle(failure);
         if self.turn.arrival().is_some_and(|own| own >= change) {
             self.tell_waiting(failure);
         }

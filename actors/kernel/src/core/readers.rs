@@ -9,9 +9,9 @@ use super::seeding::origin_missing;
 use super::{Action, Arrival, ChildCommand, Core, Micros, Ticket};
 use crate::state::{Behind, Record, SavePoint, Written};
 
-/// An order with a number from here on makes no pass of its own. The process answers it when its idle pass is complete, and that pass
+/// An order with this bit in its number makes no pass of its own. The process answers it when its idle pass is complete, and that pass
 /// gives way to cells (`OF_READER` in `nbos_kernel/graph/scrub.py`).
-const OF_READER: u64 = 1 << 48;
+const OF_READER: u64 = 1 << 49;
 
 /// More gateways than these are told to ask again.
 const MAX_READERS: usize = 256;
@@ -114,14 +114,10 @@ impl Core {
             return Err(origin_missing());
         }
         let state = self.log.state();
-        if at.is_some() {
-            return Err(Refusal::new(
-                nbos_protocol::Code::StateNotStored,
-                "this session keeps no points",
-            ));
-        }
-        let groups = state.manifest().in_order().into_iter().cloned().collect();
-        let mut image = Image::new(groups, state.pinned().to_vec(), state.execution_count());
+        let point = at.map(|text| state.history().find(text)).transpose()?;
+        let contents = state.contents_at(point).expect("invariant: the point was just found");
+        let groups = contents.groups.into_iter().cloned().collect();
+        let mut image = Image::new(groups, contents.pinned.to_vec(), contents.execution_count);
         image.groups.retain(|group| !OF_SOURCE.contains(&group.key.as_str()));
         for group in &mut image.groups {
             // The new kernel can `%resume`, but no cell goes on there by itself.

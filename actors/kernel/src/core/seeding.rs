@@ -8,7 +8,7 @@ use nbos_protocol::{KernelSpec, Refusal, SessionReply, Subcode};
 use super::gpus::Needs;
 use super::turn::Cell;
 use super::{Action, Core, Micros, Ticket};
-use crate::state::{Command, Delta, Seeded};
+use crate::state::{Command, Delta, Seeded, checkout_marker};
 
 /// The gateway hears so often that the chunks are still on their way, and asks again.
 const REPORT_US: Micros = 5_000_000;
@@ -56,7 +56,8 @@ impl Core {
             quota_bytes: (!seed.is_asleep).then(|| seed.image.stored_bytes()),
         });
         let delta = Delta {
-            groups: seed.image.groups,
+            // With the marker, a file that the source has open for writing is not opened here too.
+            groups: seed.image.groups.into_iter().chain([checkout_marker()]).collect(),
             pinned: seed.image.pinned,
             execution_count: seed.image.execution_count,
             ..Delta::default()

@@ -10,6 +10,7 @@ mod cell_started;
 mod cell_suspended;
 mod delta;
 mod executor_changed;
+mod history;
 mod manifest;
 mod outcomes;
 mod permit;
@@ -30,6 +31,10 @@ pub(crate) use cell_started::CellStarted;
 pub(crate) use cell_suspended::CellSuspended;
 pub(crate) use delta::Delta;
 pub(crate) use executor_changed::ExecutorChanged;
+pub(crate) use history::{
+    CHECKOUT, Cause, CellNote, History, HistoryAct, HistoryTrimmed, NewPoint, Point, Report, Room, Size,
+    checkout_marker,
+};
 pub(crate) use manifest::Manifest;
 pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};
 pub(crate) use permit::{Granted, PermitId, PermitRenewed};
@@ -68,6 +73,7 @@ pub(crate) enum Command {
     PermitRevoked(PermitId),
     /// The user was told that the changes of the cells up to this one are lost.
     LossTold(CellSeq),
+    HistoryTrimmed(HistoryTrimmed),
     Seeded(Box<Seeded>),
 }
 
@@ -105,7 +111,7 @@ pub(crate) enum Applied {
     /// The running cell has a new permit, or will get none.
     Renewed,
     Revoked,
-    /// Only a record has changed.
+    /// Only a record or the history has changed.
     Noted,
     /// The session has the groups that it begins with.
     Seeded,
@@ -139,8 +145,7 @@ pub(crate) struct KernelState {
     manifest: Manifest,
     pinned: Vec<Pinned>,
     outcomes: Outcomes,
-    /// The permit of the running cell. Snapshots of released versions do not have it, so it is stored beside the rest.
-    #[serde(skip)]
+    /// The permit of the running cell.
     granted: Granted,
 }
 
@@ -161,6 +166,7 @@ impl KernelState {
             Command::PermitRenewed(command) => self.permit_renewed(command),
             Command::PermitRevoked(id) => self.permit_revoked(*id),
             Command::LossTold(seq) => self.loss_told(*seq),
+            Command::HistoryTrimmed(command) => self.history_trimmed(command),
             Command::Seeded(command) => self.seeded(command),
         };
         debug_assert!(self.epoch >= epoch_before, "invariant 6: epochs never fall");
@@ -205,6 +211,10 @@ impl KernelState {
 
     pub(crate) fn manifest(&self) -> &Manifest {
         &self.manifest
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.manifest.history
     }
 
     pub(crate) fn pinned(&self) -> &[Pinned] {

@@ -1,11 +1,13 @@
 //! What people see: tables, trees and progress. Nothing else in the crate prints.
 
+pub(crate) mod backup;
 mod bar;
 mod cell_progress;
 mod environments;
 mod files;
 mod health;
 mod load;
+mod members;
 mod move_progress;
 mod notebooks;
 mod output;
@@ -23,6 +25,7 @@ pub(crate) use self::environments::{environments, failures, states as environmen
 pub(crate) use self::files::files;
 pub(crate) use self::health::too_few_replicas;
 pub(crate) use self::load::{follow, load};
+pub(crate) use self::members::members;
 pub(crate) use self::move_progress::MoveProgress;
 pub(crate) use self::notebooks::{NamedKernel, still_running};
 pub(crate) use self::output::{Output, understood};

@@ -54,6 +54,8 @@ pub(super) struct Solo {
 
 pub(super) fn settings(sleep_after: Option<Duration>) -> Settings {
     Settings {
+        history: crate::HistoryBounds::default(),
+        quota: None,
         defer_above: 1_000,
         gpu_wait: 600_000_000,
         residue: GpuResiduePolicy::OnDemand,

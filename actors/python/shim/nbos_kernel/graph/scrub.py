@@ -29,8 +29,8 @@ PART = 0.005
 AGAIN, REST = 1.0, 20.0
 # The same while only child processes do.
 AGAIN_FOR_PROCESSES = 5.0
-# An order for a pass with a number from here on waits for the idle pass instead (`OF_READER` in `core/readers.rs`).
-OF_READER = 1 << 48
+# An order for a pass with this bit in its number waits for the idle pass instead (`OF_READER` in `core/readers.rs`).
+OF_READER = 1 << 49
 
 Send = Callable[[Delta, float], None]
 
@@ -76,6 +76,12 @@ class Scrub:
         """Begin a new pass, because the session has changed outside a cell of the main shell."""
         self._left, self._took, self._idle = None, 0.0, IDLE
         self._later(IDLE)
+
+    def has_nothing_to_find(self) -> bool:
+        """Whether only plain cells have run since the last complete pass, and nothing runs beside them."""
+        capture = self._capture
+        is_open = capture.look_at_everything or capture.narrow or capture.watched() or capture.has_processes()
+        return self._idle == IDLE_AFTER_PLAIN and not is_open
 
     def _later(self, seconds: float) -> None:
         if self._stands_by:
