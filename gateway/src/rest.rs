@@ -13,6 +13,7 @@ mod login;
 mod members;
 mod middleware;
 mod notebook;
+mod operation;
 mod owner;
 mod permission;
 mod routes;

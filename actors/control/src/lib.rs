@@ -13,9 +13,12 @@ mod error;
 mod foreign;
 mod handle;
 mod learned;
+mod live_rules;
 mod machine;
 mod migrate;
 mod moves;
+mod operating;
+mod operation;
 mod people;
 mod roster;
 mod scaled;
@@ -30,9 +33,10 @@ pub use documents::{Document, Documents, MAX_DOCUMENT};
 pub use error::Error;
 pub use handle::ControlHandle;
 pub use learned::Learned;
+pub use live_rules::LiveRules;
 pub use machine::ControlMachine;
 pub use moves::{MAX_MOVES, Mark, Move, Phase, Step, Undone, Why};
-pub use nbos_policy::JournalPage;
+pub use nbos_policy::{JournalPage, MAX_REPLICAS};
 pub use people::{People, PeopleCommand, TokenHash, TokenRecord};
 pub use roster::{
     Applicant, JoinKey, JoinProof, Member, MemberChange, MemberService, PEER_PATH, PeerRequest, ROSTER, Roster, Seat,

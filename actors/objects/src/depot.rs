@@ -119,7 +119,7 @@ impl State {
             let why = "too many forks, exports and imports are under way; try again";
             return Err(Refusal::new(Code::TooManyPending, why));
         }
-        let (hold, renewal) = (self.objects.hold(chunks), Arc::new(Notify::new()));
+        let (hold, renewal) = (self.objects.hold_for_reading(chunks), Arc::new(Notify::new()));
         let renewed = Arc::clone(&renewal);
         let task = myself.spawn_task(async move {
             while tokio::time::timeout(LEASE, renewed.notified()).await.is_ok() {}

@@ -6,6 +6,7 @@
 mod actor;
 mod choice;
 mod forks;
+mod growth;
 mod idle;
 mod left;
 mod load;

@@ -156,11 +156,9 @@ impl Upload {
 
 /// The control nodes and the accounts decide in the end. This spares the caller an upload that cannot succeed.
 fn check_limits(app: &App, person: &Person, index: &Index) -> Result<(), Error> {
-    let (bytes, kernels) = (
-        index.image.stored_bytes(),
-        app.users.limits_of(person, Resource::Kernels),
-    );
-    let exceeded = app
+    let (rules, bytes) = (app.rules.get(), index.image.stored_bytes());
+    let kernels = rules.users.limits_of(person, Resource::Kernels);
+    let exceeded = rules
         .users
         .tightest(person, Resource::StoredBytes)
         .filter(|limit| bytes > limit.most);

@@ -130,7 +130,7 @@ pub(super) async fn start(
         return Err(Error::TooManyKernels { limit });
     }
     let disk = app.homes.of(&person.name);
-    owner::assign(&mut spec, person, disk.root(), &app.users);
+    owner::assign(&mut spec, person, disk.root(), &app.rules.get().users);
     if app.defaults.durable_later {
         spec.env.insert(KernelSpec::DURABLE.to_owned(), "later".to_owned());
     }

@@ -30,7 +30,7 @@ impl State {
 
     /// The hold outlives this actor, because the kernel may be deleted at once.
     pub(super) fn hold_briefly(&self, chunks: &[BlobId]) {
-        let hold = self.services.objects.hold(chunks);
+        let hold = self.services.objects.hold_for_reading(chunks);
         nbos_supervision::spawn(async move {
             tokio::time::sleep(DEPOTS_WITHIN).await;
             drop(hold);
@@ -41,10 +41,11 @@ impl State {
         let (objects, meter, here) = (
             self.services.objects.clone(),
             self.services.meter.clone(),
-            self.chunks.clone(),
+            // The owner has these chunks already, or has just uploaded them, so no host needs them a second time.
+            self.chunks.clone().of_session(self.identity.kernel, None),
         );
         let (person, kernel) = (self.identity.spec.person(), self.identity.kernel);
-        let limited = quota_bytes.filter(|bytes| *bytes > 0 && self.storage.limit.is_some());
+        let limited = quota_bytes.filter(|bytes| *bytes > 0 && meter.storage_limit(&person).is_some());
         from.retain(|host| host != self.services.mesh.local());
         let hold = objects.hold(&chunks);
         let gathering = async move {

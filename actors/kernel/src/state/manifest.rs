@@ -152,7 +152,6 @@ impl Manifest {
     }
 
     /// The bytes of all blobs that were kept and no longer are. It starts from 0 with each snapshot that is read.
-    #[allow(dead_code)]
     pub(crate) fn released_bytes(&self) -> u64 {
         self.history.tally.released.0
     }

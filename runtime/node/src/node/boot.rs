@@ -16,6 +16,7 @@ use super::{Context, NodePaths, Plugins};
 use crate::config::{ClusterConfig, NodeTable, Role, Settings};
 use crate::control_groups::ControlGroups;
 use crate::membership::{RosterCopy, peers, read_roster};
+use crate::operation::Operation;
 use crate::secrets::Secrets;
 
 pub(super) struct Boot<'a> {
@@ -26,6 +27,7 @@ pub(super) struct Boot<'a> {
     pub(super) sockets: &'a Path,
     pub(super) secrets: &'a Secrets,
     pub(super) plugins: &'a Plugins,
+    pub(super) operation: &'a Operation,
     pub(super) tree: &'a Tree,
     pub(super) root: &'a SupervisorHandle,
 }
@@ -34,6 +36,7 @@ pub(super) struct Boot<'a> {
 pub(super) struct Parts {
     pub(super) context: Context,
     pub(super) consensus: ControlGroups,
+    pub(super) control: nbos_control::ControlHandle,
     pub(super) roster: RosterCopy,
     pub(super) lender: Option<Lender>,
     pub(super) stops: Option<PlannedStops>,
@@ -45,6 +48,7 @@ impl Boot<'_> {
     pub(super) async fn start(&self, guard: Guard) -> anyhow::Result<Parts> {
         let stored = read_roster(&self.paths.dir);
         let mesh = self.mesh(stored.as_deref()).await?;
+        self.admit(&mesh)?;
         let roster = RosterCopy::new(mesh.clone(), &self.paths.dir, stored);
         self.root.add(roster.child()).await?;
         mesh.set_patience(self.settings.cells.patience());
@@ -83,11 +87,13 @@ impl Boot<'_> {
             Some(listen) => Some(self.gateway(listen, &mesh, &control, files).await?),
             None => None,
         };
-        let context = Context::new(self, mesh, control)?;
+        self.operate(&mesh, &control, gateway.as_ref()).await?;
+        let context = Context::new(self, mesh, control.clone())?;
         self.plugins.start_actors(&context, self.root).await?;
         Ok(Parts {
             context,
             consensus,
+            control,
             roster,
             lender,
             stops,
@@ -111,9 +117,7 @@ impl Boot<'_> {
             local,
             listen: self.settings.listens_on(self.table),
             peers: BTreeMap::new(),
-            secret: nbos_mesh::Secret::new(
-                format!("{}/{}", self.config.cluster.name, self.secrets.mesh.expose()).into_bytes(),
-            ),
+            secret: self.secrets.mesh.of_mesh(&self.config.cluster.name),
             options: self.config.mesh.clone(),
         };
         let membership = self.listed().membership(roster, &ControlState::default());
