@@ -3,7 +3,10 @@
 mod admin;
 mod backup;
 mod environments;
+mod exports;
+mod forks;
 mod history;
+mod imports;
 mod kernels;
 mod kernelspecs;
 mod login;

@@ -5,6 +5,7 @@
 
 mod actor;
 mod choice;
+mod forks;
 mod growth;
 mod idle;
 mod left;

@@ -85,4 +85,5 @@ mod t77_rolling;
 mod t78_backup;
 mod t80_history;
 mod t81_views;
+mod t82_forks;
 mod t90_issue_02;

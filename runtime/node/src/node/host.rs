@@ -9,6 +9,7 @@ use nbos_gpu::{GpuOptions, Gpus};
 use nbos_host::{Host, Lender, PlannedStops};
 use nbos_kernel::{HostServices, Sleepers};
 use nbos_mesh::NodeName;
+use nbos_objects::Depot;
 use nbos_python::Guard;
 use nbos_scheduler::ControlHandle;
 use nbos_supervision::{ChildSpec, Intensity, Options};
@@ -43,6 +44,9 @@ impl Boot<'_> {
         let warm = self.warm(&host, &guard).await?;
         let pythons = self.pythons(&host, &warm, control, &guard).await?;
         let objects = self.objects(mesh, &object_supervisor).await?;
+        object_supervisor
+            .add(Depot::child(mesh.clone(), objects.clone()))
+            .await?;
         let files = register.map(|register| self.files(register, objects.clone(), mesh, control));
         let rules = self.rules(control);
         let meter = Meter::following(self.accounts(mesh), move || rules.get().users);

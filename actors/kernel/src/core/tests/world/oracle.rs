@@ -173,5 +173,6 @@ fn epoch_of(command: &Command) -> nbos_protocol::Epoch {
         Command::PermitRevoked(it) => it.epoch,
         Command::LossTold(_) => nbos_protocol::Epoch::default(),
         Command::HistoryTrimmed(it) => it.epoch.unwrap_or_default(),
+        Command::Seeded(_) => unreachable!("this kernel has no origin"),
     }
 }
