@@ -23,8 +23,8 @@ const FILES: [&str; 3] = [PACKAGE, "@packed:", "@file:"];
 /// This group names a version of the cluster's index of files, which means nothing in another cluster.
 const FILES_VERSION: &str = "@files";
 
-/// This group has the code with which a cut cell goes on.
-const SAVE_POINT: &str = "@save";
+/// These groups have the code with which a cut cell goes on, and the choice of `%nbos durable`.
+const OF_AUTHOR: [&str; 2] = ["@save", "@durable"];
 
 /// How the keys begin of the groups that have the text of cells and their last results.
 const CELLS: [&str; 2] = ["@in:", "@last"];
@@ -90,11 +90,11 @@ impl Image {
         }
     }
 
-    /// Drops the parts that belong to the project's directory, and a cut cell that could go on there.
+    /// Drops the parts that belong to the project's directory, or to its author's way of working.
     pub fn leave_project(&mut self) {
         self.leave_cluster();
         self.groups
-            .retain(|group| group.key != SAVE_POINT && !begins_with(group, &FILES));
+            .retain(|group| !OF_AUTHOR.contains(&group.key.as_str()) && !begins_with(group, &FILES));
     }
 
     /// Drops the environment variables and the values of `%store`.

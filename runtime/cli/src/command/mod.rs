@@ -6,12 +6,15 @@ mod departure;
 mod drain;
 mod environment;
 mod explain;
+mod export;
 mod files;
+mod fork;
 mod guard;
 mod handover;
 mod helper;
 mod history;
 mod hosts;
+mod import;
 mod join;
 mod join_token;
 mod kernel;
@@ -73,6 +76,9 @@ enum Command {
     Checkout(history::Checkout),
     Mark(history::Mark),
     Forget(history::Forget),
+    Fork(fork::Fork),
+    Export(export::Export),
+    Import(import::Import),
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
@@ -165,6 +171,9 @@ impl Command {
             Self::Checkout(checkout) => Box::pin(checkout.run()).await,
             Self::Mark(mark) => Box::pin(mark.run()).await,
             Self::Forget(forget) => Box::pin(forget.run()).await,
+            Self::Fork(fork) => Box::pin(fork.run()).await,
+            Self::Export(export) => Box::pin(export.run()).await,
+            Self::Import(import) => Box::pin(import.run()).await,
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
             Self::Member(member) => Box::pin(member.run()).await,

@@ -33,7 +33,6 @@ use super::values::WORDS;
 use super::view::View;
 use crate::core::{Action, Event, GpuResiduePolicy, ProposalId, Settings, Ticket};
 use crate::state::Command;
-use chance::Chance;
 use hosts::{Call, Errand, What};
 use moves::Control;
 use network::Cut;
@@ -42,6 +41,7 @@ use oracle::Oracle;
 use requests::{gpus_in, request_message};
 use schedule::Faults;
 
+pub(in crate::core::tests) use chance::Chance;
 pub(in crate::core::tests) use counts::{CASES, Counts};
 pub(in crate::core::tests) use history::Bug;
 
@@ -294,6 +294,7 @@ impl World {
             println!("{} {}: {heard}\n    {actions:?}", self.now, HOSTS[node]);
         }
         self.nodes[node].runs_until = self.nodes[node].core.runs_until();
+        self.note_state(node);
         let mut answers = Vec::new();
         for action in actions {
             match action {
@@ -363,6 +364,10 @@ impl World {
                 Action::Publish { .. }
                 | Action::Forward { .. }
                 | Action::StopStoring
+                | Action::Reply { .. }
+                | Action::Hold { .. }
+                | Action::Gather { .. }
+                | Action::StopGathering
                 | Action::Spill { .. }
                 | Action::AskRelocation { .. }
                 | Action::Subscribe { .. }
