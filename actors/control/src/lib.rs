@@ -13,15 +13,19 @@ mod error;
 mod foreign;
 mod handle;
 mod learned;
+mod live_rules;
 mod machine;
 mod migrate;
 mod moves;
+mod operating;
+mod operation;
 mod people;
 mod roster;
 mod scaled;
 mod scheduling;
 mod sessions;
 mod state;
+mod survivors;
 mod view;
 #[doc(hidden)]
 pub mod wire;
@@ -30,9 +34,10 @@ pub use documents::{Document, Documents, MAX_DOCUMENT};
 pub use error::Error;
 pub use handle::ControlHandle;
 pub use learned::Learned;
+pub use live_rules::LiveRules;
 pub use machine::ControlMachine;
 pub use moves::{MAX_MOVES, Mark, Move, Phase, Step, Undone, Why};
-pub use nbos_policy::JournalPage;
+pub use nbos_policy::{JournalPage, MAX_REPLICAS};
 pub use people::{People, PeopleCommand, TokenHash, TokenRecord};
 pub use roster::{
     Applicant, JoinKey, JoinProof, Member, MemberChange, MemberService, PEER_PATH, PeerRequest, ROSTER, Roster, Seat,

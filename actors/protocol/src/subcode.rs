@@ -80,6 +80,22 @@ subcodes! {
     JoinFailed = "NB0228" of MeshConnectionFailed,
     /// the cluster has no such member
     MemberUnknown = "NB0229" of UnknownNode,
+    /// the cluster's level is too low for this change
+    LevelTooLow = "NB0240" of MeshVersionMismatch,
+    /// a node cannot work at the level of its cluster
+    LevelUnsupported = "NB0241" of MeshVersionMismatch,
+    /// an upgrade cannot go on
+    UpgradeStopped = "NB0242" of ClusterNotReady,
+    /// a node could not read its files again
+    NotReloaded = "NB0243" of ConfigUnreadable,
+    /// the configurations of two nodes differ
+    FilesDiffer = "NB0244" of ConfigBadValue,
+    /// kernels have two replicas
+    TwoReplicas = "NB0245" of ConfigBadValue,
+    /// a drained host keeps a standby
+    StandbyStays = "NB0246" of NoHostForReplica,
+    /// the settings were changed at the same time
+    RulesChanged = "NB0247" of OutcomeUnknown,
     /// a node has no guard process
     GuardMissing = "NB0286" of ActorNotStarted,
     /// an entry of a replica's log cannot be read
@@ -134,6 +150,8 @@ subcodes! {
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded
     UvmMissing = "NB0719" of DriverUnusable,
+    /// a Python process named data that it had not sent
+    ChunkNotSent = "NB0811" of ChunkMissing,
     /// the history of a tensor is gone
     TensorHistoryGone = "NB0908" of VariableNotHere,
     /// a GPU reported an error that lasts as long as the process

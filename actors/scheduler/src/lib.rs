@@ -5,6 +5,8 @@
 
 mod actor;
 mod choice;
+mod forks;
+mod growth;
 mod idle;
 mod left;
 mod load;

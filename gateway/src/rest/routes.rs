@@ -7,12 +7,12 @@ use actix_web::middleware::from_fn;
 use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
-use super::backup;
 use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
 use super::{
-    admin, environments, history, kernels, kernelspecs, login, members, middleware, sessions, shares, status, tokens,
-    usage,
+    admin, environments, exports, forks, history, imports, kernels, kernelspecs, login, members, middleware, operation,
+    sessions, shares, status, tokens, usage,
 };
+use super::{backup, recover};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -106,6 +106,10 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/marks/{name}", web::to(history::forget_one)),
         row(Admin,        Method::POST,   "/api/cluster/kernels/{id}/migrate",    web::to(admin::migrate)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/drain",      web::to(admin::drain)),
+        row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/pause",      web::to(operation::pause)),
+        row(Admin,        Method::GET,    "/api/cluster/settings",                web::to(operation::settings)),
+        row(Admin,        Method::POST,   "/api/cluster/settings",                web::to(operation::change_settings)),
+        row(Admin,        Method::GET,    "/api/cluster/versions",                web::to(operation::versions)),
         row(Admin,        Method::POST,   "/api/cluster/hosts/{name}/gpus/{index}/fault", web::to(admin::fault)),
         row(Admin,        Method::GET,    "/api/cluster/members",                 web::to(members::list)),
         row(Admin,        Method::PUT,    "/api/cluster/members/{name}",          web::to(members::add)),
@@ -114,6 +118,7 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Admin,        Method::POST,   "/api/cluster/restart",                 web::to(admin::restart)),
         row(Admin,        Method::GET,    "/api/cluster/backup/{part}",           web::to(backup::read)),
         row(Admin,        Method::PUT,    "/api/cluster/backup/{part}",           web::to(backup::write)),
+        row(Admin,        Method::POST,   "/api/cluster/recover",                 web::to(recover::recover)),
         row(Admin,        Method::GET,    "/api/cluster/scaling",                 web::to(admin::scaling)),
         row(Admin,        Method::GET,    "/api/cluster/journal",                 web::to(admin::journal)),
         row(Admin,        Method::POST,   "/api/cluster/journal",                 web::to(admin::begin_journal)),
@@ -124,6 +129,12 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Kernel(Own),  Method::GET,    "/api/cluster/kernels/{id}/shares",     web::to(shares::list)),
         row(Kernel(Own),  Method::PUT,    "/api/cluster/kernels/{id}/shares/{user}", web::to(shares::put)),
         row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/shares/{user}", web::to(shares::delete)),
+        row(Kernel(Own),  Method::POST,   "/api/cluster/kernels/{id}/forks",      web::to(forks::create)),
+        row(Kernel(Own),  Method::GET,    "/api/cluster/kernels/{id}/export",     web::to(exports::export)),
+        row(User,         Method::POST,   "/api/cluster/imports",                 web::to(imports::import)),
+        row(Admin,        Method::POST,   "/api/cluster/kernels/{id}/holds",      web::to(exports::hold)),
+        row(Admin,        Method::GET,    "/api/cluster/holds/{hold}/{chunk}",    web::to(exports::chunk)),
+        row(Admin,        Method::DELETE, "/api/cluster/holds/{hold}",            web::to(exports::release)),
         row(Admin,        Method::GET,    "/api/cluster/tokens",                  web::to(tokens::list)),
         row(Admin,        Method::POST,   "/api/cluster/tokens",                  web::to(tokens::add)),
         row(Admin,        Method::DELETE, "/api/cluster/tokens/{name}",           web::to(tokens::remove)),

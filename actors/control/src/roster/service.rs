@@ -87,7 +87,7 @@ impl MemberService {
             now_us: now_us(),
             up: self.up(),
             hosts: state.hosts.keys().cloned().collect(),
-            replicas: replicas.fold(self.replicas, usize::max),
+            replicas: replicas.fold(state.replicas_by_command().unwrap_or(self.replicas), usize::max),
         };
         let stays = match &change {
             MemberChange::Add { name, .. } => old.members.get(name).filter(|it| it.is_leaving).map(|_| name.clone()),

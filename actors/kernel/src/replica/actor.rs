@@ -47,6 +47,8 @@ pub(super) struct State {
     pub(super) chunks: Chunks,
     /// Waits for a quorum to have a change's chunks.
     pub(super) storing: Option<JoinHandle<()>>,
+    /// Keeps and brings the chunks that the kernel is to begin with.
+    pub(super) gathering: Option<(nbos_objects::Hold, ScopedTask)>,
     pub(super) child: Option<ChildHandle>,
     pub(super) next_child: u64,
     /// The process that the guard was last told to stop, and the time for that.
@@ -129,7 +131,9 @@ impl Actor for Replica {
             services.objects.clone(),
             peers_of(&identity, services.mesh.local()),
             Duration::from_secs(services.options.store_within),
-        );
+        )
+        .of_session(identity.kernel)
+        .of_user(identity.spec.owner());
         let machine = LogMachine::new(myself.clone());
         let id = group_id(&identity)?;
         let replica = ReplicaId(identity.replica);
@@ -170,6 +174,7 @@ impl Actor for Replica {
             myself,
             chunks,
             storing: None,
+            gathering: None,
             child: None,
             next_child: 0,
             guarded: None,
@@ -253,7 +258,7 @@ impl Actor for Replica {
             Message::Blobs(port) => {
                 let mut blobs = state.core.state().manifest().blobs();
                 blobs.extend(state.core.arriving());
-                let _ = port.send(blobs);
+                let _ = port.send((state.core.state().version(), blobs));
             }
         }
         Ok(())
@@ -276,6 +281,7 @@ impl State {
         let actions = self.core.step(now(), event);
         // The guard knows of a cell before its process does.
         self.update_guard(&actions);
+        self.note_chunks();
         self.restore_priority();
         self.chunks.hold_back(self.core.holds_chunks_back());
         for action in actions {
@@ -296,7 +302,7 @@ impl State {
         info.connections = self.outbox.connections();
         info.replicating = self.chunks.progress();
         info.log = self.group.status().applied.map_or(0, |applied| applied.0);
-        info.lacks = self.services.objects.missing(&self.core.awaited_chunks()).len() as u64;
+        info.lacks = self.chunks.count_missing(&self.core.awaited_chunks()) as u64;
         info
     }
 
@@ -332,9 +338,7 @@ impl State {
                     .spawn_task(async move { responder.answer(&ReplicaReply::Place(place.await)) });
             }
             request => {
-                self.next_ticket += 1;
-                self.tickets.insert(self.next_ticket, responder);
-                let ticket = Ticket(self.next_ticket);
+                let ticket = self.ticket(responder);
                 // A gateway that submits a cell wants its outputs, from the first one on, wherever the cell runs.
                 let origins = match &request {
                     ReplicaRequest::Submit { origin, .. } => std::slice::from_ref(origin),
@@ -350,6 +354,13 @@ impl State {
                 });
             }
         }
+    }
+
+    /// The caller waits until the core answers this ticket.
+    pub(super) fn ticket(&mut self, caller: Responder) -> Ticket {
+        self.next_ticket += 1;
+        self.tickets.insert(self.next_ticket, caller);
+        Ticket(self.next_ticket)
     }
 
     /// Runs a task that ends with the actor, and gives the actor its result.

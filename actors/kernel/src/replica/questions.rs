@@ -8,6 +8,7 @@ use nbos_supervision::SpawnTask;
 
 use super::actor::State;
 use super::message::Message;
+use crate::core::Event;
 
 /// A group that has hibernated needs an election first. The gateway asks again after this time.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(2);
@@ -21,7 +22,8 @@ pub(super) fn question_in(body: &[u8]) -> Option<SessionRequest> {
 impl State {
     /// Without an executor, no replica is sure to have the newest state. One that has just started may even have an empty session.
     pub(super) fn take_question(&mut self, request: SessionRequest, responder: Responder) {
-        if !self.core.lacks_executor() {
+        // An image needs every acknowledged cell, also when this replica has been superseded and does not know it.
+        if !self.core.lacks_executor() && !matches!(request, SessionRequest::Image { .. }) {
             return self.answer_session(request, responder);
         }
         let (group, myself) = (self.group.clone(), self.myself.clone());
@@ -35,6 +37,13 @@ impl State {
     }
 
     pub(super) fn answer_session(&mut self, request: SessionRequest, responder: Responder) {
-        responder.answer(&self.core.view(&request));
+        match request {
+            SessionRequest::Image { at } => {
+                let ticket = self.ticket(responder);
+                self.step(Event::Read { ticket, at });
+            }
+            SessionRequest::Seed { image, from, is_asleep } => self.seed(&image, from, is_asleep, responder),
+            request => responder.answer(&self.core.view(&request)),
+        }
     }
 }

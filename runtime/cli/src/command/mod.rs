@@ -1,15 +1,20 @@
 //! The command line, one command a file.
 
 mod backup;
+mod check;
+mod departure;
 mod drain;
 mod environment;
 mod explain;
+mod export;
 mod files;
+mod fork;
 mod guard;
 mod handover;
 mod helper;
 mod history;
 mod hosts;
+mod import;
 mod join;
 mod join_token;
 mod kernel;
@@ -21,10 +26,13 @@ mod limits;
 mod load;
 mod member;
 mod migrate;
+mod next_secret;
 mod node;
+mod recover;
 mod restart;
 mod restore;
 mod run;
+mod settings;
 mod share;
 mod sim;
 mod start;
@@ -33,6 +41,7 @@ mod token;
 mod trace;
 mod tree;
 mod up;
+mod upgrade;
 mod usage;
 
 use std::process::ExitCode;
@@ -67,15 +76,23 @@ enum Command {
     Checkout(history::Checkout),
     Mark(history::Mark),
     Forget(history::Forget),
+    Fork(fork::Fork),
+    Export(export::Export),
+    Import(import::Import),
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
     Member(member::Member),
     JoinToken(join_token::JoinToken),
+    Upgrade(upgrade::Upgrade),
+    Settings(settings::Settings),
+    Check(check::Check),
+    NextSecret(next_secret::NextSecret),
     Environment(environment::Environment),
     Restart(restart::Restart),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Recover(recover::Recover),
     Files(files::Files),
     Kernelspec(kernelspec::Kernelspec),
     Token(token::Token),
@@ -154,14 +171,22 @@ impl Command {
             Self::Checkout(checkout) => Box::pin(checkout.run()).await,
             Self::Mark(mark) => Box::pin(mark.run()).await,
             Self::Forget(forget) => Box::pin(forget.run()).await,
+            Self::Fork(fork) => Box::pin(fork.run()).await,
+            Self::Export(export) => Box::pin(export.run()).await,
+            Self::Import(import) => Box::pin(import.run()).await,
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
             Self::Member(member) => Box::pin(member.run()).await,
             Self::JoinToken(token) => Box::pin(token.run()).await,
             Self::Drain(drain) => Box::pin(drain.run()).await,
+            Self::Upgrade(upgrade) => Box::pin(upgrade.run()).await,
+            Self::Settings(settings) => Box::pin(settings.run()).await,
+            Self::Check(check) => check.run(),
+            Self::NextSecret(secret) => secret.run(),
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,
             Self::Backup(backup) => Box::pin(backup.run()).await,
+            Self::Recover(recover) => Box::pin(recover.run()).await,
             Self::Restore(restore) => Box::pin(restore.run()).await,
             Self::Files(files) => Box::pin(files.run()).await,
             Self::Kernelspec(kernelspec) => Box::pin(kernelspec.run()).await,

@@ -7,6 +7,7 @@ mod check;
 mod environment;
 mod error;
 mod load;
+mod parts;
 mod ports;
 mod settings;
 mod table;
@@ -16,6 +17,9 @@ pub use self::environment::EnvironmentTable;
 pub use self::error::{Error, Problem};
 pub use self::load::ONE_MACHINE;
 pub use self::load::{BUILT_IN, Loaded, Source, load, load_here};
+pub use self::parts::Parts;
 pub use self::ports::{FoundPorts, Ports};
-pub use self::settings::{CellSettings, Durability, KernelSettings, NodeSettings, Settings};
+pub use self::settings::{
+    CellSettings, ClusterSettings, Durability, KernelSettings, NodeSettings, Settings, UpgradeSettings,
+};
 pub use self::table::{ClusterConfig, ClusterTable, NodeTable, PythonTable, Role};

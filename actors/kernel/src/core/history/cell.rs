@@ -104,6 +104,11 @@ impl Core {
     /// Begins or answers the next cell if it is a magic of the history. Gives any other cell back.
     pub(in crate::core) fn take_history_cell(&mut self, queued: Queued) -> Option<Queued> {
         self.keeper.at_hand = None;
+        if let Some(listing) = self.listing(&queued.message) {
+            let cell = Cell::new(queued, Needs::asked(0), self.step.now);
+            self.answer_at_once(&cell, listing);
+            return None;
+        }
         let Some(magic) = Magic::of(&queued.message) else {
             return Some(queued);
         };

@@ -128,7 +128,7 @@ impl World {
         let slept = self.nodes[node].slept;
         self.nodes[node].incarnation = self.now;
         self.start_replica(node);
-        self.nodes[node].chunks.values_mut().for_each(|used| *used = self.now);
+        self.find_chunks(node);
         if let Some((since, cells)) = slept {
             self.counts.note("a sleeping replica started again", true);
             self.nodes[node].slept = slept;
