@@ -86,9 +86,11 @@ impl PlannedStops {
             let is_drained = |host: &NodeName| state.hosts.get(host).is_some_and(|it| it.duty == Duty::Draining);
             let before = std::mem::take(&mut told);
             let serves = |host: &NodeName| !is_drained(host) && !state.is_paused(host) && !witnesses.contains(host);
-            let is_cut = is_drained(&self.host) && !state.scaled.hosts.contains_key(&self.host);
+            // A removal waits for running cells, however long they take.
+            let is_leaving = is_drained(&self.host) && state.is_leaving(&self.host);
+            let is_cut = is_drained(&self.host) && !is_leaving && !state.scaled.hosts.contains_key(&self.host);
             let is_witness = witnesses.contains(&self.host);
-            if is_cut || is_witness || state.is_paused(&self.host) {
+            if is_cut || is_leaving || is_witness || state.is_paused(&self.host) {
                 for record in placed(&state, &self.host) {
                     let hosts = record.placements().map(|placement| placement.host.clone());
                     let successors = hosts.filter(serves).collect();

@@ -124,7 +124,9 @@ async fn bad_tokens_and_requests_get_one_error_and_change_nothing() {
 /// Every machine is replaced by one with another name and address, while six sessions count and one cell runs.
 #[tokio::test]
 async fn heavy_ship_of_theseus() {
-    let mut fleet = Fleet::found(&["h1", "h2", "h3"], "[kernel]\ntake_files = true\n").await;
+    // A drain would interrupt the long cell at once, but a removal waits for it.
+    let tables = "[kernel]\ntake_files = true\n[cells]\ndrain_grace = 0\n";
+    let mut fleet = Fleet::found(&["h1", "h2", "h3"], tables).await;
     let (client, id) = (fleet.client(), fleet.members().await.cluster);
     let ada = client.add_token("ada", UserRole::User).await.expect("a token").token;
     let mut kernels = Vec::new();

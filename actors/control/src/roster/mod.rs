@@ -177,6 +177,12 @@ impl ControlState {
         Roster::from_json(&self.documents.get(ROSTER)?.text)
     }
 
+    /// Whether a member is being removed.
+    pub fn is_leaving(&self, name: &NodeName) -> bool {
+        let member = self.roster().and_then(|mut roster| roster.members.remove(name));
+        member.is_some_and(|member| member.is_leaving)
+    }
+
     /// Whether a node has been removed from the cluster.
     pub fn has_removed(&self, name: &NodeName) -> bool {
         self.roster().is_some_and(|roster| roster.removed.contains(name))
@@ -201,7 +207,6 @@ impl ControlState {
         }
         for name in &new.removed {
             self.hosts.remove(name);
-            self.documents.remove(&format!("facts/{name}"));
         }
         self.documents.put(ROSTER.to_owned(), text, at_us);
         Outcome::Done
