@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nbos_mesh::{NodeName, Responder, codec};
 use nbos_objects::{BlobId, Error, Objects};
-use nbos_protocol::{Code, Refusal, Subcode};
+use nbos_protocol::{Code, KernelSpec, Refusal, Subcode};
 use nbos_supervision::ScopedTask;
 
 use super::actor::State;
@@ -38,12 +38,12 @@ impl State {
     }
 
     pub(super) fn gather(&mut self, chunks: Vec<BlobId>, mut from: Vec<NodeName>, quota_bytes: Option<u64>) {
-        let (objects, meter, here) = (
-            self.services.objects.clone(),
-            self.services.meter.clone(),
-            // The owner has these chunks already, or has just uploaded them, so no host needs them a second time.
-            self.chunks.clone().of_session(self.identity.kernel, None),
-        );
+        let (objects, meter) = (self.services.objects.clone(), self.services.meter.clone());
+        // A fork's owner has these chunks already, also where a host has restarted and forgotten who brought them.
+        let here = match self.identity.spec.env.contains_key(KernelSpec::FORK_OF) {
+            true => self.chunks.clone().of_user(KernelSpec::ADMIN),
+            false => self.chunks.clone(),
+        };
         let (person, kernel) = (self.identity.spec.person(), self.identity.kernel);
         let limited = quota_bytes.filter(|bytes| *bytes > 0 && meter.storage_limit(&person).is_some());
         from.retain(|host| host != self.services.mesh.local());
