@@ -22,7 +22,7 @@ use super::priority::Lowered;
 use super::progress::Progress;
 use super::span::CellSpan;
 use super::spill::Spill;
-use super::storage::Storage;
+use super::storage::{Storage, watch_room};
 use super::usage::GpuUsage;
 use super::{HostServices, Identity};
 use crate::core::{Core, Event, GpuResiduePolicy, Liveness, Micros, Settings, Ticket};
@@ -157,6 +157,7 @@ impl Actor for Replica {
             .register(&replica_path(identity.kernel), myself.get_derived());
         let span = CellSpan::new(identity.kernel);
         watch_peers(&services, myself.clone());
+        watch_room(&services.objects, myself.clone());
         attend(&group, &tree, &path, myself.clone());
         if identity.membership.has(identity.replica) && services.groups.last_log(group.id(), replica).is_none() {
             myself.spawn_task(group.clone().call_for_leader(by_replica(&identity.membership.members)));

@@ -1,7 +1,10 @@
 //! What a session stores: the store hears of its garbage, and the accounts of its size where its owner has a limit for that.
 
+use nbos_objects::Objects;
 use nbos_protocol::users::Limit;
 use nbos_protocol::{Refusal, Version};
+use nbos_supervision::SpawnTask;
+use ractor::ActorRef;
 
 use super::actor::State;
 use super::message::Message;
@@ -74,4 +77,14 @@ impl State {
                 .stores(self.identity.spec.person(), self.identity.kernel, bytes);
         }
     }
+}
+
+/// Tells the replica whenever this host's disk turns out to be nearly full, so that its history makes room.
+pub(super) fn watch_room(objects: &Objects, replica: ActorRef<Message>) {
+    let mut shortages = objects.shortages();
+    replica.get_cell().spawn_task(async move {
+        while shortages.changed().await.is_ok() {
+            let _ = replica.cast(Message::Event(Event::ShortOfRoom));
+        }
+    });
 }
