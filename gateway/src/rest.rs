@@ -3,7 +3,10 @@
 mod admin;
 mod backup;
 mod environments;
+mod exports;
+mod forks;
 mod history;
+mod imports;
 mod kernels;
 mod kernelspecs;
 mod login;
@@ -13,6 +16,7 @@ mod notebook;
 mod operation;
 mod owner;
 mod permission;
+mod recover;
 mod routes;
 mod sessions;
 mod shares;

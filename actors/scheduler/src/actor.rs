@@ -108,6 +108,7 @@ impl Arguments {
             }
             Request::Change(command) => self.propose(command).await?,
             Request::Move { kernel, from, to } => self.begin_move(kernel, (from, to), When::Ever, Why::Asked).await?,
+            Request::KeepSurvivors(survivors) => wire::keep_survivors(&self.group, &survivors).await?,
             Request::SetRules(rules) => wire::set_rules(&self.group, &rules).await?,
             Request::Load(..) => Outcome::Done,
             Request::Drain { host, duty } => return self.drain(host, duty).await,
@@ -135,7 +136,9 @@ impl Arguments {
         if let Some(refusal) = state.one_too_many(id, &self.kernel_limits(&spec)) {
             return Ok(Outcome::Refused(refusal));
         }
-        let mut hosts = match self.planner.place(self, &state, id, &spec) {
+        let max = self.planner.max_subscription();
+        let beside = self.seen(&state, |cluster| crate::forks::beside_source(cluster, &spec, max));
+        let mut hosts = match beside.map_or_else(|| self.planner.place(self, &state, id, &spec), Ok) {
             Ok(hosts) => hosts,
             // Hosts that are missing may be on their way: who asks is told why not now, and asks again.
             Err(why) => return Ok(Outcome::Refused(Refusal::new(why.code(), why.to_string()))),

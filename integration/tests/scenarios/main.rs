@@ -83,6 +83,8 @@ mod t75_members;
 mod t76_operating;
 mod t77_rolling;
 mod t78_backup;
+mod t79_recovery;
 mod t80_history;
 mod t81_views;
+mod t82_forks;
 mod t90_issue_02;

@@ -47,6 +47,8 @@ pub(super) struct State {
     pub(super) chunks: Chunks,
     /// Waits for a quorum to have a change's chunks.
     pub(super) storing: Option<JoinHandle<()>>,
+    /// Keeps and brings the chunks that the kernel is to begin with.
+    pub(super) gathering: Option<(nbos_objects::Hold, ScopedTask)>,
     pub(super) child: Option<ChildHandle>,
     pub(super) next_child: u64,
     /// The process that the guard was last told to stop, and the time for that.
@@ -130,10 +132,8 @@ impl Actor for Replica {
             peers_of(&identity, services.mesh.local()),
             Duration::from_secs(services.options.store_within),
         )
-        .of_session(
-            identity.kernel,
-            Some(identity.spec.owner()).filter(|owner| *owner != nbos_protocol::KernelSpec::ADMIN),
-        );
+        .of_session(identity.kernel)
+        .of_user(identity.spec.owner());
         let machine = LogMachine::new(myself.clone());
         let id = group_id(&identity)?;
         let replica = ReplicaId(identity.replica);
@@ -175,6 +175,7 @@ impl Actor for Replica {
             myself,
             chunks,
             storing: None,
+            gathering: None,
             child: None,
             next_child: 0,
             guarded: None,
@@ -302,7 +303,7 @@ impl State {
         info.connections = self.outbox.connections();
         info.replicating = self.chunks.progress();
         info.log = self.group.status().applied.map_or(0, |applied| applied.0);
-        info.lacks = self.services.objects.missing(&self.core.awaited_chunks()).len() as u64;
+        info.lacks = self.chunks.count_missing(&self.core.awaited_chunks()) as u64;
         info
     }
 
@@ -338,9 +339,7 @@ impl State {
                     .spawn_task(async move { responder.answer(&ReplicaReply::Place(place.await)) });
             }
             request => {
-                self.next_ticket += 1;
-                self.tickets.insert(self.next_ticket, responder);
-                let ticket = Ticket(self.next_ticket);
+                let ticket = self.ticket(responder);
                 // A gateway that submits a cell wants its outputs, from the first one on, wherever the cell runs.
                 let origins = match &request {
                     ReplicaRequest::Submit { origin, .. } => std::slice::from_ref(origin),
@@ -356,6 +355,13 @@ impl State {
                 });
             }
         }
+    }
+
+    /// The caller waits until the core answers this ticket.
+    pub(super) fn ticket(&mut self, caller: Responder) -> Ticket {
+        self.next_ticket += 1;
+        self.tickets.insert(self.next_ticket, caller);
+        Ticket(self.next_ticket)
     }
 
     /// Runs a task that ends with the actor, and gives the actor its result.

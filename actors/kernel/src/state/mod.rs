@@ -16,6 +16,7 @@ mod outcomes;
 mod permit;
 mod restarted;
 mod save_point;
+mod seeded;
 mod state_scrubbed;
 mod stored;
 mod work;
@@ -39,6 +40,7 @@ pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};
 pub(crate) use permit::{Granted, PermitId, PermitRenewed};
 pub(crate) use restarted::Restarted;
 pub(crate) use save_point::{Paths, Record, SavePoint, Written};
+pub(crate) use seeded::Seeded;
 pub(crate) use state_scrubbed::StateScrubbed;
 
 /// A replica's id in its group, as in the control state: fresh for every incarnation.
@@ -72,6 +74,7 @@ pub(crate) enum Command {
     /// The user was told that the changes of the cells up to this one are lost.
     LossTold(CellSeq),
     HistoryTrimmed(HistoryTrimmed),
+    Seeded(Box<Seeded>),
 }
 
 /// What a command did.
@@ -110,6 +113,8 @@ pub(crate) enum Applied {
     Revoked,
     /// Only a record or the history has changed.
     Noted,
+    /// The session has the groups that it begins with.
+    Seeded,
 }
 
 /// The cell that runs now.
@@ -162,6 +167,7 @@ impl KernelState {
             Command::PermitRevoked(id) => self.permit_revoked(*id),
             Command::LossTold(seq) => self.loss_told(*seq),
             Command::HistoryTrimmed(command) => self.history_trimmed(command),
+            Command::Seeded(command) => self.seeded(command),
         };
         debug_assert!(self.epoch >= epoch_before, "invariant 6: epochs never fall");
         debug_assert!(
