@@ -42,7 +42,7 @@ impl State {
             self.services.objects.clone(),
             self.services.meter.clone(),
             // The owner has these chunks already, or has just uploaded them, so no host needs them a second time.
-            self.chunks.clone().of_session(self.identity.kernel, None),
+            self.chunks.clone().of_session(self.identity.kernel),
         );
         let (person, kernel) = (self.identity.spec.person(), self.identity.kernel);
         let limited = quota_bytes.filter(|bytes| *bytes > 0 && meter.storage_limit(&person).is_some());
