@@ -3,6 +3,7 @@
 //! Programs match [`ReplicaRequest`](crate::ReplicaRequest) in full, so it cannot grow. These requests go to the same path, behind
 //! [`SessionRequest::TAG`].
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{History, Variable, VariablesQuery};
@@ -15,6 +16,14 @@ pub enum SessionRequest {
     History,
     /// Answered with `Variables`.
     Variables(VariablesQuery),
+    /// The session at a point or as it is, for another kernel; answered with `Image`.
+    Image { at: Option<String> },
+    /// The kernel is to begin with this image, whose chunks these hosts hold; answered with `Seeding` or `Seeded`.
+    Seed {
+        image: Bytes,
+        from: Vec<NodeName>,
+        is_asleep: bool,
+    },
 }
 
 impl SessionRequest {
@@ -35,4 +44,10 @@ pub enum SessionReply {
     History(History),
     /// In the order of their names.
     Variables(Vec<Variable>),
+    /// The bytes of an `nbos_objects::Image`.
+    Image(Bytes),
+    /// The image's chunks are still on their way; ask again.
+    Seeding,
+    /// The kernel's log has its first state.
+    Seeded,
 }

@@ -10,6 +10,7 @@ use nbos_protocol::{
     Code, HostReply, HostRequest, KernelId, NodeName, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest, Role,
     SessionReply, SessionRequest, ShownCell, replica_path,
 };
+use nbos_supervision::BackOff;
 use nbos_web::Error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,8 +23,8 @@ pub(super) const VIEW_WITHIN: Duration = Duration::from_millis(300);
 /// An executor sends up to 21 MiB of cells, and a client waits for the notebook.
 pub(crate) const CELLS_WITHIN: Duration = Duration::from_secs(3);
 
-/// Pause between two rounds over the replicas of a kernel that is failing over.
-const ROUND_PAUSE: Duration = Duration::from_millis(50);
+/// Pause between two rounds over the replicas of a kernel. Those of a new kernel are there in milliseconds, and a fail-over takes longer.
+const ROUND_PAUSE: BackOff = BackOff::from_millis(4, 50);
 
 /// A kernel may take this long to answer for the first time before its silence means failing over.
 const STARTING_FOR_US: u64 = 60_000_000;
@@ -140,6 +141,7 @@ impl Cluster {
     ) -> Result<R, Error> {
         let deadline = Instant::now() + within;
         let mut named: Option<NodeName> = None;
+        let mut pauses = 0;
         'rounds: loop {
             let mut hosts: Vec<&NodeName> = record.placements().map(|placement| &placement.host).collect();
             hosts.sort_by_key(|host| (named.as_ref() != Some(*host), !self.is_up(host)));
@@ -161,7 +163,8 @@ impl Cluster {
                     Ok(Heard::Busy) | Err(_) => {}
                 }
             }
-            tokio::time::sleep(ROUND_PAUSE).await;
+            tokio::time::sleep(ROUND_PAUSE.pause(pauses)).await;
+            pauses += 1;
         }
     }
 

@@ -6,12 +6,15 @@ mod departure;
 mod drain;
 mod environment;
 mod explain;
+mod export;
 mod files;
+mod fork;
 mod guard;
 mod handover;
 mod helper;
 mod history;
 mod hosts;
+mod import;
 mod join;
 mod join_token;
 mod kernel;
@@ -25,6 +28,7 @@ mod member;
 mod migrate;
 mod next_secret;
 mod node;
+mod recover;
 mod restart;
 mod restore;
 mod run;
@@ -72,6 +76,9 @@ enum Command {
     Checkout(history::Checkout),
     Mark(history::Mark),
     Forget(history::Forget),
+    Fork(fork::Fork),
+    Export(export::Export),
+    Import(import::Import),
     Handover(handover::Handover),
     Migrate(migrate::Migrate),
     Drain(drain::Drain),
@@ -85,6 +92,7 @@ enum Command {
     Restart(restart::Restart),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Recover(recover::Recover),
     Files(files::Files),
     Kernelspec(kernelspec::Kernelspec),
     Token(token::Token),
@@ -163,6 +171,9 @@ impl Command {
             Self::Checkout(checkout) => Box::pin(checkout.run()).await,
             Self::Mark(mark) => Box::pin(mark.run()).await,
             Self::Forget(forget) => Box::pin(forget.run()).await,
+            Self::Fork(fork) => Box::pin(fork.run()).await,
+            Self::Export(export) => Box::pin(export.run()).await,
+            Self::Import(import) => Box::pin(import.run()).await,
             Self::Handover(handover) => Box::pin(handover.run()).await,
             Self::Migrate(migrate) => Box::pin(migrate.run()).await,
             Self::Member(member) => Box::pin(member.run()).await,
@@ -175,6 +186,7 @@ impl Command {
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,
             Self::Backup(backup) => Box::pin(backup.run()).await,
+            Self::Recover(recover) => Box::pin(recover.run()).await,
             Self::Restore(restore) => Box::pin(restore.run()).await,
             Self::Files(files) => Box::pin(files.run()).await,
             Self::Kernelspec(kernelspec) => Box::pin(kernelspec.run()).await,

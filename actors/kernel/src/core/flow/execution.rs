@@ -211,6 +211,7 @@ impl Core {
             || self.turn.yields(self.step.now)
             || self.holds_cells_back()
             || self.keeper.owes_reply()
+            || self.awaits_origin()
             || self.child_is_to_go()
             || self.residue.is_leaving(&self.process)
             || !self.acting_here()
