@@ -195,6 +195,7 @@ fn status_of_code(code: Code) -> StatusCode {
         | Code::EnvironmentInUse
         | Code::NotReplicated
         | Code::GpuNotSimulated => StatusCode::CONFLICT,
+        Code::BadRequest => StatusCode::BAD_REQUEST,
         Code::LimitReached => StatusCode::FORBIDDEN,
         Code::EnvironmentsFull | Code::DiskReserveTaken => StatusCode::INSUFFICIENT_STORAGE,
         _ if code.is_of_replica() => StatusCode::CONFLICT,

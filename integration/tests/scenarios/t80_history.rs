@@ -101,7 +101,7 @@ async fn cells_and_restarts_are_undone_and_mistakes_are_refused() {
         assert_eq!(peek(&mut cells, facts).await, json!([[1, 2], true, 7, false, true]));
         kernel.handover(None).await;
     }
-    assert!(cells.ok("%timeline").await.contains("(undone) before cell [3]"));
+    assert!(cells.ok("%timeline").await.contains("before cell [3] (undone)"));
     cells.ok("%redo").await;
     assert_eq!(
         peek(&mut cells, "[len(frame), new, Out[5], _]").await,

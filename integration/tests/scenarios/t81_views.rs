@@ -116,7 +116,7 @@ async fn a_running_cell_delays_no_listing_and_is_not_undone_behind_its_back() {
         let all = listed(&client, &kernel.id, |_| {}).await;
         assert_eq!(all.last().and_then(|x| x.value.as_deref()), Some("1"));
         let refused = cluster.nbos(&["undo", &kernel.id]).await.stderr;
-        assert!(refused.starts_with("error NB0460: "), "{refused}");
+        assert!(refused.contains(": NB0460: "), "{refused}");
         assert_eq!(kernel.record().await.state, "busy");
         std::fs::write(&go, "").expect("a file");
     };
@@ -150,14 +150,14 @@ async fn bad_requests_and_missing_rights_are_refused() {
         (answer.status, answer.code().to_owned())
     };
     for (method, route, body, status, code) in [
-        ("GET", "variables?at=nowhere", "", 409, "NB0450"),
-        ("GET", "variables?cell=9", "", 409, "NB0450"),
+        ("GET", "variables?at=nowhere", "", 400, "NB0450"),
+        ("GET", "variables?cell=9", "", 400, "NB0450"),
         ("GET", "variables?cell=1&at=1", "", 400, "NB0504"),
         ("GET", "variables?cell=x", "", 400, "NB0504"),
         ("POST", "checkout", "{}", 400, "NB0504"),
         ("POST", "checkout", r#"{"point": "1", "undo": 1}"#, 400, "NB0504"),
         ("POST", "checkout", r#"{"point": "1\nx = 9"}"#, 400, "NB0504"),
-        ("POST", "checkout", r#"{"point": "nowhere"}"#, 409, "NB0450"),
+        ("POST", "checkout", r#"{"point": "nowhere"}"#, 400, "NB0450"),
         ("DELETE", "marks/--all", "", 400, "NB0504"),
     ] {
         let refused = answer(&ann.http, method, route, body).await;

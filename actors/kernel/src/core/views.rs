@@ -15,6 +15,8 @@ use crate::variables::Variables;
 /// "Run All" sends its cells within a moment, and a listing among them belongs in its place. One that comes later asks about the present.
 const SENT_TOGETHER_US: Micros = 1_000_000;
 
+const WHILE_BUSY: &str = "A cell is running. Its changes count only as far as a save point has them.\n";
+
 impl Core {
     /// No living executor is known, so this replica's log may lack what clients have heard of.
     pub(crate) fn lacks_executor(&self) -> bool {
@@ -49,13 +51,14 @@ impl Core {
         }))
     }
 
-    /// Answers a listing without waiting for the cell at hand, unless its client has just sent that cell or has others waiting.
+    /// Answers a listing outside the queue, where it would wake the session or wait for the cell at hand. A listing does wait for a cell that
+    /// its client has just sent, and for that client's other cells.
     pub(super) fn lists_at_once(&mut self, request: &JupyterMessage, client: &Origin) -> bool {
-        let now = self.step.now;
-        let may_pass = self.turn.cell().is_some_and(|cell| {
-            let is_old = now >= cell.phase_since() + SENT_TOGETHER_US;
-            (is_old || !cell.origins().contains(client)) && self.acting_here() && !self.turn.has_waiting(client)
+        let (now, is_busy) = (self.step.now, self.turn.cell().is_some());
+        let may_pass = self.turn.cell().map_or(self.is_asleep(), |cell| {
+            now >= cell.phase_since() + SENT_TOGETHER_US || !cell.origins().contains(client)
         });
+        let may_pass = may_pass && !self.turn.has_waiting(client);
         let Some(listing) = may_pass.then(|| self.listing(request)).flatten() else {
             return false;
         };
@@ -63,8 +66,8 @@ impl Core {
         // A failure here stops no queue: the cells that wait are other clients'.
         let [output, reply] = match listing {
             Ok(text) => {
-                let text = text + "A cell is running; this shows nothing of it but its last save point.\n";
-                clients.success(header, &text, now)
+                let note = if is_busy { WHILE_BUSY } else { "" };
+                clients.success(header, &(text + note), now)
             }
             Err(refusal) => clients.failure(header, "HistoryError", &refusal.to_string(), now),
         };
@@ -72,13 +75,16 @@ impl Core {
         Clients::publish(None, output, step);
         Clients::reply(client, Channel::Shell, reply, step);
         clients.publish_status(ExecutionState::Idle, header.clone(), step);
-        // Front ends show the last status that they have heard.
-        clients.publish_status(ExecutionState::Busy, bytes::Bytes::new(), step);
+        if is_busy {
+            // Front ends show the last status that they have heard.
+            clients.publish_status(ExecutionState::Busy, bytes::Bytes::new(), step);
+        }
         true
     }
 }
 
-fn points(state: &KernelState) -> History {
+/// The points as the API and `%timeline` show them.
+pub(super) fn points(state: &KernelState) -> History {
     let (history, path) = (state.history(), state.history().path());
     let show = |(version, point): (Version, &Point)| {
         let mut shown = ShownPoint::default();

@@ -53,6 +53,9 @@ impl Core {
                 message,
             } => match self.acting() {
                 Acting::There(executor) => self.step.answer(ticket, ReplicaReply::Redirect { executor }),
+                Acting::Here if fields.msg_type == "execute_request" && self.lists_at_once(&message, &origin) => {
+                    self.step.answer(ticket, ReplicaReply::Accepted);
+                }
                 Acting::Vacant if self.cannot_take_over() => self.step.answer(ticket, ReplicaReply::Busy),
                 Acting::Here | Acting::Vacant => {
                     self.process.forgive();
@@ -149,8 +152,7 @@ impl Core {
         let is_cell = channel == Channel::Shell && fields.msg_type == "execute_request";
         let is_taken = if is_cell {
             let (meta, now) = (RequestMeta::of(&message), self.step.now);
-            self.lists_at_once(&message, &origin)
-                || !self.admit_cell(&fields.msg_id, &message, &meta)
+            !self.admit_cell(&fields.msg_id, &message, &meta)
                 || self
                     .turn
                     .submit(fields.msg_id, with_cell_id(message, &meta), meta, origin, now)

@@ -1,7 +1,6 @@
 //! The answers of the history's magics, for people.
 
 use nbos_protocol::Version;
-use nbos_protocol::time::iso8601;
 
 use super::magic::Target;
 use crate::state::{Cause, History, KernelState, Point, Report};
@@ -83,23 +82,7 @@ pub(super) fn timeline(state: &KernelState) -> String {
     if history.points().len() == 0 {
         return "The history is empty.\n".to_owned();
     }
-    let path = history.path();
-    let mut text = String::new();
-    for (version, point) in history.points() {
-        let time = iso8601(point.at).replace('T', " ");
-        let mut notes = history.names_of(version);
-        let is_undone = matches!(point.cause, Cause::Cell(_) | Cause::Restart) && !path.contains(&version);
-        notes.extend(is_undone.then_some("undone"));
-        let notes = match notes.is_empty() {
-            true => String::new(),
-            false => format!("({}) ", notes.join(", ")),
-        };
-        text += &format!(
-            "{:<6} {time:.19} UTC  {notes}{}\n",
-            Point::name(version),
-            describe(point)
-        );
-    }
+    let text = crate::core::views::points(state).table();
     let old = state.manifest().kept_bytes() - history.live().chunks + history.spare().inline;
     format!("{text}The history takes {} MiB on each host.\n", old.div_ceil(1 << 20))
 }
