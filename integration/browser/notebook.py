@@ -156,16 +156,17 @@ def history(page: Page, address: str, token: str) -> None:
         page.locator(".lm-Menu-itemLabel", has_text=item).click()
 
     def variable(name: str) -> Locator:
-        return panel.locator("tr", has=page.get_by_role("cell", name=name, exact=True)).locator("td").nth(2)
+        return panel.locator(f".nbos-variable[title^='{name},'] span").nth(1)
 
     page.goto(f"{address}/lab/workspaces/history?token={token}")
-    page.set_viewport_size({"width": 1300, "height": 760})
+    page.set_viewport_size({"width": 1100, "height": 620})
     page.locator(".jp-LauncherCard[data-category=Notebook]").first.click()
     notebook, panel, undone = Notebook(page), page.locator("#nbos-history"), page.locator(".jp-Cell.nbos-undone")
     for code in ("import numpy as np; rate = 0.1", "data = np.ones((2000, 64))", "%mark prepared"):
         notebook.start(code)
     second = notebook.run("data = data[:10]; note = '<b>bold</b>'")
     notebook.says("rate = 0.5; print(rate)", "0.5")
+    page.locator(".jp-SideBar [data-id=filebrowser]").click()
     choose("Kernel", "Show History and Variables")
     expect(variable("data")).to_have_text("10 × 64")
     expect(panel).to_contain_text("note = '<b>bold</b>'")
@@ -179,6 +180,9 @@ def history(page: Page, address: str, token: str) -> None:
     expect(variable("data")).to_have_text("2000 × 64")
     expect(undone).to_have_count(2)
     assert notebook.cells.all_inner_texts() == texts
+    expect(page.locator(".jp-toast-message").first).to_contain_text("Changed: ")
+    page.screenshot(path="history-notice.png")
+    expect(page.locator(".jp-toast-message")).to_have_count(0)
     page.screenshot(path="history-light.png")
     choose("Kernel", "Redo Undone Cell")
     expect(undone).to_have_count(1)
@@ -196,6 +200,7 @@ def history(page: Page, address: str, token: str) -> None:
     Notebook(page).says("rate *= 2; print(rate, len(data))", "0.2 10")
     page.screenshot(path="history-fork.png")
     page.locator("#jp-main-dock-panel .lm-TabBar-tab", has_text=re.compile(r"Untitled\d*\.ipynb")).click()
+    notebook.cells = page.locator(".jp-NotebookPanel").first.locator(".jp-CodeCell")
     notebook.says("print(rate)", "0.1")
 
 

@@ -14,20 +14,21 @@
     .nbos-list { overflow: auto; }
     .nbos-list p, .nbos-title { margin: 0; padding: 6px 12px; color: var(--jp-ui-font-color2); }
     .nbos-title { color: var(--jp-ui-font-color1); font-weight: 600; overflow: hidden; text-overflow: ellipsis; }
-    .nbos-point { display: flex; align-items: center; gap: 6px; height: 24px; padding: 0 4px 0 12px; cursor: pointer; white-space: nowrap; }
+    .nbos-point { display: flex; align-items: center; gap: 6px; height: 24px; padding: 0 12px; cursor: pointer; white-space: nowrap; }
     .nbos-point:hover { background: var(--jp-layout-color2); }
     .nbos-point[aria-selected='true'] { background: var(--jp-layout-color2); box-shadow: inset 3px 0 var(--jp-brand-color1); }
     .nbos-text { flex: 1; overflow: hidden; text-overflow: ellipsis; }
-    .nbos-code, .nbos-list td:first-child { font-family: var(--jp-code-font-family); font-size: var(--jp-code-font-size); }
+    .nbos-code { font-family: var(--jp-code-font-family); font-size: var(--jp-code-font-size); }
     .nbos-faint, .nbos-point.nbos-undone .nbos-text { color: var(--jp-ui-font-color2); }
     .nbos-mark { padding: 0 6px; border-radius: 8px; background: var(--jp-brand-color1); color: var(--jp-ui-inverse-font-color1); }
     .nbos-point button { display: none; padding: 2px; border: 0; background: none; cursor: pointer; }
     .nbos-point:is(:hover, :focus-within, [aria-selected='true']) button { display: flex; }
     .nbos-point:is(:hover, :focus-within, [aria-selected='true']) time { display: none; }
-    .nbos-list table { width: 100%; border-collapse: collapse; table-layout: fixed; }
-    .nbos-list :is(th, td) { padding: 3px 0 3px 12px; text-align: left; overflow: hidden; text-overflow: ellipsis; white-space: nowrap; }
-    .nbos-list th { border-bottom: var(--jp-border-width) solid var(--jp-border-color2); font-weight: 500; }
-    .nbos-list :is(th, td):last-child { width: 56px; padding: 3px 8px 3px 4px; text-align: right; }
+    .nbos-variable { display: grid; grid-template-columns: minmax(40%, 1fr) auto; column-gap: 8px; padding: 4px 12px; }
+    .nbos-variable + .nbos-variable { border-top: var(--jp-border-width) solid var(--jp-border-color3); }
+    .nbos-variable > * { overflow: hidden; text-overflow: ellipsis; white-space: nowrap; }
+    .nbos-variable > :nth-child(even) { text-align: right; }
+    .nbos-variable.nbos-changed > .nbos-code { font-weight: 700; }
     .nbos-report { margin: 0; white-space: pre-wrap; font-family: var(--jp-code-font-family); }
   `;
 
@@ -74,7 +75,7 @@
 
     // The side panel.
 
-    const [points_list, variables_list] = ['Points', 'Variables'].map(label => {
+    const [points_list, variables_list] = ['Points before cells', 'Variables'].map(label => {
       const list = new widgets.Widget();
       list.title.label = label;
       list.addClass('nbos-list');
@@ -116,7 +117,7 @@
       if (point) {
         row.title = `${id}: the state ${what}${undone ? ', which is undone' : ''}`;
         row.classList.toggle('nbos-undone', Boolean(undone));
-        const clock = new Date(time).toLocaleTimeString([], { timeStyle: 'short' });
+        const clock = new Date(time).toLocaleTimeString([], { timeStyle: 'short', hourCycle: 'h23' });
         row.append(
           element('time', { class: 'nbos-faint' }, clock),
           button(ui.undoIcon, `Go to the state ${what}`, 'nbos:checkout', { point: id })
@@ -135,11 +136,10 @@
       const { name, type, dtype, shape, value, bytes, pinned, group } = variable;
       const notes = [change && `${CHANGES[change]} since`, pinned && 'pinned', group && `in the group of ${group}`];
       const kind = `${type ?? '?'}${dtype ? `[${dtype}]` : ''}`;
-      const cells = [name, kind, value ?? shape?.join(' × ') ?? '', size(bytes)];
-      const title = [...cells, ...notes].filter(Boolean).join(', ');
-      const row = element('tr', { title }, ...cells.map(text => element('td', {}, text)));
-      row.style.fontWeight = change ? '700' : '';
-      return row;
+      const texts = [name, value ?? shape?.join(' × ') ?? '', kind, size(bytes)];
+      const title = [...texts, ...notes].filter(Boolean).join(', ');
+      const parts = texts.map((text, at) => element('span', { class: at < 2 ? 'nbos-code' : 'nbos-faint' }, text));
+      return element('div', { class: `nbos-variable ${change ? 'nbos-changed' : ''}`, role: 'listitem', title }, ...parts);
     };
 
     // An answer that comes late must not replace a newer one.
@@ -171,10 +171,9 @@
         variables_list.title.label = what ? `Variables ${what}` : 'Variables';
         if (!variables.length) return say(variables_list, 'There are no variables.');
         const changes = new Map(later.map(({ name, change }) => [name, change]));
-        const head = element('tr', {}, ...['Name', 'Type', 'Value or shape', 'Size'].map(it => element('th', { title: it }, it)));
         const body = variables.slice(0, MAX_ROWS).map(variable => variable_row(variable, changes.get(variable.name)));
         const rest = variables.length > MAX_ROWS ? [element('p', {}, '%vars lists the others.')] : [];
-        variables_list.node.replaceChildren(element('table', {}, head, ...body), ...rest);
+        variables_list.node.replaceChildren(element('div', { role: 'list' }, ...body), ...rest);
       } catch (error) {
         if (turn === drawing) say(variables_list, error.message);
       }

@@ -55,9 +55,10 @@ impl Core {
     /// its client has just sent, and for that client's other cells.
     pub(super) fn lists_at_once(&mut self, request: &JupyterMessage, client: &Origin) -> bool {
         let (now, is_busy) = (self.step.now, self.turn.cell().is_some());
-        let may_pass = self.turn.cell().map_or(self.is_asleep(), |cell| {
-            now >= cell.phase_since() + SENT_TOGETHER_US || !cell.origins().contains(client)
-        });
+        let may_pass = match self.turn.cell() {
+            Some(cell) => now >= cell.phase_since() + SENT_TOGETHER_US || !cell.origins().contains(client),
+            None => self.is_asleep(),
+        };
         let may_pass = may_pass && !self.turn.has_waiting(client);
         let Some(listing) = may_pass.then(|| self.listing(request)).flatten() else {
             return false;
