@@ -65,6 +65,9 @@ impl World {
             return true;
         };
         match what {
+            What::Store { change, chunks } if self.copy_is_slow(node) => {
+                self.begin(node, What::Store { change, chunks })
+            }
             What::Store { change, chunks } => self.store(node, change, chunks),
             What::Fetch { key, chunks } => {
                 let result = match self.bring(node, chunks) {

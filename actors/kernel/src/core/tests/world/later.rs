@@ -73,6 +73,11 @@ impl World {
         false
     }
 
+    /// A postponed change is large, so that several cells end before it is stored.
+    pub(super) fn copy_is_slow(&mut self, node: usize) -> bool {
+        self.nodes[node].core.passes.have_postponed() && !self.chance.one_in(60)
+    }
+
     /// Code begins in this node's process.
     pub(super) fn check_not_behind(&self, node: usize) {
         let python = self.nodes[node].child.as_ref();
