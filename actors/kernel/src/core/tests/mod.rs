@@ -78,11 +78,12 @@ fn planned_hand_overs_lose_nothing() {
 }
 
 #[test]
-fn planted_bugs_of_the_history_are_caught() {
+fn planted_bugs_are_caught() {
     let bugs = [
         (Bug::TrimsByOwnSetting, "invariant 13"),
         (Bug::UndoTwice, "invariant 14"),
         (Bug::SummaryForgetsHistory, "invariant 15"),
+        (Bug::SweepsAhead, "a copy that a commit has counted"),
     ];
     for (bug, invariant) in bugs {
         let is_caught = |seed| {

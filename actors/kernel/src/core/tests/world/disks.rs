@@ -10,10 +10,10 @@ use nbos_objects::decisions::{
     self, Age, Dependents, FetchPlan, Followers, Has, Holder, Holds, Level, Outcomes, PushQueue, Rank, Source, Step,
 };
 use nbos_objects::{BlobId, Census, MAX_CHUNK, SWEEP_GRACE, Sweep};
-use nbos_protocol::{Code, KernelId, Member, Refusal};
+use nbos_protocol::{Code, KernelId, Member, Refusal, Version};
 
 use super::hosts::What;
-use super::{HOSTS, World, position};
+use super::{Bug, HOSTS, World, position};
 use crate::core::{Arrival, Event};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,7 +198,11 @@ impl World {
         let (kept, needed) = (self.keep_set(node), self.needed_here(node));
         let host = &mut self.nodes[node];
         if host.replica.is_some() {
-            census.count_session(self.control.kernel, host.core.state().version(), kept);
+            let version = match self.bug {
+                Some(Bug::SweepsAhead) => Version(u64::MAX),
+                _ => host.core.state().version(),
+            };
+            census.count_session(self.control.kernel, version, kept);
             census.count(host.core.arriving().copied());
             // For a short time a replica may not know that the log has more.
             if host.applied < self.log.len() && instant(host.transfers.caught_up_at) + SWEEP_GRACE / 2 < now {
@@ -220,7 +224,7 @@ impl World {
             let drops = retention.drops(chunk, *age);
             assert!(
                 !(drops && relied_on(chunk)),
-                "a copy that a commit has counted was dropped"
+                "a copy that a commit has counted was dropped: {chunk}"
             );
             !drops
         });

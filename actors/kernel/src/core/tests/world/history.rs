@@ -25,6 +25,8 @@ pub(in crate::core::tests) enum Bug {
     UndoTwice,
     /// A collection counts only the chunks of the present state.
     SummaryForgetsHistory,
+    /// A sweep takes its replica for up to date.
+    SweepsAhead,
 }
 
 #[derive(Default)]

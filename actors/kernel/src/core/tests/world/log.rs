@@ -62,6 +62,10 @@ impl World {
         self.counts
             .note("a pass found a change", after.hidden.len() > before.hidden.len());
         self.counts.note("a large value changed", after.big != before.big);
+        if after.big != before.big && self.seed.is_multiple_of(3) {
+            // The hosts sweep at the worst moment: one replica has the new version, and the others may not.
+            (0..HOSTS.len()).for_each(|host| self.collect_garbage(host));
+        }
         true
     }
 
