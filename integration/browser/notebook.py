@@ -173,6 +173,7 @@ def history(page: Page, address: str, token: str) -> None:
     texts = notebook.cells.all_inner_texts()
 
     choose("Kernel", "Undo Last Cell")
+    expect(page.locator(".jp-toast-message")).to_contain_text("Changed: rate")
     expect(variable("rate")).to_have_text("0.1")
     expect(undone).to_have_count(1)
     second.locator(".jp-InputPrompt").click(button="right")
@@ -180,8 +181,6 @@ def history(page: Page, address: str, token: str) -> None:
     expect(variable("data")).to_have_text("2000 × 64")
     expect(undone).to_have_count(2)
     assert notebook.cells.all_inner_texts() == texts
-    expect(page.locator(".jp-toast-message").first).to_contain_text("Changed: ")
-    page.screenshot(path="history-notice.png")
     expect(page.locator(".jp-toast-message")).to_have_count(0)
     page.screenshot(path="history-light.png")
     choose("Kernel", "Redo Undone Cell")
@@ -197,6 +196,8 @@ def history(page: Page, address: str, token: str) -> None:
 
     choose("Kernel", "Fork into a New Notebook")
     expect(page.locator("#jp-main-dock-panel .lm-TabBar-tab.lm-mod-current")).to_contain_text("-Copy1.ipynb")
+    # The page has the cells of both notebooks, and the copy's come last.
+    expect(notebook.cells).to_have_count(2 * len(texts))
     Notebook(page).says("rate *= 2; print(rate, len(data))", "0.2 10")
     page.screenshot(path="history-fork.png")
     page.locator("#jp-main-dock-panel .lm-TabBar-tab", has_text=re.compile(r"Untitled\d*\.ipynb")).click()

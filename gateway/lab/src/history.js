@@ -136,7 +136,8 @@
       const { name, type, dtype, shape, value, bytes, pinned, group } = variable;
       const notes = [change && `${CHANGES[change]} since`, pinned && 'pinned', group && `in the group of ${group}`];
       const kind = `${type ?? '?'}${dtype ? `[${dtype}]` : ''}`;
-      const texts = [name, value ?? shape?.join(' × ') ?? '', kind, size(bytes)];
+      const extent = shape?.length === 1 ? `length ${shape[0]}` : shape?.join(' × ');
+      const texts = [name, value ?? extent ?? '', kind, size(bytes)];
       const title = [...texts, ...notes].filter(Boolean).join(', ');
       const parts = texts.map((text, at) => element('span', { class: at < 2 ? 'nbos-code' : 'nbos-faint' }, text));
       return element('div', { class: `nbos-variable ${change ? 'nbos-changed' : ''}`, role: 'listitem', title }, ...parts);
@@ -237,6 +238,8 @@
 
     const report = text => new widgets.Widget({ node: element('pre', { class: 'nbos-report' }, text) });
 
+    // The notice of the last undo, which the next one replaces.
+    let notice = null;
     const checkout = async (notebook, wanted) => {
       let answer;
       try {
@@ -249,11 +252,13 @@
       }
       state_of(notebook).chosen = undefined;
       refresh(notebook);
+      if (notice) Notification.dismiss(notice);
       const details = () => showDialog({ title: 'Undo', body: report(answer.text), buttons: [Dialog.okButton()] });
       // A notice is too short and too brief for things that could not go back.
       const { kept, lost, packages, files } = answer.details ?? {};
       if (kept?.length || lost?.length || packages?.length || files) return details();
-      Notification.success(answer.text.trim(), { autoClose: 5000, actions: [{ label: 'Details', callback: details }] });
+      const actions = [{ label: 'Details', callback: details }];
+      notice = Notification.success(answer.text.trim(), { autoClose: 5000, actions });
     };
 
     const fork = async (notebook, point) => {
