@@ -118,7 +118,8 @@ impl Cluster {
                 .iter()
                 .max_by_key(|info| (info.log, std::cmp::Reverse(info.lacks)))
             {
-                let (execution_count, lacks) = (info.execution_count, info.lacks);
+                // The session stores the number that its next cell gets.
+                let (execution_count, lacks) = (info.execution_count.saturating_sub(1), info.lacks);
                 return Ok(Some(Fate::GoesOn { execution_count, lacks }));
             } else if Instant::now() >= deadline {
                 let why = "its group goes on, but its host does not say how far it is";

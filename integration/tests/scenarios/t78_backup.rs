@@ -36,10 +36,10 @@ impl Site {
     async fn cluster(&self, letter: char, nodes: usize, extra: &str) -> Cluster {
         let _ = fs::remove_dir_all(self.notebooks());
         fs::create_dir(self.notebooks()).expect("the notebook directory");
-        let notebooks = self.notebooks();
+        let (notebooks, replicas) = (self.notebooks(), nodes.min(3));
         let mut cluster = Cluster::prepared(&Shape {
             nodes,
-            extra: format!("[cluster]\nreplicas = {nodes}\n[gateway]\nnotebooks = {notebooks:?}\n{extra}"),
+            extra: format!("[cluster]\nreplicas = {replicas}\n[gateway]\nnotebooks = {notebooks:?}\n{extra}"),
             ..Shape::default()
         });
         let file = fs::read_to_string(cluster.path("cluster.toml")).expect("cluster.toml");
@@ -103,6 +103,10 @@ async fn a_backup_fills_a_cluster_with_other_names_unless_it_is_damaged_or_newer
             .len()
     };
     holds("the lease is recorded", LONG, async || leases(&old.client()).await == 1).await;
+    holds("a limit is set", LONG, async || {
+        old.nbos(&["settings", "limit", "gpus=3"]).await.code == Some(0)
+    })
+    .await;
     site.ok(&old, "backup", &[]).await;
     let first = site.files("chunks").len();
     site.ok(&old, "backup", &["--keep", "1"]).await;
@@ -148,13 +152,15 @@ async fn a_backup_fills_a_cluster_with_other_names_unless_it_is_damaged_or_newer
     );
     let layout = ada.get("/lab/api/workspaces/w", LONG).await.expect("her layout");
     assert_eq!((&layout["data"], leases(&ada).await), (&json!({"open": "a"}), 1));
+    let limits = ada.limits(None).await.expect("her limits");
+    assert_eq!(json!(limits)[0]["most"], 3);
     assert_eq!(Kernel::new(ada, kernel.id).visit().await.value(SHOWS).await, shown);
 }
 
 #[tokio::test]
 async fn heavy_counting_sessions_and_a_long_cell_come_back_in_states_that_they_had() {
     let site = Site::new();
-    let old = site.cluster('h', 3, "").await;
+    let old = site.cluster('h', 4, "").await;
     let long = old.kernel().await;
     let mut waits = long.visit().await;
     waits.ok("import os, time; x = 'before'").await;
@@ -180,7 +186,9 @@ async fn heavy_counting_sessions_and_a_long_cell_come_back_in_states_that_they_h
         })
         .await;
         let before = counts.each_ref().map(Cell::get);
-        site.ok(&old, "backup", &[]).await;
+        // One of the sessions moves to another host meanwhile.
+        let (_, moved) = join(site.ok(&old, "backup", &[]), old.nbos(&["migrate", &kernels[0].id])).await;
+        assert_eq!(moved.code, Some(0), "{moved:?}");
         is_taken.set(true);
         fs::write(&go_on, "").expect("the long cell may end");
         before
