@@ -30,7 +30,7 @@ pub struct Guest {
 impl Guest {
     /// Connects to the mesh port of a node.
     pub async fn visit(address: &Address) -> io::Result<Self> {
-        let (mut stream, tls) = (socket::connect(address).await?, keyless::context());
+        let (tls, mut stream) = (keyless::context().await?, socket::connect(address).await?);
         let local_ip = stream.local_addr()?.ip();
         stream.write_all(&[MARK]).await?;
         let socket = Socket::Client(Box::new(tls.connector.connect(tls.server_name, stream).await?));
@@ -80,7 +80,8 @@ impl Mesh {
 pub(crate) async fn receive(shared: &Shared, mut stream: TcpStream) -> Result<(), Error> {
     let local_ip = stream.local_addr()?.ip();
     stream.read_u8().await?;
-    let stream = keyless::context().acceptor.accept(stream).await.map_err(Error::Tls)?;
+    let tls = keyless::context().await?;
+    let stream = tls.acceptor.accept(stream).await.map_err(Error::Tls)?;
     let socket = Socket::Server(Box::new(stream));
     let guests = shared.guests.lock().clone().ok_or(Error::Closed)?;
     guests.try_send(Guest { socket, local_ip }).map_err(|_| Error::TooMany)

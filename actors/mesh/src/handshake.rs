@@ -188,7 +188,7 @@ async fn tls_for(shared: &Shared, stream: &TcpStream) -> Result<Option<tls::Cont
         return Ok(Some(tls));
     }
     match first_byte(shared, stream).await? {
-        keyless::TLS_MARK => Ok(Some(keyless::context())),
+        keyless::TLS_MARK => Ok(Some(keyless::context().await?)),
         byte if byte == MAGIC[0] && shared.encrypts() => Err(Error::Plain),
         _ => Ok(None),
     }
@@ -206,8 +206,11 @@ pub(crate) async fn first_byte(shared: &Shared, stream: &TcpStream) -> Result<u8
 pub(crate) async fn dial(shared: &Shared, stream: TcpStream, to: &NodeName, purpose: &str) -> Result<Proved, Error> {
     let work = async {
         socket::tune(&stream)?;
-        let tls = shared.tls();
-        let mut socket = match tls.or_else(|| shared.encrypts().then(keyless::context)) {
+        let tls = match shared.tls() {
+            None if shared.encrypts() => Some(keyless::context().await?),
+            tls => tls,
+        };
+        let mut socket = match tls {
             None => Socket::Plain(stream),
             Some(tls) => {
                 let stream = tls

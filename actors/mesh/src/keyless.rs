@@ -4,6 +4,7 @@
 //! knows the secret shows that it is at the other end of this very session. Somebody in between would have two sessions, and no proof
 //! that fits either.
 
+use std::io;
 use std::sync::{Arc, LazyLock};
 
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -19,11 +20,12 @@ pub(crate) const TLS_MARK: u8 = 0x16;
 
 const NAME: &str = "nbos";
 
-/// Made at the first use, because most clusters on one machine never need it.
-pub(crate) fn context() -> Context {
+/// Made at the first use, because most clusters on one machine never need it. The library then gathers entropy, which must not hold up
+/// the heartbeats of a busy node.
+pub(crate) async fn context() -> io::Result<Context> {
     static CONTEXT: LazyLock<Context> =
         LazyLock::new(|| make().expect("invariant: the provider can make a key, and supports it in TLS 1.3"));
-    CONTEXT.clone()
+    Ok(tokio::task::spawn_blocking(|| CONTEXT.clone()).await?)
 }
 
 fn make() -> Result<Context, Box<dyn std::error::Error>> {

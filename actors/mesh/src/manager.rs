@@ -63,8 +63,8 @@ pub(crate) struct State {
 
 struct Entry {
     address: Address,
-    /// Whether the newest connection has no TLS.
-    is_plain: bool,
+    /// While the newest connection has no TLS: the time from which one with TLS may be dialed in its place.
+    encrypt_from: Option<Duration>,
     machine: Machine,
     since: Instant,
     /// Connections that have not been admitted yet.
@@ -154,11 +154,7 @@ impl State {
         let wanted = self.shared.membership.lock().peers.clone();
         self.peers.retain(|node, entry| {
             let stays = wanted.get(node) == Some(&entry.address);
-            // A link without TLS is dialed again with it, so soon that the peer stays up.
-            let is_exposed = entry.is_plain && self.shared.encrypts();
-            if (!stays || is_exposed)
-                && let Some(link) = self.shared.link(node)
-            {
+            if !stays && let Some(link) = self.shared.link(node) {
                 self.shared.link_down(node, link.id);
             }
             stays
@@ -171,7 +167,7 @@ impl State {
             };
             self.peers.entry(node).or_insert_with(|| Entry {
                 address,
-                is_plain: false,
+                encrypt_from: None,
                 machine: Machine::new(side, self.shared.options.clone(), self.shared.now()),
                 since: Instant::now(),
                 waiting: HashMap::new(),
@@ -187,6 +183,7 @@ impl State {
         for node in nodes {
             self.hear(myself, &node);
             self.step(myself, &node, Event::Tick);
+            self.encrypt(myself, &node);
         }
         let now = self.shared.now();
         let pause = |entry: &Entry| {
@@ -196,6 +193,17 @@ impl State {
                 .map_or(TICK, |until| until.saturating_sub(now))
         };
         self.tick_after(myself, self.peers.values().map(pause).min().unwrap_or(TICK));
+    }
+
+    /// Dials a link with TLS in place of a plain one. The plain link lasts until then, so the peer stays up.
+    fn encrypt(&mut self, myself: &ActorRef<Message>, node: &NodeName) {
+        let (shared, now) = (&self.shared, self.shared.now());
+        let Some(entry) = self.peers.get_mut(node) else { return };
+        let is_due = shared.encrypts() && entry.encrypt_from.is_some_and(|from| from <= now);
+        if is_due && shared.me.node > *node && shared.link(node).is_some() {
+            entry.encrypt_from = Some(now + shared.options.handshake());
+            self.perform(myself, node, Action::Dial);
+        }
     }
 
     fn tick_after(&mut self, myself: &ActorRef<Message>, pause: Duration) {
@@ -219,7 +227,7 @@ impl State {
         entry
             .machine
             .set_options(Timing::of(own).towards(proved.timing).applied_to(own));
-        entry.is_plain = matches!(proved.socket, Socket::Plain(_));
+        entry.encrypt_from = matches!(proved.socket, Socket::Plain(_)).then_some(Duration::ZERO);
         entry.waiting.insert(link, proved);
         self.owners.insert(link, node.clone());
         self.step(myself, &node, Event::Authenticated { link, incarnation });

@@ -20,7 +20,7 @@ pub struct Membership {
 }
 
 impl Mesh {
-    /// Replaces what this node knows of its cluster. Links that do not fit any more end within 300 ms.
+    /// Replaces what this node knows of its cluster. Links that do not fit any more end or are replaced.
     pub fn set_membership(&self, mut membership: Membership) {
         membership.peers.remove(self.local());
         self.0.encrypts.fetch_or(membership.is_encrypted, Ordering::Relaxed);

@@ -184,6 +184,8 @@ async fn heavy_ship_of_theseus() {
     assert_eq!(outcome.error(), None);
 
     fleet.voters_are(&["h4", "h5", "h6"]).await;
+    let links = fleet.log("h3").matches("link up peer=h2").count();
+    assert!(links >= 2, "the first link, without TLS, was not replaced");
     assert_eq!(fleet.members().await.cluster, id);
     for kernel in &kernels {
         assert_distinct_hosts(&kernel.settled().await, 3);

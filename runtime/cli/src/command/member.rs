@@ -7,7 +7,7 @@ use nbos_protocol::Subcode;
 use serde_json::json;
 
 use super::target::Target;
-use crate::client::{Client, Left};
+use crate::client::{Client, Error, Left};
 use crate::show::{self, MoveProgress, Output};
 
 /// The pause between two looks at a removal.
@@ -91,7 +91,7 @@ impl Member {
 
 async fn remove(client: &Client, name: &str) -> anyhow::Result<()> {
     let mut progress = MoveProgress::new();
-    let (mut answered, mut moved) = (None, Instant::now());
+    let (mut answered, mut moved, mut has_begun) = (Instant::now(), Instant::now(), false);
     loop {
         match client.remove_member(name).await {
             Ok(removal) if removal.removed => {
@@ -99,7 +99,7 @@ async fn remove(client: &Client, name: &str) -> anyhow::Result<()> {
                 return Ok(());
             }
             Ok(removal) => {
-                answered = Some(Instant::now());
+                (answered, has_begun) = (Instant::now(), true);
                 if !removal.left.iter().all(Left::stays) {
                     moved = Instant::now();
                 }
@@ -114,7 +114,8 @@ async fn remove(client: &Client, name: &str) -> anyhow::Result<()> {
                 progress.say(format!("replicas still on {name}: {}; {why}", removal.left.len()));
             }
             Err(error) if matches!(error.status(), Some(400..=499)) => return Err(error.into()),
-            Err(error) if answered.is_none_or(|at| at.elapsed() > PATIENCE) => return Err(error.into()),
+            Err(error @ Error::Unreachable { .. }) if !has_begun => return Err(error.into()),
+            Err(error) if answered.elapsed() > PATIENCE => return Err(error.into()),
             Err(_) => {}
         }
         tokio::time::sleep(LOOK_EVERY).await;
