@@ -15,7 +15,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::{BlobId, Error, Objects};
+use crate::{BlobId, Chunks, Error, FetchPriority, Objects, Peers};
 
 /// Mesh path of the depot, on nodes with the host role.
 pub const DEPOT_PATH: &str = "depot";
@@ -25,6 +25,9 @@ const LEASE: Duration = Duration::from_secs(120);
 
 /// Each fork, export or import that is under way has one.
 const MAX_HOLDS: usize = 4_096;
+
+/// A full disk is waited for so long, because a sweep may make room.
+const DISK_WITHIN: Duration = Duration::from_secs(10);
 
 /// A cold copy of one chunk has so long to come.
 const COLD_WITHIN: Duration = Duration::from_secs(20);
@@ -44,9 +47,11 @@ pub enum DepotRequest {
     Release {
         hold: u128,
     },
+    /// The time that this takes does not tell `user` whether another user has the chunk.
     Put {
         id: BlobId,
         chunk: Bytes,
+        user: String,
     },
     Get {
         id: BlobId,
@@ -99,9 +104,8 @@ impl Actor for DepotActor {
                 }
             }
             Ok(DepotRequest::Release { hold }) => drop(state.holds.remove(&hold)),
-            Ok(DepotRequest::Put { id, chunk }) => drop(myself.spawn_task(async move {
-                let stored = objects.ingest(id, chunk, &[]).await;
-                answer(stored.map(|()| Bytes::new()).map_err(refusal));
+            Ok(DepotRequest::Put { id, chunk, user }) => drop(myself.spawn_task(async move {
+                answer(store(objects, id, chunk, &user).await.map(|()| Bytes::new()));
             })),
             Ok(DepotRequest::Get { id }) => drop(myself.spawn_task(async move {
                 answer(read(&objects, id).await.map_err(refusal));
@@ -130,10 +134,19 @@ impl State {
     }
 }
 
+async fn store(objects: Objects, id: BlobId, chunk: Bytes, user: &str) -> Result<(), Refusal> {
+    let alone = Peers {
+        quorums: Vec::new(),
+        priority: FetchPriority::Background,
+    };
+    let chunks = Chunks::new(objects, alone, DISK_WITHIN).of_user(user);
+    chunks.take_in(id, chunk, |_waits| ()).await
+}
+
 /// The gateway asks the other hosts itself, so only a cold copy is fetched here.
 async fn read(objects: &Objects, id: BlobId) -> Result<Bytes, Error> {
-    objects.fetch(&[id], &[], COLD_WITHIN, |_bytes| ()).await?;
-    objects.read(id).await
+    objects.node.fetch(&[id], &[], COLD_WITHIN, |_bytes| ()).await?;
+    objects.node.read(id).await
 }
 
 fn refusal(error: Error) -> Refusal {

@@ -133,9 +133,10 @@ impl Held {
         Err(Error::Refused(Subcode::OriginGone.refusal(why)))
     }
 
-    pub(crate) async fn put(&self, id: BlobId, chunk: Bytes) -> Result<(), Error> {
+    pub(crate) async fn put(&self, id: BlobId, chunk: Bytes, user: &str) -> Result<(), Error> {
         self.renew();
-        let request = DepotRequest::Put { id, chunk };
+        let user = user.to_owned();
+        let request = DepotRequest::Put { id, chunk, user };
         for host in &self.hosts {
             self.ask(host, &request, CHUNK_WITHIN).await.map_err(Error::Refused)?;
         }

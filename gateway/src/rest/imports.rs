@@ -117,7 +117,7 @@ async fn receive(
         Some(Part::Chunk(id, chunk)) => Ok::<_, Error>(Some(((id, chunk), upload))),
         _ => Ok(None),
     });
-    let stored = chunks.try_for_each_concurrent(CHUNKS_AT_ONCE, |(id, chunk)| held.put(id, chunk));
+    let stored = chunks.try_for_each_concurrent(CHUNKS_AT_ONCE, |(id, chunk)| held.put(id, chunk, &owner.name));
     stored.await?;
     let beginning = Beginning {
         image: index.image,

@@ -52,6 +52,7 @@ async fn a_kernel_of_an_installed_kernelspec_is_used_like_the_others() {
     let kernel = kernel_of(&cluster, "plain", &with_gpu).await;
     let mut cells = kernel.open(nbos::client::Framing::V1).await;
     cells.ok("import os, time; x = 1").await;
+    assert!(cluster.nbos(&["fork", &kernel.id]).await.stderr.contains("NB0465"));
     assert_eq!(
         cells
             .value("[x, len(os.environ['NBOS_GPUS'].split(',')), os.environ['OF_SPEC'][-1]]")

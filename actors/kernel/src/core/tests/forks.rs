@@ -10,7 +10,8 @@ use bytes::Bytes;
 use nbos_mesh::NodeName;
 use nbos_objects::{BlobId, Buffer, Group, Image};
 use nbos_protocol::{
-    Channel, JupyterMessage, KernelId, KernelSpec, Member, Membership, Origin, ReplicaRequest, SessionReply, Subcode,
+    Channel, EventBody, JupyterMessage, KernelId, KernelSpec, Member, Membership, Origin, ReplicaRequest, SessionReply,
+    Subcode,
 };
 use nbos_python::ChildEvent;
 use serde_json::json;
@@ -79,6 +80,8 @@ struct World {
     state: KernelState,
     tickets: u64,
     has_run: bool,
+    /// A cell was refused for the lack of the origin.
+    has_refused: bool,
     violation: Option<&'static str>,
 }
 
@@ -115,6 +118,7 @@ impl World {
             state: KernelState::default(),
             tickets: 0,
             has_run: false,
+            has_refused: false,
             violation: None,
         };
         for host in &mut world.hosts[..3] {
@@ -345,6 +349,10 @@ impl World {
                 Action::Propose { id, command } => self.proposals.push((host, id, command)),
                 Action::Gather { .. } => self.replica(host).gathering = Some(true),
                 Action::StopGathering => self.replica(host).gathering = None,
+                Action::Publish {
+                    body: EventBody::Reply { message, .. },
+                    ..
+                } => self.has_refused |= String::from_utf8_lossy(&message.content).contains("NB0466"),
                 Action::Child(command) => self.command(host, command),
                 Action::Reply { reply, .. } if self.gateway == Gateway::Asks => match reply {
                     SessionReply::Seeded => {
@@ -400,6 +408,18 @@ fn a_fork_has_its_whole_origin_or_runs_no_cell() {
         is_enough || seeds(SEEDS).count() < SEEDS as usize,
         "{failed} failed, {survived} survived a crash"
     );
+}
+
+#[test]
+fn a_cell_waits_for_the_origin_and_is_refused_when_no_gateway_brings_it() {
+    let mut world = World::new(0, None);
+    let first = world.members[0];
+    world.submit(first);
+    for is_refused in [false, true] {
+        world.now += 15_000_000;
+        world.work(first);
+        assert_eq!((world.has_refused, world.proposals.len()), (is_refused, 0));
+    }
 }
 
 #[test]
