@@ -87,7 +87,10 @@ async fn cells_and_restarts_are_undone_and_mistakes_are_refused() {
     cells.ok("len(frame)").await;
 
     let undo = Execute::new("%undo");
-    let (first, again) = (cells.run(&undo).await, cells.run(&undo).await);
+    let first = cells.run(&undo).await;
+    // A connection gets each reply once.
+    cells = kernel.open(Framing::V1).await;
+    let again = cells.run(&undo).await;
     let text = first.stdout();
     assert!(text.contains("before cell [3]: frame.append("), "{text}");
     assert!(
@@ -199,7 +202,7 @@ async fn heavy_the_reply_names_what_cannot_go_back() {
 
 #[tokio::test]
 async fn heavy_a_hundred_small_changes_of_a_large_variable_share_its_chunks_and_outlive_everything() {
-    let (mut cluster, mib) = (Cluster::start().await, large_mib());
+    let (mut cluster, mib) = (cluster_with("[kernel]\ndefer_above = 1_000_000").await, large_mib());
     let (kernel, mut cells) = session(&cluster).await;
     cells.ok(&format!("{}\nbig[100:200] = bytes(100)", large(mib))).await;
     for step in 0..100 {
@@ -215,8 +218,7 @@ async fn heavy_a_hundred_small_changes_of_a_large_variable_share_its_chunks_and_
     assert_eq!(cells.ok("%timeline").await, timeline);
     // Each checkout has the point's own chunk settled on a majority. Few are loaded, because that reads the whole variable.
     for step in (0..100).rev() {
-        let mut notebook = kernel.notebook(cluster.client());
-        notebook.ok(&format!("%checkout {}", step + 3)).await;
+        cells.ok(&format!("%checkout {}", step + 3)).await;
         if step % 33 == 0 {
             assert_eq!(peek(&mut cells, "sum(big[100:200])").await, step);
         }
