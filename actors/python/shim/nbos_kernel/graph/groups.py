@@ -6,14 +6,16 @@ mutable objects, with the fingerprint of the bytes that were last sent or receiv
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from nbos_kernel.graph.walk import Facts
+from nbos_kernel.graph.base import Base
+from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.objects.filling import Untouched
 from nbos_kernel.objects.pins import Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
-from nbos_kernel.settings.places import PLACE_PREFIX
+from nbos_kernel.settings.places import PLACE_PREFIX, is_place
 from nbos_kernel.wire.chunks import Layout
 
 CLASS_PREFIX = "@class:"
@@ -43,10 +45,16 @@ def key_of(members: Iterable[str]) -> str:
     return min(members, key=lambda member: (not is_variable(member), member))
 
 
-def guess(stream: int, beside: int) -> float:
+def walk_one(walker: Walker, member: str, value: Any) -> Facts:
+    how: Callable[[str, Any], Facts] = walker.notebook_class if is_class(member) else walker.place if is_place(member) else walker.variable
+    return how(member, value)
+
+
+def guess(stream: int, beside: int, facts: Facts) -> float:
     """Seconds that a look at a group of so many bytes takes, until it was measured: 100 MB/s of pickles, 5 GB/s of
-    raw memory, and what a small object takes."""
-    return 60e-6 + stream / 100e6 + beside / 5e9
+    raw memory, 0.2 µs for each object in a segment, and what a small object takes."""
+    segments = sum(it.size / 100e6 + 0.2e-6 * len(it.ids) for cut in facts.cuts.values() for it in cut.segments)
+    return 60e-6 + stream / 100e6 + beside / 5e9 + segments
 
 
 @dataclass
@@ -71,6 +79,10 @@ class Group:
     pins: list[Pin] = field(default_factory=list)
     # Names whose value, as a whole, is a pinned object: (name, pin).
     pinned_names: list[tuple[str, Pin]] = field(default_factory=list)
+    # Of a large group: its last look, on which a cell that only reads can build.
+    base: Base | None = None
+    # Of a group that was loaded: segments that the next version need not load again.
+    untouched: Untouched | None = None
     names: list[str] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -82,7 +94,7 @@ class Group:
 
     def unsent(self) -> None:
         """Others do not have its content."""
-        self.fingerprint, self.received, self.held, self.flat = b"unsent", None, NOTHING, None
+        self.fingerprint, self.received, self.held, self.flat, self.base = b"unsent", None, NOTHING, None, None
 
     @property
     def needed(self) -> bool:
@@ -103,6 +115,8 @@ class Groups:
         self.unknown: dict[str, Group] = {}
         # Seconds that a look at all of them would take.
         self.cost = 0.0
+        # Counts the times that code has run which may have changed any group.
+        self.doubts = 0
 
     def add(self, group: Group) -> None:
         if group.key in self.by_key:
@@ -132,6 +146,14 @@ class Groups:
         for token in group.facts.tokens:
             if owner.get(token) is group:
                 del owner[token]
+
+    def rename(self, group: Group, members: Iterable[str]) -> None:
+        """The group has these members now, and keeps its key."""
+        for member in group.members:
+            del self.by_member[member]
+        group.members = in_order(members)
+        group.names = list(filter(is_variable, group.members))
+        self.by_member.update(dict.fromkeys(group.members, group))
 
     def measured(self, group: Group, seconds: float) -> None:
         """A look at it took so long. Other processes make single looks slow; what two of them agree on counts."""
