@@ -21,7 +21,7 @@ async fn cluster_with(extra: &str) -> Cluster {
 
 async fn session(cluster: &Cluster) -> (Kernel, Cells) {
     let kernel = cluster.kernel().await;
-    let mut cells = kernel.open(Framing::V1).await;
+    let mut cells = kernel.open_at(&cluster.client_of("h1"), Framing::V1).await;
     // The first cell that calls a library brings the settings with which the process has started.
     cells.ok("import json, os, random; os.getcwd()").await;
     (kernel, cells)
@@ -88,9 +88,12 @@ async fn cells_and_restarts_are_undone_and_mistakes_are_refused() {
 
     let undo = Execute::new("%undo");
     let first = cells.run(&undo).await;
-    // A connection gets each reply once.
-    cells = kernel.open(Framing::V1).await;
-    let again = cells.run(&undo).await;
+    // A gateway passes each output on once.
+    let again = kernel
+        .open_at(&cluster.client_of("h3"), Framing::V1)
+        .await
+        .run(&undo)
+        .await;
     let text = first.stdout();
     assert!(text.contains("before cell [3]: frame.append("), "{text}");
     assert!(
@@ -202,7 +205,7 @@ async fn heavy_the_reply_names_what_cannot_go_back() {
 
 #[tokio::test]
 async fn heavy_a_hundred_small_changes_of_a_large_variable_share_its_chunks_and_outlive_everything() {
-    let (mut cluster, mib) = (cluster_with("[kernel]\ndefer_above = 1_000_000").await, large_mib());
+    let (mut cluster, mib) = (Cluster::start().await, large_mib());
     let (kernel, mut cells) = session(&cluster).await;
     cells.ok(&format!("{}\nbig[100:200] = bytes(100)", large(mib))).await;
     for step in 0..100 {
