@@ -21,7 +21,7 @@ async fn cluster_with(extra: &str) -> Cluster {
 
 async fn session(cluster: &Cluster) -> (Kernel, Cells) {
     let kernel = cluster.kernel().await;
-    let mut cells = kernel.open(Framing::V1).await;
+    let mut cells = kernel.open_at(&cluster.client_of("h1"), Framing::V1).await;
     // The first cell that calls a library brings the settings with which the process has started.
     cells.ok("import json, os, random; os.getcwd()").await;
     (kernel, cells)
@@ -87,7 +87,13 @@ async fn cells_and_restarts_are_undone_and_mistakes_are_refused() {
     cells.ok("len(frame)").await;
 
     let undo = Execute::new("%undo");
-    let (first, again) = (cells.run(&undo).await, cells.run(&undo).await);
+    let first = cells.run(&undo).await;
+    // A gateway passes each output on once.
+    let again = kernel
+        .open_at(&cluster.client_of("h3"), Framing::V1)
+        .await
+        .run(&undo)
+        .await;
     let text = first.stdout();
     assert!(text.contains("before cell [3]: frame.append("), "{text}");
     assert!(
@@ -101,7 +107,7 @@ async fn cells_and_restarts_are_undone_and_mistakes_are_refused() {
         assert_eq!(peek(&mut cells, facts).await, json!([[1, 2], true, 7, false, true]));
         kernel.handover(None).await;
     }
-    assert!(cells.ok("%timeline").await.contains("(undone) before cell [3]"));
+    assert!(cells.ok("%timeline").await.contains("before cell [3] (undone)"));
     cells.ok("%redo").await;
     assert_eq!(
         peek(&mut cells, "[len(frame), new, Out[5], _]").await,
@@ -215,8 +221,7 @@ async fn heavy_a_hundred_small_changes_of_a_large_variable_share_its_chunks_and_
     assert_eq!(cells.ok("%timeline").await, timeline);
     // Each checkout has the point's own chunk settled on a majority. Few are loaded, because that reads the whole variable.
     for step in (0..100).rev() {
-        let mut notebook = kernel.notebook(cluster.client());
-        notebook.ok(&format!("%checkout {}", step + 3)).await;
+        cells.ok(&format!("%checkout {}", step + 3)).await;
         if step % 33 == 0 {
             assert_eq!(peek(&mut cells, "sum(big[100:200])").await, step);
         }
