@@ -249,7 +249,7 @@ async fn heavy_eight_runs_start_from_one_session_and_use_eight_gpus() {
         .ok(&format!("{PREPARE}\nos.mkdir('runs'); import time"))
         .await;
     // No run ends before all eight hold a GPU.
-    let train = "%%gpu 1\nopen(f\"runs/{os.environ['NBOS_HOST']}-{nbos_kernel.gpus()[0].index}\", 'x').close()\n\
+    let train = "%%gpu 1\nopen(f\"runs/{nbos_kernel.gpus()[0].uuid}\", 'x').close()\n\
         while len(os.listdir('runs')) < 8: time.sleep(0.05)\nprint('result', rate * model.twice(), zlib.crc32(large) == check)";
     let cell = |source, tags: &[&str]| json!({"cell_type": "code", "metadata": {"tags": tags}, "source": source, "outputs": [], "execution_count": null});
     let cells = [cell("rate = 0", &["parameters"]), cell(train, &[])];
@@ -348,8 +348,7 @@ async fn heavy_a_fork_of_a_gibibyte_answers_at_once_and_sends_no_chunk() {
     .await;
     let (client, source) = (cluster.client(), cluster.kernel_with(&StartOptions::default()).await);
     let mut notebook = source.notebook(client.clone());
-    let prepare =
-        "import numpy as np\nlarge = np.random.default_rng(1).random(1 << 27); total = large[::4096].sum(); x = 7";
+    let prepare = "import os\nlarge = bytearray(os.urandom(1 << 30)); total = sum(large[::4096]); x = 7";
     assert!(notebook.run_within(&Execute::new(prepare), 5 * LONG).await.is_ok());
     holds("every host has all chunks", 5 * LONG, async || {
         source.record().await.replicas.iter().all(|it| it.lacks == Some(0))
@@ -378,6 +377,6 @@ async fn heavy_a_fork_of_a_gibibyte_answers_at_once_and_sends_no_chunk() {
     cluster.kill_9_everything().await;
     cluster.up().await;
     let mut notebook = last.notebook(cluster.client());
-    let check = Execute::new("assert large[::4096].sum() == total");
+    let check = Execute::new("assert sum(large[::4096]) == total");
     assert!(notebook.run_within(&check, 5 * LONG).await.is_ok());
 }
