@@ -30,6 +30,8 @@ pub(in crate::core) struct Passes {
     finds: VecDeque<Find>,
     /// What the change of the cell at hand was made from.
     cell_base: Base,
+    /// Finds were lost since that change came, and it was made on top of them.
+    is_cell_void: bool,
     /// Changes that came from children so far.
     arrivals: Arrival,
     /// Chunks of the change that is being captured or stored.
@@ -125,6 +127,7 @@ impl Passes {
             host,
             finds: VecDeque::new(),
             cell_base: Base::default(),
+            is_cell_void: false,
             arrivals: Arrival(0),
             arriving: BTreeSet::new(),
             open_order: None,
@@ -178,6 +181,7 @@ impl Passes {
     /// The process reports what the cell at hand has changed.
     pub(in crate::core) fn cell_reported(&mut self, process: &Process) {
         self.cell_base = Base::of(process);
+        self.is_cell_void = false;
     }
 
     /// The version that the change of the cell at hand was made from.
@@ -304,6 +308,7 @@ impl Passes {
 
     /// The process is gone, with all that it found.
     pub(in crate::core) fn forget_finds(&mut self) {
+        self.is_cell_void = true;
         self.finds.clear();
     }
 

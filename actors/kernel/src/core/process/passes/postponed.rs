@@ -36,8 +36,11 @@ impl Passes {
         inline <= MOST_INLINE && !self.are_stuck() && !earlier.any(Find::is_record)
     }
 
-    /// The log has taken the end of the cell that made this change.
+    /// The log has taken the end of the cell that made this change. A void change is dropped, so that the record names the cell as lost.
     pub(in crate::core) fn postpone(&mut self, arrival: Arrival, delta: RawDelta) {
+        if self.is_cell_void {
+            return;
+        }
         // The find keeps these chunks from now on, so those that a newer version replaces can be collected.
         for chunk in delta.groups.iter().flat_map(Group::chunks) {
             self.arriving.remove(chunk);

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{World, status_of};
 use crate::core::tests::python::words;
-use crate::core::tests::values::{self, ITERATIONS, LIST};
+use crate::core::tests::values::{self, ITERATIONS, LIST, MOMENTS};
 use crate::state::{Applied, Behind, Command, Record};
 
 #[derive(Default)]
@@ -46,12 +46,13 @@ impl World {
             (Command::StateScrubbed(find), Applied::Scrubbed { .. }) => {
                 let list = find.delta.groups.iter().find(|group| group.key == LIST);
                 let list = list.map(words).unwrap_or_default();
+                let moments = find.delta.groups.iter().find(|group| group.key == MOMENTS);
+                let moments = moments.map(words).unwrap_or_default();
+                // A training that ends with an error is not in the list.
+                let has =
+                    |id: &String| list.contains(id) || moments.contains(&format!("{MOMENTS} {id}.{}", ITERATIONS - 1));
                 let is_last = Behind::of(&oracle.session).is_none();
-                let newest = oracle
-                    .later
-                    .owed
-                    .iter()
-                    .rposition(|(id, _)| is_last || list.contains(id));
+                let newest = oracle.later.owed.iter().rposition(|(id, _)| is_last || has(id));
                 let count = newest.map_or(0, |newest| newest + 1);
                 self.counts.note("the changes of several cells became one", count > 1);
                 for (id, is_ok) in oracle.later.owed.drain(..count) {
