@@ -1,6 +1,6 @@
 """main.py NBOS: measures undo, forks and listings, and writes docs/internals/results/history.md. `just bench-history` runs it.
 
-With NBOS_BENCH_MIB, the large array has so many MiB in place of 1024, and the page is only printed.
+With NBOS_BENCH_MIB, the large array has so many MiB in place of 1024, fewer cells run, and the figures are only printed.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ ROOT = Path(__file__).resolve().parents[3]
 PAGE = ROOT / "docs/internals/results/history.md"
 # The text from here on is written by hand, and stays.
 NOTES = "\n## What limits it\n"
+IS_TRIAL = "NBOS_BENCH_MIB" in os.environ
 MIB = int(os.environ.get("NBOS_BENCH_MIB", "1024"))
 # No two chunks are equal, or the store would keep only one of them.
 LARGE = f"import numpy as np; x = 0; big = np.arange({MIB << 17}, dtype='f8')"
@@ -51,14 +52,16 @@ def require(is_true: bool, what: str) -> None:
 
 def small_cells(kept: Cluster, plain: Cluster) -> Iterator[Row]:
     """Several kernels take turns in short runs, so that neither a slow moment nor a slow process favours one side."""
-    pairs = [(kept.kernel(), plain.kernel()) for _ in range(3)]
+    pairs = [(kept.kernel(), plain.kernel()) for _ in range(1 if IS_TRIAL else 3)]
     times: dict[Kernel, list[float]] = {kernel: [] for pair in pairs for kernel in pair}
-    for kernel in times:
-        for code in ["x = 0", *["x += 1"] * (POINTS + 20)]:
+    # They take turns here too, because a gateway closes a socket that answers no ping.
+    for code in ["x = 0", *["x += 1"] * (POINTS + 20)]:
+        for kernel in times:
             kernel.run(code)
+    for kernel in times:
         points = len(kernel.ask("/history")["points"])
         require(points == (POINTS if kernel.cluster is kept else 0), f"{points} points are kept")
-    for turn in range(16):
+    for turn in range(1 if IS_TRIAL else 16):
         for kernel in list(times)[:: 1 if turn % 2 else -1]:
             times[kernel] += [ms(kernel.run, "x += 1") for _ in range(25)]
     with_points, without = (median(time for pair in pairs for time in times[pair[side]]) for side in (0, 1))
@@ -189,7 +192,7 @@ ipykernel on the same machine after the cluster has ended; it keeps one copy, on
             line = f"| {' | '.join(figure)} |\n"
             print(f"{time.monotonic() - start:4.0f} s {line}", end="", flush=True)
             page += line
-    if "NBOS_BENCH_MIB" not in os.environ:
+    if not IS_TRIAL:
         _, notes, text = PAGE.read_text().partition(NOTES) if PAGE.exists() else ("", "", "")
         PAGE.write_text(page + notes + text)
 
