@@ -85,6 +85,7 @@ def test_reads_of_containers_are_spared_and_their_aliases_survive_a_crash(sessio
     assert session.after_a_crash("print(rows[20_000]['tags'], first is rows[3])") == "[20000, 'written through an alias'] True"
 
 
+@pytest.mark.heavy
 def test_reads_of_arrays_frames_and_instances_are_spared(session: Watched) -> None:
     session.run("""
 import dataclasses, numpy as np, pandas as pd
@@ -131,6 +132,19 @@ def test_the_idle_kernel_looks_again_only_after_a_cell_that_may_have_written(ses
     assert "idle:rows" not in session.until_idle_pass("last")
     session.run("sys.getrecursionlimit()")
     session.until_idle_pass("rows")
+
+
+@pytest.mark.heavy
+def test_the_question_for_a_gpu_takes_the_last_look_for_an_answer(session: Watched) -> None:
+    def why(code: str) -> str | None:
+        session.here.send({"t": "touches", "id": 1, "code": code, "of": []})
+        found: str | None = session.here.frame()[0]["gpu"]["why"]
+        return found
+
+    session.run("import ctypes; rows = [[[[i]]] for i in range(200_000)]")
+    assert why("rows[0]") is None, "these are too many to look through in time"
+    session.run("rows[100_000] = ctypes.c_int(1)")
+    assert why("rows[0]") is not None
 
 
 LARGE = "[[i] for i in range(20_000)]"

@@ -162,6 +162,7 @@ def test_any_order_of_reads_writes_and_crashes_leaves_what_one_process_has(sessi
         assert session.run("print(shape(rows, kept, a, b, c))").text == f"{eval('shape(rows, kept, a, b, c)', names)}\n", done[2:]
 
 
+@pytest.mark.heavy
 def test_a_standby_loads_only_the_segments_that_changed_until_a_cell_has_run_there(session: Session, tmp_path: Path) -> None:
     standby, manifest, log = session.rebuilt(), session.manifest, tmp_path / "loads"
     spy = "from nbos_kernel.objects import survey; own = survey.loads\n"
@@ -187,6 +188,7 @@ def test_a_standby_loads_only_the_segments_that_changed_until_a_cell_has_run_the
     assert standby.execute("print(len(set(map(id, rows))))").text == "50001\n"
 
 
+@pytest.mark.heavy
 def test_an_interrupt_stops_the_sending_of_segments_and_a_full_pass_makes_up_for_it(session: Session) -> None:
     child = session.here
     request = child.client.execute("rows = [f'{i:01000}' for i in range(40_000)]")

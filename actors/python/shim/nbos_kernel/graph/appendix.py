@@ -149,6 +149,7 @@ class Appendices:
                 if owner.get(token) is group:
                     del owner[token]
             del group.facts.tokens[base.tokens :]
+            group.facts.cuts = dict(base.cuts)
 
     def _find_private(self, variables: dict[str, _Variable]) -> None:
         tokens = [token for it in variables.values() for token in it.facts.tokens]

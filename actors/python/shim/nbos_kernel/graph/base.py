@@ -38,6 +38,7 @@ class Base:
         self.layouts, self.pins, self.pinned_names = group.layouts, group.pins, group.pinned_names
         # So many of the group's tokens are of this pickle. Those of the appendix follow.
         self.tokens = len(group.facts.tokens)
+        self.cuts = dict(group.facts.cuts)
         self.addresses, self.arrays = frozenset(group.facts.addresses), Counter(group.facts.arrays)
         # The variables of the appendix.
         self.appended: frozenset[str] = frozenset()
@@ -56,7 +57,7 @@ class Base:
             self.numbers = {key: number for key, number in self._containers.items() if pickler.cuttings[key].is_replaced}
             self.numbers.update((token, memo[token][0]) for token in group.facts.tokens if token in memo)
             self.made = {key: memo[id(it)][0] if id(it) in memo else None for key, it in pickler.made.items()}
-        self._segments = {number: group.facts.cuts[key].segments for key, number in self._containers.items() if key in group.facts.cuts}
+        self._segments = {number: self.cuts[key].segments for key, number in self._containers.items()}
 
     def looked(self, doubts: int) -> None:
         """All of the group was looked at just now. `doubts`: see `Groups`."""
@@ -66,11 +67,14 @@ class Base:
         """The next idle pass is to look at the group."""
         self._looked = None
 
+    def is_current(self, doubts: int) -> bool:
+        """Whether no cell has run since the last look that could have changed the group."""
+        return self._looked is not None and self._looked[0] == doubts
+
     def is_fresh(self, doubts: int, cost: float) -> bool:
-        """Whether nothing has run since the last look that could have changed the group."""
-        if self._looked is None or self._looked[0] != doubts:
-            return False
-        return time.monotonic() - self._looked[1] < max(_TRUSTED, _TRUSTED_LOOKS * cost)
+        """Whether the idle pass may leave the group out. In the long run it looks for the work of signal handlers and native threads."""
+        age = time.monotonic() - self._looked[1] if self._looked is not None else 0.0
+        return self.is_current(doubts) and age < max(_TRUSTED, _TRUSTED_LOOKS * cost)
 
     def private(self, tokens: list[int]) -> dict[int, tuple[int, ...]]:
         """The places of those among these objects that are private to a segment."""

@@ -65,6 +65,8 @@ class Capture:
         self._deep = self._whole = False
         self._plain = Plain(session)
         self._reading = Reading(session)
+        # False from the first statement of a cell until its variables are captured.
+        self._is_looked_at = False
         # Of the cell that was captured last.
         self.was_plain = False
         self._background = Background()
@@ -135,6 +137,7 @@ class Capture:
         FILLING.touched(goes_on=self._beside_cells)
         if has_gpus:
             self._reading.with_gpus()
+        self._is_looked_at = False
         self._reading.planned(self._plan, self._before, hot, is_open=self._everything() or self.narrow)
 
     # After a cell.
@@ -156,6 +159,7 @@ class Capture:
             if not plain and (spared is None or not spared.is_proved):
                 self._session.groups.doubts += 1
             self._variables(delta, names, plain, spared)
+            self._is_looked_at = True
         if plain:
             self._step(self._input, delta)
             if self._session.work.is_of_another():
@@ -289,7 +293,7 @@ class Capture:
         """Why a piece of code may touch a GPU; None when it provably does not. On any thread; nothing is run for it."""
         if self._beside_cells:
             return "threads or tasks of the notebook run beside its cells"
-        why = reach.gpu(self._session, code)
+        why = reach.gpu(self._session, code, is_looked_at=self._is_looked_at and not self.look_at_everything)
         if why is None and self.narrow:
             # The look after the cell takes in what shares objects with its variables.
             found = self._reaches(code)

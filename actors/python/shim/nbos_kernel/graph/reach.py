@@ -38,6 +38,7 @@ from nbos_kernel.graph import static
 from nbos_kernel.graph.session import Session
 from nbos_kernel.objects.classify import ATOMS, is_loose, is_notebook_class
 from nbos_kernel.objects.kind import known
+from nbos_kernel.objects.survey import MANY
 from nbos_kernel.settings.comms import MEMBER as COMMS
 from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
 from nbos_kernel.settings.modules import TRACKED, below_installation, is_made_here
@@ -129,13 +130,14 @@ class Doubt(Exception):
     """What leads to a GPU, or may."""
 
 
-def gpu(session: Session, source: str) -> str | None:
-    """Why this code may touch a GPU, for people; None when it provably does not. On any thread; nothing is run for it."""
+def gpu(session: Session, source: str, *, is_looked_at: bool = False) -> str | None:
+    """Why this code may touch a GPU, for people; None when it provably does not. On any thread; nothing is run for it.
+    `is_looked_at`: no code of the notebook has run since the last capture."""
     shell = session.shell
     if shell.ast_transformers or shell.input_transformers_post:
         return "code of the notebook changes each cell before it runs"
     try:
-        Search(session).run(source)
+        Search(session, is_looked_at).run(source)
     except Doubt as doubt:
         return str(doubt)
     except (SyntaxError, ValueError):
@@ -186,8 +188,9 @@ def _uses(code: types.CodeType) -> Uses:
 
 
 class Search:
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, is_looked_at: bool = False) -> None:
         self._session = session
+        self._is_looked_at = is_looked_at
         self._space = session.namespace
         self._packages = _STDLIB if not _TAKEOVERS.isdisjoint(sys.modules) else _STDLIB | _PACKAGES
         # What is to be looked at, each with the name that leads there.
@@ -301,6 +304,8 @@ class Search:
             if cls in ATOMS or id(obj) in seen:
                 continue
             seen.add(id(obj))
+            if (cls is list or cls is dict) and len(obj) >= MANY and self.is_data(obj):
+                continue
             if cls in _PLAIN_CONTAINERS:
                 self._push(obj, path)
             elif cls in _TABLES:
@@ -427,6 +432,14 @@ class Search:
         cls = type(obj)
         self._work.append((cls, self._path))
         self.leads_to(it for it in gc.get_referents(obj) if it is not cls)
+
+    def is_data(self, container: Any) -> bool:
+        """Whether the last look has found nothing but plain data in a large container, and nothing can have changed it since."""
+        groups = self._session.groups
+        for group in list(groups.by_key.values()) if self._is_looked_at else ():
+            if (base := group.base) is not None and (cut := base.cuts.get(id(container))) is not None and base.is_current(groups.doubts):
+                return not cut.types
+        return False
 
     def leads_to(self, values: Iterable[Any]) -> None:
         self._push(values, self._path)

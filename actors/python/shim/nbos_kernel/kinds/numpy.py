@@ -98,7 +98,7 @@ class Array(Kind):
 
     def reach(self, search: Search, array: Any) -> None:
         search.usual(array)
-        if array.dtype.hasobject:
+        if array.dtype.hasobject and not search.is_data(arrays.root_of(array)[0]):
             search.leads_to(arrays.elements_of(array))
 
 
