@@ -76,9 +76,8 @@ class Snapshot:
             inner = set(compress(found, map(_HOLDERS.__contains__, map(type, found.values())))) - holders
             objects = list(map(found.__getitem__, new | inner))
             # An instance may have got its dictionary only after the walk, and Python may show the collector the values alone.
-            tables = {
-                id(it): it for it in map(attributes_of, compress(objects, map(_has_attributes, map(type, objects)))) if it is not None
-            }
+            instances = _select(objects, lambda cls: cls.__dictoffset__ != 0 and cls not in _SIZED)
+            tables = {id(it): it for it in map(attributes_of, instances) if it is not None}
             objects += (it for key, it in tables.items() if key not in holders)
             holders |= inner | tables.keys()
             unseen -= tables.keys()
@@ -94,18 +93,16 @@ class Snapshot:
 
     def _add(self, objects: list[Any]) -> list[Any]:
         """Returns the objects that these refer to."""
-        kinds = list(map(type, objects))
-        sorts = {cls: _sort(cls) for cls in set(kinds)}
-
-        def of(*wanted: str) -> list[Any]:
-            classes = {cls for cls, sort in sorts.items() if sort in wanted}
-            return list(compress(objects, map(classes.__contains__, kinds))) if classes else []
-
-        if of("hidden"):
+        sorts = {_sort(cls) for cls in set(map(type, objects))}
+        if "hidden" in sorts:
             raise Unknown
+
+        def of(sort: str) -> list[Any]:
+            return _select(objects, lambda cls: _sort(cls) == sort) if sort in sorts else []
+
         tensors = of("tensor")
         self._objects += objects
-        self._sized += (it for it in of("table", "sized") if type(it) in _SIZED)
+        self._sized += _select(objects, _SIZED.__contains__)
         self._tables += of("table")
         self._tensors += tensors
         self._arrays += of("array")
@@ -135,11 +132,13 @@ def _sort(cls: type) -> str:
         base in _VISIBLE or not any(type(it) in _COMPILED and _is_own(it, base) for it in vars(base).values()) for base in cls.__mro__
     ):
         return "hidden"
-    return "table" if issubclass(cls, dict) else "sized" if cls in _SIZED else "plain"
+    return "table" if issubclass(cls, dict) else "plain"
 
 
-def _has_attributes(cls: type) -> bool:
-    return cls.__dictoffset__ != 0 and cls not in _SIZED
+def _select(objects: list[Any], is_wanted: Callable[[Any], bool]) -> list[Any]:
+    """Asks once for each class."""
+    classes = set(filter(is_wanted, set(map(type, objects))))
+    return list(compress(objects, map(classes.__contains__, map(type, objects))))
 
 
 def _is_own(method: Any, cls: type) -> bool:

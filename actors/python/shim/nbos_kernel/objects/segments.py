@@ -264,7 +264,8 @@ def _wanted(like: Segment | None, items: int) -> int:
     if not like.size:
         return _IRREGULAR
     each = like.size / like.count
-    return max(1, int(min(max(each * items / _SEGMENTS, _SMALLEST), _LARGEST) / each))
+    # With a power of two, a slightly changed copy of a container is cut at the same places.
+    return 1 << max(0, int(min(max(each * items / _SEGMENTS, _SMALLEST), _LARGEST) / each).bit_length() - 1)
 
 
 def _ranges(old: list[Segment], anchors: list[Any]) -> Iterator[tuple[Segment | None, int, int]]:
