@@ -98,7 +98,12 @@ async fn limits_groups_and_prices_are_set_for_all_gateways() {
         shown.contains("gpus=3 kernels=5") || shown.contains("kernels=5 gpus=3"),
         "{shown}"
     );
-    assert!(shown.contains("2.5 EUR") && does(&cluster, "usage").await.contains("EUR"));
+    assert!(shown.contains("2.5 EUR"), "{shown}");
+    cells.ok("%%gpu 1\npass").await;
+    holds("the lease has a cost", LONG, async || {
+        does(&cluster, "usage").await.contains("EUR")
+    })
+    .await;
     for line in [
         "settings limit gpu=1",
         "settings limit gpus=1.5",

@@ -54,7 +54,12 @@ impl Drain {
             client.pause(&self.host).await?;
             cells_have_left(&client, &self.host).await?;
             let answer = json!({"name": self.host, "status": "paused"});
-            let done = |_: &Value| format!("host {} runs no cells until its node has restarted\n", self.host);
+            let done = |_: &Value| {
+                format!(
+                    "no cell runs on host {}; it is paused until its node restarts\n",
+                    self.host
+                )
+            };
             return self.output.print(answer, done);
         }
         let (answer, drained) = emptied(&client, &self.host).await?;
