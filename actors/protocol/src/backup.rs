@@ -22,11 +22,11 @@ pub struct Overview {
     pub folders: Vec<String>,
     /// Whether hosts copy files to each other, following an index.
     pub has_index: bool,
-    pub kernels: Vec<Kernel>,
+    pub kernels: Vec<KernelName>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kernel {
+pub struct KernelName {
     pub id: String,
     /// The kernel as people know it, with its owner and its notebook.
     pub name: String,
@@ -80,7 +80,7 @@ pub struct Recovered {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RecoveredKernel {
     #[serde(flatten)]
-    pub kernel: Kernel,
+    pub kernel: KernelName,
     pub fate: Fate,
 }
 

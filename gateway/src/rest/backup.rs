@@ -14,7 +14,7 @@ use nbos_control::backup::Copy;
 use nbos_control::{ControlState, KernelRecord};
 use nbos_files::{Files, Folders};
 use nbos_objects::BlobId;
-use nbos_protocol::backup::{Kernel, Overview, Piece, join, split};
+use nbos_protocol::backup::{KernelName, Overview, Piece, join, split};
 use nbos_protocol::{Code, KernelId, KernelSpec, Level, Refusal, Subcode};
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
@@ -176,12 +176,12 @@ fn overview(app: &App, state: &ControlState) -> Overview {
     }
 }
 
-pub(super) fn kernel(state: &ControlState, record: &KernelRecord) -> Kernel {
+pub(super) fn kernel(state: &ControlState, record: &KernelRecord) -> KernelName {
     let (id, owner) = (record.id.to_string(), record.spec.owner());
     let session = state.sessions.values().find(|session| session.kernel == record.id);
     let notebook = session.map(|session| format!(" ({:?})", session.path));
     let name = format!("kernel {id} of {owner}{}", notebook.unwrap_or_default());
-    Kernel { id, name }
+    KernelName { id, name }
 }
 
 fn kernels(overview: &Overview) -> BTreeSet<KernelId> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use nbos_objects::BlobId;
-use nbos_protocol::backup::{File, Kernel, Overview};
+use nbos_protocol::backup::{File, KernelName, Overview};
 use nbos_protocol::{Level, Refusal, Subcode};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -51,7 +51,7 @@ pub(crate) struct Part {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Session {
-    pub(crate) kernel: Kernel,
+    pub(crate) kernel: KernelName,
     pub(crate) state: Part,
 }
 

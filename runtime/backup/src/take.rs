@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use nbos_client::{Client, Error};
 use nbos_objects::export::Index;
-use nbos_protocol::backup::{Kernel, Overview};
+use nbos_protocol::backup::{KernelName, Overview};
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{Code, Level, Refusal, Subcode};
 
@@ -118,7 +118,7 @@ fn is_shut_down(error: &Error) -> bool {
     error.status() == Some(404) && gateway::reason(error).contains(Code::NoSuchKernel.as_str())
 }
 
-async fn session(client: &Client, writer: &Writer<'_>, kernel: &Kernel) -> anyhow::Result<Part> {
+async fn session(client: &Client, writer: &Writer<'_>, kernel: &KernelName) -> anyhow::Result<Part> {
     let mut attempt = 1;
     loop {
         let held = patiently(|| client.hold_session(&kernel.id)).await?;
