@@ -68,14 +68,6 @@ impl KernelState {
 }
 
 impl History {
-    /// The point that followed this one. None while the present state follows it.
-    #[allow(dead_code)]
-    pub(crate) fn after(&self, version: Version) -> Option<Version> {
-        let mut later = self.points.range(version.next()..);
-        let (next, _) = later.find(|(_, point)| point.parent == Some(version))?;
-        Some(*next)
-    }
-
     /// `%undo` leads past a point that was forgotten.
     fn forget(&mut self, version: Version) {
         let Some(point) = self.get(version).filter(|_| !self.has_mark_in(version, version)) else {

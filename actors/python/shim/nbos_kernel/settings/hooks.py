@@ -20,7 +20,7 @@ from nbos_kernel.settings.setting import Setting
 # Attributes that IPython itself sets on a shell while it works; so are all that begin with an underscore.
 _TRANSIENT = frozenset(
     "builtin_trap_active data_pub user_ns_hidden kernel_pid meta CustomTB custom_exceptions dir_stack tempdirs tempfiles "
-    "pylab_gui_select more showing_traceback indent_current_nsp Completer db last_execution_exception sys_excepthook".split()
+    "pylab_gui_select more showing_traceback indent_current_nsp Completer db last_execution_exception sys_excepthook starting_dir".split()
 )
 
 
