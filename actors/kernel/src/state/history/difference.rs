@@ -16,11 +16,12 @@ use crate::state::{Delta, KernelState};
 /// The key of the group that makes a delta a checkout: `KEY` in `nbos_kernel/graph/checkout.py`. The manifest never has it.
 pub(crate) const CHECKOUT: &str = "@checkout";
 
-/// How the keys begin of the groups without variables that a process can take back in place: classes, places and the underscores; random
-/// generators; and records that no process holds. Of any other setting it can only add values.
-const IN_PLACE: [&str; 10] = [
+/// How the keys begin of the groups without variables that a process can take back in place: classes, IPython's own places, figures and the
+/// underscores; random generators; and records that no process holds. Of settings and of places in libraries it may not know the old values.
+const IN_PLACE: [&str; 11] = [
     "@class:",
-    "@place:",
+    "@place:ipython.",
+    "@place:pyplot",
     "@last",
     "@random",
     "@numpy.random",
@@ -137,7 +138,7 @@ impl KernelState {
             added: listed(names_then.difference(&names_now).copied()),
             changed: listed(rewritten.filter(|name| names_now.contains(name))),
             removed: listed(names_now.difference(&names_then).copied()),
-            settings: listed(settings),
+            settings: listed(settings.iter().map(|key| key.trim_start_matches("place:"))),
             fresh: is_fresh,
             kept,
             lost,
