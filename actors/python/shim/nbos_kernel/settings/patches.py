@@ -232,7 +232,7 @@ class Patches(Setting):
             self._set = set(_set_in(inputs[-1], self._namespace)) if type(inputs) is list and inputs else set()
         if (id(owner), name) in self._set or (type(value) in PLAIN and any(text.rpartition(".")[2] == name for text in self._texts)):
             return True
-        if is_a(value, type) and _is_known_as(value, (vars(owner).get("__name__", ""), name)):
+        if is_a(value, type) and vars(owner).get("__name__") == value.__module__ == "unittest.mock":
             return False  # the classes of mocks count as the notebook's, but their module has defined them
         # What else holds objects of the notebook is a register of the library, in which the cell registered something.
         return self._of_notebook(value, 1 if type(value) in (types.MethodType, functools.partial, property) else 0)
