@@ -22,6 +22,9 @@ for values in variables, {**variables, **state.places.now}, *({key: value} for k
     walk = Digest(state.namespace, pinned, {**state.codec.by_name, **Own(shell).names})
     walk._namespace = state.namespace if values is variables else values
     digests = {**walk.variables(values, lambda: None), **digests}
+# Each process sets these by itself, and a look at all modules may take them for patches.
+own = ('@place:patch:nbos_kernel.', '@place:patch:tempfile:tempdir')
+digests = {name: digest for name, digest in digests.items() if not name.startswith(own)}
 file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
 os.write(file, json.dumps(digests).encode())
 os.close(file)
