@@ -26,8 +26,8 @@ PAGE = ROOT / "docs/internals/results/history.md"
 NOTES = "\n## What limits it\n"
 IS_TRIAL = "NBOS_BENCH_MIB" in os.environ
 MIB = int(os.environ.get("NBOS_BENCH_MIB", "1024"))
-# No two chunks are equal, or the store would keep only one of them.
-LARGE = f"import numpy as np; x = 0; big = np.arange({MIB << 17}, dtype='f8')"
+# The store compresses chunks and keeps equal ones once. Random numbers gain from neither.
+LARGE = f"import numpy as np; x = 0; big = np.random.default_rng(0).integers(2**63, size={MIB << 17})"
 POINTS, CHANGES, VARIABLES = 200, 100, 1000
 CHUNK_MIB = 4
 
@@ -111,7 +111,7 @@ def fork(kernel: Kernel) -> Iterator[Row]:
         printed = forked.run("print(x)")
         times.append((time.perf_counter() - start) * 1000)
         pauses.append(float(kernel.wait(running)) * 1000)
-        require(printed + forked.run("print(int(big[-1]))") == f"0\n{(MIB << 17) - 1}\n", "the values in a fork")
+        require(printed + forked.run("print(int(big[-1]))") == "0\n" + kernel.run("print(int(big[-1]))"), "the values in a fork")
         grown = max(grown, sum(cluster.chunk_bytes()) - before)
         forked.delete()
     yield row(f"fork of {MIB} MiB, until the reply to its first cell, ms", median(times), 250)
