@@ -110,7 +110,7 @@ bench:
 bench-state *parts:
     .ci/python --for-scenarios
     cargo build --release -p nbos
-    target/python-suites/bin/python integration/benches/state/main.py target/release/nbos target/python-libraries/bin/python {{parts}}
+    target/python-suites/bin/python -B integration/benches/sessions/state.py target/release/nbos target/python-libraries/bin/python {{parts}}
 
 # measures how fast a kernel starts beside jupyter_server, and as root also under isolation, in a release build; writes docs/internals/results/start.md
 bench-start:
@@ -130,11 +130,12 @@ bench-save-points:
 
 # measures undo, forks and listings beside Kishu, in a release build, three minutes; writes docs/internals/results/history.md
 bench-history:
+    .ci/python --version
     python3 -m venv target/python-history
-    target/python-history/bin/pip install --quiet numpy websocket-client
+    target/python-history/bin/pip install --quiet numpy psutil websocket-client
     -target/python-history/bin/pip install --quiet kishu==0.3.4
     cargo build --release -p nbos
-    target/python-history/bin/python -B integration/benches/history/main.py target/release/nbos
+    target/python-history/bin/python -B integration/benches/sessions/history.py target/release/nbos target/python-tests/bin/python
 
 # measures how fast the scheduling policy decides and simulates, two minutes; writes docs/internals/results/policy.md
 bench-policy:

@@ -1,17 +1,17 @@
-"""The two servers of the benchmark, and one client for both."""
+"""The two servers of the benchmarks, and one client for both."""
 
 from __future__ import annotations
 
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
 import time
 import urllib.request
 import uuid
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -40,21 +40,40 @@ class Reply:
 
 
 class Server:
-    def __init__(self, process: subprocess.Popen[bytes], port: int, folder: Path) -> None:
-        self.process, self.port, self.folder = psutil.Process(process.pid), port, folder
+    """It runs inside a `with` statement."""
+
+    def __init__(self, command: list[str], port: int, folder: Path, variables: dict[str, str]) -> None:
+        self.command, self.port, self.folder, self.variables = command, port, folder, os.environ | variables
+
+    def __enter__(self) -> Server:
+        with (self.folder / "log").open("a") as log:
+            self.process = psutil.Popen(self.command, cwd=self.folder, env=self.variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         deadline = time.monotonic() + LONGEST
-        while process.poll() is None and time.monotonic() < deadline:
+        while self.process.poll() is None and time.monotonic() < deadline:
             with suppress(OSError):
                 self.ask("GET", "kernels")
-                return
+                self.rest()
+                return self
             time.sleep(0.1)
-        raise SystemExit(f"{process.args!r} does not answer")
+        self.process.kill()
+        raise SystemExit(f"{self.command} does not answer:\n{(self.folder / 'log').read_text()}")
 
-    def ask(self, method: str, path: str) -> Any:
-        body = b"{}" if method == "POST" else None
-        request = urllib.request.Request(
-            f"http://127.0.0.1:{self.port}/api/{path}", body, {"Authorization": f"token {TOKEN}"}, method=method
-        )
+    def __exit__(self, *_: object) -> None:
+        self.process.terminate()
+        self.process.wait(LONGEST)
+
+    def kill_and_start(self) -> None:
+        """`kill -9` of all its processes."""
+        for process in self.processes():
+            with suppress(psutil.Error):
+                process.send_signal(signal.SIGKILL)
+        self.process.wait(LONGEST)
+        time.sleep(1)
+        self.__enter__()
+
+    def ask(self, method: str, path: str, body: object = None) -> Any:
+        url, data = f"http://127.0.0.1:{self.port}/api/{path}", None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(url, data, {"Authorization": f"token {TOKEN}"}, method=method)
         with urllib.request.urlopen(request, timeout=LONGEST) as answer:
             return json.loads(answer.read() or "null")
 
@@ -74,40 +93,51 @@ class Server:
         """The state directories of the nodes. jupyter_server has none."""
         return list(self.folder.glob("state/nodes/*"))
 
-    def disk(self) -> int:
-        """Bytes in the state directory of the fullest host."""
-        return max(map(size_of, self.hosts()))
+    def disks(self, part: str = "") -> list[int]:
+        """The bytes in the state directory of each host, or in a part of it."""
+        return [size_of(host / part) for host in self.hosts()]
 
 
 class Kernel:
-    def __init__(self, server: Server) -> None:
-        self.server, self.id = server, server.ask("POST", "kernels")["id"]
+    def __init__(self, server: Server, existing: str | None = None) -> None:
+        self.server, self.id = server, existing or server.ask("POST", "kernels", {})["id"]
         url = f"ws://127.0.0.1:{server.port}/api/kernels/{self.id}/channels?session_id={uuid.uuid4()}"
         self._socket = websocket.create_connection(url, LONGEST, header=[f"Authorization: token {TOKEN}"], skip_utf8_validation=True)
 
+    def ask(self, route: str = "", body: object = None) -> Any:
+        """A request to nbos about this kernel."""
+        return self.server.ask("GET" if body is None else "POST", f"cluster/kernels/{self.id}{route}", body)
+
     def run(self, code: str) -> Reply:
-        """Run a cell until it has replied and the kernel is idle."""
+        return self.wait(self.send(code))
+
+    def send(self, code: str) -> str:
         header = {"msg_id": str(uuid.uuid4()), "msg_type": "execute_request", "session": self.id, "version": "5.3"}
         request = {"header": header, "parent_header": {}, "metadata": {}, "channel": "shell", "content": {"code": code, "silent": False}}
-        awaited, stdout, began = 2, "", time.perf_counter()
+        self._began = time.perf_counter()
         self._socket.send(json.dumps(request))
+        return header["msg_id"]
+
+    def wait(self, msg_id: str) -> Reply:
+        """Return when the cell has replied and the kernel is idle."""
+        awaited, stdout = 2, ""
         while awaited:
             # jupyter_server leaves Nagle's algorithm on, so it would otherwise wait 40 ms for a delayed acknowledgement.
             self._socket.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
             message = json.loads(self._socket.recv())
             content = message["content"]
-            if message["parent_header"].get("msg_id") != header["msg_id"]:
+            if message["parent_header"].get("msg_id") != msg_id:
                 continue
             if content.get("status", "ok") != "ok":
-                raise SystemExit(f"{code}\n{content}")
+                raise SystemExit(f"a cell has failed: {content}")
             stdout += content["text"] if content.get("name") == "stdout" else ""
             awaited -= "status" in content or content.get("execution_state") == "idle"
-        return Reply(time.perf_counter() - began, time.time(), stdout)
+        return Reply(time.perf_counter() - self._began, time.time(), stdout)
 
     def parts(self) -> list[list[psutil.Process]]:
         """The Python process that runs the cells, those of the standbys, and all other processes of the server."""
         own = int(self.run("print(__import__('os').getpid())").stdout)
-        replicas = self.server.ask("GET", f"cluster/kernels/{self.id}")["replicas"] if self.server.hosts() else []
+        replicas = self.ask()["replicas"] if self.server.hosts() else []
         standbys = {replica["pid"] for replica in replicas} - {own}
         every = self.server.processes()
         rest = [it for it in every if it.pid != own and it.pid not in standbys]
@@ -118,40 +148,25 @@ class Kernel:
         self.server.ask("DELETE", f"kernels/{self.id}")
 
 
-@contextmanager
-def cluster(nbos: Path, python: Path, folder: Path) -> Iterator[Server]:
+def cluster(nbos: Path, python: Path, folder: Path, settings: str = "") -> Server:
+    """Three nodes. `settings` are added to their cluster.toml."""
     ports = free_ports(2 * len(HOSTS))
     nodes = [NODE.format(name=name, gateway=ports[2 * at], mesh=ports[2 * at + 1]) for at, name in enumerate(HOSTS)]
-    (folder / "cluster.toml").write_text("".join(nodes) + "[gateway]\nlab = false\n")
-    command = [str(nbos), "up", "--state-dir", "state", "--python", str(python)]
-    with running(command, folder, {"NBOS_TOKEN": TOKEN}) as process:
-        server = Server(process, ports[0], folder)
-        server.rest()
-        yield server
+    folder.mkdir()
+    # The client answers a ping only while it waits for a cell.
+    (folder / "cluster.toml").write_text("".join(nodes) + f"[gateway]\nlab = false\npong_timeout_seconds = 3600\n{settings}")
+    return Server([str(nbos), "up", "--state-dir", "state", "--python", str(python)], ports[0], folder, {"NBOS_TOKEN": TOKEN})
 
 
-@contextmanager
-def jupyter(python: Path, folder: Path) -> Iterator[Server]:
+def jupyter(python: Path, folder: Path) -> Server:
     spec = folder / "kernels/python3/kernel.json"
     spec.parent.mkdir(parents=True)
     argv = [str(python), "-m", "ipykernel_launcher", "-f", "{connection_file}"]
     spec.write_text(json.dumps({"argv": argv, "language": "python", "display_name": "Python"}))
     (port,) = free_ports(1)
-    command = [sys.executable, "-m", "jupyter_server", "--no-browser", "--allow-root", f"--port={port}", "--ip=127.0.0.1"]
+    options = ["--no-browser", "--allow-root", f"--port={port}", "--ip=127.0.0.1", "--ServerApp.tornado_settings={'ws_ping_interval': 0}"]
     places = dict.fromkeys(("JUPYTER_PATH", "JUPYTER_RUNTIME_DIR", "IPYTHONDIR"), str(folder))
-    with running(command, folder, {"JUPYTER_TOKEN": TOKEN, **places}) as process:
-        yield Server(process, port, folder)
-
-
-@contextmanager
-def running(command: list[str], folder: Path, variables: dict[str, str]) -> Iterator[subprocess.Popen[bytes]]:
-    with (folder / "log").open("w") as log:
-        process = subprocess.Popen(command, cwd=folder, env=os.environ | variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-    try:
-        yield process
-    finally:
-        process.terminate()
-        process.wait(LONGEST)
+    return Server([sys.executable, "-m", "jupyter_server", *options], port, folder, {"JUPYTER_TOKEN": TOKEN, **places})
 
 
 def free_ports(count: int) -> list[int]:

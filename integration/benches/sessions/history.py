@@ -1,4 +1,4 @@
-"""main.py NBOS: measures undo, forks and listings, and writes docs/internals/results/history.md. `just bench-history` runs it.
+"""history.py NBOS PYTHON: measures undo, forks and listings, and writes docs/internals/results/history.md. `just bench-history` runs it.
 
 With NBOS_BENCH_MIB, the large array has so many MiB in place of 1024, fewer cells run, and the figures are only printed.
 """
@@ -6,10 +6,7 @@ With NBOS_BENCH_MIB, the large array has so many MiB in place of 1024, fewer cel
 from __future__ import annotations
 
 import os
-import platform
-import re
 import shutil
-import subprocess
 import sys
 import tempfile
 import time
@@ -18,12 +15,9 @@ from pathlib import Path
 from statistics import median
 
 import with_kishu
-from cluster import Cluster, Kernel
+from page import ROOT, facts, write
+from servers import Kernel, Server, cluster
 
-ROOT = Path(__file__).resolve().parents[3]
-PAGE = ROOT / "docs/internals/results/history.md"
-# The text from here on is written by hand, and stays.
-NOTES = "\n## What limits it\n"
 IS_TRIAL = "NBOS_BENCH_MIB" in os.environ
 MIB = int(os.environ.get("NBOS_BENCH_MIB", "1024"))
 # The store compresses chunks and keeps equal ones once. Random numbers gain from neither.
@@ -50,17 +44,16 @@ def require(is_true: bool, what: str) -> None:
         raise SystemExit(f"wrong: {what}")
 
 
-def small_cells(kept: Cluster, plain: Cluster) -> Iterator[Row]:
+def small_cells(kept: Server, plain: Server) -> Iterator[Row]:
     """Several kernels take turns in short runs, so that neither a slow moment nor a slow process favours one side."""
-    pairs = [(kept.kernel(), plain.kernel()) for _ in range(1 if IS_TRIAL else 3)]
+    pairs = [(Kernel(kept), Kernel(plain)) for _ in range(1 if IS_TRIAL else 3)]
     times: dict[Kernel, list[float]] = {kernel: [] for pair in pairs for kernel in pair}
-    # They take turns here too, because a gateway closes a socket that answers no ping.
     for code in ["x = 0", *["x += 1"] * (POINTS + 20)]:
         for kernel in times:
             kernel.run(code)
     for kernel in times:
         points = len(kernel.ask("/history")["points"])
-        require(points == (POINTS if kernel.cluster is kept else 0), f"{points} points are kept")
+        require(points == (POINTS if kernel.server is kept else 0), f"{points} points are kept")
     for turn in range(1 if IS_TRIAL else 16):
         for kernel in list(times)[:: 1 if turn % 2 else -1]:
             times[kernel] += [ms(kernel.run, "x += 1") for _ in range(25)]
@@ -74,10 +67,10 @@ def small_cells(kept: Cluster, plain: Cluster) -> Iterator[Row]:
         kernel.delete()
 
 
-def listing(cluster: Cluster) -> Iterator[Row]:
-    kernel = cluster.kernel()
+def listing(server: Server) -> Iterator[Row]:
+    kernel = Kernel(server)
     kernel.run(f"import numpy as _np\nglobals().update({{f'v{{n}}': _np.zeros((n % 7, 3)) for n in range({VARIABLES})}})")
-    kernel.settle()
+    kernel.server.rest()
     running = kernel.send("import time as _time; _time.sleep(2)")
     time.sleep(0.3)
     times = [ms(kernel.ask, "/variables") for _ in range(21)]
@@ -92,14 +85,14 @@ def undo(kernel: Kernel) -> Iterator[Row]:
     for _ in range(9):
         kernel.run("x += 1")
         times.append(ms(kernel.run, "%undo"))
-        require(kernel.run("print(x)") == "0\n", "the value after an undo")
+        require(kernel.run("print(x)").stdout == "0\n", "the value after an undo")
     yield row(f"undo of `x += 1` beside {MIB} MiB, ms", median(times), 50)
 
 
 def fork(kernel: Kernel) -> Iterator[Row]:
-    cluster, times, grown, pauses = kernel.cluster, [], 0, []
+    server, times, grown, pauses = kernel.server, [], 0, []
     for _ in range(3):
-        before = sum(cluster.chunk_bytes())
+        before = sum(server.disks("objects"))
         # The source measures its own longest standstill while it is forked.
         running = kernel.send(
             "import time as _t\n_m, _l, _e = 0, _t.monotonic(), _t.monotonic() + 1.5\n"
@@ -107,12 +100,14 @@ def fork(kernel: Kernel) -> Iterator[Row]:
         )
         time.sleep(0.2)
         start = time.perf_counter()
-        forked = Kernel(cluster, kernel.ask("/forks", {})["id"])
-        printed = forked.run("print(x)")
+        forked = Kernel(server, kernel.ask("/forks", {})["id"])
+        printed = forked.run("print(x)").stdout
         times.append((time.perf_counter() - start) * 1000)
-        pauses.append(float(kernel.wait(running)) * 1000)
-        require(printed + forked.run("print(int(big[-1]))") == "0\n" + kernel.run("print(int(big[-1]))"), "the values in a fork")
-        grown = max(grown, sum(cluster.chunk_bytes()) - before)
+        pauses.append(float(kernel.wait(running).stdout) * 1000)
+        require(
+            printed + forked.run("print(int(big[-1]))").stdout == "0\n" + kernel.run("print(int(big[-1]))").stdout, "the values in a fork"
+        )
+        grown = max(grown, sum(server.disks("objects")) - before)
         forked.delete()
     yield row(f"fork of {MIB} MiB, until the reply to its first cell, ms", median(times), 250)
     yield row("new chunks on all hosts after a fork, MiB", grown / 2**20, 0)
@@ -120,23 +115,23 @@ def fork(kernel: Kernel) -> Iterator[Row]:
 
 
 def disk(kernel: Kernel) -> Iterator[Row]:
-    cluster, step = kernel.cluster, (MIB << 17) // CHANGES
+    server, step = kernel.server, (MIB << 17) // CHANGES
     for change in range(CHANGES):
         kernel.run(f"big[{change * step}] = -1")
-    kernel.settle()
+    kernel.server.rest()
     # The target of 1.5 GiB for 1 GiB leaves this much beside the array and one chunk for each change.
     most = MIB + CHANGES * CHUNK_MIB + 112
-    yield row(f"chunks on the fullest host after {CHANGES} changes of one element, MiB", max(cluster.chunk_bytes()) / 2**20, most, 0)
+    yield row(f"chunks on the fullest host after {CHANGES} changes of one element, MiB", max(server.disks("objects")) / 2**20, most, 0)
     before = kernel.ask("/history")["points"]
-    cluster.kill_and_start()
-    kernel = Kernel(cluster, kernel.id)
+    server.kill_and_start()
+    kernel = Kernel(server, kernel.id)
     after = kernel.ask("/history")["points"]
     yield row("points that are missing after `kill -9` of all nodes", sum(point not in after for point in before), 0, 0)
     changes = [point["id"] for point in after if point["cell"] and point["cell"]["line"].startswith("big[")]
     require(len(changes) == CHANGES, f"{len(changes)} points for the changes")
     # The first state needs every replaced chunk, so no point between can lack one.
     kernel.run(f"%checkout {changes[0]}")
-    require(kernel.run("print(int((big < 0).sum()))") == "0\n", "the array at the first point")
+    require(kernel.run("print(int((big < 0).sum()))").stdout == "0\n", "the array at the first point")
 
 
 def kishu(folder: Path) -> Iterator[Row]:
@@ -149,52 +144,39 @@ def kishu(folder: Path) -> Iterator[Row]:
     yield row("Kishu: undo of it, ms", median(undos) * 1000)
 
 
-def measure(nbos: Path, folder: Path) -> Iterator[Row]:
-    with Cluster(nbos, folder / "kept") as cluster:
-        with Cluster(nbos, folder / "plain", "[history]\npoints = 0\n") as plain:
-            yield from small_cells(cluster, plain)
-        yield from listing(cluster)
-        kernel = cluster.kernel()
+def measure(nbos: Path, python: Path, folder: Path) -> Iterator[Row]:
+    with cluster(nbos, python, folder / "kept") as server:
+        with cluster(nbos, python, folder / "plain", "[history]\npoints = 0\n") as plain:
+            yield from small_cells(server, plain)
+        yield from listing(server)
+        kernel = Kernel(server)
         kernel.run(LARGE)
-        kernel.settle()
+        kernel.server.rest()
         for part in (undo, fork, disk):
             yield from part(kernel)
     shutil.rmtree(folder / "kept")
     yield from kishu(folder / "kishu")
 
 
-def circumstances() -> str:
-    commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT, check=False, capture_output=True, text=True).stdout.strip()
-    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
-    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
-    return f"""- date: {time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime())}
-- commit: {commit}
-- machine: {model[1] if model else platform.machine()}, {os.cpu_count()} cores, {memory:.0f} GiB, Linux {platform.release()}
-- load before: {" ".join(f"{load:.2f}" for load in os.getloadavg())}
-- command: `just bench-history`
-"""
-
-
-def main(nbos: str) -> None:
+def main(nbos: str, python: str) -> None:
     page = f"""# Undo and forks, measured
 
 Three nodes share one machine, and a Python client asks the first one. Times are medians. Kishu runs in a plain
 ipykernel on the same machine after the cluster has ended; it keeps one copy, on the local disk.
 
-{circumstances()}
+{facts("bench-history")}
 | what | measured | target | |
 |---|---|---|---|
 """
     start = time.monotonic()
     # The system's temporary directory may be in memory.
     with tempfile.TemporaryDirectory(dir=ROOT / "target") as folder:
-        for figure in measure(Path(nbos).resolve(), Path(folder)):
+        for figure in measure(Path(nbos).absolute(), Path(python).absolute(), Path(folder)):
             line = f"| {' | '.join(figure)} |\n"
             print(f"{time.monotonic() - start:4.0f} s {line}", end="", flush=True)
             page += line
     if not IS_TRIAL:
-        _, notes, text = PAGE.read_text().partition(NOTES) if PAGE.exists() else ("", "", "")
-        PAGE.write_text(page + notes + text)
+        write("history.md", page)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""main.py NBOS PYTHON [PART…]: what real sessions cost beside jupyter_server and the machine's limits (`just bench-state`).
+"""state.py NBOS PYTHON [PART…]: what real sessions cost beside jupyter_server and the machine's limits (`just bench-state`).
 
 It writes docs/internals/results/state.md. With parts, such as `frame` or `steps`, it only prints their rows. SIZE=10 makes the sessions a
 hundred times smaller.
@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import platform
-import re
 import statistics
 import subprocess
 import sys
@@ -21,11 +19,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from notebooks import SESSIONS, Cell, Session
+from page import ROOT, facts, write
 from servers import Kernel, Server, cluster, jupyter, loopback_bytes, memory, processor_time
-from sessions import SESSIONS, Cell, Session
 
 HERE = Path(__file__).resolve().parent
-PAGE = HERE.parents[2] / "docs/internals/results/state.md"
 # In thousandths of the usual size.
 SIZE = int(os.environ.get("SIZE", "1000"))
 LARGE = SIZE * 1_000_000
@@ -100,7 +98,7 @@ class Bench:
             results[cell.name] = Times(wall, own, sent)
         del results["imports"]
         data, (executor, standbys, nodes) = memory(plain.parts()[0]), map(memory, nbos.parts())
-        sizes = (data, executor, standbys // 2, nodes, self.nbos.disk())
+        sizes = (data, executor, standbys // 2, nodes, max(self.nbos.disks()))
         self.row("Memory and disk in MB", session.name, f"{times}×", *(size // 10**6 for size in sizes))
         plain.delete()
         nbos.delete()
@@ -137,7 +135,7 @@ class Bench:
             working.add_done_callback(lambda _: done.set())
             while not done.wait(0.05):
                 times.append(other.run("x += 1").seconds)
-                disk = max(disk, self.nbos.disk() if len(times) % 4 == 0 else 0)
+                disk = max(disk, max(self.nbos.disks()) if len(times) % 4 == 0 else 0)
             working.result()
         return sorted(times)[len(times) * 99 // 100], disk
 
@@ -183,24 +181,12 @@ def five_starts(server: Server) -> float:
     return took
 
 
-def facts() -> str:
-    model = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())[:1]
-    gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
-    known = {
-        "date": time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime()),
-        "commit": subprocess.check_output(["git", "rev-parse", "--short", "HEAD"], cwd=HERE, text=True).strip(),
-        "machine": ", ".join([*model, f"{os.cpu_count()} cores", f"{gib:.0f} GiB", f"Linux {platform.release()}", "release build"]),
-        "load before": " ".join(f"{load:.2f}" for load in os.getloadavg()),
-        "command": "`just bench-state`",
-    }
-    return "".join(f"- {name}: {fact}\n" for name, fact in known.items())
-
-
 def main() -> None:
     nbos, python = (Path(argument).absolute() for argument in sys.argv[1:3])
-    chosen, page = sys.argv[3:], f"{INTRODUCTION}\n{facts()}"
-    with tempfile.TemporaryDirectory() as one, tempfile.TemporaryDirectory() as other:
-        with jupyter(python, Path(one)) as plain, cluster(nbos, python, Path(other)) as own:
+    chosen, page = sys.argv[3:], f"{INTRODUCTION}\n{facts('bench-state')}"
+    # The system's temporary directory may be in memory.
+    with tempfile.TemporaryDirectory(dir=ROOT / "target") as folder:
+        with jupyter(python, Path(folder, "plain")) as plain, cluster(nbos, python, Path(folder, "nbos")) as own:
             bench = Bench(plain, own, python)
             for part in (bench.small, bench.steps):
                 if not chosen or part.__name__ in chosen:
@@ -211,7 +197,7 @@ def main() -> None:
     for name, head in TABLES.items():
         page += "\n".join([f"\n## {name}\n", head, "|---" * (head.count("|") - 1) + "|", *bench.rows[name], ""])
     if not chosen and SIZE == 1000:
-        PAGE.write_text(page + "".join(PAGE.read_text().partition("\n## What limits it")[1:]))
+        write("state.md", page)
 
 
 if __name__ == "__main__":
