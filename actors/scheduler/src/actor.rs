@@ -138,6 +138,8 @@ impl Arguments {
         }
         let max = self.planner.max_subscription();
         let beside = self.seen(&state, |cluster| crate::forks::beside_source(cluster, &spec, max));
+        // Forks that come together would each find room for their GPUs in the same state.
+        let beside = beside.filter(|_| spec.gpus == 0 || self.planner.comes_alone(&state, id));
         let mut hosts = match beside.map_or_else(|| self.planner.place(self, &state, id, &spec), Ok) {
             Ok(hosts) => hosts,
             // Hosts that are missing may be on their way: who asks is told why not now, and asks again.

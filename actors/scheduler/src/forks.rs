@@ -33,8 +33,8 @@ pub(crate) fn beside_source(cluster: &Cluster<'_>, spec: &KernelSpec, max: Ratio
             .chain([spec])
             .map(|it| u64::from(it.gpus))
             .sum();
-        // The forks of a sweep all want their GPUs at once, so these hosts take only as many as they can run.
-        let most = u64::from(state.hosts[host].gpus) * hosts.len() as u64 * max.millis().min(1_000);
+        // The forks of a sweep all want their GPUs at once. The policy spreads those that this host could not run together.
+        let most = u64::from(state.hosts[host].gpus) * (hosts.len() as u64 * max.millis()).min(1_000);
         (spec.gpus == 0 || wanted * 1_000 <= most)
             && lacks_gpus(cluster, need(spec), host).is_none()
             && cluster

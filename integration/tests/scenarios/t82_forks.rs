@@ -346,7 +346,11 @@ async fn heavy_a_fork_of_a_gibibyte_answers_at_once_and_sends_no_chunk() {
         ..Shape::default()
     })
     .await;
-    let (client, source) = (cluster.client(), cluster.kernel_with(&StartOptions::default()).await);
+    let without_gpus = StartOptions {
+        gpus: Some(0),
+        ..StartOptions::default()
+    };
+    let (client, source) = (cluster.client(), cluster.kernel_with(&without_gpus).await);
     let mut notebook = source.notebook(client.clone());
     let prepare = "import os\nlarge = bytearray(os.urandom(1 << 30)); total = sum(large[::4096]); x = 7";
     assert!(notebook.run_within(&Execute::new(prepare), 5 * LONG).await.is_ok());

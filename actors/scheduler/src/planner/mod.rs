@@ -160,6 +160,15 @@ impl Planner {
         }
     }
 
+    /// Notes that a kernel is being placed. False while another one is on its way into the control state.
+    pub(crate) fn comes_alone(&self, control: &ControlState, kernel: KernelId) -> bool {
+        const COMMIT_WITHIN: Duration = Duration::from_secs(2);
+        let mut state = self.0.state.lock();
+        state.wanted.insert(kernel, Instant::now());
+        let mut others = state.wanted.iter().filter(|(other, _)| **other != kernel);
+        others.all(|(other, asked)| control.kernels.contains_key(other) || asked.elapsed() > COMMIT_WITHIN)
+    }
+
     pub(crate) fn max_subscription(&self) -> nbos_policy::Ratio {
         self.0.options.max_subscription
     }
