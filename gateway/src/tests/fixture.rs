@@ -1,5 +1,6 @@
 //! One gateway for all tests of a process (a process has one mesh), and the replicas that play opposite it.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -140,10 +141,15 @@ impl Fixture {
     }
 
     pub(super) async fn kernel_of(&self, owner: &str) -> (KernelId, Arc<Mutex<Script>>) {
+        self.kernel_with([(KernelSpec::OWNER.to_owned(), owner.to_owned())].into())
+            .await
+    }
+
+    pub(super) async fn kernel_with(&self, env: BTreeMap<String, String>) -> (KernelId, Arc<Mutex<Script>>) {
         let id = KernelId::random();
         let spec = KernelSpec {
             name: "python3".to_owned(),
-            env: [(KernelSpec::OWNER.to_owned(), owner.to_owned())].into(),
+            env,
             ..KernelSpec::default()
         };
         self.commit(Command::CreateKernel {

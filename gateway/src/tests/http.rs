@@ -1,7 +1,6 @@
 use actix_web::http::Method;
 use nbos_control::Command;
-use nbos_mesh::NodeName;
-use nbos_protocol::{Code, KernelId, KernelSpec};
+use nbos_protocol::{Code, KernelId};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -262,17 +261,7 @@ fn kernels_are_known_by_their_notebooks_and_nothing_else_of_their_environment_is
         let (with_session, _) = fixture.kernel().await;
         fixture.session(with_session, "work/a.ipynb");
         let env = json!({"JPY_SESSION_NAME": "/home/user/work/a.ipynb", "KERNEL_API_KEY": "hunter2", "KERNEL_USERNAME": "user"});
-        let behind_lab = KernelId::random();
-        fixture.commit(Command::CreateKernel {
-            id: behind_lab,
-            spec: KernelSpec {
-                name: "python3".to_owned(),
-                env: serde_json::from_value(env).unwrap(),
-                ..KernelSpec::default()
-            },
-            hosts: vec![NodeName::from("n1")],
-            at_us: 1,
-        });
+        let (behind_lab, _) = fixture.kernel_with(serde_json::from_value(env).unwrap()).await;
         let listed = with_token(fixture, "GET", "/api/cluster/kernels", "").await.body;
         let notebook = |id: KernelId| {
             let kernels = listed.as_array().unwrap();

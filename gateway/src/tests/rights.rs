@@ -40,7 +40,10 @@ fn expected(method: &Method, path: &str) -> [u16; 7] {
     let [other, reader, runner, owner] = match of_kernel {
         _ if path == "/login" => return [IN; 7],
         _ if path == "/api/terminals" && method == Method::GET => [IN; 4],
-        _ if path.contains("/terminals") => return [401, 403, 403, 403, 403, 403, IN],
+        // A backup has the files of all users, which other admins do not see.
+        _ if path.contains("/terminals") || path.starts_with("/api/cluster/backup/") => {
+            return [401, 403, 403, 403, 403, 403, IN];
+        }
         Some("" | "/cells" | "/channels") if method == Method::GET => [404, IN, IN, IN],
         Some("/history") if method == Method::GET => [404, 403, IN, IN],
         Some("/interrupt" | "/variables" | "/checkout") => [404, 403, IN, IN],

@@ -9,7 +9,7 @@ use std::fs;
 use super::t00_tidy::{files, root};
 
 /// The enums that the page must list. Several enums may have one name, so each comes with a variant that only this one has.
-const LISTED: [(&str, &str); 21] = [
+const LISTED: [(&str, &str); 22] = [
     ("MemberChange", "Admit"),
     ("PeerRequest", "MayGo"),
     ("Kind", "Ping"),
@@ -26,6 +26,7 @@ const LISTED: [(&str, &str); 21] = [
     ("Reply", "Recalled"),
     ("Request", "Doubt"),
     ("Answer", "Hurry"),
+    ("DepotRequest", "Renew"),
     ("ReplicaRequest", "Submit"),
     ("ReplicaReply", "Accepted"),
     ("SessionRequest", "History"),

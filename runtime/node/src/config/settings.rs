@@ -68,7 +68,7 @@ pub struct NodeSettings {
     /// The IP address and port on which the node listens for other nodes. Set it when they reach the node through NAT
     /// or a proxy. Default: the address of `mesh`.
     pub listen: Option<SocketAddr>,
-    /// `nbos node --join` sets this in the file that it writes. Such a file needs no other `[[node]]`.
+    /// `nbos node --join` sets this in the file that it writes. Such a file needs no other `[[node]]`. Default: `false`.
     pub joined: bool,
     #[serde(skip)]
     name: String,
