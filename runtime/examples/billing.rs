@@ -70,8 +70,9 @@ async fn main() -> anyhow::Result<()> {
             Err(error) => eprintln!("no answer about {user}: {error}"),
         }
     }
-    let plugins = node.tree().snapshot().children.pop().expect("the last child");
-    let billing = &plugins.children[0];
+    let parts = node.tree().snapshot().children;
+    let plugins = parts.iter().find(|part| part.path.ends_with("/plugins"));
+    let billing = &plugins.expect("the node has an actor of ours").children[0];
     println!("{} was restarted {} time", billing.path, billing.restarts);
     node.stop().await
 }

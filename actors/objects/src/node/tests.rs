@@ -205,11 +205,9 @@ async fn a_quorum_has_it_and_all_get_it_once() {
         ids.push(ingest(&a, bytes, &peers).await);
     }
     a.node.settle(&ids, &peers, 1, SOON, None).await.expect("settles");
-    assert!(
-        [&b, &c]
-            .iter()
-            .any(|host| ids.iter().all(|id| host.node.store.contains(id)))
-    );
+    // Each chunk has its own quorum.
+    let is_copied = |id| [&b, &c].iter().any(|host| host.node.store.contains(id));
+    assert!(ids.iter().all(is_copied));
     a.node
         .settle(&ids, &peers, 2, SOON, None)
         .await
