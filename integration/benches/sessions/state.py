@@ -102,7 +102,7 @@ class Bench:
         self.row("Memory and disk in MB", session.name, f"{times}×", *(size // 10**6 for size in sizes))
         plain.delete()
         nbos.delete()
-        return results, executor - data
+        return results, max(executor - data, 0)
 
     def steps(self) -> None:
         """Cells that each change every byte of a large array."""

@@ -142,9 +142,9 @@ impl Costs {
             // start.md: the medians until the first reply, from the pool and in the ordinary way.
             warm_start_us: 41 * MS,
             cold_start_us: 1_076 * MS,
-            // state.md: 185 MB at the speed of a new array.
-            load_us: 336 * MS,
-            save_us: 336 * MS,
+            // state.md: 185 MB at the speed of a large step.
+            load_us: 578 * MS,
+            save_us: 578 * MS,
             ..Self::documented()
         }
     }
@@ -267,7 +267,7 @@ mod tests {
     #[test]
     fn the_measured_costs_are_those_of_their_pages() {
         let us = |millis: f64| millis.round() as u64 * MS;
-        let state_us = us(185.0 / figure("state.md", "a new 1 GiB array", 3));
+        let state_us = us(185.0 / figure("state.md", "a step, from the cell's end", 3));
         let pages = Costs {
             bind_us: us(figure("load.md", "delay p50", 3)),
             migration_us: us(figure("migration.md", "small session", 3)),
