@@ -199,7 +199,7 @@ impl Chunks {
             match patiently(ingesting, deadline, &waits).await? {
                 Ok(()) => break,
                 Err(error @ Error::NoSpace { .. }) if Instant::now() < deadline => {
-                    pause(&mut refused, &error, &waits).await
+                    pause(&mut refused, deadline, &error, &waits).await
                 }
                 Err(error) => return Err(failure(&error)),
             }
@@ -260,7 +260,7 @@ impl Chunks {
                     }
                     Err(error) => return Err(failure(&error)),
                 };
-                pause(&mut refused, &error, &waits).await;
+                pause(&mut refused, deadline, &error, &waits).await;
             }
         }
         Ok(())
@@ -417,8 +417,10 @@ impl Chunks {
 }
 
 /// Waits before the next attempt. `refused` is the time of the first refusal.
-async fn pause(refused: &mut Option<Instant>, error: &Error, waits: impl Fn(Refusal)) {
-    if refused.get_or_insert_with(Instant::now).elapsed() < SWEEP_TAKES {
+async fn pause(refused: &mut Option<Instant>, deadline: Instant, error: &Error, waits: impl Fn(Refusal)) {
+    // The next attempt may be the last, and the user is to hear of the wait before it fails.
+    let has_time = Instant::now() + SWEEP_TAKES + ATTEMPT < deadline;
+    if refused.get_or_insert_with(Instant::now).elapsed() < SWEEP_TAKES && has_time {
         return tokio::time::sleep(RETRY_SOON).await;
     }
     waits(failure(error));

@@ -354,6 +354,8 @@ async fn heavy_a_fork_of_a_gibibyte_answers_at_once_and_sends_no_chunk() {
     let mut notebook = source.notebook(client.clone());
     let prepare = "import os\nlarge = bytearray(os.urandom(1 << 30)); total = sum(large[::4096]); x = 7";
     assert!(notebook.run_within(&Execute::new(prepare), 5 * LONG).await.is_ok());
+    // A standby that has yet to apply the cell lacks nothing that it knows of.
+    source.settled().await;
     holds("every host has all chunks", 5 * LONG, async || {
         source.record().await.replicas.iter().all(|it| it.lacks == Some(0))
     })
