@@ -1,4 +1,4 @@
-//! What a node says of its version and its configuration. Reports travel as JSON, so that every version can read them.
+//! A node's report of its version and its configuration. Reports travel as JSON, so that every version can read them.
 
 use std::collections::BTreeMap;
 

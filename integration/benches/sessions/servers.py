@@ -40,7 +40,7 @@ class Reply:
 
 
 class Server:
-    """It runs inside a `with` statement."""
+    """The server runs inside a `with` statement."""
 
     def __init__(self, command: list[str], port: int, folder: Path, variables: dict[str, str]) -> None:
         self.command, self.port, self.folder, self.variables = command, port, folder, os.environ | variables

@@ -1,4 +1,4 @@
-//! What a session stores: the store hears of its garbage, and the accounts of its size where its owner has a limit for that.
+//! The stored bytes of a session: the store hears of its garbage, and the accounts of its size where its owner has a limit for that.
 
 use nbos_objects::Objects;
 use nbos_protocol::users::Limit;

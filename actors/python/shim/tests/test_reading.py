@@ -41,7 +41,7 @@ class Watched(Session):
         self.run(f"import sys; sys.path.append({str(self.folder)!r}); exec(open({str(self.folder / 'spy.py')!r}).read(), {{}})")
 
     def looks(self) -> set[str]:
-        """Those since the last call."""
+        """The looks since the last call."""
         found = set(self._log.read_text().split()) if self._log.exists() else set()
         self._log.write_text("")
         return found
@@ -149,7 +149,7 @@ def test_the_question_for_a_gpu_takes_the_last_look_for_an_answer(session: Watch
 
 LARGE = "[[i] for i in range(20_000)]"
 WIDE = "{i: {j: [j] for j in range(40)} for i in range(40)}"
-# What is made, a cell that looks like a read, and an expression that is true only after its write.
+# Each entry has a setup, a cell that looks like a read, and an expression that is true only after its write.
 WRITERS = {
     "defaultdict": (f"import collections; it = collections.defaultdict(list, enumerate({LARGE}))", "it['new']", "'new' in it"),
     "defaultdict in a row": (f"import collections; it = {LARGE}; it[9] = collections.defaultdict(int)", "it[9][1]", "it[9] == {1: 0}"),

@@ -32,7 +32,7 @@ pub(super) struct Plan {
 pub(super) enum Leave {
     Given,
     Missing,
-    /// It is missing, and threads, child processes or the cell of a console run.
+    /// The leave is missing, and threads, child processes or the cell of a console run.
     MissingForWork,
 }
 

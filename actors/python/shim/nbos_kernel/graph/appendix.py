@@ -142,7 +142,7 @@ class Appendices:
         return any(not tokens.isdisjoint(walk_one(walker, *it).tokens) for it in self._session.values(group).items())
 
     def _forget_tokens(self) -> None:
-        """Those of the last appendices: their objects are walked again, and some may be gone."""
+        """The tokens of the last appendices: their objects are walked again, and some may be gone."""
         owner = self._session.groups.owner
         for group, base in self._bases:
             for token in group.facts.tokens[base.tokens :]:

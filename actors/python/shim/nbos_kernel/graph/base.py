@@ -1,4 +1,4 @@
-"""What is kept of the last look at all of a large group, so that a cell that only reads the group needs no other."""
+"""The record of the last look at all of a large group, so that a cell that only reads the group needs no other."""
 
 from __future__ import annotations
 

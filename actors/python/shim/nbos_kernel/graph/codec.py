@@ -45,7 +45,7 @@ DEEP_STACK = 512 << 20
 
 @dataclass
 class Context:
-    """What a look knows of a group beside its facts. Without it, every object is pickled in the stream."""
+    """A look's knowledge of a group beside its facts. Without it, every object is pickled in the stream."""
 
     cutter: Cutter
     # For an appendix: the numbers of the objects in the pickle before it, the places of those in segments, and what its reducers have made.

@@ -428,7 +428,7 @@ def _stays(held: Any) -> bool:
 
 
 def _content(value: Any) -> Content | None:
-    """What a short list, set or dictionary of values that cannot change consists of; None for any other."""
+    """The items of a short list, set or dictionary of values that cannot change; None for any other."""
     kind = type(value)
     if not (kind is list or kind is set or kind is dict) or len(value) > SNAPSHOT or not ATOMS.issuperset(map(type, value)):
         return None

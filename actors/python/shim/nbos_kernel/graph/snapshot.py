@@ -109,7 +109,7 @@ class Snapshot:
         return [*gc.get_referents(*objects), *_ask(_gradient, tensors)]
 
     def _state(self) -> tuple[list[Any], list[Any]]:
-        """What is compared by identity, and what by value."""
+        """The parts that are compared by identity, and those that are compared by value."""
         # The collector is not shown keys that are texts.
         references = [
             *gc.get_referents(*self._objects),

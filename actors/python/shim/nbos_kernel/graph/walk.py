@@ -295,7 +295,7 @@ class Walker:
             self._nan(values)
 
     def cuts(self, container: Any, values: Callable[[], list[Any]] | None = None) -> bool:
-        """It has a large list or dictionary, or an array with these `values`. False when that does not travel in segments."""
+        """The walk has met a large list or dictionary, or an array with these `values`. False when that does not travel in segments."""
         if self._cutter is None:
             return False
         if self._nans is None:

@@ -298,7 +298,7 @@ def _share(walker: Walker, storage: Any, pointer: int) -> None:
 
 
 def _below(tensor: Any, passed: set[Any]) -> list[Any]:
-    """What hangs from a tensor, for the walk. The outputs of a model have most steps of their histories in common."""
+    """The objects below a tensor, for the walk. The outputs of a model have most steps of their histories in common."""
     below = [tensor.__dict__]
     hooks = tensor._backward_hooks
     if hooks:

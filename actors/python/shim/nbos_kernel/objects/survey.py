@@ -46,7 +46,7 @@ _SPECIAL = frozenset(
     "__reduce__ __reduce_ex__ __getstate__ __setstate__ __getnewargs__ __getnewargs_ex__ __new__ __getattr__ __getattribute__ "
     "__del__ __slots__ __class__".split()
 )
-# What `sys.getrefcount` says in `map` of an object that only the mapped list holds.
+# The reference count in `map` of an object that only the mapped list holds.
 _ALONE = max(map(sys.getrefcount, [object()]))
 
 
