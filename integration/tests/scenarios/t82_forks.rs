@@ -61,7 +61,9 @@ fn chunk_files(cluster: &Cluster) -> BTreeSet<(PathBuf, u64)> {
     let stores = cluster
         .nodes()
         .map(|node| cluster.node_dir(node.name()).join("objects"));
-    stores.flat_map(|dir| below(&dir)).collect()
+    // A file moves to another folder of its store when it is synced, and keeps its inode.
+    let inodes = |dir: PathBuf| below(&dir).into_iter().map(move |(_, inode)| (dir.clone(), inode));
+    stores.flat_map(inodes).collect()
 }
 
 #[tokio::test]
