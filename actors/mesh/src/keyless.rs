@@ -1,7 +1,7 @@
 //! TLS without an authority, for clusters whose admin has made no certificates.
 //!
 //! Each process makes a certificate of its own, and no peer checks it. The proofs of the handshake cover the TLS session, so a node that
-//! knows the secret shows that it is at the other end of this very session. Somebody in between would have two sessions, and no proof
+//! knows the secret shows that it is at the other end of this very session. An attacker in between would have two sessions, and no proof
 //! that fits either.
 
 use std::io;

@@ -36,7 +36,7 @@ enum Stage {
     Ended,
 }
 
-/// A store has a chunk whoever owns it. So an import counts only with the bytes of every chunk that it names.
+/// A store may have the chunk from another user. So an import counts only with the bytes of every chunk that it names.
 struct Expected {
     /// The size of each chunk, once it has come.
     sizes: BTreeMap<BlobId, Option<u64>>,

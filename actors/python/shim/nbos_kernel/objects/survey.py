@@ -31,7 +31,7 @@ MANY = 1000
 _DEEPEST, _WIDEST = 12, 1 << 20
 # A long text with more holders is outside: each segment would have a copy of it.
 _TEXT_HOLDERS = 8
-# A tuple of values up to this length may be copied, whoever else holds it.
+# A tuple of values up to this length may be copied, even if another object holds it too.
 _SHORT = 16
 
 _VALUES = frozenset(
