@@ -1,6 +1,6 @@
 //! Threads, executors, tasks and child processes of a notebook: what keeps them, and what their user reads when they are gone.
 
-use nbos::client::{Execute, Framing};
+use nbos::client::{Channel, Execute, Framing};
 use nbos_integration::{Cells, Cluster, Kernel, LONG, Shape, eventually};
 use serde_json::json;
 
@@ -85,6 +85,12 @@ async fn work_beside_the_cells_outlives_a_hand_over_and_its_end_is_told() {
     // A drain takes the process away.
     let drained = cluster.nbos(&["drain", &home]).await;
     assert_eq!(drained.code, Some(0), "{drained:?}");
+    // A request that is no cell makes the next hand-over order a pass, in a process that has none of the work.
+    let asked = cells
+        .connection
+        .request(Channel::Shell, "is_complete_request", json!({"code": "1"}));
+    asked.await.expect("an answer");
+    kernel.handover(None).await;
     is_told_once(&mut cells, &format!("ended with its Python process on {home}")).await;
     let error = cells.fails("t.is_alive()").await;
     assert!(

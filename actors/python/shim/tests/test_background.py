@@ -98,6 +98,8 @@ t = threading.Thread(target=count, daemon=True); t.start()
     one.send({"t": "standby", "again": ["st"]})
     time.sleep(1.5)
     assert not one.pending(), "it reports nothing while another process runs the cells"
+    manifest.barrier(other)
+    assert work(manifest) == [("thread", "count")], "no cell has told the user yet"
     moved = other.execute("big.append(1); frozen = st['n']")
     manifest.take(moved, "h2")
     assert work(manifest) == [], "the record speaks of the process that runs the cells"

@@ -81,7 +81,8 @@ class Work:
         items = self._look(background, closely)
         told, mine = self._told, {"host": BOOK.host, "pid": os.getpid(), "items": items}
         if not items:
-            if told is not None:
+            # The record of another process outlasts a pass, because the next cell has to tell the user of that work.
+            if told is not None and not (closely and self.is_of_another()):
                 delta.deleted.append(KEY)
                 self._told = None
             return
