@@ -1,10 +1,14 @@
 //! A cluster of real processes, started by the program as its users start it.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use nbos::client::{Client, StartOptions};
@@ -508,9 +512,18 @@ pub(crate) fn free_ports(count: usize) -> Vec<u16> {
     let first = PORTS.start + (std::process::id() * 17 % u32::from(PORTS.end - PORTS.start)) as u16;
     let candidates = (first..PORTS.end).chain(PORTS.start..first);
     candidates
-        .filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
+        .filter(|port| claim(*port) && TcpListener::bind(("127.0.0.1", *port)).is_ok())
         .take(count)
         .collect()
+}
+
+/// Keeps other scenarios off a port until this process ends, because a node that is down or has yet to join does not listen on its port.
+fn claim(port: u16) -> bool {
+    static CLAIMS: Mutex<BTreeMap<u16, UnixListener>> = Mutex::new(BTreeMap::new());
+    let mut claims = CLAIMS.lock().expect("no thread has panicked here");
+    let name = SocketAddr::from_abstract_name(format!("nbos-test-port-{port}")).expect("a short name");
+    claims.extend(UnixListener::bind_addr(&name).map(|claim| (port, claim)));
+    claims.contains_key(&port)
 }
 
 pub(crate) fn tail(text: &str) -> String {
