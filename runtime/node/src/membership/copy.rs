@@ -103,10 +103,11 @@ impl RosterCopy {
         self.0.roster.subscribe()
     }
 
-    /// Waits until a peer has told which roster it has, or for this long.
-    pub(crate) async fn hear_a_peer(&self, within: Duration) {
+    /// Waits until a peer has told which roster it has, or for this long. False when none has.
+    pub(crate) async fn hear_a_peer(&self, within: Duration) -> bool {
         let mut has_heard = self.0.has_heard.subscribe();
-        let _ = tokio::time::timeout(within, has_heard.wait_for(|has_heard| *has_heard)).await;
+        let heard = has_heard.wait_for(|has_heard| *has_heard);
+        tokio::time::timeout(within, heard).await.is_ok()
     }
 
     pub(crate) fn set_belongings(&self, belongings: Belongings) {

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use nbos_control::{ControlHandle, MemberService, Roster};
 use nbos_files::IndexClient;
 use nbos_mesh::Mesh;
 use nbos_protocol::Subcode;
 use nbos_supervision::ChildSpec;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::Boot;
 use crate::config::Role;
@@ -17,6 +20,9 @@ use crate::membership::{Reception, RosterCopy};
 /// A peer dials again within a second.
 const PEER_WITHIN: Duration = Duration::from_secs(2);
 
+/// A peer that listens is running, and may only be slow to answer.
+const RUNNING_PEER_WITHIN: Duration = Duration::from_secs(15);
+
 impl Boot<'_> {
     pub(super) fn listed(&self) -> Listed {
         Listed::of(self.config, self.settings)
@@ -25,9 +31,19 @@ impl Boot<'_> {
     /// A control node with an empty disk asks a peer first, because the control nodes may not be those of its file any more.
     pub(super) async fn ask_for_roster(&self, copy: &RosterCopy) {
         let is_empty = copy.get().is_none() && !self.paths.dir.join("consensus").exists();
-        if is_empty && self.table.has(Role::Control) && self.config.with_role(Role::Control).count() > 1 {
-            copy.hear_a_peer(PEER_WITHIN).await;
+        let asks = is_empty && self.table.has(Role::Control) && self.config.with_role(Role::Control).count() > 1;
+        if asks && !copy.hear_a_peer(PEER_WITHIN).await && self.a_peer_listens().await {
+            copy.hear_a_peer(RUNNING_PEER_WITHIN).await;
         }
+    }
+
+    async fn a_peer_listens(&self) -> bool {
+        let mut peers = self.listed().nodes;
+        peers.retain(|name, _| name.as_str() != self.table.name);
+        let dials = peers
+            .values()
+            .map(|peer| timeout(PEER_WITHIN, TcpStream::connect(peer.mesh.to_string())));
+        join_all(dials).await.iter().any(|dial| matches!(dial, Ok(Ok(_))))
     }
 
     /// Starts the services of a control node if this node has a seat. The clients that it returns read the node's replicas then, and
