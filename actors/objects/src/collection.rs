@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use nbos_mesh::Peer;
+use nbos_mesh::{NodeName, Peer};
 use nbos_protocol::{KernelId, Version};
 
 use crate::BlobId;
@@ -85,6 +85,13 @@ impl Dependents {
     pub fn note(&mut self, peer: &Peer, now: Instant) {
         self.peers.retain(|_, told| now < *told + GRACE);
         self.peers.insert(peer.clone(), now);
+    }
+
+    /// Whether a process of this node may rely on chunks here.
+    pub(crate) fn may_include(&self, node: &NodeName, now: Instant) -> bool {
+        let of_node = self.peers.iter().filter(|(peer, _)| peer.node == *node);
+        let mut told = of_node.map(|(_, told)| *told).chain(self.found_chunks_at);
+        told.any(|told| now < told + GRACE)
     }
 
     /// The last time at which a peer that is not among the answers was told of a chunk, while that still matters.

@@ -34,6 +34,9 @@ pub struct Objects {
 /// Nodes answer from memory.
 const HELD_WITHIN: Duration = Duration::from_secs(2);
 
+/// The silence of a node that relies on no chunk here spares nothing. A training makes garbage while a sweep waits for a node that hangs.
+const BYSTANDER_WITHIN: Duration = Duration::from_millis(100);
+
 fn children(arguments: Arguments, node: &Node, acceptor: Arc<Acceptor>) -> Vec<ChildSpec> {
     let mut children = node.loops();
     children.extend([
@@ -220,7 +223,9 @@ impl Objects {
             .into_iter()
             .filter(|node| Dial::is_up(mesh, node))
             .map(|node| async move {
-                let (incarnation, held) = mesh.ask(&node, PATH, &Question::WhichHeld, HELD_WITHIN).await.ok()?;
+                let may_rely = self.node.store.dependents.lock().may_include(&node, now);
+                let within = if may_rely { HELD_WITHIN } else { BYSTANDER_WITHIN };
+                let (incarnation, held) = mesh.ask(&node, PATH, &Question::WhichHeld, within).await.ok()?;
                 Some((Peer { node, incarnation }, held))
             });
         for (peer, held) in join_all(answers).await.into_iter().flatten() {
