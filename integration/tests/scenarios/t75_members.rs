@@ -121,12 +121,15 @@ async fn bad_tokens_and_requests_get_one_error_and_change_nothing() {
     fleet.ends_with("h2", "NB0228").await;
 }
 
-/// Every machine is replaced by one with another name and address, while six sessions count and one cell runs.
+/// Every machine is replaced by one with another name and address, while six sessions count and one cell runs. Each removal has a backup
+/// beside it.
 #[tokio::test]
 async fn heavy_ship_of_theseus() {
     // A drain would interrupt the long cell at once, but a removal waits for it.
-    let tables = "[kernel]\ntake_files = true\n[cells]\ndrain_grace = 0\n";
-    let mut fleet = Fleet::found(&["h1", "h2", "h3"], tables).await;
+    let notebooks = tempfile::tempdir().expect("a directory");
+    let gateway = format!("[gateway]\nnotebooks = {:?}\n", notebooks.path());
+    let tables = format!("{gateway}[kernel]\ntake_files = true\n[cells]\ndrain_grace = 0\n");
+    let mut fleet = Fleet::found(&["h1", "h2", "h3"], &tables).await;
     let (client, id) = (fleet.client(), fleet.members().await.cluster);
     let ada = client.add_token("ada", UserRole::User).await.expect("a token").token;
     let mut kernels = Vec::new();
@@ -142,31 +145,45 @@ async fn heavy_ship_of_theseus() {
     patient.ok("open('kept.bin', 'wb').write(b'kept' * 500_000)").await;
     let (first, end) = (long.executor().await, fleet.path("end"));
 
-    let is_over = Cell::new(false);
-    let counts = join_all(counters.iter().map(async |kernel| {
+    let (is_over, acknowledged) = (Cell::new(false), [0; 6].map(Cell::new));
+    let counts = join_all(counters.iter().zip(&acknowledged).map(async |(kernel, acknowledged)| {
         let (mut notebook, mut count) = (kernel.program(client.clone()), 0_usize);
-        notebook.ok("import os, time; n = 0").await;
+        notebook.ok("import os, time; n = 0; seen = []").await;
         while !is_over.get() {
             count += 1;
             // Every fifth cell leaves a usage record, and a variable that travels in chunks.
             let more = match count % 5 {
-                1 => "%%gpu 1\nlarge = os.urandom(300_000)\n",
+                1 => "%%gpu 1\nlarge = os.urandom(300_000) + b'%d' % n\n",
                 _ => "",
             };
-            notebook.ok(&format!("{more}time.sleep(0.2); n += 1")).await;
+            notebook
+                .ok(&format!("{more}time.sleep(0.2); n += 1; seen.append(n)"))
+                .await;
+            acknowledged.set(count);
         }
         assert_eq!(notebook.value("n").await, json!(count));
         count.div_ceil(5)
     }));
     let cell = format!("import os, time\nwhile not os.path.exists({end:?}): time.sleep(0.1)\nwaited = True");
     let long_cell = async { patient.run_within(&Execute::new(&cell), 6 * LONG).await };
+    // A backup, with the counts before and after it.
+    let mut backups = Vec::new();
+    let mut remove = async |fleet: &mut Fleet, name: &str| {
+        let (place, now) = (fleet.path(&format!("without-{name}")), || {
+            acknowledged.each_ref().map(Cell::get)
+        });
+        let (before, taking) = (now(), fleet.nbos(&["backup", &place.display().to_string()]));
+        let ((taken, after), ()) = tokio::join!(async { (taking.await, now()) }, fleet.remove(name));
+        assert_eq!(taken.code, Some(0), "{taken:?}");
+        backups.push((place, before, after));
+    };
     let replacing = async {
         let minutes = tokio::time::sleep(Duration::from_secs(120));
         // The host of the long cell goes last, and has to wait for that cell.
         let others = ["h1", "h2", "h3"].into_iter().filter(|name| *name != first);
         for (old, new) in others.zip(["h4", "h5"]) {
             fleet.join(new, ALL).await;
-            fleet.remove(old).await;
+            remove(&mut fleet, old).await;
         }
         fleet.join("h6", ALL).await;
         client.remove_member(&first).await.expect("the removal begins");
@@ -177,7 +194,7 @@ async fn heavy_ship_of_theseus() {
         .await;
         minutes.await;
         fs::write(&end, "").expect("the long cell is told to end");
-        fleet.remove(&first).await;
+        remove(&mut fleet, &first).await;
         is_over.set(true);
     };
     let (leases, outcome, ()) = tokio::join!(counts, long_cell, Box::pin(replacing));
@@ -200,6 +217,25 @@ async fn heavy_ship_of_theseus() {
         records.is_ok_and(|records| records.len() == leases)
     })
     .await;
+
+    ["h4", "h5", "h6"].iter().for_each(|name| fleet.kill_9(name));
+    for (place, before, after) in backups {
+        fs::remove_dir_all(notebooks.path()).expect("the notebooks' disk is lost");
+        fs::create_dir(notebooks.path()).expect("an empty one");
+        let new = Fleet::found(&["h1"], &format!("{ONE_REPLICA}{tables}")).await;
+        succeeds(&new, &["restore", &place.display().to_string()]).await;
+        let restored = |kernel: &Kernel| Kernel::new(new.client(), kernel.id.clone()).program(new.client());
+        for (kernel, (before, after)) in counters.iter().zip(before.into_iter().zip(after)) {
+            // The cell that was running when the backup ended may be in it, too.
+            let had = format!("{before} <= n <= {after} + 1 and seen == list(range(1, n + 1))");
+            let whole = "n == 0 or large[300_000:] == b'%d' % ((n - 1) // 5 * 5)";
+            let check = format!("assert {had}, n\nassert {whole}");
+            restored(kernel).ok(&check).await;
+        }
+        restored(long)
+            .ok("assert open('kept.bin', 'rb').read() == b'kept' * 500_000")
+            .await;
+    }
 }
 
 #[tokio::test]

@@ -382,6 +382,29 @@ async fn heavy_the_command_or_a_node_is_killed_at_every_step_of_a_backup_and_a_r
 }
 
 #[tokio::test]
+async fn heavy_a_file_that_is_renamed_at_any_step_is_in_the_backup() {
+    let site = Site::new();
+    let cluster = site.cluster('h', 1, "").await;
+    let file = |step: usize| site.notebooks().join(format!("{step}.ckpt"));
+    fs::write(file(0), "weights").expect("a file");
+    let count = |said: &str| said.split([',', ';']).nth(1).map(str::to_owned);
+    let all = count(&site.ok(&cluster, "backup", &[]).await).expect("the number of files");
+    for step in 1.. {
+        let rename = async || {
+            fs::rename(file(step - 1), file(step)).expect("it is there");
+            Victim::Node
+        };
+        let ended = stopped_at((&site, &cluster), &["backup", "--full"], step, rename).await;
+        let (was_renamed, output) = ended.expect("the command goes on");
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(count(&said).as_ref(), Some(&all), "step {step}: {said}");
+        if !was_renamed {
+            break;
+        }
+    }
+}
+
+#[tokio::test]
 async fn heavy_a_schedule_keeps_the_newest_backups_and_a_full_one_heals() {
     let site = Site::new();
     let cluster = site.cluster('h', 1, "").await;

@@ -27,6 +27,25 @@ pub(crate) async fn copy(
     backup: &mut Backup,
     progress: Progress<'_>,
 ) -> anyhow::Result<()> {
+    let (gaps, notes) = (backup.gaps.len(), backup.notes.len());
+    if walk(client, writer, before, backup, progress).await? {
+        // A listed file is gone. It may have a new name, or another gateway with its own disk may have taken over from a lost one.
+        backup.gaps.truncate(gaps);
+        backup.notes.truncate(notes);
+        walk(client, writer, std::mem::take(&mut backup.files), backup, progress).await?;
+    }
+    Ok(())
+}
+
+/// True when a file or folder was gone before it could be read.
+async fn walk(
+    client: &Client,
+    writer: &Writer<'_>,
+    before: Vec<Copied>,
+    backup: &mut Backup,
+    progress: Progress<'_>,
+) -> anyhow::Result<bool> {
+    let mut is_any_gone = false;
     let before: BTreeMap<&str, &Copied> = before.iter().map(|it| (it.file.path.as_str(), it)).collect();
     let unchanged = |file: &File| {
         let same = before.get(file.path.as_str()).filter(|it| it.file == *file)?;
@@ -39,7 +58,7 @@ pub(crate) async fn copy(
         let files: Vec<File> = match listed {
             Ok(answer) => gateway::split(&answer)?.0,
             Err(error) => {
-                note_gap(backup, &folder, error.into())?;
+                is_any_gone |= note_gap(backup, &folder, error.into())?;
                 continue;
             }
         };
@@ -61,24 +80,25 @@ pub(crate) async fn copy(
                         .push(format!("{} changed while it was copied", shown(&file.path)));
                     backup.files.push(copied);
                 }
-                Err(error) => note_gap(backup, &file.path, error)?,
+                Err(error) => is_any_gone |= note_gap(backup, &file.path, error)?,
             }
             folders.extend((file.kind == Kind::Folder).then_some(file.path));
         }
     }
     backup.files.sort_by(|one, other| one.file.path.cmp(&other.file.path));
-    Ok(())
+    Ok(is_any_gone)
 }
 
-/// A file that was deleted meanwhile is no gap.
-fn note_gap(backup: &mut Backup, path: &str, error: anyhow::Error) -> anyhow::Result<()> {
+/// A file that was deleted meanwhile is no gap, and gives true.
+fn note_gap(backup: &mut Backup, path: &str, error: anyhow::Error) -> anyhow::Result<bool> {
     let error = gateway::refusal(error)?;
-    if error.status() != Some(404) {
+    let is_gone = error.status() == Some(404);
+    if !is_gone {
         backup
             .gaps
             .push(format!("{}: {}", shown(path), gateway::reason(&error)));
     }
-    Ok(())
+    Ok(is_gone)
 }
 
 async fn read(client: &Client, writer: &Writer<'_>, listed: &File) -> anyhow::Result<Reading> {
