@@ -28,6 +28,8 @@ pub struct Fleet {
     /// The mesh port and the gateway's port of each machine.
     ports: BTreeMap<&'static str, (u16, u16)>,
     running: BTreeMap<String, Child>,
+    /// The `nbos` of commands and of the nodes that start from now on.
+    pub program: PathBuf,
 }
 
 impl Fleet {
@@ -51,6 +53,7 @@ impl Fleet {
             mark,
             ports: ports.collect(),
             running: BTreeMap::new(),
+            program: program(),
         }
     }
 
@@ -164,7 +167,7 @@ impl Fleet {
 
     /// Runs an `nbos` command against the gateways that run.
     pub fn nbos(&self, arguments: &[&str]) -> impl Future<Output = Ended> + use<> {
-        let (mut command, what) = (Command::new(program()), arguments.join(" "));
+        let (mut command, what) = (Command::new(&self.program), arguments.join(" "));
         command.args(arguments).env(MARK, &self.mark).env("NBOS_TOKEN", TOKEN);
         for name in self.running.keys() {
             command.args(["--url", &format!("http://{}", self.gateway(name))]);
@@ -260,7 +263,7 @@ impl Fleet {
     fn node(&self, name: &str) -> Command {
         let temporary = self.path("tmp");
         fs::create_dir_all(&temporary).expect("a directory for temporary files");
-        let mut node = Command::new(program());
+        let mut node = Command::new(&self.program);
         node.args(["node", name, "--state-dir", name])
             .env(MARK, &self.mark)
             .env("NBOS_GATEWAY__LAB", "false")

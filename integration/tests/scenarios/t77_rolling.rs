@@ -1,6 +1,7 @@
 //! Machines change one after the other while cells run: their version, their secret, their files and their number.
 //!
 //! A node that is held at level 1 stands for the version before: it can read neither the request nor the log entry of `nbos settings`.
+//! `integration/next-version/build` makes a second program, which stands for the version after.
 
 use std::fs;
 use std::sync::Arc;
@@ -145,6 +146,79 @@ async fn heavy_an_upgrade_waits_for_a_long_cell_and_fails_no_cell() {
     fleet.kill_9("h3");
     boot(&mut fleet, "h3", NEW).await;
     assert_eq!(long.visit().await.value("before").await, json!(7));
+}
+
+#[tokio::test]
+async fn heavy_an_upgrade_to_another_build_fails_no_cell() {
+    let next = nbos_integration::program().with_file_name("nbos-next");
+    if !next.exists() {
+        return eprintln!("skipped: integration/next-version/build makes the second program");
+    }
+    let mut fleet = Fleet::found(&NAMES, NEW).await;
+    let workers = [fleet.kernel().await, fleet.kernel().await].map(|kernel| Worker::start(&fleet, &kernel));
+    let this = std::mem::replace(&mut fleet.program, next);
+    let command = upgrade(&fleet);
+    // Each gateway sends the request that the builds differ in, whichever build it and the control group's leader have.
+    let mut price = 0.0;
+    let mut sets_prices = async |fleet: &Fleet| {
+        for name in NAMES {
+            price += 1.0;
+            let url = format!("http://{}", fleet.gateway(name));
+            says(fleet, &format!("settings price {price} --url {url}"), 0, "command").await;
+            for name in NAMES {
+                holds("every node has the price", LONG, async || {
+                    let shown = fleet.client_of(name).settings().await;
+                    shown.is_ok_and(|shown| shown.rules.prices.gpu_hour == price)
+                })
+                .await;
+            }
+        }
+    };
+    let has_used_the_new_format =
+        |fleet: &Fleet| NAMES.map(|name| fleet.log(name).contains("rules of the next version"));
+    for name in NAMES {
+        sets_prices(&fleet).await;
+        assert_eq!(has_used_the_new_format(&fleet), [false; 3]);
+        restarts(&mut fleet, name).await;
+    }
+    ends(command, 0, "-next").await;
+    sets_prices(&fleet).await;
+    assert_eq!(has_used_the_new_format(&fleet), [true; 3]);
+    for worker in workers {
+        worker.has_failed_no_cell().await;
+    }
+
+    fleet.terminate("h3").await;
+    fleet.program = this;
+    fleet.boot("h3");
+    fleet.ends_with("h3", "NB0241").await;
+}
+
+#[tokio::test]
+async fn heavy_mesh_certificates_of_another_authority_are_taken_at_sighup() {
+    let mut fleet = Fleet::empty();
+    let renew = |fleet: &Fleet| {
+        let made = rcgen::generate_simple_self_signed(["nbos".to_owned()]).expect("a certificate");
+        fs::write(fleet.path("cert.pem"), made.cert.pem()).expect("a file");
+        fs::write(fleet.path("key.pem"), made.signing_key.serialize_pem()).expect("a file");
+    };
+    let tls = "[mesh.tls]\ncert = 'cert.pem'\nkey = 'key.pem'\nca = 'cert.pem'\nserver_name = 'nbos'\n";
+    renew(&fleet);
+    configure(&fleet, tls);
+    NAMES.iter().for_each(|name| fleet.boot(name));
+    fleet.hosts_are_up(3).await;
+    let worker = Worker::start(&fleet, &fleet.kernel().await);
+    fs::write(fleet.path("key.pem"), "nonsense").expect("a file");
+    hang_up(&fleet, "h1", "NB0243").await;
+    renew(&fleet);
+    for name in NAMES {
+        hang_up(&fleet, name, "files read again").await;
+    }
+    // h3 starts with the new certificate, which the others would refuse if they had kept the old one.
+    fleet.terminate("h3").await;
+    boot(&mut fleet, "h3", tls).await;
+    fleet.kernel().await.handover(Some("h3")).await;
+    worker.has_failed_no_cell().await;
 }
 
 #[tokio::test]
