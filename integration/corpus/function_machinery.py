@@ -337,3 +337,10 @@ exec(fn_code)
 assert fn_total == 6 and fn_code.co_filename == "<snippet>"
 import sys
 assert sys.modules["__main__"].fn_total == 6 and __name__ == "__main__"
+
+# %% case: fn_namespace_of_exec_has_the_builtins_of_its_process
+fnb_ns = {}
+exec("def ask(): return input", fnb_ns)
+# %% check
+import builtins
+assert fnb_ns["__builtins__"] is vars(builtins) and fnb_ns["ask"]() == input

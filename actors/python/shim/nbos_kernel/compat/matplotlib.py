@@ -12,7 +12,7 @@ LIBRARY = Library(
         "matplotlib.colors": "_color_sequences._BUILTIN_COLOR_SEQUENCES _colors_full_map",
         "matplotlib.legend": "Legend._default_handler_map",
         "matplotlib.projections": "projection_registry._all_projection_types",
-        "matplotlib.pyplot": "_get_backend_mod _pylab_helpers.Gcf._set_new_active_manager",
+        "matplotlib.pyplot": "_backend_mod _get_backend_mod _pylab_helpers.Gcf._set_new_active_manager",
         "matplotlib.rcsetup": "_auto_backend_sentinel",
         "matplotlib.scale": "_scale_mapping",
     },

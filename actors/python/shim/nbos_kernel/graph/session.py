@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import gc
 import sys
 import warnings
@@ -158,6 +159,7 @@ class Session:
             "Out": names.get("Out"),
             "_dh": names.get("_dh"),
             "In.raw": self.shell.history_manager.input_hist_raw,
+            "builtins": vars(builtins),
             "sys.path": sys.path,
             "sys.modules": sys.modules,
             "warnings.filters": warnings.filters,

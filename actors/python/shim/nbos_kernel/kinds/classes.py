@@ -88,7 +88,8 @@ def _in_order(cls: Any, attributes: dict[str, Any]) -> list[str]:
 def _attributes(cls: Any) -> dict[str, Any]:
     attributes: dict[str, Any] = cloudpickle.class_getstate(cls)[0]
     # cloudpickle leaves out what a base has, too; either of them may be set to something else later.
-    return attributes | {name: value for name, value in vars(cls).items() if name not in attributes and name not in _OWN}
+    names = (name for name in vars(cls) if name not in _OWN or name in ("__module__", "__doc__"))
+    return attributes | {name: vars(cls)[name] for name in names if name not in attributes}
 
 
 def _is_made(name: str, value: Any, cls: Any) -> bool:

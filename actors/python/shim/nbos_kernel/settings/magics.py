@@ -59,7 +59,7 @@ class NotebookMagics(Hook):
         found = []
         for kind, table in self._manager.magics.items():
             start = self._start[kind]
-            new = tuple((name, magic) for name, magic in list(table.items()) if start.get(name) is not magic and not _of_a_library(magic))
+            new = tuple((name, magic) for name, magic in sorted(table.items()) if start.get(name) is not magic and not _of_a_library(magic))
             gone = tuple(name for name in start if name not in table) if len(table) < len(start) + len(new) else ()
             if new or gone:
                 found.append((kind, new, gone))

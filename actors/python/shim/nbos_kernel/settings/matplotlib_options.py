@@ -55,7 +55,12 @@ class Matplotlib(Library):
                 like = dict.get(default, key)
                 dict.__setitem__(matplotlib.rcParams, key, list(it) if type(it) is tuple and isinstance(like, list) else it)
         if backend is not None and dict.get(matplotlib.rcParams, "backend") != backend:
-            matplotlib.use(backend)
+            has_not_drawn = getattr(sys.modules.get("matplotlib.pyplot"), "_backend_mod", 0) is None
+            if has_not_drawn and "inline" not in backend and not backend.startswith("module://"):
+                # pyplot loads the backend and registers its callback with IPython when it first draws, as it would have in the notebook.
+                matplotlib.rcParams.update(backend=backend, backend_fallback=False)
+            else:
+                matplotlib.use(backend)
 
 
 class MatplotlibNames(Library):

@@ -155,7 +155,7 @@ class Modules(Setting):
         if len(sys.modules) == len(self._known) and not scope.reaches(_BY_NAME):
             return
         for name, module in list(sys.modules.items()):
-            if (name not in self._known or self._bound.get(name, id(module)) != id(module)) and _is_the_notebooks(name, module):
+            if (name not in self._known or self._bound.get(name, id(module)) != id(module)) and is_own_module(name, module):
                 TRACKED.track(module)
                 self._fresh = True
         self._settle()
@@ -306,7 +306,7 @@ def _part(value: Any, depth: int) -> Any:
 # Which modules are the notebook's?
 
 
-def _is_the_notebooks(name: Any, module: Any) -> bool:
+def is_own_module(name: Any, module: Any) -> bool:
     if not isinstance(name, str) or not _may_travel(type(module)) or name.startswith(_FOREIGN):
         return False
     if _is_installed(module):

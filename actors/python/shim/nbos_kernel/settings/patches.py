@@ -28,7 +28,7 @@ from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
 from nbos_kernel.objects.originals import MISSING, ORIGINALS, owner_of
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.modules import TRACKED, is_made_here
-from nbos_kernel.settings.places import PLACE_PREFIX, Scope
+from nbos_kernel.settings.places import PLACE_PREFIX, Scope, is_equal_constant
 from nbos_kernel.settings.setting import Setting
 
 PREFIX = PLACE_PREFIX + "patch:"
@@ -121,7 +121,8 @@ class Patches(Setting):
             self._cursor = (self._cursor + 1) % len(modules)
             module = modules[self._cursor]
             if isinstance(module, types.ModuleType) and vars(module) is not self._namespace and TRACKED.identity(module) is None:
-                self._check(module, scope)
+                # The kernel's own modules change while it works.
+                self._check(module, Scope() if str(vars(module).get("__name__")).startswith("nbos_kernel.") else scope)
             if time.perf_counter() > end:
                 return
 
@@ -272,7 +273,7 @@ class Patches(Setting):
             return True
         if name in scope.names or not scope.names.isdisjoint(_ANY_NAME):
             # An object that a library made is the library's doing.
-            return type(value) in PLAIN or value is MISSING or self._of_notebook(value, 2)
+            return (type(value) in PLAIN and not is_equal_constant(value, before)) or value is MISSING or self._of_notebook(value, 2)
         return self._of_notebook(value, 2)
 
     def _of_notebook(self, value: Any, depth: int) -> bool:

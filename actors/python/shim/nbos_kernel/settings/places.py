@@ -110,11 +110,11 @@ class Places:
             self._captured.pop(member, None)
             return place.same(member, value)
         before, self._captured[member] = self._captured.get(member), value
-        return before is not None and _equal(before, value)
+        return before is not None and is_equal_constant(before, value)
 
     def _is_fixed(self, member: str, value: Any) -> bool:
         known = self._fixed.get(member)
-        return (known is not None and _equal(known, value)) or _fixed(value)
+        return (known is not None and is_equal_constant(known, value)) or _fixed(value)
 
     def also(self, member: str) -> bool:
         """Read a member that the walk met and that was not there before; False when there is none."""
@@ -150,8 +150,8 @@ def _fixed(value: Any) -> bool:
     return kind in ATOMS or (isinstance(value, type) and id(value) not in ORIGINALS.names and not is_notebook_class(value))
 
 
-def _equal(a: Any, b: Any) -> bool:
-    """For two values that cannot change."""
+def is_equal_constant(a: Any, b: Any) -> bool:
+    """Whether two values are the same object, or equal and cannot change."""
     if type(a) is tuple and type(b) is tuple:
-        return len(a) == len(b) and all(map(_equal, a, b))
+        return len(a) == len(b) and all(map(is_equal_constant, a, b))
     return a is b or (type(a) is type(b) and type(a) in ATOMS and bool(a == b))

@@ -31,7 +31,7 @@ from nbos_kernel.objects.libraries import is_compiled_function, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.holders import ATTRIBUTE, Change, Path, Survey
-from nbos_kernel.settings.modules import is_made_here
+from nbos_kernel.settings.modules import is_made_here, is_own_module
 from nbos_kernel.settings.statements import Chain, Use
 
 # Values that the library is asked for, and given, by its own means: by an attribute, or by a pair of functions.
@@ -77,6 +77,9 @@ def target_of(chain: Chain, namespace: dict[str, Any], held: Callable[[Any], Pat
     path, owner_path = held(it), None if owner is None else held(owner) or holders.path_of(owner)
     library = library_of(it) if path is None else library_of(sys.modules.get(path[0]))
     if library is None or path is None and (path := holders.path_of(it)) is None and not _is_function(it):
+        return None
+    # A module of the notebook counts as installed until the end of the cell that imports it. It travels whole.
+    if is_own_module(library, sys.modules.get(library)):
         return None
     for at, name in enumerate(names):
         value, where = _attribute(it, path, name, asks=is_meant(chain))
