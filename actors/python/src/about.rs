@@ -31,9 +31,31 @@ pub fn variables(group: &Group) -> impl Iterator<Item = Variable> {
     })
 }
 
+/// About how many bytes a Python process needs for the part of a group that is not in the log.
+pub fn memory(group: &Group) -> u64 {
+    let of_objects = last_line(group).next().and_then(|field| field.parse().ok());
+    group.stored_bytes().max(of_objects.unwrap_or(0))
+}
+
+/// The keys of the places, such as a library's table of handlers, that are in a group because they share objects with its other members.
+pub fn places(group: &Group) -> impl Iterator<Item = &str> {
+    last_line(group).skip(1)
+}
+
+/// The fields of the line after those of the names.
+fn last_line(group: &Group) -> impl Iterator<Item = &str> {
+    let text = std::str::from_utf8(text(group).unwrap_or_default()).unwrap_or_default();
+    text.split('\n').nth(group.names.len()).unwrap_or_default().split('\t')
+}
+
+/// Only these groups begin with a small number. The others are plain bytes, which may begin like a description.
+fn has_members(group: &Group) -> bool {
+    !group.names.is_empty() || ["@class:", "@place:"].iter().any(|it| group.key.starts_with(it))
+}
+
 /// Puts a description in front of the group's inline bytes.
 pub fn attach(mut group: Group, about: &str) -> Group {
-    let is_useful = !group.names.is_empty() && !about.is_empty();
+    let is_useful = has_members(&group) && !about.is_empty();
     if let Some(length) = u32::try_from(about.len()).ok().filter(|_| is_useful) {
         let mut inline = BytesMut::with_capacity(HEAD + about.len() + group.inline.len());
         inline.put_u8(MARKER);
@@ -57,7 +79,7 @@ fn described(group: &Group) -> usize {
 
 fn text(group: &Group) -> Option<&[u8]> {
     let rest = group.inline.strip_prefix(&[MARKER])?;
-    let (length, rest) = rest.split_first_chunk().filter(|_| !group.names.is_empty())?;
+    let (length, rest) = rest.split_first_chunk().filter(|_| has_members(group))?;
     rest.get(..usize::try_from(u32::from_le_bytes(*length)).ok()?)
 }
 
@@ -90,6 +112,25 @@ mod tests {
             detach(&mut stored);
             assert_eq!(stored, made);
         }
+    }
+
+    #[test]
+    fn the_line_after_those_of_the_names_has_the_memory() {
+        let memory_of = |about: &str| memory(&attach(group(&["a", "_"], b"\0"), about));
+        assert_eq!(
+            ["list\n\n700", "list\n700", "list\n\nmuch", ""].map(memory_of),
+            [700, 0, 0, 0]
+        );
+    }
+
+    #[test]
+    fn a_group_without_variables_names_its_places() {
+        let mut class = group(&[], b"\0");
+        class.key = "@class:1".to_owned();
+        let mut stored = attach(class.clone(), "0\t@place:a\t@place:b");
+        assert_eq!(places(&stored).collect::<Vec<_>>(), ["@place:a", "@place:b"]);
+        detach(&mut stored);
+        assert_eq!((places(&stored).count(), stored), (0, class));
     }
 
     #[test]

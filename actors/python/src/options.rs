@@ -42,7 +42,7 @@ pub struct Options {
     /// reported (NB0905) and pinned. This makes cells slower.
     pub audit: bool,
     /// The size in bytes above which a standby replica loads a group of variables only when a cell needs it. Smaller
-    /// ones are loaded whenever they change.
+    /// ones are loaded whenever they change. Many small Python objects count with an estimate of their size in memory.
     ///
     /// 64 MiB apply in a tenth of a second.
     pub defer_above: u64,

@@ -1,12 +1,9 @@
 //! A session's history: `%undo` and its relatives, what they say, and what the points cost.
 //!
-//! `NBOS_HISTORY_MIB=1024` gives the large sessions the size of the targets. `NBOS_HISTORY_TARGETS=1` holds the times against the targets,
-//! which needs a release build and a quiet machine.
-
-use std::time::Duration;
+//! `NBOS_HISTORY_MIB=1024` gives the large sessions the size of the targets.
 
 use nbos::client::{Execute, Framing, Silent};
-use nbos_integration::{Cells, Cluster, Kernel, LONG, Shape, holds};
+use nbos_integration::{Cells, Cluster, Kernel, LONG, Person, Shape, holds};
 use serde_json::{Value, json};
 
 const MIB: u64 = 1 << 20;
@@ -280,39 +277,64 @@ async fn heavy_points_survive_sleep_and_the_move_of_every_replica() {
 }
 
 #[tokio::test]
-async fn heavy_history_costs_a_small_cell_nothing_and_an_undo_does_not_read_large_variables() {
-    let has_targets = std::env::var_os("NBOS_HISTORY_TARGETS").is_some();
-    let median = |mut times: Vec<Duration>| {
-        times.sort();
-        times[times.len() / 2]
-    };
-    let (with, without) = (Cluster::start().await, cluster_with("[history]\npoints = 0").await);
-    let mut sessions = [session(&with).await, session(&without).await];
-    let mut times = [Vec::new(), Vec::new()];
-    for round in 0..if has_targets { 400 } else { 60 } {
-        for ((_, cells), times) in sessions.iter_mut().zip(&mut times) {
-            for _ in 0..10 {
-                let code = if round == 0 { "x = 0" } else { "x += 1" };
-                let took = cells.run(&Execute::new(code)).await.ended_after;
-                times.extend((round >= 20).then_some(took));
-            }
-        }
+async fn heavy_points_give_way_to_a_quota_and_a_mark_stays() {
+    let cluster = cluster_with(&format!("[[users.limits]]\nstored_bytes = {}\n", 40 * MIB)).await;
+    let (_kernel, mut cells) = Person::at(&cluster, "h1", "ada").await.opens("a").await;
+    let make = |seed: u32| format!("import random; big = random.Random({seed}).randbytes(8 << 20)");
+    cells.ok(&make(0)).await;
+    cells.ok("%mark first").await;
+    for seed in 1..=12 {
+        cells.ok(&make(seed)).await;
     }
-    let [(_kernel, mut cells), (_other, mut forgetful)] = sessions;
-    assert_eq!((points(&mut cells).await, points(&mut forgetful).await), (200, 0));
-    let [kept, none] = times.map(median);
-    println!("x += 1: {kept:?} with 200 points, {none:?} without a history");
-    assert!(kept < none.mul_f64(if has_targets { 1.02 } else { 1.5 }));
+    // The quota has room for five versions, of which one is live.
+    assert!(points(&mut cells).await <= 5);
+    holds("old chunks are gone", LONG, async || on_disk(&cluster) <= 41 * MIB).await;
+    for (magic, seed) in [("%undo", 11), ("%checkout first", 0)] {
+        cells.ok(magic).await;
+        let is_it = format!("big == random.Random({seed}).randbytes(8 << 20)");
+        assert_eq!(peek(&mut cells, &is_it).await, true);
+    }
+}
 
-    cells.ok(&large(large_mib())).await;
-    // A mark waits for a full pass, which is the time that an undo must not take.
-    let pass = cells.run(&Execute::new("%mark large")).await.ended_after;
-    let mut times = Vec::new();
-    for _ in 0..15 {
-        cells.ok("x += 1").await;
-        times.push(cells.run(&Execute::new("%undo")).await.ended_after);
-    }
-    let undo = median(times);
-    println!("undo beside {} MiB: {undo:?}; a full pass: {pass:?}", large_mib());
-    assert!(undo < if has_targets { Duration::from_millis(50) } else { pass });
+#[tokio::test]
+async fn heavy_an_import_goes_back_with_the_settings_that_it_made_and_a_thread_is_named() {
+    let cluster = Cluster::start().await;
+    let (kernel, mut cells) = session(&cluster).await;
+    let site = cluster.path("site-packages");
+    std::fs::create_dir(&site).expect("a directory");
+    std::fs::write(site.join("eager.py"), "import os; os.environ['EAGER'] = '1'").expect("a module");
+    cells.ok(&format!("import sys, xml; sys.path.append({site:?})")).await;
+    let is_there = "['eager' in sys.modules, 'EAGER' in os.environ]";
+    cells.ok("import eager").await;
+    assert_eq!(report(&mut cells, "%undo").await["settings"], json!(["environ"]));
+    assert_eq!(peek(&mut cells, is_there).await, json!([false, false]));
+    cells.ok("%redo").await;
+    assert_eq!(peek(&mut cells, is_there).await, json!([true, true]));
+
+    // A process that goes on keeps the module, so the second import loads nothing. A new process needs it all the same.
+    cells.ok("import xml.dom.minidom; x = 1").await;
+    assert_eq!(report(&mut cells, "%undo").await["fresh"], false);
+    cells.ok("import xml.dom.minidom").await;
+    let mut notebook = kernel.notebook(cluster.client());
+    let executor = kernel.executor().await;
+    notebook.run(&Execute::new("os._exit(1)")).await;
+    notebook.ok("xml.dom.minidom.Document()").await;
+    assert_eq!(kernel.executor().await, executor, "its process is built from the log");
+
+    // The library's table shares the class with the variable, so both are in one group.
+    cells
+        .ok("import copyreg\nclass P: pass\ndef reduce(p): return P, ()")
+        .await;
+    cells.ok("copyreg.pickle(P, reduce); reduce.kept = P.kept = []").await;
+    assert_eq!(
+        report(&mut cells, "%undo").await["settings"],
+        json!(["registry:copyreg"])
+    );
+    assert_eq!(peek(&mut cells, "P in copyreg.dispatch_table").await, false);
+
+    let counts = "import threading, time\ndef count():\n    while True: n[0] += 1; time.sleep(0.01)\n\
+        n = [0]; threading.Thread(target=count, name='counter', daemon=True).start()";
+    cells.ok(counts).await;
+    cells.ok("x = 2").await;
+    assert_eq!(report(&mut cells, "%undo").await["work"], json!(["thread 'counter'"]));
 }

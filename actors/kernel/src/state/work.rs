@@ -15,4 +15,10 @@ impl KernelState {
         // Work that cannot be read is from a version to come, and concerns nothing that this one decides.
         serde_json::from_slice(&entry.group.inline).ok()
     }
+
+    /// The names of that work, such as `thread 'counter'`.
+    pub(crate) fn workers(&self) -> Vec<String> {
+        let items = self.work().into_iter().flat_map(|work| work.items);
+        items.map(|it| format!("{} '{}'", it.kind, it.name)).collect()
+    }
 }

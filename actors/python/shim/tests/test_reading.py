@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 from test_segments import ROWS, Session, sent
 
+from nbos_kernel.graph.checkout import IF_NEEDED
+
 needs_torch = pytest.mark.skipif(importlib.util.find_spec("torch") is None, reason="torch is not installed")
 
 # Writes down the variables of each look at all of a group, and whether a cell waited for it.
@@ -132,6 +134,20 @@ def test_the_idle_kernel_looks_again_only_after_a_cell_that_may_have_written(ses
     assert "idle:rows" not in session.until_idle_pass("last")
     session.run("sys.getrecursionlimit()")
     session.until_idle_pass("rows")
+
+
+def test_the_pass_before_an_undo_looks_at_a_large_group_only_after_a_cell_that_may_have_written(session: Watched) -> None:
+    def is_looked_at(code: str) -> bool:
+        session.looks()
+        session.run(code)
+        session.here.send({"t": "scrub", "id": IF_NEEDED})
+        session.here.frame()
+        return not session.looks().isdisjoint({"cell:rows", "idle:rows"})
+
+    session.run("small = [[]]; " + ROWS)
+    assert is_looked_at("sys.getrecursionlimit()")
+    assert not is_looked_at("print(small[0])")
+    assert is_looked_at("small.append(sys.getrecursionlimit())")
 
 
 @pytest.mark.heavy

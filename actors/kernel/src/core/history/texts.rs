@@ -21,6 +21,7 @@ pub(super) fn checked_out(state: &KernelState, point: Version, to: &Target, repo
             "Lost, because they cannot be copied (run their cells again)",
             &report.lost,
         ),
+        ("Still running, and may change variables again", &report.work),
         ("Packages that were installed since, and stay", &report.packages),
     ];
     for (title, names) in lists.into_iter().filter(|(_, names)| !names.is_empty()) {
@@ -54,8 +55,7 @@ pub(super) fn needs_force(report: &Report, ends: &[String]) -> String {
 
 /// The work beside the session's cells.
 pub(super) fn work(state: &KernelState) -> String {
-    let items = state.work().into_iter().flat_map(|work| work.items);
-    let names: Vec<String> = items.map(|it| format!("{} '{}'", it.kind, it.name)).collect();
+    let names = state.workers();
     match names.is_empty() {
         true => "the running cell of a console".to_owned(),
         false => list(&names),

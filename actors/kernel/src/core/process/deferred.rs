@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nbos_protocol::Version;
-use nbos_python::{Apply, FetchFailure, Group};
+use nbos_python::{Apply, FetchFailure, Group, about};
 
 use super::Process;
 use super::child::{Applying, Child};
@@ -35,7 +35,8 @@ struct Waiting {
     /// Which change brought the group: a later one replaces it.
     changed: Version,
     rank: u8,
-    stored_bytes: u64,
+    /// The bytes that the process needs for it.
+    memory: u64,
     stage: Stage,
 }
 
@@ -57,7 +58,7 @@ impl Deferred {
         let waiting = Waiting {
             changed,
             rank: group.rank,
-            stored_bytes: group.stored_bytes(),
+            memory: about::memory(group),
             stage: Stage::Away { retry_at: 0 },
         };
         self.groups.insert(group.key.clone(), waiting);
@@ -264,11 +265,11 @@ impl Process {
             .filter(|(_, waiting)| is_ready(waiting) && self.wants(waiting, log))
             .collect();
         // In the order of application, the smallest first; ties by key.
-        ready.sort_by_key(|(key, waiting)| (waiting.rank, waiting.stored_bytes, *key));
+        ready.sort_by_key(|(key, waiting)| (waiting.rank, waiting.memory, *key));
         let mut fill = Apply::default();
         let mut bytes = 0;
         for (key, waiting) in ready {
-            bytes += waiting.stored_bytes;
+            bytes += waiting.memory;
             let first = fill.groups.is_empty() && fill.failed.is_empty();
             if !first && bytes > FILL_BYTES {
                 break;
@@ -300,7 +301,7 @@ impl Process {
 
     /// An executor's process gets everything, a standby's what is small.
     fn wants(&self, waiting: &Waiting, log: &Log) -> bool {
-        log.is_executor() || waiting.stored_bytes <= self.defer_above
+        log.is_executor() || waiting.memory <= self.defer_above
     }
 
     /// Sends groups that were left for later.

@@ -14,7 +14,7 @@ mod tests;
 use std::sync::Arc;
 
 use nbos_protocol::{CellSeq, Channel, JupyterMessage, Version};
-use nbos_python::{Apply, FIRST_DEFERRABLE_RANK, Group};
+use nbos_python::{Apply, FIRST_DEFERRABLE_RANK, Group, about};
 
 use super::{Action, ChildCommand, Log, Micros, Step};
 use crate::state::{Command, Delta};
@@ -355,7 +355,7 @@ impl Process {
             .groups
             .into_iter()
             .filter(|group| !group.is_on_request())
-            .partition(|group| group.rank < FIRST_DEFERRABLE_RANK || group.stored_bytes() <= self.defer_above);
+            .partition(|group| group.rank < FIRST_DEFERRABLE_RANK || about::memory(group) <= self.defer_above);
         let changed = |group: &Group| {
             let entry = state.manifest().get(&group.key);
             entry.map_or(wanted, |entry| entry.changed)

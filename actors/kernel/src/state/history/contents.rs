@@ -8,9 +8,8 @@ use nbos_python::Group;
 use super::Entry;
 use crate::state::KernelState;
 
-/// How the keys begin of the inputs, the imports, and the data that belong to either. Functions are compiled again from the inputs, and Python
-/// cannot take an import back.
-const OF_ERA: [&str; 6] = ["@in:", "@modules:", "@ipython.db", "@sources", "@python", "@gpu.askers"];
+/// How the keys begin of the inputs, and of the data that belong to them or to the process. Functions are compiled again from the inputs.
+const OF_ERA: [&str; 5] = ["@in:", "@ipython.db", "@sources", "@python", "@gpu.askers"];
 
 /// How the keys begin of files, packages, breakpoints, and the records of what processes do now.
 const CARRIED: [&str; 7] = [

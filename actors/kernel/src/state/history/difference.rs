@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use nbos_objects::BlobId;
 use nbos_protocol::{Pinned, Version};
-use nbos_python::Group;
+use nbos_python::{Group, about};
 use serde::Serialize;
 
 use super::contents::Contents;
@@ -18,7 +18,8 @@ pub(crate) const CHECKOUT: &str = "@checkout";
 
 /// How the keys begin of the groups without variables that a process can take back in place: classes, IPython's own places, figures and the
 /// underscores; random generators; and records that no process holds. Of settings and of places in libraries it may not know the old values.
-const IN_PLACE: [&str; 11] = [
+const IN_PLACE: [&str; 12] = [
+    IMPORTS,
     "@class:",
     "@place:ipython.",
     "@place:pyplot",
@@ -32,8 +33,12 @@ const IN_PLACE: [&str; 11] = [
     "@behind",
 ];
 
-/// The keys of the groups that change when a cell shows a value.
-const OF_OUTPUTS: [&str; 2] = ["@last", "@place:ipython.outputs"];
+/// How the keys begin of the groups that can change when a cell only shows a value.
+const OF_OUTPUTS: [&str; 3] = ["@last", "@place:ipython.outputs", IMPORTS];
+
+/// A process that goes on keeps its modules, and reports them again. An import that has changed a setting needs a new process, which
+/// loads only the point's modules and so does not make that change again.
+const IMPORTS: &str = "@modules:";
 
 const PACKAGE: &str = "@package:";
 
@@ -60,6 +65,8 @@ pub(crate) struct Report {
     pub kept: Vec<String>,
     /// Pinned variables whose objects are placeholders now.
     pub lost: Vec<String>,
+    /// Threads, tasks and child processes that go on, and so may change variables again.
+    pub work: Vec<String>,
     /// Packages that were installed since the point.
     pub packages: Vec<String>,
     /// Files are known to have changed since the point. Only hosts with disks of their own know that.
@@ -119,7 +126,10 @@ impl KernelState {
         let changed_settings = comes.iter().filter(|group| is_setting(&group.key));
         // A process cannot forget the seed of a generator either.
         let gone_settings = goes.iter().filter(|it| is_gone(it) && is_plain_data(&it.key));
-        let settings: BTreeSet<&str> = changed_settings.chain(gone_settings).map(|it| &it.key[1..]).collect();
+        let own_keys = changed_settings.chain(gone_settings).map(|it| it.key.as_str());
+        let shared = comes.iter().chain(&goes).copied().flat_map(about::places);
+        let settings = own_keys.chain(shared.filter(|key| is_setting(key)));
+        let settings: BTreeSet<&str> = settings.map(|key| &key[1..]).collect();
         let is_fresh = !settings.is_empty() || point.era != self.history().era;
 
         let gone_keys = goes.iter().filter(|group| is_gone(group)).map(|it| it.key.as_str());
@@ -142,6 +152,7 @@ impl KernelState {
             fresh: is_fresh,
             kept,
             lost,
+            work: if is_fresh { Vec::new() } else { self.workers() },
             packages: listed(since(PACKAGE)),
             files: since("@files").next().is_some(),
         };
@@ -199,7 +210,7 @@ fn differ_beyond_outputs(earlier: &Contents<'_>, later: &Contents<'_>, cause: &C
         _ => None,
     };
     let counts = |group: &Group| match group.names.is_empty() {
-        true => Lifetime::of(&group.key) == Lifetime::Version && !OF_OUTPUTS.contains(&group.key.as_str()),
+        true => Lifetime::of(&group.key) == Lifetime::Version && !OF_OUTPUTS.iter().any(|it| group.key.starts_with(it)),
         false => !group.names.iter().all(|it| is_output(it)) && shown.is_none_or(|it| !group.names.contains(it)),
     };
     earlier

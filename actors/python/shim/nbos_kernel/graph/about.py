@@ -3,6 +3,9 @@
 A group's ``about`` has one line for each of its names, with four fields between tabs: the type, the type of the elements, the shape, and
 the value of a number. ``actors/python/src/about.rs`` reads it. No code of the notebook runs here: no ``repr``, no property, no method of a
 subclass or a metaclass. Texts show only their length, because they may be secrets.
+
+One more line may follow. Its first field has the bytes that the group's objects take in memory, by which a standby decides whether to load
+the group. The others are the places in the group, by which an undo knows that it changes a setting.
 """
 
 from __future__ import annotations
@@ -11,7 +14,10 @@ import sys
 from typing import Any
 
 from nbos_kernel.compat import torch as compat_torch
+from nbos_kernel.graph.groups import Groups
+from nbos_kernel.graph.walk import Facts
 from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.settings.places import is_place
 from nbos_kernel.wire.delta import Delta
 
 # The descriptors of `type` itself read a class without asking its metaclass.
@@ -21,14 +27,29 @@ _SIZED: tuple[Any, ...] = (list, dict, str, tuple, set, frozenset, bytes, bytear
 _TABLES = {("pandas", "DataFrame"), ("pandas", "Series"), ("polars", "DataFrame"), ("polars", "Series"), ("pyarrow", "Table")}
 _MAX_NAME = 64
 _MAX_BITS = 64
+# Bytes in memory of a typical mutable object with its values, and of an item of a large container. Pickles take a tenth of that.
+_PER_OBJECT, _PER_ITEM = 250, 50
+# Less memory than this (bytes) is not worth a line.
+_NOTABLE = 1 << 20
 
 
-def describe(delta: Delta, namespace: dict[str, Any]) -> None:
-    """Gives each group with variables its ``about``."""
+def describe(delta: Delta, namespace: dict[str, Any], groups: Groups) -> None:
+    """Gives its ``about`` to each group with variables or with several members."""
     for group in delta.groups:
-        if group["names"]:
-            # Listings leave out names with an underscore in front, as `%who` does.
-            group["about"] = "\n".join(["" if name[:1] == "_" else line(namespace.get(name)) for name in group["names"]])
+        # Listings leave out names with an underscore in front, as `%who` does.
+        lines = ["" if name[:1] == "_" else line(namespace.get(name)) for name in group["names"]]
+        if (known := groups.by_key.get(group["key"])) is not None:
+            size = _memory(known.facts) if group["buffers"] else 0
+            places = [" ".join(it.split()) for it in known.members if is_place(it) and it != known.key]
+            if size >= _NOTABLE or places:
+                lines.append("\t".join([str(size), *places]))
+        if lines:
+            group["about"] = "\n".join(lines)
+
+
+def _memory(facts: Facts) -> int:
+    segments = (segment for cut in facts.cuts.values() for segment in cut.segments)
+    return _PER_OBJECT * len(facts.tokens) + sum(_PER_OBJECT * len(it.ids) + _PER_ITEM * it.count for it in segments)
 
 
 def line(value: Any) -> str:

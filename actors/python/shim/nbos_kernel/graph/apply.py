@@ -175,6 +175,8 @@ class Apply:
             if item.startswith(history.KEY_PREFIX):
                 session.history.forget(min(int(i[len(history.KEY_PREFIX) :]) for i in deleted if i.startswith(history.KEY_PREFIX)))
                 continue
+            if item.startswith(imports.KEY_PREFIX):
+                session.imports.undo(item)
             if item == history.LAST_KEY:
                 session.history.install_last(history.NO_MARKS)
             with quietly(session, [item]):

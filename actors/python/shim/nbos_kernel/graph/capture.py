@@ -21,7 +21,7 @@ from IPython.core.inputtransformer2 import TransformerManager
 from nbos_kernel.graph import about, histories, reach, static
 from nbos_kernel.graph.appendix import Spared
 from nbos_kernel.graph.background import Background
-from nbos_kernel.graph.groups import NOTHING, is_variable
+from nbos_kernel.graph.groups import NOTHING, Group, is_variable
 from nbos_kernel.graph.look import Look
 from nbos_kernel.graph.names import Names
 from nbos_kernel.graph.plain import Plain
@@ -138,7 +138,7 @@ class Capture:
         if has_gpus:
             self._reading.with_gpus()
         self._is_looked_at = False
-        self._reading.planned(self._plan, self._before, hot, is_open=self._everything() or self.narrow)
+        self._reading.planned(self._plan, self._before, hot, is_open=self._everything() or self.narrow, is_plain=self._plain.so_far)
 
     # After a cell.
 
@@ -179,12 +179,17 @@ class Capture:
         self._session.groups.closure(self._plan.names, reads)
         return self._plan.names | reads
 
-    def full_pass(self) -> Delta:
-        """Between cells: all that is not in the manifest, for whatever reason."""
+    def full_pass(self, *, trusts: bool = False) -> Delta:
+        """Between cells: all that is not in the manifest, for whatever reason. With `trusts` it leaves out the large groups that the idle
+        pass would."""
         delta = self._begin_look(_no_check)
+        names = self._session.bindings.look()
+        self._count_doubts()
+        groups = self._session.groups.by_key.values() if trusts else ()
+        trusted = {member for group in groups if self._is_trusted(group) for member in group.members}
         self._plan = Plan(everything=True)
         self._deep = self._whole = True
-        self._variables(delta, self._session.bindings.look())
+        self._variables(delta, names, trusted=trusted.difference(names[1], names[2]))
         self._beside(delta)
         self._deep = self._whole = self.look_at_everything = False
         return self._end_look(delta)
@@ -212,8 +217,7 @@ class Capture:
         Returns the keys of the groups that are left to look at; None when this part was interrupted."""
         session, groups = self._session, self._session.groups
         delta = self._begin_look(give_way)
-        if self.look_at_everything or self._beside_cells or self.has_processes():
-            groups.doubts += 1
+        self._count_doubts()
         self._plan, self._deep = Plan(everything=True), True
         try:
             places = self._look_at_places()
@@ -227,9 +231,16 @@ class Capture:
             return self._end_look(delta), None
         finally:
             self._deep = False
-        doubtful = (it for it in groups.by_key.values() if it.base is None or not it.base.is_fresh(groups.doubts, it.cost))
+        doubtful = (it for it in groups.by_key.values() if not self._is_trusted(it))
         left = [group.key for group in doubtful if group.held is NOTHING or type(group.held) is ModuleType]
         return self._end_look(delta), left
+
+    def _count_doubts(self) -> None:
+        if self.look_at_everything or self._beside_cells or self.has_processes():
+            self._session.groups.doubts += 1
+
+    def _is_trusted(self, group: Group) -> bool:
+        return group.base is not None and group.base.is_fresh(self._session.groups.doubts, group.cost)
 
     def idle_groups(self, keys: Iterable[str], give_way: Callable[[], None]) -> tuple[Delta, bool]:
         """Another part: these groups. False when it was interrupted."""
@@ -344,7 +355,7 @@ class Capture:
         self._session.chunks.check = _no_check  # a few megabytes at most
         delta.deleted[:0], self._session.undeleted = self._session.undeleted, []
         delta.fit(self._session.chunks)
-        about.describe(delta, self._session.namespace)
+        about.describe(delta, self._session.namespace, self._session.groups)
         delta.pinned = self._pinned()
         return delta
 
@@ -389,10 +400,12 @@ class Capture:
         # A name that an old function reads and that is new has no group yet; rebound has it.
         return touched | rebound | (self._unverified & current)
 
-    def _variables(self, delta: Delta, names: Names, plain: bool = False, spared: Spared | None = None) -> None:
+    def _variables(
+        self, delta: Delta, names: Names, plain: bool = False, spared: Spared | None = None, trusted: Iterable[str] = ()
+    ) -> None:
         session, (current, _, gone) = self._session, names
         places = set() if plain else self._look_at_places()
-        touched = self._touched(names, plain)
+        touched = self._touched(names, plain).difference(trusted)
         now = session.places.now
         touched -= {member for member in now if member in touched and (plain or session.places.same(member))}
         touched |= places

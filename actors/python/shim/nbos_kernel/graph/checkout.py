@@ -15,7 +15,7 @@ from nbos_kernel.wire.streams import Body
 KEY = "@checkout"
 # This group lists the keys of the frame's groups that a checkout has brought, however long ago.
 RESTORED = "@restored"
-# A full pass whose number has this bit may be left out when no change can be hidden.
+# A full pass whose number has this bit leaves out the parts in which no change can be hidden.
 IF_NEEDED = 1 << 48
 
 

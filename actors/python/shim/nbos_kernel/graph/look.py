@@ -76,7 +76,7 @@ class Look:
     def run(self, touched: Iterable[str], gone: list[str], spared: Spared | None = None) -> None:
         """Raises `Interrupted` when it gave way; what it found until then is in the delta."""
         try:
-            if spared is not None:
+            if spared is not None and spared.groups:
                 with neutral():
                     appendices = Appendices(self._session, spared, self._cutter)
                     touched = appendices.run(touched)

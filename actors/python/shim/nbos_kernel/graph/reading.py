@@ -17,6 +17,7 @@ from types import FunctionType
 from typing import Any
 
 from nbos_kernel.graph.appendix import Spared
+from nbos_kernel.graph.base import LARGE
 from nbos_kernel.graph.groups import Group
 from nbos_kernel.graph.readers import METHODS, Syntax, Writes
 from nbos_kernel.graph.session import Session
@@ -59,13 +60,15 @@ class Reading:
     def begin(self) -> None:
         self._spared, self._snapshots, self._is_first = None, {}, True
 
-    def planned(self, plan: Plan, reached: set[str], hot: Collection[str], *, is_open: bool) -> None:
+    def planned(self, plan: Plan, reached: set[str], hot: Collection[str], *, is_open: bool, is_plain: bool) -> None:
         """Code is about to run that can reach these members. `hot` ones run unasked, and with `is_open` anything may."""
         groups = self._session.groups
         is_first = self._is_first
         self._spared, self._snapshots, self._is_first = None, {}, False
         large = {group.key: group for member in reached if (group := groups.by_member.get(member)) is not None and group.base is not None}
-        if large and is_first and not is_open and not self._session.codec.distrusted:
+        # A proof is of use to the groups that the cell cannot reach, too: the idle pass leaves them out.
+        is_of_use = bool(large) or (groups.cost >= LARGE and not is_plain)
+        if is_of_use and is_first and not is_open and not self._session.codec.distrusted:
             try:
                 self._spared = self._plan(plan, large.values(), hot)
             except Writes:
@@ -109,7 +112,7 @@ class Reading:
         if not is_proved:
             reads = set(of_hooks)
             groups.closure(plan.names, reads)
-            if not reads.isdisjoint(_WRITING):
+            if not large or not reads.isdisjoint(_WRITING):
                 raise Writes
             with collector.held():
                 large = [group for group in large if self._snapshot(group)]

@@ -566,9 +566,10 @@ class Kernel(TurnKernel):
     def _serve(self, header: dict[str, Any], bodies: list[Body]) -> None:
         if header["t"] == "scrub":
             start = time.perf_counter()
-            is_needless = (header.get("id") or 0) & checkout.IF_NEEDED and self._scrub.has_nothing_to_find()
+            trusts = bool((header.get("id") or 0) & checkout.IF_NEEDED)
+            is_needless = trusts and self._scrub.has_nothing_to_find()
             # No cell has run since a class or a place began to wait, and a pass would take it for gone.
-            delta = self._capture.nothing() if is_needless or self._apply.waiting.acts_unnamed() else self._capture.full_pass()
+            delta = self._capture.nothing() if is_needless or self._apply.waiting.acts_unnamed() else self._capture.full_pass(trusts=trusts)
             if self._audit is not None:
                 delta = self._audit.checked(delta)
             self._side_send({"kind": "scrub", "msg_id": None, "scrub": header.get("id")}, delta, start)

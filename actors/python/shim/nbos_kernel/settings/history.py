@@ -215,6 +215,9 @@ class History:
         unders, recent, without_out, without_input = marks
         manager, hook = self._manager, self._shell.displayhook
         names, hidden = self._shell.user_ns, self._shell.user_ns_hidden
+        for number in set(self._last[2] if self._last else ()).difference(without_out):
+            if f"_{number}" in names:
+                manager.output_hist.setdefault(number, names[f"_{number}"])
         for slot, (kind, number) in zip(_UNDERSCORES, unders[:3]):
             if kind == "empty":
                 setattr(hook, slot, "")

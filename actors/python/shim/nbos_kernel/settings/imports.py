@@ -18,12 +18,16 @@ class Imports:
         self._known = set(sys.modules)
         self._count = len(sys.modules)
         self._packages: dict[str, list[str]] = {}
+        # Modules of the notebook that this process has, and that an undo has taken out of the session's record.
+        self._undone: list[str] = []
 
     def changed(self, closely: bool = True) -> dict[str, list[str]]:
         """Every package that has modules we did not know, with all it has loaded; in import order. Unless it is
         done closely, a module that took the place of another in ``sys.modules``, without being imported, is not found."""
-        if len(sys.modules) == self._count and not (closely and not self._known.issuperset(sys.modules)):
+        if not self._undone and len(sys.modules) == self._count and not (closely and not self._known.issuperset(sys.modules)):
             return {}
+        self._known.difference_update(self._undone)
+        self._undone = []
         new = [name for name in list(sys.modules) if name not in self._known]
         self._known.update(new)
         self._count = len(sys.modules)
@@ -40,6 +44,10 @@ class Imports:
         self._known.difference_update(self._packages.pop(key.removeprefix(KEY_PREFIX), ()))
         self._count = 0
 
+    def undo(self, key: str) -> None:
+        """The record no longer has this package. Python cannot unload it, and a cell may use it without importing it again."""
+        self._undone += self._packages.pop(key.removeprefix(KEY_PREFIX), ())
+
     def packages(self) -> set[str]:
         """Those of which the notebook has loaded something."""
         return set(self._packages)
@@ -54,6 +62,9 @@ class Imports:
                     raise
                 except BaseException:  # noqa: BLE001, S110 - a platform-specific submodule, or a file only the executor has
                     pass
+        self.undo(key)
+        recorded = set(names)
+        self._undone = [name for name in self._undone if name not in recorded]
         self._packages[key.removeprefix(KEY_PREFIX)] = list(names)
         self._known.update(names)
 
