@@ -54,7 +54,7 @@ def small_cells(kept: Server, plain: Server) -> Iterator[Row]:
     for kernel in times:
         points = len(kernel.ask("/history")["points"])
         require(points == (POINTS if kernel.server is kept else 0), f"{points} points are kept")
-    for turn in range(1 if IS_TRIAL else 16):
+    for turn in range(1 if IS_TRIAL else 40):
         for kernel in list(times)[:: 1 if turn % 2 else -1]:
             times[kernel] += [ms(kernel.run, "x += 1") for _ in range(25)]
     with_points, without = (median(time for pair in pairs for time in times[pair[side]]) for side in (0, 1))

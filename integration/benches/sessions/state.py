@@ -29,6 +29,7 @@ SIZE = int(os.environ.get("SIZE", "1000"))
 LARGE = SIZE * 1_000_000
 STEPS = 20
 SMALL_CELLS = 500
+POOL = '[kernel]\npool = { policy = "minimum", size = 5 }\n'
 STEP = "weights += 1; print(time.time())"
 
 INTRODUCTION = """# What real sessions cost
@@ -114,7 +115,7 @@ class Bench:
         self.nbos.rest()
         alone = self.beside(lambda: time.sleep(10), other)[0]
         now = statistics.median(wait_for_reply(kernel) for _ in range(5))
-        slow, disk = self.beside(lambda: [kernel.run(STEP) for _ in range(STEPS)], other)
+        slow, disk, sync = self.beside(lambda: [kernel.run(STEP) for _ in range(STEPS)], other)
         kernel.run("%nbos durable later")
         later = statistics.median(wait_for_reply(kernel) for _ in range(5))
         for what, seconds in [*limits.items(), ("a step, from the cell's end to its reply", now), ("the same with `durable later`", later)]:
@@ -123,21 +124,27 @@ class Bench:
         self.target("with `durable later`, to one copy in memory", later / limits["copy in memory"], 1.5)
         self.target(f"disk of a host during {STEPS} steps, to the session", disk / LARGE, 2.5)
         self.target(f"another kernel's p99 meanwhile, to {1000 * alone:.1f} ms alone", slow / alone, 2)
+        self.row("Results", "the same for a bare sync of 512 bytes on this disk; a cell needs two", f"{sync / alone:.2f}×", "", "")
         kernel.delete()
         other.delete()
 
-    def beside(self, work: Callable[[], object], other: Kernel) -> tuple[float, int]:
-        """The p99 of another kernel's small cells during some work, and the most that a host has on its disk meanwhile."""
-        times, disk = [], 0
-        with ThreadPoolExecutor() as threads:
+    def beside(self, work: Callable[[], object], other: Kernel) -> tuple[float, int, float]:
+        """During some work: the p99 of another kernel's small cells, the most that a host has on its disk, and the p99 of a bare sync."""
+        times, disk, syncs = [], 0, []
+        with ThreadPoolExecutor() as threads, tempfile.TemporaryFile(dir=self.nbos.folder) as file:
             done = threading.Event()
             working = threads.submit(work)
             working.add_done_callback(lambda _: done.set())
-            while not done.wait(0.05):
+            while not done.wait(0.025):
+                began = time.perf_counter()
+                os.pwrite(file.fileno(), bytes(512), 0)
+                os.fdatasync(file.fileno())
+                syncs.append(time.perf_counter() - began)
+                time.sleep(0.025)
                 times.append(other.run("x += 1").seconds)
                 disk = max(disk, max(self.nbos.disks()) if len(times) % 4 == 0 else 0)
             working.result()
-        return sorted(times)[len(times) * 99 // 100], disk
+        return sorted(times)[len(times) * 99 // 100], disk, sorted(syncs)[len(syncs) * 99 // 100]
 
     def small(self) -> None:
         """Cells that do next to nothing, and kernels that start one after the other."""
@@ -151,6 +158,8 @@ class Bench:
             kernel.delete()
         plain, nbos = (statistics.median(five_starts(server) for _ in range(3)) for server in (self.plain, self.nbos))
         self.target(f"five kernel starts in a row, to the plain server's {plain:.1f} s", nbos / plain, 0.1)
+        with cluster(Path(self.nbos.command[0]), self.python, self.nbos.folder.with_name("pool"), POOL) as pooled:
+            self.target("the same with a `[kernel] pool` of five", statistics.median(five_starts(pooled) for _ in range(3)) / plain, 0.1)
 
 
 def measure(kernel: Kernel, cell: Cell) -> tuple[float, list[float], float]:
