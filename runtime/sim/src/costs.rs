@@ -143,8 +143,8 @@ impl Costs {
             warm_start_us: 41 * MS,
             cold_start_us: 1_076 * MS,
             // state.md: 185 MB at the speed of a large step.
-            load_us: 578 * MS,
-            save_us: 578 * MS,
+            load_us: 487 * MS,
+            save_us: 487 * MS,
             ..Self::documented()
         }
     }
