@@ -139,9 +139,8 @@ impl Fleet {
         self.running.remove(name);
     }
 
-    /// SIGHUP.
-    pub fn hang_up(&self, name: &str) {
-        signal(self.running[name].id(), Signal::SIGHUP);
+    pub fn signal(&self, name: &str, which: Signal) {
+        signal(self.running[name].id(), which);
     }
 
     /// `kill -9` of this fleet's runs of `nbos COMMAND`.

@@ -55,3 +55,32 @@ signal.signal(signal.SIGALRM, hidden.pop('grow')); signal.alarm(2)";
     holds("the session sleeps", LONG, async || kernel.record().await.asleep).await;
     assert_first_is(&mut cells, 9, 100_001).await;
 }
+
+#[tokio::test]
+async fn heavy_standbys_leave_many_small_objects_on_their_disks_until_a_cell_needs_them() {
+    let cluster = Cluster::start().await;
+    let kernel = cluster.kernel().await;
+    let mut cells = kernel.open(Framing::V1).await;
+    // These take 150 MB in memory, and a tenth of `defer_above` in their pickles.
+    cells.ok(&ROWS.replace("100_000", "400_000")).await;
+    cells.ok("first = rows[9]; tags = first['tags']").await;
+    let record = kernel.settled().await;
+    // A standby loads what it has put off when nothing has happened for a moment, so a wrong load would show after this time.
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    for replica in &record.replicas {
+        let pages =
+            std::fs::read_to_string(format!("/proc/{}/statm", replica.pid.expect("a process"))).expect("it runs");
+        let resident: u64 = pages
+            .split(' ')
+            .nth(1)
+            .and_then(|it| it.parse().ok())
+            .expect("a number");
+        assert_eq!(
+            resident * 4096 > 120_000_000,
+            replica.role == "executor",
+            "{replica:?}: {pages}"
+        );
+    }
+    kernel.handover(None).await;
+    assert_first_is(&mut cells, 9, 400_000).await;
+}

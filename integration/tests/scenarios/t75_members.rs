@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nbos::client::{Access, Execute, UsageQuery, UserRole};
 use nbos_integration::{Fleet, Kernel, LONG, assert_distinct_hosts, eventually, holds};
+use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -320,7 +321,11 @@ async fn heavy_a_dead_control_node_is_replaced_under_another_name_from_the_file(
         fs::remove_dir_all(fleet.state_dir("h3").join("nodes")).ok()
     })
     .await;
+    // The peers are slow to answer, and the file has another number for h3.
+    ["h2", "h4"].iter().for_each(|name| fleet.signal(name, Signal::SIGSTOP));
     fleet.boot("h3");
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    ["h2", "h4"].iter().for_each(|name| fleet.signal(name, Signal::SIGCONT));
     holds(
         "h3 has the logs of control, accounts and the kernel",
         LONG,

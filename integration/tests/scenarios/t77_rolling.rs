@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use nbos::client::{Execute, StartOptions};
 use nbos_integration::{Ended, Fleet, Kernel, LONG, eventually, holds, within};
+use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
@@ -96,7 +97,7 @@ async fn says(fleet: &Fleet, line: &str, code: i32, words: &str) {
 async fn hang_up(fleet: &Fleet, name: &str, words: &str) {
     let said = || fleet.log(name).matches(words).count();
     let before = said();
-    fleet.hang_up(name);
+    fleet.signal(name, Signal::SIGHUP);
     holds(words, LONG, async || said() > before).await;
 }
 
@@ -207,7 +208,7 @@ async fn heavy_mesh_certificates_of_another_authority_are_taken_at_sighup() {
     configure(&fleet, tls);
     NAMES.iter().for_each(|name| fleet.boot(name));
     fleet.hosts_are_up(3).await;
-    let worker = Worker::start(&fleet, &fleet.kernel().await);
+    let kernel = on_h1(fleet.kernel().await).await;
     fs::write(fleet.path("key.pem"), "nonsense").expect("a file");
     hang_up(&fleet, "h1", "NB0243").await;
     renew(&fleet);
@@ -217,8 +218,8 @@ async fn heavy_mesh_certificates_of_another_authority_are_taken_at_sighup() {
     // h3 starts with the new certificate, which the others would refuse if they had kept the old one.
     fleet.terminate("h3").await;
     boot(&mut fleet, "h3", tls).await;
-    fleet.kernel().await.handover(Some("h3")).await;
-    worker.has_failed_no_cell().await;
+    kernel.handover(Some("h3")).await;
+    assert_eq!(kernel.visit().await.value("before").await, json!(7));
 }
 
 #[tokio::test]
