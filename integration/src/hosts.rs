@@ -52,7 +52,7 @@ impl Hosts {
 
     /// As [`Hosts::with_disks`], with this Python for the kernels.
     pub async fn with_disks_and_python(mib: u64, interpreter: &Path) -> Self {
-        let mut hosts = Self::prepared("", Some(mib));
+        let mut hosts = Self::prepared(IMPATIENT, Some(mib));
         hosts.change_python(interpreter).await;
         hosts
     }
