@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nbos_control::ControlHandle;
 use nbos_gpu::{Claim, Gpus, lent_twice};
-use nbos_mesh::Mesh;
+use nbos_mesh::{Mesh, PeerState};
 use nbos_protocol::{HOST_PATH, HostReply, HostRequest, Refusal, Subcode};
 
 /// A host that does not answer is asked so often. If it is down, it asks this one when it starts.
@@ -51,7 +51,8 @@ impl Lender {
         gpus.real_uuids().next()?;
         let (mut view, own) = (self.control.watch(), mesh.incarnation().0);
         let registered = view.wait_for(|view| view.hosts.get(mesh.local()).is_some_and(|host| host.incarnation == own));
-        let mut unasked: Vec<_> = registered.await.ok()?.hosts.keys().cloned().collect();
+        let earlier = registered.await.ok()?.clone();
+        let mut unasked: Vec<_> = earlier.hosts.keys().cloned().collect();
         unasked.retain(|host| host != mesh.local());
         for _ in 0..ATTEMPTS {
             let asks = unasked
@@ -59,11 +60,16 @@ impl Lender {
                 .map(|host| mesh.ask(host, HOST_PATH, &HostRequest::Host, ANSWER_WITHIN));
             for answer in join_all(asks).await {
                 let Ok(HostReply::Host(info)) = answer else { continue };
-                if let Some(gpu) = info
+                // A process that has started since finds this host by itself, and only the later one of the two has to end.
+                let is_later = matches!(
+                    (mesh.peer_state(&info.name), earlier.hosts.get(&info.name)),
+                    (PeerState::Up { incarnation }, Some(record)) if incarnation.0 != record.incarnation
+                );
+                let shared = info
                     .gpus
                     .iter()
-                    .find(|gpu| gpus.real_uuids().any(|own| own == gpu.uuid))
-                {
+                    .find(|gpu| gpus.real_uuids().any(|own| own == gpu.uuid));
+                if let Some(gpu) = shared.filter(|_| !is_later) {
                     return Some(lent_twice(&gpu.uuid, &format!("host {}", info.name)));
                 }
                 unasked.retain(|host| *host != info.name);

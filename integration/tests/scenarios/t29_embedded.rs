@@ -401,6 +401,10 @@ async fn heavy_every_child_of_the_tree_can_fail_and_the_node_works_on() {
         failed.insert(path.clone());
         assert_eq!(result(client, &kernel, cell).await, failed.len().to_string(), "{path}");
         settles("no loop runs twice", tasks, |tasks| *tasks <= tasks_before).await;
+        if path.matches('/').count() == 1 {
+            // The root has many children, and rightly ends the node at more than ten failures in ten seconds.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
     }
     assert!(failed.len() >= 40, "only {failed:#?} are actors");
     settles("all children run", || &failed - &running(), BTreeSet::is_empty).await;
