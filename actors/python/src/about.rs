@@ -31,7 +31,7 @@ pub fn variables(group: &Group) -> impl Iterator<Item = Variable> {
     })
 }
 
-/// About how many bytes a Python process needs for the part of a group that is not in the log.
+/// An estimate of the bytes that a Python process needs for the part of a group that is not in the log.
 pub fn memory(group: &Group) -> u64 {
     let of_objects = last_line(group).next().and_then(|field| field.parse().ok());
     group.stored_bytes().max(of_objects.unwrap_or(0))
@@ -48,7 +48,7 @@ fn last_line(group: &Group) -> impl Iterator<Item = &str> {
     text.split('\n').nth(group.names.len()).unwrap_or_default().split('\t')
 }
 
-/// Only these groups begin with a small number. The others are plain bytes, which may begin like a description.
+/// A group with members begins with a small number. Other groups are plain bytes, which may begin like a description.
 fn has_members(group: &Group) -> bool {
     !group.names.is_empty() || ["@class:", "@place:"].iter().any(|it| group.key.starts_with(it))
 }

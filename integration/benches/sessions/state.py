@@ -129,7 +129,7 @@ class Bench:
         other.delete()
 
     def beside(self, work: Callable[[], object], other: Kernel) -> tuple[float, int, float]:
-        """During some work: the p99 of another kernel's small cells, the most that a host has on its disk, and the p99 of a bare sync."""
+        """The p99 of another kernel's small cells during some work, the most that a host has on its disk, and the p99 of a bare sync."""
         times, disk, syncs = [], 0, []
         with ThreadPoolExecutor() as threads, tempfile.TemporaryFile(dir=self.nbos.folder) as file:
             done = threading.Event()

@@ -74,7 +74,7 @@ async fn run(way: Way) {
     };
     let hash_seed = Seed::announced().between(1, 1_000_000);
     let audit = std::env::var_os("NBOS_CORPUS_AUDIT").is_none_or(|value| value != "0");
-    // Only the executor is asked after an undo, and standbys would repeat the imports of each new process.
+    // Standbys would only repeat the imports of each new process, because an undo is checked at the executor.
     let nodes = if way == Way::Undo { 1 } else { 3 };
     let kernel = format!("[kernel]\naudit = {audit}\nenv = {{ PYTHONHASHSEED = \"{hash_seed}\" }}\n");
     let shape = Shape {

@@ -61,7 +61,7 @@ async fn heavy_standbys_leave_many_small_objects_on_their_disks_until_a_cell_nee
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     let mut cells = kernel.open(Framing::V1).await;
-    // These take 150 MB in memory, and a tenth of `defer_above` in their pickles.
+    // The rows take 150 MB in memory, and far less than `defer_above` in their pickles.
     cells.ok(&ROWS.replace("100_000", "400_000")).await;
     cells.ok("first = rows[9]; tags = first['tags']").await;
     let record = kernel.settled().await;

@@ -37,7 +37,7 @@ pub(crate) async fn copy(
     Ok(())
 }
 
-/// True when a file or folder was gone before it could be read.
+/// Copies all that the gateway lists. Gives true when a file or folder was gone before it could be read.
 async fn walk(
     client: &Client,
     writer: &Writer<'_>,

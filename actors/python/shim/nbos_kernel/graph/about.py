@@ -29,7 +29,7 @@ _MAX_NAME = 64
 _MAX_BITS = 64
 # Bytes in memory of a typical mutable object with its values, and of an item of a large container. Pickles take a tenth of that.
 _PER_OBJECT, _PER_ITEM = 250, 50
-# Less memory than this (bytes) is not worth a line.
+# A group that takes fewer bytes than this needs no line for its memory.
 _NOTABLE = 1 << 20
 
 
