@@ -191,6 +191,14 @@ impl Cluster {
             me: name(node),
         });
         let path = self.path(node);
+        // A real node frees its log with the end of its process. Here a task of the last life may hold it a moment longer.
+        let is_held = || std::fs::File::open(path.join("log/LOCK")).is_ok_and(|lock| lock.try_lock().is_err());
+        let freed = async {
+            while is_held() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(LONG, freed).await.expect("the log is freed");
         let groups = Groups::open(&path, port, supervisor.clone(), LogOptions::default())
             .await
             .unwrap();
