@@ -11,7 +11,6 @@ use bytes::Bytes;
 use nbos_mesh::{Mesh, NodeName, codec};
 use nbos_protocol::{Code, Refusal};
 use openraft::EntryPayload;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::RaftLogStorage;
 use openraft::vote::RaftLeaderId;
@@ -136,11 +135,13 @@ impl Replica {
         self.check_vote().await?;
         let log = self.log.store(&self.owner).get_log_state().await;
         let last = log.map_err(|error| self.internal(error))?.last_log_id;
-        let (term, members) = {
-            let metrics = raft.metrics();
-            let now = metrics.borrow_watched();
-            (now.current_term + 1, now.membership_config.membership().clone())
-        };
+        // The metrics of a replica that has just started do not have its term and its members yet.
+        let (metrics, index) = (raft.wait(Some(ELECTED_WITHIN)), last.map(|last| last.index));
+        let now = metrics
+            .metrics(|now| now.last_log_index >= index, "the log is read")
+            .await;
+        let now = now.map_err(|error| self.internal(error))?;
+        let (term, members) = (now.current_term + 1, now.membership_config.membership().clone());
         let Step::Force(voters) = step else {
             return Ok(codec::to_bytes(&Survivor {
                 replica: self.me(),
