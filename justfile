@@ -97,7 +97,7 @@ python:
 cold-copies:
     test -x target/s3-server/bin/moto_server || (python3 -m venv target/s3-server && target/s3-server/bin/pip install -q 'moto[server]==5.2.5')
     cargo build -p nbos --features s3
-    NBOS_S3_SERVER=$PWD/target/s3-server/bin/moto_server AWS_ACCESS_KEY_ID=any AWS_SECRET_ACCESS_KEY=any \
+    env -u AWS_CA_BUNDLE NBOS_S3_SERVER=$PWD/target/s3-server/bin/moto_server AWS_ACCESS_KEY_ID=any AWS_SECRET_ACCESS_KEY=any \
         cargo nextest run -p nbos-objects -p nbos-integration --features nbos-objects/s3,nbos-integration/s3 \
         -E 'binary(t40_cold) | test(t19_cold_copies::)'
 

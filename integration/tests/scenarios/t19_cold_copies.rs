@@ -89,7 +89,7 @@ async fn a_session_whose_large_variables_every_host_lost_has_them_again() {
         .ok("import hashlib, os; big = bytearray(os.urandom(20_000_000)); small = 1")
         .await;
     let keys = cells
-        .value("[name for name in os.environ if name.startswith('AWS_') and 'KEY' in name]")
+        .value("[name for name in os.environ if name.startswith('AWS_')]")
         .await;
     assert_eq!(keys, json!([]), "user code has the keys of all copies");
     let digest = cells.value("hashlib.sha256(big).hexdigest()").await;
