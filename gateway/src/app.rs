@@ -9,10 +9,12 @@ use nbos_lab::Lab;
 
 use crate::audit::Audit;
 use crate::auth::Authenticators;
+use crate::base_url::BaseUrl;
 use crate::bridge::Bridges;
 use crate::cluster::Cluster;
 use crate::defaults::KernelDefaults;
 use crate::events::Feed;
+use crate::health::Observer;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::output_saver::OutputSaver;
@@ -23,6 +25,7 @@ pub(crate) struct App {
     pub(crate) audit: Audit,
     pub(crate) accounts: Accounts,
     pub(crate) options: Arc<Options>,
+    pub(crate) base_url: BaseUrl,
     pub(crate) defaults: KernelDefaults,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) lab: Arc<Lab>,
@@ -34,6 +37,7 @@ pub(crate) struct App {
     pub(crate) files: Option<nbos_files::Files>,
     pub(crate) output_saver: Arc<OutputSaver>,
     pub(crate) feed: Feed,
+    pub(crate) observer: Observer,
     pub(crate) metrics: Arc<Metrics>,
     /// Unix time, microseconds.
     pub(crate) started_us: u64,

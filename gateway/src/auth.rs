@@ -4,7 +4,9 @@ mod authenticator;
 mod browser;
 mod chain;
 mod hub;
+mod logins;
 mod named_tokens;
+mod provider;
 
 use std::fmt;
 use std::future::ready;
@@ -20,9 +22,11 @@ use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 
 pub use self::authenticator::{Authentication, Authenticator, Credentials, Identity};
-pub(crate) use self::browser::{Entrance, LOGIN, local};
+pub(crate) use self::browser::{Entrance, LOGIN, cookies, local};
 pub(crate) use self::chain::Authenticators;
+pub(crate) use self::logins::Attempt;
 pub(crate) use self::named_tokens::new_token;
+pub use self::provider::LoginOptions;
 
 /// The cluster's own token, which is the admin's. Never printed. All clones see its replacement.
 #[derive(Clone)]

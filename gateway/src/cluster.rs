@@ -5,6 +5,7 @@ mod hosts;
 mod images;
 mod installed;
 mod kernels;
+mod monitor;
 mod people;
 mod recovery;
 mod sessions;

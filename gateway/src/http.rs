@@ -155,6 +155,7 @@ async fn serve(
             .configure(rest::configure)
             .wrap(from_fn(rest::authenticate))
             .wrap(from_fn(crate::socket::reorder))
+            .wrap(from_fn(crate::base_url::apply))
     })
     .workers(workers)
     // Nagle's algorithm costs an ordinary WebSocket client 40 ms a cell.

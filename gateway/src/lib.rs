@@ -3,17 +3,19 @@
 //! It keeps nothing that another gateway lacks: kernels and sessions are in the control state, outputs with the kernel's
 //! replicas. What is here is the way between them. `framing` reads and writes both WebSocket framings, `socket` holds one
 //! client's connection, `bridge` carries one kernel's messages to its executor and follows it through fail-over, `rest` is the
-//! HTTP API with the admin API beside it, `cluster` asks the rest of the cluster, `auth` finds out who is asking, and `output_saver` puts
-//! into notebooks what their cells have shown while no page was open. The crates `nbos-contents` and `nbos-lab` serve files and pages.
+//! HTTP API with the admin API beside it, `cluster` asks the rest of the cluster, `auth` finds out who is asking, `health` finds out
+//! whether all is well, and `output_saver` puts into notebooks what their cells have shown while no page was open. The crates `nbos-contents` and `nbos-lab` serve files and pages.
 
 mod app;
 mod audit;
 mod auth;
+mod base_url;
 mod bridge;
 mod cluster;
 mod defaults;
 mod events;
 mod framing;
+mod health;
 mod http;
 mod metrics;
 mod model;
@@ -28,7 +30,8 @@ mod tests;
 mod tls;
 
 pub use audit::AuditOptions;
-pub use auth::{Authentication, Authenticator, Credentials, Identity};
+pub use auth::{Authentication, Authenticator, Credentials, Identity, LoginOptions};
+pub use base_url::BaseUrl;
 pub use defaults::KernelDefaults;
 pub use metrics::Metric;
 pub use nbos_lab::LabFiles;

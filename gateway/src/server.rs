@@ -21,11 +21,13 @@ use parking_lot::Mutex;
 
 use crate::app::App;
 use crate::audit::{Audit, AuditOptions};
-use crate::auth::{Authenticator, Authenticators};
+use crate::auth::{Authenticator, Authenticators, LoginOptions};
+use crate::base_url::BaseUrl;
 use crate::bridge::{BridgeContext, Bridges, Endpoint, EndpointArguments, Registry};
 use crate::cluster::Cluster;
 use crate::defaults::KernelDefaults;
 use crate::events::{self, Feed};
+use crate::health::Observer;
 use crate::http::{Http, HttpArguments, Threads};
 use crate::metrics::Metrics;
 use crate::options::Options;
@@ -77,6 +79,11 @@ pub struct GatewayExtras {
     pub backed_up: Vec<(&'static str, PathBuf)>,
     /// The rules that the gateway follows. Without them, its options count as the file.
     pub rules: Option<LiveRules>,
+    pub base_url: BaseUrl,
+    /// Whether clients can see and change files whose names begin with a dot.
+    pub allow_hidden: bool,
+    /// The provider at which people log in.
+    pub login: Option<LoginOptions>,
 }
 
 /// Starts gateways.
@@ -157,6 +164,7 @@ impl Gateway {
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { lab } else { LabFiles::default() };
         pages.terminals = options.terminals;
+        extras.base_url.prefix().clone_into(&mut pages.prefix);
         (pages.ping_interval, pages.pong_timeout) = (options.ping_interval(), options.pong_timeout());
         let output_saver = Arc::new(OutputSaver {
             cluster: Arc::clone(&cluster),
@@ -170,7 +178,14 @@ impl Gateway {
             registry: Arc::clone(&registry),
             output_saver: Arc::clone(&output_saver),
         };
-        let authenticators = Authenticators::new(&token, extras.authenticators, &options, users, Arc::clone(&cluster));
+        let authenticators = Authenticators::new(
+            &token,
+            extras.authenticators,
+            extras.login,
+            &options,
+            users,
+            Arc::clone(&cluster),
+        )?;
         let reloader = Reloader {
             token: authenticators.token.clone(),
             users: authenticators.users.clone(),
@@ -191,6 +206,8 @@ impl Gateway {
             cluster,
             bridges: Bridges::new(context, supervisor.clone()),
             feed: Feed::new(),
+            observer: Observer::default(),
+            base_url: extras.base_url,
             metrics: Arc::clone(&metrics),
             started_us: now_us(),
         });

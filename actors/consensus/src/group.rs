@@ -49,11 +49,10 @@ impl Group {
                 limit: MAX_COMMAND,
             });
         }
-        match self
-            .replica
-            .on_leader(Work::Propose(command), Instant::now() + within)
-            .await?
-        {
+        let began = Instant::now();
+        let outcome = self.replica.on_leader(Work::Propose(command), began + within).await?;
+        nbos_protocol::histogram::COMMITS.record(began.elapsed());
+        match outcome {
             Outcome::Answer(answer) => Ok(answer),
             other => Err(self.replica.internal(format!("{other:?} in answer to a command"))),
         }

@@ -73,6 +73,11 @@ impl ControlHandle {
         })
     }
 
+    /// The control nodes that vote.
+    pub fn voters(&self) -> Vec<NodeName> {
+        self.client.nodes()
+    }
+
     /// Wakes at every change.
     pub fn watch(&self) -> watch::Receiver<Arc<ControlState>> {
         self.state.clone()

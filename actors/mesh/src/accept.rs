@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::manager::Message;
+use crate::probe;
 use crate::shared::Shared;
 use crate::{farewell, guest, handshake};
 
@@ -52,7 +53,7 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: Arc<TcpListener>, manager
     }
 }
 
-/// A connection is a peer's link, brings the farewell of a peer that has ended, or comes from a guest.
+/// A connection is a peer's link, brings the farewell of a peer that has ended, or comes from a guest or a probe.
 async fn hear(shared: &Shared, mut stream: TcpStream) -> Result<Option<Message>, handshake::Error> {
     let within = shared.options.handshake();
     let error = match handshake::first_byte(shared, &stream).await {
@@ -65,7 +66,13 @@ async fn hear(shared: &Shared, mut stream: TcpStream) -> Result<Option<Message>,
             let received = timeout(within, guest::receive(shared, stream)).await;
             return received.unwrap_or(Err(handshake::Error::TooLate)).map(|()| None);
         }
-        Ok(_) => {
+        Ok(first) => {
+            if first == probe::MARK {
+                let answered = timeout(within, probe::answer(shared, &mut stream)).await;
+                if matches!(answered, Ok(Ok(true))) {
+                    return Ok(None);
+                }
+            }
             let proved = handshake::accept(shared, stream, handshake::LINK).await?;
             return Ok(Some(Message::Authenticated(Box::new(proved))));
         }

@@ -17,6 +17,7 @@ use crate::hold::Holds;
 use crate::link::Link;
 use crate::mesh::PeerStatus;
 use crate::presence::Presence;
+use crate::probe::Readiness;
 use crate::{Address, Delivery, Guest, Membership, NodeName, Options, Peer, Secret, Timing, tls};
 
 /// The state of one node's mesh that outlives restarts of its actors.
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub membership: Mutex<Membership>,
     /// Whether connections use TLS even without certificates.
     pub encrypts: AtomicBool,
+    pub readiness: Mutex<Readiness>,
     /// The node's queue of machines that want to join.
     pub guests: Mutex<Option<mpsc::Sender<Guest>>>,
     pub status: watch::Sender<Arc<BTreeMap<NodeName, PeerStatus>>>,
@@ -77,6 +79,7 @@ impl Shared {
             runtime: Handle::current(),
             encrypts: AtomicBool::new(membership.is_encrypted),
             membership: Mutex::new(membership),
+            readiness: Mutex::default(),
             guests: Mutex::new(None),
             status: watch::Sender::default(),
             node_server: Mutex::new(None),

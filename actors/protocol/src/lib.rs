@@ -10,6 +10,8 @@ mod environment;
 mod events;
 mod gpu;
 mod gpu_options;
+pub mod health;
+pub mod histogram;
 pub mod history;
 mod host;
 mod id;

@@ -146,6 +146,8 @@ subcodes! {
     TokenNotCheckable = "NB0554" of NoControlNode,
     /// an authenticator does not answer
     AuthenticatorSilent = "NB0555" of HubSilent,
+    /// a login at the provider has failed
+    LoginFailed = "NB0556" of Unauthorized,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

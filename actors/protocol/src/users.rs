@@ -14,6 +14,9 @@ const NAME_MAX: usize = 64;
 /// What [`is_user_name`] takes, for messages.
 pub const NAME_RULE: &str = "use at most 64 letters, digits and `._@+-`, beginning with a letter or digit";
 
+/// The beginning of the stored name of a token that can only read metrics. [`UserRole`] cannot gain a variant, and no user's name has a colon.
+pub const METRICS_READER: &str = "metrics:";
+
 /// Whether a user or a group may be called so. Mail addresses pass, since many logins are those.
 pub fn is_user_name(name: &str) -> bool {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._@+-".contains(letter);

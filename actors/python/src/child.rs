@@ -61,6 +61,7 @@ async fn live(
         sockets,
         guard,
     } = pool.take_or_boot(&start.given, &driver.killed).await?;
+    nbos_protocol::histogram::STARTS.record(began.elapsed());
     tracing::debug!(pid = process.id(), took = ?began.elapsed(), "python process ready");
     let (read, write) = stream.into_split();
     let outlet = driver.outlet.clone();

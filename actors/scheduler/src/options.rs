@@ -26,7 +26,8 @@ pub struct Options {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Hosts {
-    /// What starts and stops added hosts.
+    /// What starts and stops added hosts. Besides the values below, `"slurm"` submits a job for each host, as `[slurm]`
+    /// says, and `"kubernetes"` makes a pod, as `[kubernetes]` says.
     pub provider: Provider,
     /// The fewest hosts, including those of `[[node]]`. Default: `0`.
     pub min: u32,

@@ -42,7 +42,12 @@ pub(crate) async fn document(request: HttpRequest, caller: Caller, lab: web::Dat
     let (mut response, text) = match lab.installed() {
         Ok(installed) => (
             HttpResponse::Ok(),
-            write(installed, &asked, lab.terminals_for(&caller).is_ok())?,
+            write(
+                installed,
+                &asked,
+                &lab.options.prefix,
+                lab.terminals_for(&caller).is_ok(),
+            )?,
         ),
         Err(Error::NoLab) => (HttpResponse::ServiceUnavailable(), LATER.to_owned()),
         Err(error) => return Err(error),
@@ -83,7 +88,7 @@ impl PageAddress {
     }
 }
 
-fn write(lab: &Installed, asked: &PageAddress, has_terminals: bool) -> Result<String, Error> {
+fn write(lab: &Installed, asked: &PageAddress, prefix: &str, has_terminals: bool) -> Result<String, Error> {
     let mut config = config(lab, asked);
     config["terminalsAvailable"] = json!(has_terminals);
     let (name, script, marks) = match (asked.notebook_page, &lab.notebook_script) {
@@ -102,11 +107,19 @@ fn write(lab: &Installed, asked: &PageAddress, has_terminals: bool) -> Result<St
             ));
         }
     };
+    // JupyterLab puts the other addresses below `baseUrl` itself.
+    for (key, value) in config.as_object_mut().into_iter().flatten() {
+        if let Some(path) = value.as_str().filter(|path| path.starts_with('/'))
+            && (key.starts_with("full") || key == "baseUrl")
+        {
+            *value = json!(format!("{prefix}{path}"));
+        }
+    }
     // Nothing in the data can end the element that it stands in.
     let config = config.to_string().replace('<', "\\u003c");
     let document = DOCUMENT
         .replace("{name}", name)
-        .replace("{script}", &script)
+        .replace("{script}", &format!("{prefix}{script}"))
         .replace("{marks}", &marks);
     Ok(document.replace("{config}", &config))
 }

@@ -74,7 +74,7 @@
       const kernel = context.sessionContext.session?.kernel;
       ask_patiently(kernel?._kernelAPIClient);
       if (kernel?.connectionStatus !== 'connected' || !panel.content.model) return;
-      const answer = await fetch(`/api/kernels/${kernel.id}/cells`);
+      const answer = await fetch(`${kernel.serverSettings.baseUrl}api/kernels/${kernel.id}/cells`);
       const cells = answer.ok ? await answer.json() : [];
       if (panel.isDisposed || kernel.isDisposed) return;
       for (const { cell, msg_id, session } of cells) {

@@ -15,6 +15,8 @@ pub struct Options {
     /// Without places, no pages are served.
     pub files: LabFiles,
     pub terminals: bool,
+    /// The text in front of every path in a browser.
+    pub prefix: String,
     pub ping_interval: Duration,
     /// A WebSocket whose client is silent for so long is closed.
     pub pong_timeout: Duration,

@@ -9,7 +9,7 @@ use nbos_web::{Error, Proof};
 
 /// A way to log in.
 ///
-/// A gateway asks its authenticators in turn for every request: the cluster's token, named tokens, those of the embedder, JupyterHub.
+/// A gateway asks its authenticators in turn for every request: the cluster's token, named tokens, `[login]`, those of the embedder, JupyterHub.
 /// An answer must come within ten seconds, and the thread must not be blocked, because it serves other clients too.
 ///
 /// ```
@@ -94,7 +94,6 @@ pub struct Identity {
     pub recheck_after: Duration,
     /// `None` for an embedder's.
     pub(super) proof: Option<Proof>,
-    pub(super) forwarded_for: Option<IpAddr>,
 }
 
 impl Identity {
@@ -107,7 +106,6 @@ impl Identity {
             any_origin: false,
             recheck_after: Duration::from_secs(60),
             proof: None,
-            forwarded_for: None,
         }
     }
 

@@ -58,7 +58,7 @@ impl Entrance {
 }
 
 impl Token {
-    /// `Set-Cookie` for a browser whose user has shown a valid token. A user's cookie holds the token, and so ends with it.
+    /// `Set-Cookie`, without its path, for a browser whose user has shown a valid token. A user's cookie holds the token, and so ends with it.
     pub(crate) fn cookie(&self, shown: &str, headers: &HeaderMap) -> String {
         let value = match self.matches(shown) {
             true => self.cookie_value(),
@@ -102,7 +102,7 @@ impl Token {
 }
 
 /// The names and values of a request's cookies.
-pub(super) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
     let lines = headers.get_all(COOKIE).filter_map(|line| line.to_str().ok());
     let cookies = lines.flat_map(|line| line.split(';'));
     cookies.filter_map(|cookie| cookie.trim().split_once('='))
@@ -120,7 +120,7 @@ fn port(headers: &HeaderMap) -> &str {
 
 fn cookie(headers: &HeaderMap, value: &str, kept_for: u32) -> String {
     let port = port(headers);
-    format!("{COOKIE_PREFIX}{port}={value}; Path=/; HttpOnly; SameSite=Strict; Max-Age={kept_for}")
+    format!("{COOKIE_PREFIX}{port}={value}; HttpOnly; SameSite=Strict; Max-Age={kept_for}")
 }
 
 /// Whether a request that has only the cookie may do what it asks for.
@@ -167,7 +167,7 @@ fn is_page(path: &str) -> bool {
         path.strip_prefix(root)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    let pages = ["/doc", "/tree", "/notebooks", "/edit", "/consoles"];
+    let pages = ["/cluster", "/doc", "/tree", "/notebooks", "/edit", "/consoles"];
     path == "/" || pages.into_iter().any(below) || below("/lab") && !below("/lab/api") && !below("/lab/extensions")
 }
 

@@ -1,5 +1,6 @@
 //! Asks a gateway's authenticators in turn, and applies the rules that hold for all their answers.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +11,10 @@ use nbos_protocol::{KernelSpec, Subcode};
 use nbos_web::{Caller, Error, Proof};
 use tokio::sync::watch;
 
-use super::hub::Hub;
+use super::hub::{self, Audience, Hub};
+use super::logins::Logins;
 use super::named_tokens::NamedTokens;
-use super::{Authenticator, Credentials, Identity, Token, browser};
+use super::{Authenticator, Credentials, Identity, LoginOptions, Token, browser};
 use crate::cluster::Cluster;
 use crate::options::Options;
 
@@ -24,6 +26,7 @@ const RECHECK_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Authenticators {
     pub(crate) token: Token,
+    pub(crate) logins: Option<Arc<Logins>>,
     chain: Vec<Arc<dyn Authenticator>>,
     pub(crate) users: watch::Sender<Arc<Users>>,
     cluster: Arc<Cluster>,
@@ -35,28 +38,33 @@ impl Authenticators {
     pub(crate) fn new(
         token: &str,
         plugins: Vec<Arc<dyn Authenticator>>,
+        login: Option<LoginOptions>,
         options: &Options,
         users: Arc<Users>,
         cluster: Arc<Cluster>,
-    ) -> Self {
+    ) -> Result<Self, Error> {
         let (token, hub, users) = (Token::new(token), users.hub.clone(), watch::Sender::new(users));
         let named = NamedTokens {
             users: users.subscribe(),
             cluster: Arc::clone(&cluster),
         };
         let mut chain: Vec<Arc<dyn Authenticator>> = vec![Arc::new(token.clone()), Arc::new(named)];
+        let logins = login.map(|login| Logins::new(login, token.clone(), users.subscribe()).map(Arc::new));
+        let logins = logins.transpose()?;
+        chain.extend(logins.clone().map(|logins| logins as Arc<dyn Authenticator>));
         chain.extend(plugins);
         // The Hub is last, so that it does not get the tokens of the others.
         if let Some(api) = hub {
-            chain.push(Arc::new(Hub::new(api)));
+            chain.push(Arc::new(Hub::new(api, Audience::Server)));
         }
-        Self {
+        Ok(Self {
             token,
+            logins,
             chain,
             users,
             cluster,
             is_protected: options.is_protected(),
-        }
+        })
     }
 
     /// The user who sends a request.
@@ -103,6 +111,13 @@ impl Authenticators {
                     Ok(_) | Err(_) => break Error::Forbidden("your login has ended".to_owned()),
                 }
             },
+            // Sessions outlive a restart of the Hub, so only its "no" ends a connection.
+            Proof::Hub => loop {
+                tokio::time::sleep(hub::KEPT_FOR).await;
+                if let Err(Error::Unauthorized | Error::ForeignOrigin(_)) = self.caller(request).await {
+                    break Error::Forbidden("JupyterHub has withdrawn your token".to_owned());
+                }
+            },
             _ => std::future::pending().await,
         }
     }
@@ -139,9 +154,19 @@ impl Authenticators {
                 ));
             }
         }
-        let address = identity.forwarded_for.or(credentials.peer);
+        let is_proxy = credentials
+            .peer
+            .is_some_and(|peer| self.users.borrow().proxies.contains(&peer));
+        let forwarded = (is_proxy || matches!(proof, Proof::Proxy(_))).then(|| forwarded_for(credentials));
+        let address = forwarded.flatten().or(credentials.peer);
         Ok(Caller::new(Person { name, groups }, is_admin, proof, address))
     }
+}
+
+/// The proxy has appended the last address; a client may have written those before it.
+fn forwarded_for(request: Credentials<'_>) -> Option<IpAddr> {
+    let chain = request.headers.get_all("x-forwarded-for").last()?.to_str().ok()?;
+    chain.rsplit(',').next()?.trim().parse().ok()
 }
 
 fn silent() -> Error {

@@ -13,7 +13,7 @@ use super::named_tokens::{PREFIX, hash};
 use super::{Authentication, Authenticator, Credentials, Identity};
 
 /// A token that the Hub has withdrawn counts this much longer.
-const KEPT_FOR: Duration = Duration::from_secs(60);
+pub(super) const KEPT_FOR: Duration = Duration::from_secs(60);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
@@ -23,9 +23,18 @@ const AT_ONCE: usize = 8;
 
 pub(super) struct Hub {
     api: String,
+    audience: Audience,
     /// Without an identity where the Hub has said no.
     answers: Mutex<HashMap<TokenHash, (Instant, Option<Identity>)>>,
     turns: Semaphore,
+}
+
+/// The use for which a token must have been given. One that a user gave to another service must not run code in their name.
+pub(super) enum Audience {
+    /// The user's own server, which is a client of the gateway.
+    Server,
+    /// The Hub's service of this name, which is the gateway itself.
+    Service(String),
 }
 
 impl Authenticator for Hub {
@@ -35,15 +44,16 @@ impl Authenticator for Hub {
 }
 
 impl Hub {
-    pub(super) fn new(api: String) -> Self {
+    pub(super) fn new(api: String, audience: Audience) -> Self {
         Self {
             api,
+            audience,
             answers: Mutex::default(),
             turns: Semaphore::new(AT_ONCE),
         }
     }
 
-    async fn identity(&self, token: &str) -> Result<Option<Identity>, Error> {
+    pub(super) async fn identity(&self, token: &str) -> Result<Option<Identity>, Error> {
         if token.is_empty() || token.starts_with(PREFIX) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Ok(None);
         }
@@ -86,16 +96,14 @@ impl Hub {
         let Some(name) = user["name"].as_str().filter(|_| user["kind"] == "user") else {
             return Ok(None);
         };
-        // A token that its user gave to another service only to log in there must not run code in their name.
-        let opens_own_server = |scope: &str| match scope.strip_prefix("access:servers") {
-            Some(filter) => {
-                filter.is_empty()
-                    || filter == format!("!user={name}")
-                    || filter.starts_with(&format!("!server={name}/"))
-            }
-            None => false,
+        let (access, own) = match &self.audience {
+            Audience::Server => ("access:servers", format!("!user={name}")),
+            Audience::Service(service) => ("access:services", format!("!service={service}")),
         };
-        Ok(texts("scopes").any(opens_own_server).then(|| Identity {
+        let is_own =
+            |filter: &str| filter.is_empty() || filter == own || filter.starts_with(&format!("!server={name}/"));
+        let mut filters = texts("scopes").filter_map(|scope| scope.strip_prefix(access));
+        Ok(filters.any(is_own).then(|| Identity {
             groups: texts("groups").map(str::to_owned).collect(),
             ..Identity::by_token(name, Proof::Hub)
         }))

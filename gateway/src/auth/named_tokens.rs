@@ -65,14 +65,7 @@ impl NamedTokens {
         Ok(Identity {
             // The proxy adds its token to what pages of other sites make a browser send, too.
             any_origin: false,
-            forwarded_for: forwarded_for(request),
             ..Identity::by_token(name, Proof::Proxy(hash))
         })
     }
-}
-
-/// The proxy has appended the last address; a client may have written those before it.
-fn forwarded_for(request: Credentials<'_>) -> Option<IpAddr> {
-    let chain = request.headers.get_all("x-forwarded-for").last()?.to_str().ok()?;
-    chain.rsplit(',').next()?.trim().parse().ok()
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
 use nbos_protocol::Subcode;
+use nbos_protocol::users::METRICS_READER;
 use nbos_web::Error;
 
 use super::kernels::VIEW_WITHIN;
@@ -16,6 +17,11 @@ const TRUSTED_ALONE: Duration = Duration::from_secs(15);
 impl Cluster {
     /// Waits a moment for a token that this node has not heard of yet.
     pub(crate) async fn token(&self, hash: &TokenHash) -> Result<Option<TokenRecord>, Error> {
+        // Prometheus has to read on while the control nodes are away, because that is what it must report.
+        let known = self.view().people.tokens.get(hash).cloned();
+        if let Some(reader) = known.filter(|record| record.user.starts_with(METRICS_READER)) {
+            return Ok(Some(reader));
+        }
         // An older view, as a node replays it at its start, may have a token that was removed.
         self.current_view().await?;
         if self.control.silence() >= TRUSTED_ALONE {

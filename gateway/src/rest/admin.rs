@@ -1,22 +1,22 @@
-//! The cluster's own API: `/api/cluster/…` and `/metrics`.
+//! The cluster's own API: `/api/cluster/…`.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use actix_web::{HttpResponse, web};
 use futures_util::stream;
-use nbos_control::{Duty, JournalRequest};
+use nbos_control::{ControlState, Duty, JournalRequest};
 use nbos_mesh::NodeName;
-use nbos_protocol::{GpuFault, KernelId};
+use nbos_protocol::admin::Host;
+use nbos_protocol::{GpuFault, GpuInfo, KernelId};
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::{notebook, usage};
+use super::notebook;
 use crate::app::App;
 use crate::events::ClusterEvent;
-use crate::metrics::{self, Exposition};
 use crate::model;
 
 /// A standby that is behind applies what it lacks first.
@@ -77,9 +77,12 @@ pub(super) async fn tree(app: web::Data<App>) -> HttpResponse {
     HttpResponse::Ok().json(app.cluster.tree().await)
 }
 
-/// Users see which GPUs are free, but neither processes nor the ids of others' kernels.
 pub(super) async fn hosts(app: web::Data<App>, caller: Caller) -> HttpResponse {
-    let (mut hosts, view) = (app.cluster.hosts().await, app.cluster.view());
+    HttpResponse::Ok().json(as_seen_by(&caller, app.cluster.hosts().await, &app.cluster.view()))
+}
+
+/// Users see which GPUs are free, but neither processes nor the ids of others' kernels.
+pub(super) fn as_seen_by(caller: &Caller, mut hosts: Vec<Host<GpuInfo>>, view: &ControlState) -> Vec<Host<GpuInfo>> {
     for gpu in hosts
         .iter_mut()
         .flat_map(|host| &mut host.gpus)
@@ -94,12 +97,12 @@ pub(super) async fn hosts(app: web::Data<App>, caller: Caller) -> HttpResponse {
             .chain(&mut gpu.kept_by)
         {
             let kernel = KernelId::parse(holder).and_then(|id| view.kernels.get(&id));
-            if kernel.is_none_or(|kernel| caller.access(&view, kernel).is_none()) {
+            if kernel.is_none_or(|kernel| caller.access(view, kernel).is_none()) {
                 "another".clone_into(holder);
             }
         }
     }
-    HttpResponse::Ok().json(hosts)
+    hosts
 }
 
 pub(super) async fn scaling(app: web::Data<App>) -> Result<HttpResponse, Error> {
@@ -123,9 +126,10 @@ pub(super) async fn kernels(app: web::Data<App>, caller: Caller) -> Result<HttpR
         .values()
         .filter(|record| caller.access(&view, record).is_some());
     let infos = app.cluster.infos(seen.clone()).await;
+    let notebooks = notebook::Index::of(&view);
     let records = seen.map(|record| {
         let infos = infos.get(&record.id).map(Vec::as_slice).unwrap_or_default();
-        model::kernel_record(record, notebook::of(record, &view), infos)
+        model::kernel_record(record, notebooks.get(record), infos)
     });
     Ok(HttpResponse::Ok().json(records.collect::<Vec<_>>()))
 }
@@ -134,7 +138,7 @@ pub(super) async fn kernels(app: web::Data<App>, caller: Caller) -> Result<HttpR
 pub(super) async fn kernel(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let record = app.cluster.kernel(&path).await?;
     let infos = app.cluster.known_infos(&record).await;
-    let notebook = notebook::of(&record, &app.cluster.view());
+    let notebook = notebook::Index::of(&app.cluster.view()).get(&record);
     Ok(HttpResponse::Ok().json(model::kernel_record(&record, notebook, &infos)))
 }
 
@@ -194,22 +198,4 @@ pub(super) async fn events(app: web::Data<App>) -> HttpResponse {
         .content_type("text/event-stream")
         .insert_header(("cache-control", "no-cache"))
         .streaming(events)
-}
-
-pub(super) async fn metrics(app: web::Data<App>) -> HttpResponse {
-    let view = app.cluster.view();
-    let mut text = Exposition::of(&app.metrics);
-    text.single(metrics::KERNELS, view.kernels.len());
-    text.single(metrics::HOSTS, view.hosts.len());
-    text.single(metrics::BRIDGES, app.bridges.registry().all().len());
-    text.series(metrics::REPLICAS, view.replicas_by_host());
-    let nodes = app.cluster.nodes();
-    text.series(
-        metrics::NODE_UP,
-        nodes.iter().map(|node| (node, u8::from(app.cluster.is_up(node)))),
-    );
-    usage::expose(&app, &mut text).await;
-    HttpResponse::Ok()
-        .content_type("text/plain; version=0.0.4; charset=utf-8")
-        .body(text.finish())
 }

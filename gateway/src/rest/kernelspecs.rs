@@ -50,7 +50,7 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
         .iter()
         .filter(|(name, _)| find_own(&app, &view, name).is_none());
     let mut specs: BTreeMap<String, Value> = installed
-        .map(|(name, installed)| (name.clone(), foreign(name, installed)))
+        .map(|(name, installed)| (name.clone(), foreign(&app, name, installed)))
         .collect();
     let added = view.environments().map(|(name, _)| name.to_owned());
     let configured = app.options.kernelspecs.keys().cloned();
@@ -65,7 +65,7 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
 pub(super) async fn get(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     Ok(HttpResponse::Ok().json(match find(&app, &path).await? {
         Found::Own(found) => own(&app, &path, &found),
-        Found::Installed(installed) => foreign(&path, &installed),
+        Found::Installed(installed) => foreign(&app, &path, &installed),
     }))
 }
 
@@ -143,12 +143,12 @@ fn own(app: &App, name: &str, found: &Own) -> Value {
             "env": {},
             "metadata": {"debugger": true},
         },
-        "resources": resources(name, |_| app.options.logos.is_some()),
+        "resources": resources(app, name, |_| app.options.logos.is_some()),
     })
 }
 
 /// Users see in its name and programs in its metadata that such a kernel is lost with its host.
-fn foreign(name: &str, Installed { kernel, hosts }: &Installed) -> Value {
+fn foreign(app: &App, name: &str, Installed { kernel, hosts }: &Installed) -> Value {
     let mut metadata: Value = serde_json::from_str(&kernel.metadata).unwrap_or_default();
     if !metadata.is_object() {
         metadata = json!({});
@@ -164,13 +164,13 @@ fn foreign(name: &str, Installed { kernel, hosts }: &Installed) -> Value {
             "env": {},
             "metadata": metadata,
         },
-        "resources": resources(name, |file| kernel.logos.iter().any(|logo| logo == file)),
+        "resources": resources(app, name, |file| kernel.logos.iter().any(|logo| logo == file)),
     })
 }
 
-fn resources(name: &str, has: impl Fn(&str) -> bool) -> BTreeMap<&'static str, String> {
+fn resources(app: &App, name: &str, has: impl Fn(&str) -> bool) -> BTreeMap<&'static str, String> {
     let logos = LOGOS.iter().filter(|(_, file, _)| has(file));
     logos
-        .map(|(key, file, _)| (*key, format!("/kernelspecs/{name}/{file}")))
+        .map(|(key, file, _)| (*key, format!("{}/kernelspecs/{name}/{file}", app.base_url.prefix())))
         .collect()
 }

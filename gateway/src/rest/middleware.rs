@@ -14,8 +14,8 @@ use nbos_web::Error;
 
 use super::login::enter;
 use super::permission::Permission;
+use super::routes::is_public;
 use crate::app::App;
-use crate::auth::LOGIN;
 
 /// jupyter_server's policy for answers of the API: a browser that shows one loads and runs nothing.
 const API_POLICY: &str = "frame-ancestors 'self'; report-uri /api/security/csp-report; default-src 'none'";
@@ -56,7 +56,7 @@ async fn admit(
     if let Some(host) = request.uri().authority().and_then(|host| host.as_str().parse().ok()) {
         request.headers_mut().insert(HOST, host);
     }
-    if request.path() != LOGIN {
+    if !is_public(request.path()) {
         let proven = app.authenticators.caller(request.request()).await;
         if let Some(response) = enter(request.request(), &proven, app) {
             return Ok(request.into_response(response));
@@ -81,7 +81,7 @@ pub(super) async fn authorize(
     }
 }
 
-fn app(request: &HttpRequest) -> web::Data<App> {
+pub(crate) fn app(request: &HttpRequest) -> web::Data<App> {
     request
         .app_data::<web::Data<App>>()
         .cloned()

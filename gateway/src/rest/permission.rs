@@ -1,7 +1,7 @@
 //! The permission that a route asks of its caller. Every row of the route table names one, and it is checked before the handler runs.
 
 use actix_web::{FromRequest, HttpRequest};
-use nbos_protocol::users::Access;
+use nbos_protocol::users::{Access, METRICS_READER};
 use nbos_web::{Caller, Error};
 
 use crate::app::App;
@@ -9,11 +9,13 @@ use crate::audit;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
-    /// The login page.
+    /// The login page and the probes.
     Public,
     /// The handler shows each user what is theirs.
     User,
     Admin,
+    /// An admin, or a token that can do nothing else.
+    Metrics,
     /// So much of the kernel `{id}`.
     Kernel(Access),
     /// The session `{id}` is the caller's.
@@ -24,10 +26,15 @@ impl Permission {
     pub(crate) async fn check(self, request: &HttpRequest, app: &App) -> Result<(), Error> {
         let id = request.match_info().get("id").unwrap_or_default();
         match (self, Caller::extract(request).await) {
-            (Self::Public, _) | (Self::User, Ok(_)) => Ok(()),
+            (Self::Public, _) => Ok(()),
             (_, Err(error)) => Err(error),
-            (Self::Admin, Ok(caller)) if caller.is_admin => Ok(()),
-            (Self::Admin, Ok(_)) => Err(Error::Forbidden("this needs the role admin".to_owned())),
+            (_, Ok(caller)) if caller.name().starts_with(METRICS_READER) => match self {
+                Self::Metrics => Ok(()),
+                _ => Err(Error::Forbidden("this token can only read /metrics".to_owned())),
+            },
+            (Self::User, Ok(_)) => Ok(()),
+            (Self::Admin | Self::Metrics, Ok(caller)) if caller.is_admin => Ok(()),
+            (Self::Admin | Self::Metrics, Ok(_)) => Err(Error::Forbidden("this needs the role admin".to_owned())),
             (Self::Kernel(needed), Ok(caller)) => {
                 let kernel = app.cluster.kernel(id).await?;
                 audit::concerns(request, kernel.id);

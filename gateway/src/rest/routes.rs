@@ -1,18 +1,19 @@
 //! The list of routes, each with what it asks of its caller. `routes.toml` describes them for the reference.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use actix_web::http::Method;
 use actix_web::middleware::from_fn;
 use actix_web::web::{self, ServiceConfig};
 use nbos_protocol::users::Access::{Own, Read, Run};
 
-use super::permission::Permission::{self, Admin, Kernel, Public, Session, User};
+use super::permission::Permission::{self, Admin, Kernel, Metrics, Public, Session, User};
 use super::{
     admin, environments, exports, forks, history, imports, kernels, kernelspecs, login, members, middleware, operation,
     sessions, shares, status, tokens, usage,
 };
-use super::{backup, recover};
+use super::{backup, health, metrics, recover, timeline};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -45,6 +46,7 @@ impl Endpoint {
                 Public => "anyone",
                 User => "any user",
                 Admin => "admins",
+                Metrics => "admins and tokens with the role metrics",
                 Kernel(Read) => "users who may read the kernel",
                 Kernel(Run) => "users who may run cells in the kernel",
                 Kernel(Own) => "the kernel's owner and admins",
@@ -141,10 +143,19 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/api/cluster/usage",                   web::to(usage::sums)),
         row(User,         Method::GET,    "/api/cluster/usage/records",           web::to(usage::records)),
         row(User,         Method::GET,    "/api/cluster/limits",                  web::to(usage::limits)),
-        row(Admin,        Method::GET,    "/metrics",                             web::to(admin::metrics)),
+        row(User,         Method::GET,    "/api/cluster/status",                  web::to(health::status)),
+        row(User,         Method::GET,    "/api/cluster/overview",                web::to(health::overview)),
+        row(User,         Method::GET,    "/api/cluster/timeline",                web::to(timeline::get)),
+        row(Admin,        Method::GET,    "/api/cluster/logs",                    web::to(health::logs)),
+        row(User,         Method::GET,    "/cluster",                             web::to(health::page)),
+        row(Metrics,      Method::GET,    "/metrics",                             web::to(metrics::get)),
+        row(Public,       Method::GET,    "/healthz",                             web::to(health::probe)),
+        row(Public,       Method::GET,    "/readyz",                              web::to(health::probe)),
         row(User,         Method::GET,    "/",                                    nbos_lab::first()),
         row(Public,       Method::GET,    "/login",                               web::to(login::login)),
         row(Public,       Method::POST,   "/login",                               web::to(login::log_in)),
+        row(Public,       Method::GET,    "/login/provider",                      web::to(login::to_provider)),
+        row(Public,       Method::GET,    "/login/callback",                      web::to(login::from_provider)),
         row(User,         Method::GET,    "/logout",                              web::to(login::log_out)),
         row(User,         Method::GET,    "/{page:lab|doc}{slash:/?}",           nbos_lab::document()),
         row(User,         Method::GET,    "/{page:lab|doc}/tree{path:.*}",        nbos_lab::document()),
@@ -176,6 +187,15 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/{page:terminals}/{path}",             nbos_lab::document()),
         row(User,         Method::GET,    "/api/events/subscribe",                nbos_lab::subscribe()),
     ]
+}
+
+/// Whether a path is served without a token.
+pub(super) fn is_public(path: &str) -> bool {
+    static PATHS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        let public = routes().into_iter().filter(|route| route.permission == Public);
+        public.map(|route| route.path).collect()
+    });
+    PATHS.contains(&path)
 }
 
 fn row(permission: Permission, method: Method, path: &'static str, handler: actix_web::Route) -> Route {

@@ -5,7 +5,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::usage::NamedToken;
-use nbos_protocol::users::{NAME_RULE, UserRole, is_user_name};
+use nbos_protocol::users::{METRICS_READER, NAME_RULE, UserRole, is_user_name};
 use nbos_protocol::{Code, KernelSpec, Refusal};
 use nbos_web::{Body, Error, token_id};
 use serde::Deserialize;
@@ -20,9 +20,19 @@ use crate::auth::new_token;
 struct Wanted {
     /// The user's name.
     user: String,
-    /// The token's role; `user` by default.
+    /// The token's role; `user` by default. A token with the role `metrics` is listed as one of the user `metrics:NAME`.
     #[serde(default)]
-    role: UserRole,
+    role: WantedRole,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum WantedRole {
+    #[default]
+    User,
+    Admin,
+    Proxy,
+    Metrics,
 }
 
 pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
@@ -35,6 +45,12 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
 pub(super) async fn add(request: HttpRequest, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
     let Wanted { user, role } = body.json().await?;
     check_name(&user)?;
+    let (user, role) = match role {
+        WantedRole::User => (user, UserRole::User),
+        WantedRole::Admin => (user, UserRole::Admin),
+        WantedRole::Proxy => (user, UserRole::Proxy),
+        WantedRole::Metrics => (format!("{METRICS_READER}{user}"), UserRole::User),
+    };
     if user == KernelSpec::ADMIN && role != UserRole::Admin {
         return Err(Error::BadRequest(
             "the user admin sees all files, and needs the role admin".to_owned(),
@@ -63,11 +79,9 @@ pub(super) async fn add(request: HttpRequest, app: web::Data<App>, body: Body) -
 /// One token by its id, or all of a user.
 pub(super) async fn remove(name: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let view = app.cluster.current_view().await?;
-    let meant = view
-        .people
-        .tokens
-        .iter()
-        .filter(|(hash, record)| record.user == *name || token_id(hash) == *name);
+    let meant = view.people.tokens.iter().filter(|(hash, record)| {
+        record.user.trim_start_matches(METRICS_READER) == *name || record.user == *name || token_id(hash) == *name
+    });
     let hashes: Vec<TokenHash> = meant.map(|(hash, _)| *hash).collect();
     if hashes.is_empty() {
         return Err(Error::Refused(Refusal::new(

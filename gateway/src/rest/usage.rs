@@ -118,24 +118,26 @@ pub(super) async fn limits(
     Ok(HttpResponse::Ok().json(rows.collect::<Vec<_>>()))
 }
 
-/// Each user's sums of all time, as Prometheus' counters.
+/// Each user's sums of all time, as the control nodes told them last.
 pub(super) async fn expose(app: &App, text: &mut Exposition) {
     let all = Selection {
         since_us: 0,
         until_us: u64::MAX,
         user: None,
     };
-    let Ok(Ok(rows)) = tokio::time::timeout(EXPOSE_WITHIN, rows(app, all, By::User)).await else {
-        return;
+    if let Ok(Ok(rows)) = tokio::time::timeout(EXPOSE_WITHIN, rows(app, all, By::User)).await {
+        *app.metrics.usage.lock() = rows;
+    }
+    let rows = app.metrics.usage.lock();
+    let mut add = |metric, value: fn(&MeasuredRow) -> f64| {
+        text.series(metric, rows.iter().map(|row| ([&row.held.name], value(row))));
     };
-    let mut counter = |metric, value: fn(&MeasuredRow) -> f64| {
-        text.series(metric, rows.iter().map(|row| (&row.held.name, value(row))));
-    };
-    counter(metrics::LEASES, |row| row.held.leases as f64);
-    counter(metrics::GPU_SECONDS, |row| row.held.gpu_seconds);
-    counter(metrics::IN_USE, |row| row.in_use_seconds);
-    counter(metrics::WAITED, |row| row.held.waited_seconds);
-    counter(metrics::COST, |row| row.held.cost);
+    add(metrics::LEASES, |row| row.held.leases as f64);
+    add(metrics::GPU_SECONDS, |row| row.held.gpu_seconds);
+    add(metrics::IN_USE, |row| row.in_use_seconds);
+    add(metrics::WAITED, |row| row.held.waited_seconds);
+    add(metrics::COST, |row| row.held.cost);
+    add(metrics::COST_TOTAL, |row| row.held.cost);
 }
 
 /// The largest first.

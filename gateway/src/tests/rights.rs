@@ -33,12 +33,22 @@ fn header(token: &str) -> String {
 /// For no token, another user, a reader, a user who may run cells, the owner, a named admin and the cluster's token.
 fn expected(method: &Method, path: &str) -> [u16; 7] {
     let of_kernel = path.split_once("/kernels/{id}").map(|(_, rest)| rest);
-    let for_all = ["hosts", "kernels", "usage", "usage/records", "limits"];
+    let for_all = [
+        "hosts",
+        "kernels",
+        "usage",
+        "usage/records",
+        "limits",
+        "status",
+        "overview",
+        "timeline",
+    ];
     let of_cluster = path
         .strip_prefix("/api/cluster/")
         .filter(|rest| method != Method::GET || !for_all.contains(rest));
     let [other, reader, runner, owner] = match of_kernel {
-        _ if path == "/login" => return [IN; 7],
+        _ if path == "/login/callback" => return [401; 7],
+        _ if path.starts_with("/login") || path.ends_with('z') => return [IN; 7],
         _ if path == "/api/terminals" && method == Method::GET => [IN; 4],
         // A backup has the files of all users, which other admins do not see.
         _ if path.contains("/terminals") || path.starts_with("/api/cluster/backup/") => {
@@ -119,6 +129,25 @@ fn every_route_lets_in_whom_it_should() {
         // Handlers that write wait in vain for this fixture's control group, so rows are asked side by side.
         let rows = futures_util::stream::iter(routes());
         futures_util::StreamExt::for_each_concurrent(rows, 16, |route| row(route.method, route.path)).await;
+    });
+}
+
+#[test]
+fn a_token_for_metrics_opens_nothing_else() {
+    run(|fixture| async move {
+        let reader = header(&token(fixture, "metrics:prometheus", UserRole::User));
+        for route in routes()
+            .into_iter()
+            .filter(|route| expected(&route.method, route.path)[0] != IN)
+        {
+            let got = status(fixture, &route.method, &filled(route.path), &reader).await;
+            let wanted = match route.path {
+                "/metrics" => 200,
+                "/login/callback" => 401,
+                _ => 403,
+            };
+            assert_eq!(got, wanted, "{} {}", route.method, route.path);
+        }
     });
 }
 

@@ -8,6 +8,7 @@ pub mod notebook;
 mod relay;
 mod show;
 pub mod sim;
+mod top;
 
 use nbos_chart as chart;
 use nbos_client as client;

@@ -33,6 +33,8 @@ mod people;
 mod pool;
 mod session;
 mod tls;
+#[doc(hidden)]
+pub mod web;
 mod wire;
 
 pub use self::admin::{

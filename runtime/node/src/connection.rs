@@ -7,11 +7,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::client::{self, Client};
-use crate::config::ClusterConfig;
+use crate::config::{ClusterConfig, Settings};
 use crate::secrets::Secrets;
 use crate::state_dir::{Error, StateDir, write_private};
 
-/// The file's content. Written by `nbos up`, replaced in one step at every change, gone when it has stopped.
+const FILE: &str = "connection.json";
+
+/// The file's content. Written by `nbos up`, replaced in one step at every change, gone when it has stopped. A node that runs by itself
+/// has such a file in its own directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Connection {
     /// Every gateway; any of them will do.
@@ -62,6 +65,54 @@ impl Connection {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(io_error(error)),
         }
+    }
+
+    /// As [`Self::read`], or else the cluster of a node that runs in this state directory by itself.
+    pub fn find(state: &StateDir) -> Result<Option<Self>, Error> {
+        let of_node = |name: &String| {
+            state.node_pid(name)?;
+            let text = fs::read(state.root().join("nodes").join(name).join(FILE)).ok()?;
+            let mut connection: Self = serde_json::from_slice(&text).ok()?;
+            // The token is not copied into the file, because SIGHUP can change it.
+            let token = fs::read_to_string(state.root().join("secrets/token")).unwrap_or_default();
+            token
+                .trim_start_matches('\u{feff}')
+                .trim()
+                .clone_into(&mut connection.token);
+            Some(connection)
+        };
+        Ok(Self::read(state)?.or_else(|| state.nodes().iter().find_map(of_node)))
+    }
+
+    /// Notes the gateways for [`Self::find`], that of the node `name` first.
+    pub fn write_for_node(
+        state: &StateDir,
+        config: &ClusterConfig,
+        settings: &Settings,
+        name: &str,
+    ) -> Result<(), Error> {
+        let scheme = if config.gateway.tls.is_some() { "https" } else { "http" };
+        let mut nodes: Vec<_> = config.nodes.iter().collect();
+        nodes.sort_by_key(|node| node.name != name);
+        let urls = nodes.into_iter().filter_map(|node| {
+            let listens = node.gateway?;
+            Some(match listens.ip().is_unspecified() && node.name != name {
+                true => format!("{scheme}://{}:{}", settings.reached_at(node).host(), listens.port()),
+                false => url(scheme, listens),
+            })
+        });
+        let connection = Self {
+            urls: urls.collect(),
+            token: String::new(),
+            nodes: Vec::new(),
+        };
+        if let Some(Ok(certificate)) = config.gateway.tls.as_ref().map(nbos_gateway::Tls::certificate) {
+            write_private(&state.certificate_file(), &certificate)?;
+        }
+        write_private(
+            &state.node_dir(name)?.join(FILE),
+            serde_json::json!(connection).to_string().as_bytes(),
+        )
     }
 
     /// A client of its gateways. With TLS it believes the certificate that they were started with, which seldom names a loopback address.

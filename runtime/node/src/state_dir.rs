@@ -1,20 +1,20 @@
 //! The directory that holds everything a cluster keeps on this machine.
 //!
 //! ```text
-//! up.lock            held by the running `nbos up`
+//! up.lock            held by the running `nbos up`, whose process id it has
 //! connection.json    while it runs: addresses, token, process ids
 //! running.toml       the configuration that the running nodes were started with
 //! ports.json         the ports that `nbos up` found by itself, for the next start
 //! python.json        the interpreter and shim that the nodes use
 //! python/            the shim, and the private environment where no cache directory can be used
 //! secrets/           token and mesh secret
-//! nodes/NAME/        a node's own: node.log, node.lock, members.json, cluster.toml if it has joined, and what its parts keep
+//! nodes/NAME/        a node's own: node.log, node.lock, connection.json, members.json, cluster.toml if it has joined, and what its parts keep
 //! ```
 //!
 //! All of it is for its owner alone: the logs and chunks have what all users of the cluster computed.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -171,6 +171,25 @@ impl StateDir {
         self.lock(&path, &format!("another process of node {name}"), patience)
     }
 
+    /// The names of the nodes that have a directory here.
+    pub fn nodes(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.root.join("nodes")).into_iter().flatten().flatten();
+        let dirs = entries.filter(|entry| entry.path().is_dir());
+        let mut names: Vec<_> = dirs.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        names.sort();
+        names
+    }
+
+    /// The process id of the `nbos up` that runs here.
+    pub fn up_pid(&self) -> Option<u32> {
+        holder(&self.root.join("up.lock"))
+    }
+
+    /// The process id of a node that runs here.
+    pub fn node_pid(&self, name: &str) -> Option<u32> {
+        holder(&self.root.join("nodes").join(name).join("node.lock"))
+    }
+
     fn lock(&self, path: &Path, holder: &str, patience: Duration) -> Result<Lock, Error> {
         let file = OpenOptions::new()
             .create(true)
@@ -182,7 +201,11 @@ impl StateDir {
         let deadline = Instant::now() + patience;
         loop {
             match file.try_lock() {
-                Ok(()) => return Ok(Lock { _file: file }),
+                Ok(()) => {
+                    // A full disk costs only `nbos stop`, and must not keep a node from starting.
+                    let _ = file.set_len(0).and_then(|()| write!(&file, "{}", std::process::id()));
+                    return Ok(Lock { _file: file });
+                }
                 Err(TryLockError::WouldBlock) if Instant::now() < deadline => std::thread::sleep(LOCK_POLL),
                 Err(TryLockError::WouldBlock) => {
                     let dir = self.root.display().to_string();
@@ -200,6 +223,14 @@ impl StateDir {
 /// Replaces a file by one that only its owner can read; readers see the old or the new content, never half of it.
 pub fn write_private(path: &Path, content: &[u8]) -> Result<(), Error> {
     nbos_private::write(path, content).map_err(|source| io_error(path, source))
+}
+
+/// The process that has a lock's file open. Trying the lock itself could make a start at this moment fail.
+fn holder(lock: &Path) -> Option<u32> {
+    let pid = fs::read_to_string(lock).ok()?.parse().ok()?;
+    let mut open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+    open.any(|fd| fs::read_link(fd.path()).is_ok_and(|file| file == lock))
+        .then_some(pid)
 }
 
 /// Whether everything in a directory is a cluster's. Where people keep other things too (`--state-dir .`), their directory stays as

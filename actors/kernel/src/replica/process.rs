@@ -53,6 +53,7 @@ impl State {
                 if lease.is_none() {
                     self.usage.clear();
                 }
+                self.usage.code_begins();
                 self.warn_of_limits();
                 self.watch_child_processes(lease);
                 meta.devices = lease.map(|lease| self.devices(lease)).unwrap_or_default();

@@ -1,14 +1,17 @@
 //! What a cell's reply says about the GPUs it had: `metadata.nbos` of its `execute_reply`.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use nbos_protocol::{JupyterMessage, ReplyMeta};
+use nbos_protocol::{JupyterMessage, ReplyMeta, histogram};
 
 /// The GPUs of the cell at hand.
 #[derive(Default)]
 pub(super) struct GpuUsage {
     asked: Option<Instant>,
     lent: Option<Lent>,
+    /// The start of the cell's code, until its reply is counted.
+    began: Cell<Option<Instant>>,
 }
 
 struct Lent {
@@ -26,9 +29,11 @@ impl GpuUsage {
 
     pub(super) fn lent(&mut self, gpus: usize) {
         let now = Instant::now();
+        let waited = self.asked.take().map_or(Duration::ZERO, |asked| now - asked);
+        histogram::GPU_WAITS.record(waited);
         self.lent = Some(Lent {
             gpus,
-            waited: self.asked.take().map_or(Duration::ZERO, |asked| now - asked),
+            waited,
             since: now,
             until: None,
         });
@@ -40,6 +45,10 @@ impl GpuUsage {
         }
     }
 
+    pub(super) fn code_begins(&mut self) {
+        self.began.set(Some(Instant::now()));
+    }
+
     /// A cell without GPUs begins.
     pub(super) fn clear(&mut self) {
         self.lent = None;
@@ -48,6 +57,9 @@ impl GpuUsage {
     /// The host, and the GPUs if the cell had any. None for a message that is no cell's reply.
     pub(super) fn meta(&self, reply: &JupyterMessage, host: &str) -> Option<ReplyMeta> {
         reply.header_fields().filter(|it| it.msg_type == "execute_reply")?;
+        if let Some(began) = self.began.take() {
+            histogram::CELLS.record(began.elapsed());
+        }
         let mut meta = ReplyMeta::default();
         meta.host = host.to_owned();
         if let Some(lent) = &self.lent {

@@ -45,6 +45,9 @@ const STILL_WAITS: Duration = Duration::from_secs(12);
 /// A kernel that was asked for and is not there after so long never will be.
 const STILL_WANTED: Duration = Duration::from_secs(60);
 
+/// A week: the time for which an ordered host may wait in its provider's queue.
+const LONGEST_QUEUE: Micros = 7 * 86_400_000_000;
+
 /// Makes a scheduling policy for a cluster with these limits.
 ///
 /// Each control node calls it when its scheduler starts, and again after the policy has panicked. All control nodes need the same one.
@@ -107,7 +110,10 @@ impl Planner {
         }
         let keeps_journal = policy.is_none() && options.policy == nbos_control::Policy::Own;
         let policy = policy.unwrap_or_else(|| configured_policy(&options));
-        let bounds = bounds(&options, &configured, replicas);
+        let mut bounds = bounds(&options, &configured, replicas);
+        if provider.as_ref().is_some_and(|provider| provider.has_queue()) {
+            bounds.start_within = LONGEST_QUEUE;
+        }
         let state = PlannerState::new(&policy, bounds);
         Self(Arc::new(Shared {
             options,

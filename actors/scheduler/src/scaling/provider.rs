@@ -44,6 +44,11 @@ pub trait HostProvider: Send + Sync + 'static {
 
     /// Stops a host that has no replicas any more, or that never came up.
     fn stop<'a>(&'a self, host: &'a NodeName, mesh: SocketAddr) -> ProviderFuture<'a>;
+
+    /// Whether orders wait in a queue. A host then keeps its place for a week, and `within` counts from the end of its start.
+    fn has_queue(&self) -> bool {
+        false
+    }
 }
 
 /// A call of a [`HostProvider`]. Its error goes to the node's log.

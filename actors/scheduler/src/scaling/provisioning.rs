@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_control::{Command, HostPhase, ScaleCommand, ScaledHost};
+use nbos_control::{Command, ControlState, HostPhase, ScaleCommand, ScaledHost};
 use nbos_mesh::NodeName;
 use nbos_supervision::{ScopedTask, SpawnTask as _};
 use ractor::ActorCell;
@@ -33,12 +33,34 @@ impl Provisioning {
     ) {
         // This comes first, so that the state has the results of the calls that have ended.
         self.0.retain(|_, call| !call.is_finished());
-        for (host, record) in &scheduler.state().scaled.hosts {
-            if record.phase != HostPhase::Started && !self.0.contains_key(host) {
-                let call = provide(scheduler.clone(), Arc::clone(provider), host.clone(), *record, within);
-                self.0.insert(host.clone(), ScopedTask::new(actor.spawn_task(call)));
-            }
+        let state = scheduler.state();
+        for (host, record) in &state.scaled.hosts {
+            let call = match record.phase {
+                _ if self.0.contains_key(host) => continue,
+                HostPhase::Started if provider.has_queue() && !state.hosts.contains_key(host) => {
+                    actor.spawn_task(await_start(scheduler.clone(), host.clone(), within))
+                }
+                HostPhase::Started => continue,
+                HostPhase::Ordered | HostPhase::Retiring => {
+                    let provider = Arc::clone(provider);
+                    actor.spawn_task(provide(scheduler.clone(), provider, host.clone(), *record, within))
+                }
+            };
+            self.0.insert(host.clone(), ScopedTask::new(call));
         }
+    }
+}
+
+/// Gives up a host that has left its queue and does not register. The policy waits as long as the queue may take.
+async fn await_start(scheduler: Arguments, host: NodeName, within: Duration) {
+    let is_awaited = |state: &ControlState| {
+        let phase = state.scaled.hosts.get(&host).map(|record| record.phase);
+        phase == Some(HostPhase::Started) && !state.hosts.contains_key(&host)
+    };
+    let mut view = scheduler.view.clone();
+    if timeout(within, view.wait_for(|it| !is_awaited(it))).await.is_err() {
+        tracing::error!(%host, "host was started and has not come up");
+        scheduler.record(Command::Scale(ScaleCommand::Retire { host })).await;
     }
 }
 

@@ -21,16 +21,15 @@ const AREAS: [(&str, &str); 9] = [
 pub(crate) fn metrics() -> String {
     let mut page = Page::new("Metrics", "the table in gateway/src/metrics.rs");
     page.paragraph(
-        "Every gateway serves these metrics in Prometheus' text format at `GET /metrics`. The request needs an admin's token:",
+        "Gateways serve these metrics in Prometheus' text format at `GET /metrics`, to admins and to tokens with the role `metrics`:",
     );
     page.verbatim("```sh\ncurl -H \"Authorization: Bearer $NBOS_TOKEN\" http://127.0.0.1:8888/metrics\n```");
     page.paragraph(
-        "Metrics that begin with `nbos_gateway_` describe only the gateway that serves them, and start again from 0 with it. \
-         All gateways report the others for the whole cluster, so do not add those up across gateways. The metrics with the \
-         label `user` are missing while the control nodes do not answer.",
+        "Metrics that begin with `nbos_gateway_` describe the gateway that serves them, and start again from 0 with it. Only \
+         one gateway at a time serves the others. [Monitoring](../admin/monitoring.md#prometheus-and-grafana) shows how to scrape them.",
     );
     for metric in nbos_gateway::Metric::ALL {
-        let label = metric.label.map(|it| format!(", label `{it}`")).unwrap_or_default();
+        let label: String = metric.labels.iter().map(|it| format!(", label `{it}`")).collect();
         page.item(
             0,
             &format!("**`{}`** ({}{label}). {}", metric.name, metric.kind, metric.help),

@@ -1,5 +1,3 @@
-use clap::CommandFactory;
-
 use super::*;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
@@ -9,6 +7,21 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 #[test]
 fn definition_is_consistent() {
     Cli::command().debug_assert();
+}
+
+#[test]
+fn help_has_each_command_in_one_group_and_examples_that_are_understood() {
+    let nbos = Cli::command();
+    let mut all: Vec<_> = nbos
+        .get_subcommands()
+        .filter(|it| !it.is_hide_set())
+        .map(|it| it.get_name())
+        .collect();
+    let mut grouped = help::GROUPS.map(|(_, names)| names).concat();
+    all.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(all, grouped);
+    assert!(help::EXAMPLES.iter().all(|(line, _)| parse(line).is_ok()));
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::client::{Download, ExportOptions};
 /// give it to others.
 #[derive(Debug, clap::Args)]
 pub(super) struct Export {
-    /// The kernel's id, or the beginning of it
+    /// The kernel: its notebook's name, its id, or the beginning of the id
     id: String,
     /// File to write, or `-` for standard output
     file: PathBuf,

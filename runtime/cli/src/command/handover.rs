@@ -21,7 +21,7 @@ const LOADS_WITHIN: Duration = Duration::from_secs(3_600);
 /// host.
 #[derive(Debug, clap::Args)]
 pub(super) struct Handover {
-    /// The kernel's id, or the beginning of it
+    /// The kernel: its notebook's name, its id, or the beginning of the id
     id: String,
     /// Host of that replica. Default: the cluster chooses
     #[arg(long, value_name = "HOST")]

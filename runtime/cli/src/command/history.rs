@@ -89,7 +89,7 @@ pub(super) struct Forget {
 
 #[derive(Debug, clap::Args)]
 struct Session {
-    /// The kernel's id, or the beginning of it
+    /// The kernel: its notebook's name, its id, or the beginning of the id
     id: String,
     #[command(flatten)]
     target: Target,

@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use nbos_protocol::health::Summary;
+
 use super::target::Target;
 use crate::client::Host;
 use crate::show::{self, Output};
@@ -17,7 +19,14 @@ pub(super) struct Hosts {
 
 impl Hosts {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
-        let answer = self.target.client()?.admin("hosts").await?;
-        self.output.print(answer, |list: &Vec<Host>| show::hosts(list))
+        let client = self.target.client()?;
+        let (answer, status) = tokio::join!(client.admin("hosts"), client.admin("status"));
+        let shown = self.output.print(answer?, |list: &Vec<Host>| show::hosts(list));
+        // A gateway of an older version has no status.
+        let status: Summary = status.ok().and_then(|it| show::understood(it).ok()).unwrap_or_default();
+        for problem in status.problems.iter().filter(|problem| problem.critical) {
+            eprintln!("{} `nbos status` says more.", problem.cause);
+        }
+        shown
     }
 }

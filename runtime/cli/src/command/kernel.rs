@@ -9,7 +9,7 @@ use crate::show::{self, Output};
 /// Show a kernel's replicas and its pinned variables
 #[derive(Debug, clap::Args)]
 pub(super) struct Kernel {
-    /// The kernel's id, or the beginning of it
+    /// The kernel: its notebook's name, its id, or the beginning of the id
     id: String,
     #[command(flatten)]
     target: Target,

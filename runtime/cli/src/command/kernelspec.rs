@@ -95,7 +95,10 @@ impl Kernelspec {
 impl Install {
     fn run(self) -> anyhow::Result<()> {
         let cluster = match self.target.url.is_empty() {
-            true => Cluster::Here(std::path::absolute(&self.target.state_dir)?),
+            true => Cluster::Here(match self.target.running() {
+                Some(state) => state.root().to_owned(),
+                None => std::path::absolute(&self.target.state_dir)?,
+            }),
             false => Cluster::At {
                 urls: self.target.url,
                 token: token(self.target.token.as_ref()).unwrap_or_default(),

@@ -16,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Returns when the new replica has caught up and the old one is gone.
 #[derive(Debug, clap::Args)]
 pub(super) struct Migrate {
-    /// The kernel's id, or the beginning of it
+    /// The kernel: its notebook's name, its id, or the beginning of the id
     id: String,
     /// Host that the replica leaves, which may be down. Default: the cluster chooses
     #[arg(long, value_name = "HOST")]

@@ -2,6 +2,7 @@
 
 mod backup;
 mod check;
+mod completions;
 mod departure;
 mod drain;
 mod environment;
@@ -11,10 +12,12 @@ mod files;
 mod fork;
 mod guard;
 mod handover;
+mod help;
 mod helper;
 mod history;
 mod hosts;
 mod import;
+mod interrupt;
 mod join;
 mod join_token;
 mod kernel;
@@ -24,10 +27,13 @@ mod kernelspec;
 mod layout;
 mod limits;
 mod load;
+pub(crate) mod logs;
 mod member;
 mod migrate;
 mod next_secret;
 mod node;
+mod open;
+mod prepare;
 mod recover;
 mod restart;
 mod restore;
@@ -36,8 +42,11 @@ mod settings;
 mod share;
 mod sim;
 mod start;
+mod status;
+mod stop;
 mod target;
 mod token;
+mod top;
 mod trace;
 mod tree;
 mod up;
@@ -46,7 +55,7 @@ mod usage;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use nbos_protocol::{Refusal, Subcode};
 
 /// The exit code for a command line that is not valid, as clap has it.
@@ -66,6 +75,15 @@ enum Command {
     Node(Box<node::Node>),
     Helper(helper::Helper),
     Run(Box<run::Run>),
+    Open(open::Open),
+    Stop(stop::Stop),
+    Status(status::Status),
+    Top(top::Top),
+    Logs(logs::Logs),
+    Interrupt(interrupt::Interrupt),
+    Shutdown(interrupt::Shutdown),
+    Prepare(prepare::Prepare),
+    Completions(completions::Completions),
     Tree(tree::Tree),
     Hosts(hosts::Hosts),
     Kernels(kernels::Kernels),
@@ -109,7 +127,8 @@ enum Command {
 
 /// The whole program: reads the process's arguments, carries out the command, and shows an error with its code.
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let matches = help::grouped(Cli::command()).try_get_matches();
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => match error.to_string().strip_prefix("error: ") {
             Some(why) => {
@@ -161,6 +180,15 @@ impl Command {
             Self::Up(up) => Box::pin(up.run()).await,
             Self::Node(node) => Box::pin(node.run()).await,
             Self::Run(run) => Box::pin(run.run()).await,
+            Self::Open(open) => open.run(),
+            Self::Stop(stop) => Box::pin(stop.run()).await,
+            Self::Status(status) => Box::pin(status.run()).await,
+            Self::Top(top) => Box::pin(top.run()).await,
+            Self::Logs(logs) => Box::pin(logs.run()).await,
+            Self::Interrupt(interrupt) => Box::pin(interrupt.run()).await,
+            Self::Shutdown(shutdown) => Box::pin(shutdown.run()).await,
+            Self::Prepare(prepare) => prepare.run(),
+            Self::Completions(completions) => completions.run(),
             Self::Tree(tree) => Box::pin(tree.run()).await,
             Self::Hosts(hosts) => Box::pin(hosts.run()).await,
             Self::Kernels(kernels) => Box::pin(kernels.run()).await,

@@ -13,13 +13,15 @@ use nbos_protocol::Subcode;
 use super::join::JoinOptions;
 use super::start::{environment, fetch_pages, log_to_stderr, python};
 use crate::config::{Ports, Role, Source, load};
+use crate::connection::Connection;
 use crate::node::{self, NodePaths, Reload};
 use crate::python::PythonEnv;
 use crate::state_dir::StateDir;
 use crate::stop::Stop;
 
-/// Ours in full; libraries only when something is wrong. ractor_cluster writes whole messages at debug level.
-const NODE_LOG: &str = "info,openraft=error,ractor=warn,ractor_cluster=warn,actix_server=warn";
+/// Ours in full; libraries only when something is wrong. ractor_cluster writes whole messages at debug level, and warns of each
+/// link that ends, which the mesh says in plain words.
+const NODE_LOG: &str = "info,openraft=error,ractor=warn,ractor_cluster=error,actix_server=warn";
 /// A process that was killed lets go of its lock at once; one that is ending may need some seconds.
 const LOCK_WITHIN: Duration = Duration::from_secs(10);
 /// A node gets this long to end when its cells are over; `nbos up` kills it after 10 s.
@@ -77,6 +79,11 @@ impl Node {
         let state = StateDir::open(&self.state_dir)?;
         let secrets = node::secrets_of(&state, &config, &self.name)?;
         let _lock = state.lock_node(&self.name, LOCK_WITHIN)?;
+        if !self.supervised
+            && let Err(error) = Connection::write_for_node(&state, &config, &settings, &self.name)
+        {
+            tracing::warn!(%error, "commands on this machine need --url");
+        }
         let prepared = if self.supervised {
             PythonEnv::read(&state.python_file())
         } else {

@@ -19,6 +19,7 @@ use super::start::{ClusterRequest, log_to_stderr, token};
 use super::target::Target;
 use crate::client::{CellError, Client, ForkOptions, StartOptions};
 use crate::config::{Ports, Source};
+use crate::connection::Connection;
 use crate::notebook::{Echo, Error, MayFail, Notebook};
 use crate::show::Shown;
 use crate::state_dir::{self, StateDir};
@@ -220,7 +221,11 @@ impl Run {
 
     /// The cluster of this command alone; `None` when there is one to use.
     fn cluster(&self) -> anyhow::Result<Option<Cluster>> {
-        if !self.target.url.is_empty() || self.from.is_some() {
+        let is_found = self
+            .target
+            .running()
+            .is_some_and(|state| Connection::find(&state).is_ok_and(|it| it.is_some()));
+        if !self.target.url.is_empty() || self.from.is_some() || is_found {
             return Ok(None);
         }
         let state = StateDir::open(&self.target.state_dir)?;

@@ -14,7 +14,7 @@ use crate::show;
 /// Prints with whom the kernel is shared.
 #[derive(Debug, clap::Args)]
 pub(super) struct Share {
-    /// The kernel's id, or the beginning of it
+    /// The kernel: its notebook's name, its id, or the beginning of the id
     id: String,
     /// The other user
     user: Option<String>,

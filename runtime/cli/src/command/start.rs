@@ -144,16 +144,23 @@ pub(super) fn token(asked: Option<&String>) -> Option<String> {
         .filter(|token| !token.is_empty())
 }
 
-/// Logs go to standard error; `NBOS_LOG` chooses what (`debug`, `nbos_mesh=trace`, …).
+/// Logs go to standard error; `NBOS_LOG` chooses what (`debug`, `nbos_mesh=trace`, …), and `NBOS_LOG_FORMAT=json` their form.
 pub(super) fn log_to_stderr(default: &str) {
     let filter = tracing_subscriber::EnvFilter::try_from_env("NBOS_LOG");
     let filter = filter.unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(default));
-    // A program that embeds us may have its own.
-    let _ = tracing_subscriber::fmt()
+    let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(nbos_node::log::Writer::default)
         .with_ansi(false)
         // A node outlives its terminal, and the report of a failed write would panic there.
-        .log_internal_errors(false)
-        .try_init();
+        .log_internal_errors(false);
+    // A program that embeds us may have its own.
+    let _ = match logs_json() {
+        true => lines.json().flatten_event(true).with_span_list(false).try_init(),
+        false => lines.try_init(),
+    };
+}
+
+fn logs_json() -> bool {
+    std::env::var("NBOS_LOG_FORMAT").is_ok_and(|format| format.trim().eq_ignore_ascii_case("json"))
 }

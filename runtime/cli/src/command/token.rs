@@ -1,12 +1,15 @@
 //! `nbos token`.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use serde_json::json;
 
 use super::target::Target;
-use crate::client::{NamedToken, UserRole};
+use crate::client::NamedToken;
 use crate::show;
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Give people tokens of their own
 #[derive(Debug, clap::Args)]
@@ -21,8 +24,9 @@ enum Action {
     Add {
         /// The user's name
         user: String,
-        /// The token's role. `proxy` is for a proxy that logs users in and names them in X-Forwarded-User
-        #[arg(long, default_value = "user", value_parser = ["user", "admin", "proxy"])]
+        /// The token's role. `proxy` is for a proxy that logs users in and names them in X-Forwarded-User, and
+        /// `metrics` can only read /metrics
+        #[arg(long, default_value = "user", value_parser = ["user", "admin", "proxy", "metrics"])]
         role: String,
         #[command(flatten)]
         target: Target,
@@ -54,9 +58,12 @@ impl Token {
                 target,
                 output,
             } => {
-                let role: UserRole = serde_json::from_value(json!(role))?;
-                let made = target.client()?.add_token(&user, role).await?;
-                output.print(json!(made), |made: &NamedToken| {
+                let wanted = json!({"user": user, "role": role});
+                let made = target
+                    .client()?
+                    .post("/api/cluster/tokens", &wanted, ANSWER_WITHIN)
+                    .await?;
+                output.print(made, |made: &NamedToken| {
                     format!("{}\n", made.token.as_deref().unwrap_or_default())
                 })
             }

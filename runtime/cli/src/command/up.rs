@@ -46,7 +46,7 @@ pub(super) struct Up {
 
 impl Up {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
-        log_to_stderr("warn,nbos=info");
+        log_to_stderr("warn");
         let state = StateDir::open(&self.state_dir)?;
         let lock = state.lock_up()?;
         if self.token.is_some() {
@@ -114,11 +114,14 @@ fn announce(cluster: &Cluster, state: &StateDir, has_pages: bool) -> anyhow::Res
     stdout.flush()?;
     let token_file = state.secret_file("token")?;
     if !has_pages {
-        eprintln!("This is a gateway, not a page.");
+        eprintln!(
+            "This gateway serves no pages. A JupyterLab of your own uses it with:\n\n{}\n",
+            jupyter_lab(url, &token_file)
+        );
     } else if std::io::stderr().is_terminal() {
         eprintln!(
             "Open JupyterLab in a browser:\n\n    {}\n",
-            with_token(url, &connection.token)
+            with_token(&format!("{url}/lab"), &connection.token)
         );
     } else {
         eprintln!(
@@ -126,14 +129,7 @@ fn announce(cluster: &Cluster, state: &StateDir, has_pages: bool) -> anyhow::Res
             token_file.display()
         );
     }
-    eprintln!(
-        "A JupyterLab of your own uses the cluster with:\n\n{}\n",
-        jupyter_lab(url, &token_file)
-    );
-    eprintln!(
-        "All gateways are in {}. Ctrl-C stops the cluster; the next `nbos up` here goes on with its sessions.",
-        state.connection_file().display()
-    );
+    eprintln!("Ctrl-C or `nbos stop` stops the cluster; the next `nbos up` here goes on with its sessions.");
     Ok(())
 }
 
@@ -149,8 +145,8 @@ fn jupyter_lab(url: &str, token_file: &Path) -> String {
     )
 }
 
-fn with_token(url: &str, token: &str) -> String {
-    format!("{url}/lab?token={}", utf8_percent_encode(token, NON_ALPHANUMERIC))
+pub(super) fn with_token(page: &str, token: &str) -> String {
+    format!("{page}?token={}", utf8_percent_encode(token, NON_ALPHANUMERIC))
 }
 
 #[cfg(test)]
@@ -159,7 +155,7 @@ mod tests {
 
     #[test]
     fn any_token_fits_into_the_address() {
-        let address = with_token("http://127.0.0.1:8888", "a b&c+d");
+        let address = with_token("http://127.0.0.1:8888/lab", "a b&c+d");
         assert_eq!(address, "http://127.0.0.1:8888/lab?token=a%20b%26c%2Bd");
     }
 

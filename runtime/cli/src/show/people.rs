@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use nbos_protocol::users::METRICS_READER;
+
 use super::table::table;
-use crate::client::{Access, LimitInUse, MeasuredUsage, NamedToken, Resource, UsageRecord};
+use crate::client::{Access, LimitInUse, MeasuredUsage, NamedToken, UsageRecord};
 
 pub(crate) fn tokens(tokens: &[NamedToken]) -> String {
     let rows = tokens.iter().map(|token| {
         let day = token.created.split('T').next().unwrap_or_default();
-        [&token.id, &token.user, token.role.name(), day].map(str::to_owned)
+        let reader = token.user.strip_prefix(METRICS_READER).map(|name| (name, "metrics"));
+        let (user, role) = reader.unwrap_or_else(|| (&token.user, token.role.name()));
+        [&token.id, user, role, day].map(str::to_owned)
     });
     table_or("no named tokens", ["ID", "USER", "ROLE", "CREATED"], rows)
 }
@@ -21,16 +25,15 @@ pub(crate) fn shares(shares: &BTreeMap<String, Access>) -> String {
 }
 
 pub(crate) fn usage(usage: &MeasuredUsage) -> String {
-    let hours = |seconds: f64| Resource::GpuSeconds.amount(seconds.round() as u64);
     let rows = usage.rows.iter().map(|measured| {
         let row = &measured.held;
         let cost = format!("{:.2} {}", row.cost, usage.currency);
         [
             row.name.clone(),
             row.leases.to_string(),
-            hours(row.gpu_seconds),
-            hours(measured.in_use_seconds),
-            hours(row.waited_seconds),
+            time(row.gpu_seconds),
+            time(measured.in_use_seconds),
+            time(row.waited_seconds),
             cost,
         ]
     });
@@ -39,13 +42,22 @@ pub(crate) fn usage(usage: &MeasuredUsage) -> String {
         [
             &usage.by.to_uppercase(),
             "LEASES",
-            "GPU-HOURS",
+            "GPU TIME",
             "IN USE",
             "WAITED",
             "COST",
         ],
         rows,
     )
+}
+
+/// `21 s`, `4 min 10 s`, `2 h 05 min`
+pub(crate) fn time(seconds: f64) -> String {
+    match seconds.round() as u64 {
+        seconds @ ..60 => format!("{seconds} s"),
+        seconds @ ..3_600 => format!("{} min {:02} s", seconds / 60, seconds % 60),
+        seconds => format!("{} h {:02} min", seconds / 3_600, seconds / 60 % 60),
+    }
 }
 
 /// CSV. No name of a user or host needs quotes.

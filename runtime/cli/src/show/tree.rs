@@ -5,12 +5,17 @@ use crate::client::TreeNode;
 
 /// Every path of the tree, one a line, with what is worth knowing about it.
 pub(crate) fn tree(root: &TreeNode) -> String {
-    let mut text = format!("{}\n", line(root, ""));
-    children(root, "", &mut text);
-    text
+    tree_lines(root).into_iter().map(|(_, line)| line + "\n").collect()
 }
 
-fn children(parent: &TreeNode, indent: &str, text: &mut String) {
+/// The same lines, each with its part of the tree.
+pub(crate) fn tree_lines(root: &TreeNode) -> Vec<(&TreeNode, String)> {
+    let mut lines = vec![(root, line(root, ""))];
+    children(root, "", &mut lines);
+    lines
+}
+
+fn children<'a>(parent: &'a TreeNode, indent: &str, lines: &mut Vec<(&'a TreeNode, String)>) {
     let last = parent.children.len().saturating_sub(1);
     for (index, child) in parent.children.iter().enumerate() {
         let (branch, below) = if index == last {
@@ -18,8 +23,8 @@ fn children(parent: &TreeNode, indent: &str, text: &mut String) {
         } else {
             ("├─ ", "│  ")
         };
-        text.push_str(&format!("{indent}{branch}{}\n", line(child, &parent.path)));
-        children(child, &format!("{indent}{below}"), text);
+        lines.push((child, format!("{indent}{branch}{}", line(child, &parent.path))));
+        children(child, &format!("{indent}{below}"), lines);
     }
 }
 

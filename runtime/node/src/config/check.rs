@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use nbos_gateway::{BaseUrl, LoginOptions};
 use nbos_protocol::{Code, NAME_MAX, is_name};
 use nbos_scheduler::{NAME_PREFIX, Provider, is_command};
 
 use super::error::Problem;
-use super::settings::Settings;
+use super::settings::{Platform, Settings};
 use super::table::{ClusterConfig, NodeTable, Role, no_address};
 use super::{environment, users};
 
@@ -32,11 +33,22 @@ pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem>
     if !settings.has_joined() {
         check_counts(config, &mut problems);
     }
-    check_scaling(config, &mut problems);
+    check_scaling(config, settings, &mut problems);
+    check_gateway(settings, &mut problems);
     check_isolation(config, &mut problems);
-    problems.extend(users::check(config));
+    problems.extend(users::check(config, settings));
     problems.extend(environment::check(config));
     problems
+}
+
+fn check_gateway(settings: &Settings, problems: &mut Vec<Problem>) {
+    let mut refuse = |place: &str, why: String| problems.push(Problem::new(Code::ConfigBadValue, place, why));
+    if let Some(Err(why)) = settings.gateway.base_url.as_deref().map(str::parse::<BaseUrl>) {
+        refuse("[gateway], key `base_url`", why);
+    }
+    if let Some(Err(why)) = settings.login.as_ref().map(LoginOptions::check) {
+        refuse("[login]", why);
+    }
 }
 
 fn check_isolation(config: &ClusterConfig, problems: &mut Vec<Problem>) {
@@ -170,13 +182,17 @@ fn check_counts(config: &ClusterConfig, problems: &mut Vec<Problem>) {
 }
 
 /// Hosts that scaling orders share names and addresses with no other node.
-fn check_scaling(config: &ClusterConfig, problems: &mut Vec<Problem>) {
+fn check_scaling(config: &ClusterConfig, settings: &Settings, problems: &mut Vec<Problem>) {
     let hosts = &config.scheduler.hosts;
     let mut refuse =
         |message: String| problems.push(Problem::new(Code::ConfigBadValue, "[scheduler], key `hosts`", message));
     let commands = [("start", &hosts.start), ("stop", &hosts.stop)];
     for (key, command) in commands {
         match (hosts.provider, command) {
+            (_, None) if settings.platform.is_some() => {}
+            (_, Some(_)) if settings.platform.is_some() => {
+                refuse(format!("`{key}` is for the provider `command` alone"))
+            }
             (Provider::Command, None) => refuse(format!("the provider `command` needs a command `{key}`")),
             (Provider::Command, Some(text)) if !is_command(text) => {
                 refuse(format!(
@@ -188,6 +204,9 @@ fn check_scaling(config: &ClusterConfig, problems: &mut Vec<Problem>) {
             }
             (Provider::Command, Some(_)) | (Provider::None | Provider::Process, None) => {}
         }
+    }
+    if settings.platform == Some(Platform::Kubernetes) && settings.kubernetes.pod_template.is_none() {
+        refuse("the provider `kubernetes` needs `[kubernetes] pod_template`".to_owned());
     }
     if hosts.provider == Provider::None {
         return;

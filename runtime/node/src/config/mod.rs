@@ -19,7 +19,9 @@ pub use self::load::ONE_MACHINE;
 pub use self::load::{BUILT_IN, Loaded, Source, load, load_here};
 pub use self::parts::Parts;
 pub use self::ports::{FoundPorts, Ports};
+pub(crate) use self::settings::Platform;
 pub use self::settings::{
-    CellSettings, ClusterSettings, Durability, KernelSettings, NodeSettings, Settings, UpgradeSettings,
+    CellSettings, ClusterSettings, Durability, GatewaySettings, KernelSettings, KubernetesSettings, NodeSettings,
+    Settings, SlurmSettings, UpgradeSettings,
 };
 pub use self::table::{ClusterConfig, ClusterTable, NodeTable, PythonTable, Role};

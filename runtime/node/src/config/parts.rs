@@ -35,7 +35,7 @@ impl Parts {
         use Kind::{Common, Live, Own, Rule};
         let users = &config.users;
         let environments: Vec<_> = config.environments.keys().collect();
-        let parts: [(_, _, &dyn Debug); 21] = [
+        let parts: [(_, _, &dyn Debug); 24] = [
             ("[cluster] replicas", Rule("replicas"), &config.cluster.replicas),
             ("[cluster] witnesses", Rule("witnesses"), &settings.cluster.witnesses),
             (
@@ -48,6 +48,13 @@ impl Parts {
             ("[users] hub and homes", Common, &(&users.hub, &users.homes)),
             ("[cluster] name", Common, &config.cluster.name),
             ("[scheduler]", Common, &config.scheduler),
+            (
+                "[slurm] and [kubernetes]",
+                Common,
+                &(settings.platform, &settings.slurm, &settings.kubernetes),
+            ),
+            ("[login]", Common, &settings.login),
+            ("[gateway] base_url and allow_hidden", Own, &settings.gateway),
             ("[idle]", Common, &config.idle),
             ("[cells]", Common, &settings.cells),
             ("[python] packages", Common, &config.python.packages),

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use nbos_gateway::KernelDefaults;
+use nbos_gateway::{KernelDefaults, LoginOptions};
 use nbos_gpu::GpuOptions;
 use nbos_kernel::HistoryBounds;
 use nbos_mesh::Address;
@@ -35,6 +36,17 @@ pub struct Settings {
     pub upgrade: UpgradeSettings,
     /// How much of its past each session keeps, for `%undo` and `%checkout`.
     pub history: HistoryBounds,
+    /// Of `[gateway]`.
+    pub gateway: GatewaySettings,
+    /// A provider at which people log in with their browsers: OpenID Connect, or JupyterHub.
+    pub login: Option<LoginOptions>,
+    /// The jobs of `[scheduler.hosts] provider = "slurm"`.
+    pub slurm: SlurmSettings,
+    /// The pods of `[scheduler.hosts] provider = "kubernetes"`.
+    pub kubernetes: KubernetesSettings,
+    /// The provider of hosts, where [`Provider`] has no variant for it. The configuration says `command` then.
+    #[serde(skip)]
+    pub(crate) platform: Option<Platform>,
     /// Of each `[[node]]`.
     #[serde(rename = "node")]
     pub nodes: Vec<NodeSettings>,
@@ -50,6 +62,61 @@ pub struct ClusterSettings {
     /// The names of hosts that store sessions without keeping Python processes for them. They run cells only when no
     /// other host of a kernel can.
     pub witnesses: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct GatewaySettings {
+    /// The path below which browsers reach the gateway, such as `"/nbos/"`. A proxy passes it on unchanged. Requests
+    /// without it are served too. Default: `"/"`.
+    pub base_url: Option<String>,
+    /// Whether clients can see and change files whose names begin with a dot. Default: `false`.
+    pub allow_hidden: bool,
+}
+
+/// A system that runs added hosts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Platform {
+    Slurm,
+    Kubernetes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SlurmSettings {
+    /// The options of `sbatch` for each job, such as its partition, its GPUs and its time limit.
+    pub options: Vec<String>,
+    /// Lines of shell that run in the job before its node starts, such as `module load cuda`. Default: `""`.
+    pub prologue: String,
+    /// The `nbos` program on the compute nodes. Default: the path that it has on the control node.
+    pub program: Option<PathBuf>,
+    /// The file with the secret `mesh` on the compute nodes. Default: the path that it has on the control node.
+    pub secret_file: Option<PathBuf>,
+    /// The seconds before its time limit at which a job's host is drained. Default: `900`.
+    pub drain_before: u16,
+}
+
+impl Default for SlurmSettings {
+    fn default() -> Self {
+        Self {
+            options: Vec::new(),
+            prologue: String::new(),
+            program: None,
+            secret_file: None,
+            drain_before: 900,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct KubernetesSettings {
+    /// The name of the PodTemplate, in the control nodes' namespace, from which the pods are made. Their containers
+    /// get the arguments `auto-N --mesh ADDRESS` after their own. The Helm chart sets this key.
+    pub pod_template: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -203,12 +270,19 @@ pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::E
             table.remove("gpus");
         }
     };
-    document.get_mut().remove("cells");
-    document.get_mut().remove("history");
-    document.get_mut().remove("upgrade");
-    if let Some(DeValue::Table(cluster)) = document.get_mut().get_mut("cluster").map(Spanned::get_mut) {
-        cluster.remove("witnesses");
+    for table in ["cells", "history", "kubernetes", "login", "slurm", "upgrade"] {
+        document.get_mut().remove(table);
     }
+    for (table, key) in [
+        ("cluster", "witnesses"),
+        ("gateway", "base_url"),
+        ("gateway", "allow_hidden"),
+    ] {
+        if let Some(DeValue::Table(table)) = document.get_mut().get_mut(table).map(Spanned::get_mut) {
+            table.remove(key);
+        }
+    }
+    settings.platform = take_platform(document.get_mut());
     document.get_mut().get_mut("kernel").into_iter().for_each(forget);
     if let Some(DeValue::Table(environments)) = document.get_mut().get_mut("environments").map(Spanned::get_mut) {
         environments.iter_mut().for_each(|(_, table)| forget(table));
@@ -217,6 +291,25 @@ pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::E
         ClusterConfig::deserialize(toml::Deserializer::from(document))?,
         settings,
     ))
+}
+
+/// Replaces the name of a [`Platform`] in `[scheduler.hosts] provider` by `command`.
+fn take_platform(document: &mut DeTable<'_>) -> Option<Platform> {
+    let mut table = document;
+    for name in ["scheduler", "hosts"] {
+        let DeValue::Table(inner) = table.get_mut(name)?.get_mut() else {
+            return None;
+        };
+        table = inner;
+    }
+    let provider = table.get_mut("provider")?.get_mut();
+    let platform = match provider.as_str()? {
+        "slurm" => Platform::Slurm,
+        "kubernetes" => Platform::Kubernetes,
+        _ => return None,
+    };
+    *provider = DeValue::String("command".into());
+    Some(platform)
 }
 
 /// Removes the keys of [`NodeSettings`] from each `[[node]]`, and notes its name and host name.

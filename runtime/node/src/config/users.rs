@@ -4,10 +4,11 @@ use nbos_protocol::Code;
 use nbos_protocol::users::{NAME_RULE, Users, is_user_name};
 
 use super::error::Problem;
+use super::settings::Settings;
 use super::table::ClusterConfig;
 use crate::client::Client;
 
-pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
+pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem> {
     let (users, mut problems) = (&config.users, Vec::new());
     let mut bad = |place: &str, message: String| problems.push(Problem::new(Code::ConfigBadValue, place, message));
     if let Some(Err(error)) = users.hub.as_ref().map(|hub| Client::at(hub, "")) {
@@ -18,7 +19,9 @@ pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
         let place = format!("[[users.limits]] number {}", position + 1);
         match (&table.user, &table.group) {
             (Some(_), Some(_)) => bad(&place, "it is for a `user` or for a `group`, not for both".to_owned()),
-            (None, Some(group)) if users.hub.is_none() && !users.groups.contains_key(group) => {
+            (None, Some(group))
+                if users.hub.is_none() && settings.login.is_none() && !users.groups.contains_key(group) =>
+            {
                 bad(&place, format!("[users] groups has no `{group}`"));
             }
             whose
@@ -66,7 +69,9 @@ pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
         .iter()
         .filter_map(|node| node.gateway)
         .find(|address| !address.ip().is_loopback());
-    if let Some(address) = open.filter(|_| *users != Users::default() && !config.gateway.is_protected()) {
+    if let Some(address) =
+        open.filter(|_| (*users != Users::default() || settings.login.is_some()) && !config.gateway.is_protected())
+    {
         let error = nbos_gateway::Error::PlainHttp(address);
         problems.push(Problem::new(error.code(), "[gateway]", error.to_string()));
     }
@@ -94,7 +99,11 @@ mod tests {
             ),
             ("users.hub = 'hub:8081'\nprices.gpu_hour = nan".to_owned(), 2),
         ] {
-            assert_eq!(check(&toml::from_str(&text).unwrap()).len(), count, "{text}");
+            assert_eq!(
+                check(&toml::from_str(&text).unwrap(), &Settings::default()).len(),
+                count,
+                "{text}"
+            );
         }
     }
 }

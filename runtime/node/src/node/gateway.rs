@@ -55,6 +55,10 @@ impl Boot<'_> {
         let mut extras = GatewayExtras::default();
         extras.kernel_defaults = self.settings.kernel_defaults(self.config);
         extras.rules = Some(self.rules(control));
+        let base_url = self.settings.gateway.base_url.as_deref().unwrap_or_default();
+        extras.base_url = base_url.parse().map_err(anyhow::Error::msg)?;
+        extras.allow_hidden = self.settings.gateway.allow_hidden;
+        extras.login.clone_from(&self.settings.login);
         extras.backed_up.push(("projects", self.paths.projects()));
         // Packages that travel between hosts are in the sessions and in the index of files.
         if options.files.is_none() {

@@ -8,7 +8,8 @@ use nbos_mesh::Mesh;
 use nbos_supervision::ChildSpec;
 
 use super::Boot;
-use crate::operation::{Reloading, set_mesh_secrets};
+use crate::config::Role;
+use crate::operation::{Monitor, Reloading, drain_at_sigusr1, keep_readiness, set_mesh_secrets};
 use crate::secrets::Secrets;
 use crate::state_dir::StateDir;
 
@@ -37,9 +38,26 @@ impl Boot<'_> {
         self.operation
             .start(mesh, control, &self.table.roles, self.root)
             .await?;
+        let mut disks = vec![("state", self.paths.dir.clone())];
+        if self.table.has(Role::Host) || gateway.is_some() {
+            disks.push(("notebooks", self.kernels().notebooks));
+        }
+        let monitor = Monitor::child(mesh.clone(), self.tree.clone(), self.operation.clone(), disks);
+        self.root.add(monitor).await?;
+        let node = (mesh.clone(), control.clone(), self.paths.stop.clone());
+        self.root
+            .add(ChildSpec::task_with("readiness", node, keep_readiness))
+            .await?;
+        // Signals belong to the program, and an embedder may have other uses for them.
         let Some(reload) = self.plugins.reload.clone() else {
             return Ok(());
         };
+        if self.table.name.starts_with(nbos_control::NAME_PREFIX) {
+            let node = (mesh.clone(), control.clone());
+            self.root
+                .add(ChildSpec::task_with("time-limit", node, drain_at_sigusr1))
+                .await?;
+        }
         let reloading = Reloading {
             reload,
             operation: self.operation.clone(),

@@ -14,6 +14,7 @@ use nbos_supervision::{Options, SupervisorHandle};
 use super::Boot;
 use crate::config::Role;
 use crate::control_groups::{self, ControlGroups};
+use crate::platform;
 
 impl Boot<'_> {
     pub(super) async fn consensus(&self, mesh: &Mesh, roster: Option<Arc<Roster>>) -> anyhow::Result<ControlGroups> {
@@ -46,6 +47,16 @@ impl Boot<'_> {
         let members = consensus.roster.as_ref().map_or(&listed, |roster| &roster.members);
         let hosts = members.iter().filter(|(_, member)| member.is_host);
         let hosts = hosts.map(|(name, _)| name.clone()).collect();
+        self.operation.follow_group(&group);
+        let provider = match self.plugins.provider.clone() {
+            None => platform::provider(
+                self.config,
+                self.settings,
+                self.paths.state(),
+                self.kernels().projects.is_some(),
+            )?,
+            own => own,
+        };
         let arguments = nbos_scheduler::Arguments {
             mesh: mesh.clone(),
             group,
@@ -59,7 +70,7 @@ impl Boot<'_> {
                 hosts,
                 self.config.cluster.replicas,
                 self.plugins.policy.clone(),
-                self.plugins.provider.clone(),
+                provider,
             )
             .following(self.rules(&handle)),
         };

@@ -1,20 +1,29 @@
 //! The parts of a node that let it change while it runs: its level, the rules of its file, and the reload at SIGHUP.
+//! `monitor` and `readiness` tell others how it is doing.
 
+mod certificates;
 mod drift;
 mod level;
+mod monitor;
+mod readiness;
 mod reload;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use nbos_consensus::{Group, Status};
 use nbos_control::{ControlHandle, ControlState, LiveRules};
 use nbos_mesh::Mesh;
+use nbos_protocol::health::Validity;
 use nbos_protocol::rules::Rules;
 use nbos_protocol::{Levels, NodeReport};
 use nbos_supervision::{ChildSpec, SupervisorHandle};
 use tokio::sync::watch;
 
 pub(crate) use self::level::outgrown;
+pub(crate) use self::monitor::Monitor;
+pub(crate) use self::readiness::{drain_at_sigusr1, keep_readiness};
 pub use self::reload::Reload;
 pub(crate) use self::reload::{Reloading, set_mesh_secrets};
 use crate::config::{ClusterConfig, Parts, Role, Settings};
@@ -29,6 +38,10 @@ pub(crate) struct Operation {
     file: watch::Sender<Rules>,
     /// The configuration with which the node runs.
     parts: watch::Sender<Parts>,
+    /// The certificates that the node has read.
+    certificates: watch::Sender<BTreeMap<String, Validity>>,
+    /// On a control node, the status of its replica of the control group.
+    group: watch::Sender<Option<watch::Receiver<Status>>>,
 }
 
 impl Operation {
@@ -47,11 +60,17 @@ impl Operation {
             level_file,
             file: watch::Sender::new(rules),
             parts: watch::Sender::new(Parts::of(config, settings)),
+            certificates: watch::Sender::new(certificates::read(config)),
+            group: watch::Sender::default(),
         })
     }
 
     pub(crate) fn rules(&self, view: watch::Receiver<Arc<ControlState>>) -> LiveRules {
         LiveRules::new(view, self.file.subscribe())
+    }
+
+    pub(crate) fn follow_group(&self, control: &Group) {
+        self.group.send_replace(Some(control.watch()));
     }
 
     /// Starts the node's report, and the loops that follow the other nodes. `roles` are this node's.

@@ -115,6 +115,9 @@ impl Reloading {
         if let Some(warning) = rules.warning() {
             tracing::warn!("{warning}");
         }
+        self.operation
+            .certificates
+            .send_replace(super::certificates::read(&self.config));
         self.operation.file.send_replace(rules);
         self.operation.parts.send_modify(|running| running.reload(parts));
         Ok(())

@@ -70,32 +70,7 @@ pub fn fetch(state: &StateDir, python: &PythonEnv, begins: &mut dyn FnMut()) -> 
     let (wheel, unpacked) = (fresh.path().join("wheel"), fresh.path().join("lab"));
     let deadline = Instant::now() + FETCH_WITHIN;
 
-    let mut pip = Command::new(&python.interpreter);
-    pip.env_remove("NBOS_TOKEN")
-        .args([
-            "-m",
-            "pip",
-            "download",
-            "--no-input",
-            "--disable-pip-version-check",
-            "--progress-bar",
-            "off",
-        ])
-        .args([
-            "--no-deps",
-            "--only-binary",
-            ":all:",
-            "--ignore-requires-python",
-            "--retries",
-            "2",
-            "--timeout",
-            "15",
-        ])
-        .arg(format!("jupyterlab=={VERSION}"))
-        .arg(format!("notebook=={NOTEBOOK_VERSION}"))
-        .arg("--dest")
-        .arg(&wheel);
-    venv::follow(pip, &dir, deadline, &mut |_| {})?;
+    venv::follow(download(python, &wheels(), &wheel), &dir, deadline, &mut |_| {})?;
     let mut unpack = Command::new(&python.interpreter);
     unpack.args(["-I", "-c", UNPACK]).arg(&wheel).arg(&unpacked);
     venv::follow(unpack, &dir, deadline, &mut |_| {})?;
@@ -112,6 +87,39 @@ pub fn fetch(state: &StateDir, python: &PythonEnv, begins: &mut dyn FnMut()) -> 
     };
     seal().map_err(io_error)?;
     Ok(true)
+}
+
+/// Puts into a directory the wheels of an environment and of the pages, from which a machine without a package index can start.
+pub fn gather(python: &PythonEnv, dir: &Path) -> Result<(), Error> {
+    let deadline = Instant::now() + FETCH_WITHIN;
+    let mut freeze = Command::new(&python.interpreter);
+    let frozen = freeze.args(["-m", "pip", "freeze", "--all"]).output();
+    let frozen = frozen.map_err(|source| Error::Io {
+        path: python.interpreter.clone(),
+        source,
+    })?;
+    let mut wanted = wheels().to_vec();
+    wanted.extend(String::from_utf8_lossy(&frozen.stdout).lines().map(str::to_owned));
+    venv::follow(download(python, &wanted, dir), dir, deadline, &mut |_| {})
+}
+
+fn wheels() -> [String; 2] {
+    [
+        format!("jupyterlab=={VERSION}"),
+        format!("notebook=={NOTEBOOK_VERSION}"),
+    ]
+}
+
+fn download(python: &PythonEnv, wheels: &[String], dir: &Path) -> Command {
+    let mut pip = Command::new(&python.interpreter);
+    pip.env_remove("NBOS_TOKEN")
+        .args(["-m", "pip", "download", "--no-input", "--disable-pip-version-check"])
+        .args(["--progress-bar", "off", "--no-deps", "--only-binary", ":all:"])
+        .args(["--ignore-requires-python", "--retries", "2", "--timeout", "15"])
+        .args(wheels)
+        .arg("--dest")
+        .arg(dir);
+    pip
 }
 
 fn name() -> String {

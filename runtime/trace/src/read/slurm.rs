@@ -13,7 +13,7 @@ use super::rows::{Row, Rows};
 use crate::error::Error;
 use crate::session::Session;
 
-const NEEDED: &str = "JobID, Start, End and AllocTRES, as `sacct --allusers --allocations --parsable2 --starttime now-30days \
+const NEEDED: &str = "JobID, Start, End and AllocTRES, as `sacct --allusers --allocations --duplicates --parsable2 --starttime now-30days \
                       --format JobID,Submit,Eligible,Start,End,ElapsedRaw,AllocTRES` prints them";
 
 /// Users write these, and `sacct` does not escape the pipes in them; `--constraint 'a100|v100'` has one.

@@ -1,0 +1,55 @@
+//! The vitals and the logs of all nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nbos_mesh::Readiness;
+use nbos_protocol::NodeName;
+use nbos_protocol::health::{LogLine, MONITOR_PATH, MonitorRequest, Vitals};
+use serde::de::DeserializeOwned;
+
+use super::Cluster;
+
+/// A node waits 300 ms for its disks.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+impl Cluster {
+    pub(crate) fn readiness(&self) -> Readiness {
+        self.mesh.readiness()
+    }
+
+    /// Whether this is the gateway that tells Prometheus about the whole cluster: the first by name that is up.
+    pub(crate) fn speaks_for_all(&self) -> bool {
+        let roster = self.view().roster();
+        let mut members = roster.iter().flat_map(|roster| &roster.members);
+        !members.any(|(name, member)| member.is_gateway && name < self.mesh.local() && self.is_up(name))
+    }
+
+    /// The vitals of the nodes that answer.
+    pub(crate) async fn vitals(&self) -> BTreeMap<NodeName, Vitals> {
+        self.ask_monitors(&MonitorRequest::Vitals, None).await
+    }
+
+    /// The lines of one node or of all, the oldest first.
+    pub(crate) async fn log(&self, request: &MonitorRequest, node: Option<&str>) -> Vec<LogLine> {
+        let answers = self.ask_monitors::<Vec<LogLine>>(request, node).await;
+        let mut lines: Vec<_> = answers.into_values().flatten().collect();
+        lines.sort();
+        lines
+    }
+
+    async fn ask_monitors<A: DeserializeOwned>(
+        &self,
+        request: &MonitorRequest,
+        only: Option<&str>,
+    ) -> BTreeMap<NodeName, A> {
+        let mut nodes = self.nodes();
+        nodes.retain(|node| self.is_up(node) && only.is_none_or(|only| only == node.as_str()));
+        let asks = nodes.into_iter().map(async |node| {
+            let text: String = self.mesh.ask(&node, MONITOR_PATH, request, ANSWER_WITHIN).await.ok()?;
+            Some((node, serde_json::from_str(&text).ok()?))
+        });
+        join_all(asks).await.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,41 @@
+//! `nbos prepare`.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use super::start::{environment, python};
+use crate::config::{Ports, Source, load};
+use crate::python::lab;
+use crate::state_dir::StateDir;
+
+/// Make the Python environment and fetch JupyterLab now, instead of at the first start
+///
+/// For a machine without a package index, run this with --wheels on a machine with the same Python. Copy the directory,
+/// and run `PIP_NO_INDEX=1 PIP_FIND_LINKS=DIR nbos prepare` there.
+#[derive(Debug, clap::Args)]
+pub(super) struct Prepare {
+    /// Configuration file. Default: ./cluster.toml if it exists, else the built-in one
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Directory for the cluster's state. The environment itself goes into the account's cache directory
+    #[arg(long, value_name = "DIR", default_value = StateDir::DEFAULT)]
+    state_dir: PathBuf,
+    /// Also download the wheels of all these packages into this directory
+    #[arg(long, value_name = "DIR")]
+    wheels: Option<PathBuf>,
+}
+
+impl Prepare {
+    pub(super) fn run(self) -> anyhow::Result<ExitCode> {
+        let config = load(&Source::find(self.config.as_deref()), &environment(), Ports::Free)?.config;
+        let state = StateDir::open(&self.state_dir)?;
+        let python = python(&state, None, &config.python)?;
+        if config.gateway.lab {
+            lab::fetch(&state, &python, &mut || eprintln!("fetching JupyterLab's pages"))?;
+        }
+        if let Some(dir) = &self.wheels {
+            lab::gather(&python, dir)?;
+        }
+        crate::show::print(&format!("{}\n", python.interpreter.display()))
+    }
+}

@@ -1,0 +1,37 @@
+//! The providers that run added hosts on Slurm and on Kubernetes.
+
+mod kubernetes;
+mod slurm;
+
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nbos_scheduler::{HostProvider, Provided};
+
+use crate::config::{ClusterConfig, Platform, Settings};
+
+type Outcome<T = Provided> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// The provider that the configuration names, if it is one of these. `state` is this node's state directory.
+pub(crate) fn provider(
+    config: &ClusterConfig,
+    settings: &Settings,
+    state: &Path,
+    takes_files: bool,
+) -> std::io::Result<Option<Arc<dyn HostProvider>>> {
+    Ok(match settings.platform {
+        None => None,
+        Some(Platform::Slurm) => Some(Arc::new(slurm::Jobs::new(config, settings, state, takes_files)?)),
+        Some(Platform::Kubernetes) => Some(Arc::new(kubernetes::Pods {
+            template: settings.kubernetes.pod_template.clone().unwrap_or_default(),
+        })),
+    })
+}
+
+/// Pauses before the answer, because the scheduler would else ask the platform twice a second.
+async fn pending(pause: Duration) -> Outcome {
+    tokio::time::sleep(pause).await;
+    Ok(Provided::Pending)
+}
