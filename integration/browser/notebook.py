@@ -15,6 +15,7 @@ import signal
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import quote
 
@@ -275,11 +276,13 @@ def check(page: Page) -> None:
     expect(page.locator(".jp-mod-dirty")).to_have_count(0)
 
 
-def main(step: str, address: str, token: str, directory: str) -> None:
+def browse(step: Callable[[Page, str, str], None], address: str, token: str, directory: str) -> None:
+    """Runs a step in a new browser."""
+    name = step.__name__
     os.chdir(directory)
     flags = [*FLAGS, "--no-sandbox"] if os.geteuid() == 0 else FLAGS
     expect.set_options(timeout=PATIENCE)
-    with sync_playwright() as playwright, tempfile.TemporaryDirectory() as profile, Path(f"{step}.log").open("w") as log:
+    with sync_playwright() as playwright, tempfile.TemporaryDirectory() as profile, Path(f"{name}.log").open("w") as log:
         browser = playwright.chromium.launch_persistent_context(
             profile,
             executable_path=shutil.which("chromium"),
@@ -293,10 +296,11 @@ def main(step: str, address: str, token: str, directory: str) -> None:
         page.on("response", lambda answer: print(answer.status, answer.request.method, answer.url, file=log))
         page.on("requestfailed", lambda request: print("failed", request.method, request.url, request.failure, file=log))
         try:
-            {it.__name__: it for it in (first, again, loses, simple, terminal, history)}[step](page, address, token)
+            step(page, address, token)
         finally:
-            page.screenshot(path=f"{step}-end.png")
+            page.screenshot(path=f"{name}-end.png")
             browser.close()
 
 
-main(*sys.argv[1:])
+if __name__ == "__main__":
+    browse(globals()[sys.argv[1]], *sys.argv[2:])

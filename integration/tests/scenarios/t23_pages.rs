@@ -10,20 +10,23 @@ use nbos_integration::{Cluster, Shape, within};
 const STEP_WITHIN: Duration = Duration::from_secs(300);
 
 /// A program that `.ci/python` has installed.
-fn python(environment: &str) -> Option<PathBuf> {
+pub(crate) fn python(environment: &str) -> Option<PathBuf> {
     let python = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("../target/{environment}/bin/python"));
     python.exists().then_some(python)
 }
 
-fn has_chromium() -> bool {
+pub(crate) fn has_chromium() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|dir| dir.join("chromium").exists())
 }
 
-async fn browse(driver: &Path, cluster: &Cluster, step: &str, node: &str) {
-    let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("browser/notebook.py");
+/// Runs a step of `browser/notebook.py`, or with `FILE:STEP` one of another file there, at a node's gateway.
+pub(crate) async fn browse(driver: &Path, cluster: &Cluster, step: &str, node: &str) {
+    let (file, step) = step.split_once(':').unwrap_or(("notebook", step));
+    let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("browser/{file}.py"));
     let mut command = tokio::process::Command::new(driver);
     command
+        .arg("-B")
         .arg(script)
         .args([step, &cluster.node(node).gateway(), &cluster.connection().token])
         .arg(cluster.path(""))
@@ -53,7 +56,7 @@ fn keep_pictures(cluster: &Cluster) {
 }
 
 /// A cluster that serves pages, with what the notebook uses; none where there is no browser.
-async fn with_pages() -> Option<(PathBuf, Cluster)> {
+pub(crate) async fn with_pages() -> Option<(PathBuf, Cluster)> {
     let (Some(driver), Some(kernels), true) = (python("python-browser"), python("python-tests"), has_chromium()) else {
         println!("skipped: it needs chromium, and the environments that .ci/python makes");
         return None;
