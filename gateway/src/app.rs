@@ -18,6 +18,7 @@ use crate::health::Observer;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::output_saver::OutputSaver;
+use crate::user_server::UserServers;
 
 pub(crate) struct App {
     pub(crate) authenticators: Authenticators,
@@ -29,6 +30,7 @@ pub(crate) struct App {
     pub(crate) defaults: KernelDefaults,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) lab: Arc<Lab>,
+    pub(crate) user_servers: UserServers,
     pub(crate) bridges: Bridges,
     pub(crate) homes: Arc<Homes>,
     /// The directories that a backup has.

@@ -28,6 +28,7 @@ mod socket;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod user_server;
 
 pub use audit::AuditOptions;
 pub use auth::{Authentication, Authenticator, Credentials, Identity, LoginOptions};
@@ -42,3 +43,4 @@ pub use reload::Reloader;
 pub use rest::Endpoint;
 pub use server::{Gateway, GatewayExtras, GatewayHandle, GatewayOptions};
 pub use tls::Tls;
+pub use user_server::{FetchPackages, UserServerOptions};

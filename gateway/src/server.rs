@@ -9,7 +9,7 @@ use nbos_accounts::Accounts;
 use nbos_contents::Homes;
 use nbos_control::{ControlHandle, LiveRules};
 use nbos_files::Files;
-use nbos_lab::{Lab, LabFiles};
+use nbos_lab::{Lab, LabFiles, ServerParts};
 use nbos_mesh::Mesh;
 use nbos_protocol::Refusal;
 use nbos_protocol::rules::{Prices, Rules};
@@ -34,6 +34,7 @@ use crate::options::Options;
 use crate::output_saver::OutputSaver;
 use crate::reload::Reloader;
 use crate::tls::Certificate;
+use crate::user_server::{UserServerOptions, UserServers};
 
 /// Name of the gateway's supervisor under its node's.
 const NAME: &str = "gateway";
@@ -84,6 +85,8 @@ pub struct GatewayExtras {
     pub allow_hidden: bool,
     /// The provider at which people log in.
     pub login: Option<LoginOptions>,
+    /// Without them, notebooks cannot be exported and extensions have no server part.
+    pub user_servers: Option<UserServerOptions>,
 }
 
 /// Starts gateways.
@@ -163,6 +166,7 @@ impl Gateway {
         let homes = Arc::new(Homes::new(contents));
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { lab } else { LabFiles::default() };
+        let user_servers = UserServers::new(extras.user_servers, ServerParts::find(&pages.files), cluster.control.clone());
         pages.terminals = options.terminals;
         extras.base_url.prefix().clone_into(&mut pages.prefix);
         (pages.ping_interval, pages.pong_timeout) = (options.ping_interval(), options.pong_timeout());
@@ -197,6 +201,7 @@ impl Gateway {
             rules,
             accounts,
             lab: Arc::new(Lab::new(pages, cluster.control.clone())),
+            user_servers,
             homes,
             folders,
             files,

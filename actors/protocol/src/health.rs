@@ -21,6 +21,18 @@ pub enum MonitorRequest {
         after_us: u64,
         most: usize,
     },
+    /// The [`ProcessUsage`] of a kernel's process.
+    Usage { pid: u32 },
+}
+
+/// The memory and the processor time that a process and its descendants take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProcessUsage {
+    /// Bytes of resident memory.
+    pub rss: u64,
+    /// 100 is one processor.
+    pub cpu_percent: f64,
 }
 
 /// The facts that only a node itself knows.

@@ -148,6 +148,10 @@ subcodes! {
     AuthenticatorSilent = "NB0555" of HubSilent,
     /// a login at the provider has failed
     LoginFailed = "NB0556" of Unauthorized,
+    /// your own Jupyter server cannot be used
+    UserServerUnusable = "NB0565" of HttpServerEnded,
+    /// an extension of JupyterLab is left out
+    ExtensionLeftOut = "NB0566" of NoLab,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

@@ -8,6 +8,7 @@ mod files;
 mod installed;
 mod languages;
 mod page;
+mod server_parts;
 mod settings;
 mod shell;
 mod small;
@@ -16,6 +17,7 @@ mod terminals;
 mod workspaces;
 
 pub use installed::LabFiles;
+pub use server_parts::ServerParts;
 pub use state::{Lab, Options};
 
 nbos_web::routes! {
@@ -35,8 +37,6 @@ nbos_web::routes! {
     list_languages = languages::list,
     get_language = languages::get,
     listings = small::listings,
-    language_servers = small::language_servers,
-    nbconvert = small::nbconvert,
     list_terminals = terminals::list,
     create_terminal = terminals::create,
     get_terminal = terminals::get,

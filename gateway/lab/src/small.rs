@@ -14,13 +14,3 @@ pub(crate) async fn listings(path: web::Path<String>) -> Result<HttpResponse, Er
         "blocked_extensions_uris": none, "allowed_extensions_uris": none, "blocked_extensions": none, "allowed_extensions": none,
     })))
 }
-
-/// `GET /lsp/status`: language servers.
-pub(crate) async fn language_servers() -> HttpResponse {
-    HttpResponse::Ok().json(json!({"version": 2, "sessions": {}, "specs": {}}))
-}
-
-/// `GET /api/nbconvert`: no formats to export to, other than the notebook itself.
-pub(crate) async fn nbconvert() -> HttpResponse {
-    HttpResponse::Ok().json(json!({}))
-}

@@ -5,14 +5,22 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_mesh::Readiness;
-use nbos_protocol::NodeName;
-use nbos_protocol::health::{LogLine, MONITOR_PATH, MonitorRequest, Vitals};
+use nbos_control::KernelRecord;
+use nbos_protocol::{NodeName, ReplicaInfo, Role};
+use nbos_protocol::health::{LogLine, MONITOR_PATH, MonitorRequest, ProcessUsage, Vitals};
 use serde::de::DeserializeOwned;
 
 use super::Cluster;
 
 /// A node waits 300 ms for its disks.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+/// The process that runs a kernel's cells.
+pub(crate) struct ExecutorUsage {
+    pub(crate) host: NodeName,
+    pub(crate) pid: u32,
+    pub(crate) usage: ProcessUsage,
+}
 
 impl Cluster {
     pub(crate) fn readiness(&self) -> Readiness {
@@ -37,6 +45,18 @@ impl Cluster {
         let mut lines: Vec<_> = answers.into_values().flatten().collect();
         lines.sort();
         lines
+    }
+
+    /// A kernel that sleeps, or whose host does not answer, is left out.
+    pub(crate) async fn executor_usage<'a>(&self, kernels: impl IntoIterator<Item = &'a KernelRecord>) -> Vec<ExecutorUsage> {
+        let measure = async |info: ReplicaInfo| {
+            let pid = info.pid.filter(|_| info.role == Role::Executor)?;
+            let mut answers = self.ask_monitors(&MonitorRequest::Usage { pid }, Some(info.host.as_str())).await;
+            let (host, usage) = answers.pop_first()?;
+            Some(ExecutorUsage { host, pid, usage })
+        };
+        let infos = self.infos(kernels).await.into_values().flatten();
+        join_all(infos.map(measure)).await.into_iter().flatten().collect()
     }
 
     async fn ask_monitors<A: DeserializeOwned>(

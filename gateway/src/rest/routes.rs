@@ -14,6 +14,7 @@ use super::{
     sessions, shares, status, tokens, usage,
 };
 use super::{backup, health, metrics, recover, timeline};
+use super::{extensions, resource_usage};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -177,8 +178,12 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/lab/api/translations",                nbos_lab::list_languages()),
         row(User,         Method::GET,    "/lab/api/translations/{locale}",       nbos_lab::get_language()),
         row(User,         Method::GET,    "/lab/api/listings/{path:.*}",          nbos_lab::listings()),
-        row(User,         Method::GET,    "/lsp/status",                          nbos_lab::language_servers()),
-        row(User,         Method::GET,    "/api/nbconvert",                       nbos_lab::nbconvert()),
+        row(User,         Method::GET,    "/lsp/status",                          web::to(extensions::language_servers)),
+        row(User,         Method::GET,    "/api/nbconvert",                       web::to(extensions::formats)),
+        row(User,         Method::GET,    "/nbconvert/{format}/{path:.*}",        web::to(extensions::export)),
+        row(User,         Method::POST,   "/nbconvert/{format}",                  web::to(extensions::export)),
+        row(User,         Method::GET,    "/api/metrics/v1",                      web::to(resource_usage::total)),
+        row(Kernel(Read), Method::GET,    "/api/metrics/v1/kernel_usage/get_usage/{id}", web::to(resource_usage::of_kernel)),
         row(User,         Method::GET,    "/api/terminals",                       nbos_lab::list_terminals()),
         row(Admin,        Method::POST,   "/api/terminals",                       nbos_lab::create_terminal()),
         row(Admin,        Method::GET,    "/api/terminals/{name}",                nbos_lab::get_terminal()),
@@ -215,11 +220,15 @@ pub(crate) fn configure(config: &mut ServiceConfig) {
             .remove(path)
             .unwrap_or_else(|| web::resource(path).default_service(web::to(status::method_not_allowed)));
         let check = from_fn(move |request, next| middleware::authorize(permission, request, next));
-        resources.insert(path, resource.route(route.handler.wrap(check).method(route.method)));
+        let handler = match path {
+            "/api/contents" | "/api/contents/{path:.*}" => route.handler.wrap(from_fn(extensions::jupytext)),
+            _ => route.handler,
+        };
+        resources.insert(path, resource.route(handler.wrap(check).method(route.method)));
     }
     // The longer of two paths that begin alike comes first, for the shorter one would take its requests.
     for resource in resources.into_values().rev() {
         config.service(resource);
     }
-    config.default_service(web::to(status::no_such_page));
+    config.default_service(web::to(extensions::other));
 }

@@ -67,10 +67,6 @@ pub(super) async fn me(query: web::Query<MeQuery>, caller: Caller) -> Result<Htt
     })))
 }
 
-pub(super) async fn no_such_page(request: HttpRequest) -> Result<HttpResponse, Error> {
-    Err(Error::NoSuchPage(request.path().to_owned()))
-}
-
 pub(super) async fn method_not_allowed(request: HttpRequest) -> Result<HttpResponse, Error> {
     Err(Error::MethodNotAllowed {
         method: request.method().to_string(),

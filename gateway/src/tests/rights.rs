@@ -54,6 +54,7 @@ fn expected(method: &Method, path: &str) -> [u16; 7] {
         _ if path.contains("/terminals") || path.starts_with("/api/cluster/backup/") => {
             return [401, 403, 403, 403, 403, 403, IN];
         }
+        _ if path.contains("/get_usage/") => [404, IN, IN, IN],
         Some("" | "/cells" | "/channels") if method == Method::GET => [404, IN, IN, IN],
         Some("/history") if method == Method::GET => [404, 403, IN, IN],
         Some("/interrupt" | "/variables" | "/checkout") => [404, 403, IN, IN],
@@ -114,7 +115,7 @@ fn every_route_lets_in_whom_it_should() {
         let row = async |method: Method, path: &'static str| {
             let asked = filled(&path.replace("{id}", &id));
             let statuses = join_all(callers.iter().map(|caller| status(fixture, &method, &asked, caller))).await;
-            let has_owner = path.contains("kernels/{id}") || path.contains("sessions/{id}");
+            let has_owner = ["kernels/{id}", "sessions/{id}", "usage/{id}"].iter().any(|part| path.contains(part));
             let got = statuses.iter().map(|status| match status {
                 401 | 403 => *status,
                 404 if has_owner => 404,

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use super::start::{environment, python};
 use crate::config::{Ports, Source, load};
-use crate::python::lab;
+use crate::python::{lab, server};
 use crate::state_dir::StateDir;
 
 /// Make the Python environment and fetch JupyterLab now, instead of at the first start
@@ -32,9 +32,14 @@ impl Prepare {
         let python = python(&state, None, &config.python)?;
         if config.gateway.lab {
             lab::fetch(&state, &python, &mut || eprintln!("fetching JupyterLab's pages"))?;
+            // Wheels that an earlier version has gathered lack these packages, and only exports need them.
+            if let Err(error) = server::fetch(&python) {
+                eprintln!("jupyter_server and nbconvert could not be fetched, all but exports works: {error}");
+            }
         }
         if let Some(dir) = &self.wheels {
             lab::gather(&python, dir)?;
+            server::gather(&python, dir)?;
         }
         crate::show::print(&format!("{}\n", python.interpreter.display()))
     }

@@ -65,7 +65,7 @@ impl Boot<'_> {
         let (mut lender, mut stops) = (None, None);
         let files = match (self.table.has(Role::Host), register) {
             (true, register) => {
-                let (files, of_host, planned) = self.host(&roster, &groups, &control, guard, register).await?;
+                let (files, of_host, planned) = self.host(&roster, &groups, &control, guard.clone(), register).await?;
                 (lender, stops) = (Some(of_host), Some(planned));
                 files
             }
@@ -84,7 +84,7 @@ impl Boot<'_> {
             self.root.add(SharedDirectoryProbe::child(files.clone())).await?;
         }
         let gateway = match self.table.gateway.filter(|_| self.table.has(Role::Gateway)) {
-            Some(listen) => Some(self.gateway(listen, &mesh, &control, files).await?),
+            Some(listen) => Some(self.gateway(listen, &mesh, &control, files, guard).await?),
             None => None,
         };
         self.operate(&mesh, &control, gateway.as_ref()).await?;

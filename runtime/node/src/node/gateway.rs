@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use nbos_control::ControlHandle;
 use nbos_files::Files;
-use nbos_gateway::{Gateway, GatewayExtras, GatewayOptions};
+use nbos_gateway::{Gateway, GatewayExtras, GatewayOptions, UserServerOptions};
 use nbos_mesh::Mesh;
+use nbos_python::Guard;
 
 use super::{Boot, NodePaths};
 use crate::state_dir::StateDir;
@@ -26,12 +27,20 @@ impl Boot<'_> {
         Some(self.prefix()?.join("share/jupyter/kernels/python3")).filter(|dir| dir.is_dir())
     }
 
+    fn user_servers(&self, guard: Guard) -> UserServerOptions {
+        let python = self.paths.python.clone();
+        let interpreter = python.interpreter.clone();
+        let packages = move || crate::python::server::fetch(&python).map_err(|error| error.to_string());
+        UserServerOptions::new(interpreter, Arc::new(packages), self.kernels(), self.sockets.to_owned(), guard)
+    }
+
     pub(super) async fn gateway(
         &self,
         listen: std::net::SocketAddr,
         mesh: &Mesh,
         control: &ControlHandle,
         files: Option<Files>,
+        guard: Guard,
     ) -> anyhow::Result<nbos_gateway::GatewayHandle> {
         let kernel = &self.config.kernel;
         let options = GatewayOptions {
@@ -66,6 +75,7 @@ impl Boot<'_> {
                 .backed_up
                 .push(("environments", self.paths.state().join("environments")));
         }
+        extras.user_servers = Some(self.user_servers(guard));
         extras.authenticators.clone_from(&self.plugins.authenticators);
         Ok(Gateway::start_with(options, extras, mesh.clone(), control.clone(), self.root).await?)
     }

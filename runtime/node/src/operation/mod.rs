@@ -7,6 +7,7 @@ mod level;
 mod monitor;
 mod readiness;
 mod reload;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -14,7 +14,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
-use super::Operation;
+use super::{Operation, usage};
 
 /// A disk that takes longer is left out of the answer.
 const DISKS_WITHIN: Duration = Duration::from_millis(300);
@@ -108,6 +108,11 @@ impl Actor for MonitorActor {
         if let Some((request, caller)) = delivery.question() {
             let answer = match request {
                 MonitorRequest::Vitals => json!(monitor.vitals().await),
+                MonitorRequest::Usage { pid } => {
+                    // Measuring takes a while, and other questions must not wait for it.
+                    nbos_supervision::spawn(async move { caller.answer(&json!(usage::of(pid).await).to_string()) });
+                    return Ok(());
+                }
                 MonitorRequest::Log {
                     containing,
                     after_us,

@@ -5,6 +5,7 @@ mod error;
 mod interpreter;
 pub mod lab;
 mod requirements;
+pub mod server;
 mod shim;
 pub mod unused;
 mod uv;

@@ -165,7 +165,7 @@ pub(super) fn flush(dir: &Path) -> io::Result<()> {
 }
 
 /// pip without questions, and with one line for each thing it does. Installing runs code of the packages, which needs no token.
-fn pip_install(interpreter: &Path) -> Command {
+pub(super) fn pip_install(interpreter: &Path) -> Command {
     let mut pip = Command::new(interpreter);
     pip.env_remove("NBOS_TOKEN");
     pip.args(["-m", "pip", "install", "--no-input", "--disable-pip-version-check"])

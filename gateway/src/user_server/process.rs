@@ -1,0 +1,137 @@
+//! The life of one user's server, from its start to its end.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use nbos_protocol::{KernelSpec, Subcode};
+use nbos_python::{Enclosure, Owner, Process, ProcessDir, Program};
+use nbos_web::ControlView;
+use serde_json::json;
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::{Server, UserServerOptions};
+
+const LAUNCHER: &str = include_str!("launcher.py");
+const SOCKET: &str = "server";
+
+/// Its imports take seconds, and much longer from a cold file server.
+const START_WITHIN: Duration = Duration::from_secs(180);
+const CONNECT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Extensions ask every few seconds. After a failed start they get its reason for so long, and cause no new start.
+const FAILURE_KEPT: Duration = Duration::from_secs(10);
+
+const IDLE_AFTER: Duration = Duration::from_secs(30 * 60);
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) struct Life {
+    pub(super) options: UserServerOptions,
+    pub(super) modules: Vec<String>,
+    pub(super) owner: KernelSpec,
+    pub(super) home: PathBuf,
+    pub(super) control: ControlView,
+    pub(super) server: Arc<Server>,
+}
+
+impl Life {
+    pub(super) async fn run(self, started: watch::Sender<Option<Result<PathBuf, String>>>) {
+        let user = self.owner.owner();
+        let (mut process, dir, _enclosure) = match Box::pin(self.start()).await {
+            Ok(running) => running,
+            Err(why) => {
+                tracing::warn!(code = %Subcode::UserServerUnusable, user, why, "a user's jupyter server did not start");
+                started.send_replace(Some(Err(why)));
+                return sleep(FAILURE_KEPT).await;
+            }
+        };
+        let pid = process.id();
+        tracing::info!(user, pid, "a user's jupyter server started");
+        started.send_replace(Some(Ok(dir.path(SOCKET))));
+        let why = tokio::select! {
+            status = process.wait() => dir.above_log(status),
+            () = self.server.stop.notified() => "another user needs its place".to_owned(),
+            why = self.until_unwanted(&dir) => why.to_owned(),
+        };
+        drop(started);
+        tracing::info!(user, pid, why, "a user's jupyter server ended");
+        process.end().await;
+        self.options.guard.forget(pid).await;
+    }
+
+    /// The enclosure is given too, because it must be dropped after the directory in it.
+    async fn start(&self) -> Result<(Process, ProcessDir, Option<Arc<Enclosure>>), String> {
+        let (fetch, options) = (Arc::clone(&self.options.packages), &self.options);
+        let packages = tokio::task::spawn_blocking(move || fetch()).await;
+        let packages = packages.map_err(|error| error.to_string())??;
+        let home = self.home.canonicalize().map_err(|error| error.to_string())?;
+        let enclosure = options.kernels.is_isolated().then(|| self.enclosure(&home, packages.as_deref()));
+        let enclosure = enclosure.transpose()?;
+        let dir = ProcessDir::create(&options.sockets, enclosure.as_ref()).map_err(|error| error.to_string())?;
+        let socket = dir.path(SOCKET);
+        let text = |path: &Path| path.to_string_lossy().into_owned();
+        let settings = json!({
+            "socket": text(&socket), "root": text(&home), "extensions": self.modules, "packages": packages.as_deref().map(text),
+        });
+        let arguments = ["-c".to_owned(), LAUNCHER.to_owned(), settings.to_string()].map(OsString::from);
+        let variables = options.kernels.env.iter();
+        let program = Program {
+            argv: std::iter::once(options.interpreter.clone().into()).chain(arguments).collect(),
+            env: variables.map(|(name, value)| (name.into(), value.into())).collect(),
+            cwd: Some(home),
+            store_has_credentials: options.kernels.store_has_credentials,
+        };
+        let mut process = Process::start(program, &dir, enclosure.as_ref()).await?;
+        options.guard.watch_process(&process).await;
+        let listening = async {
+            while connect(options, &socket).await.is_err() {
+                sleep(CONNECT_PAUSE).await;
+            }
+        };
+        let why = tokio::select! {
+            status = process.wait() => status,
+            listens = timeout(START_WITHIN, listening) => match listens {
+                Ok(()) => return Ok((process, dir, enclosure)),
+                Err(_) => format!("it did not start within {} s", START_WITHIN.as_secs()),
+            },
+        };
+        let pid = process.id();
+        process.end().await;
+        options.guard.forget(pid).await;
+        Err(dir.above_log(why))
+    }
+
+    fn enclosure(&self, home: &Path, packages: Option<&Path>) -> Result<Arc<Enclosure>, String> {
+        let owner = Owner::of(&self.owner, Some(home));
+        let mut enclosure = Enclosure::new(&self.options.kernels, &owner, &self.options.sockets)?;
+        enclosure.show_program(&self.options.interpreter);
+        if let Some(packages) = packages {
+            enclosure.show(packages);
+        }
+        Ok(Arc::new(enclosure))
+    }
+
+    async fn until_unwanted(&self, dir: &ProcessDir) -> &'static str {
+        loop {
+            sleep(LOOK_EVERY).await;
+            dir.trim_log();
+            if self.server.idle_for().is_some_and(|idle| idle > IDLE_AFTER) {
+                return "it is idle";
+            }
+            let (state, used) = (self.control.view(), self.server.tokens.lock());
+            if used.iter().any(|hash| !state.people.tokens.contains_key(hash)) {
+                return "a token that used it was removed";
+            }
+        }
+    }
+}
+
+/// An isolated server can put a link in the place of its socket, which must lead nowhere.
+pub(super) async fn connect(options: &UserServerOptions, socket: &Path) -> io::Result<UnixStream> {
+    let anchored = options.kernels.links().existing(socket)?;
+    UnixStream::connect(&*anchored).await
+}
