@@ -115,7 +115,7 @@ impl Contents {
         self.closed.iter().any(|dir| dir.starts_with(&real))
     }
 
-    fn is_closed(&self, place: &Path) -> bool {
+    pub(crate) fn is_closed(&self, place: &Path) -> bool {
         let found = real(place);
         let leaves_home = self.home.is_some() && !found.starts_with(real(&self.root));
         leaves_home || self.closed.iter().any(|dir| found.starts_with(dir))

@@ -125,7 +125,7 @@ fn package(file: &Path) -> Option<Package> {
 /// The extension in a directory. Extensions built for JupyterLab 3 or later say in their `package.json` how the page loads them; others are
 /// left out.
 fn extension(dir: &Path) -> Option<Extension> {
-    let package = package(&dir.join("package.json"))?;
+    let package = package(&dir.join("package.json")).filter(|package| !crate::server_parts::cannot_work(&package.name))?;
     let build = package.jupyterlab.get("_build")?.as_object()?;
     let mut entry = json!({"name": package.name, "load": build.get("load")?, "entrypoints": build.get("entrypoints")});
     for key in ["extension", "mimeExtension", "style"] {

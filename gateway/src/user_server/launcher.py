@@ -43,7 +43,7 @@ class UserServer(ServerApp):  # type: ignore[misc]
 
 # These options count more than the user's configuration files.
 options = {
-    "ServerApp.port": 8888,
+    "ServerApp.port": 8888,  # Jupyter refuses a socket beside any port but this default.
     "ServerApp.sock": settings["socket"],
     "ServerApp.root_dir": settings["root"],
     "ServerApp.base_url": "/",
