@@ -56,7 +56,7 @@ def save(page: Page) -> None:
 
 def extensions(page: Page, address: str, token: str) -> None:
     make_repository(Path("work"))
-    cell = {"cell_type": "code", "id": "a", "metadata": {}, "source": "", "outputs": [], "execution_count": None}
+    cell: dict[str, object] = {"cell_type": "code", "id": "a", "metadata": {}, "source": "", "outputs": [], "execution_count": None}
     kernel = {"name": "python3", "display_name": "Python 3", "language": "python"}
     metadata = {"kernelspec": kernel, "jupytext": {"formats": "ipynb,py:percent"}}
     Path("work/plan.ipynb").write_text(json.dumps({"cells": [cell], "metadata": metadata, "nbformat": 4, "nbformat_minor": 5}))

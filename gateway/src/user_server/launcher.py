@@ -1,5 +1,8 @@
 """A user's jupyter_server without kernels, terminals and login, on a socket that only the gateway reaches. Its argument is JSON."""
 
+# The imports must wait until the path is set.
+# ruff: noqa: E402
+
 import sys
 
 # The working directory is the user's home, whose files must not take the place of modules.
