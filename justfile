@@ -170,3 +170,7 @@ seeds count="10000":
 calibrate:
     cargo build --release -p nbos
     python3 integration/benches/calibrate.py
+
+# builds `deb`, `image` or `wheel` into target/packages, with the Python packages for a host without an index; the image needs root
+package kind:
+    runtime/deploy/package {{kind}}

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
 use nbos::client::{Framing, StartOptions};
-use nbos_integration::{Cluster, Effort, Kernel, LONG, Sample, Shape, facts, millis, private_kib, write_results};
+use nbos_integration::{Cluster, Effort, Http, Kernel, LONG, Sample, Shape, facts, millis, private_kib, write_results};
 
 const INTRODUCTION: &str = "\
 # What sleeping sessions cost
@@ -66,6 +66,7 @@ async fn main() {
         eprint!("{row}");
         (text, before) = (text + &row, kib);
     }
+    let watched = watched(&cluster).await;
     cluster.kill_9_everything().await;
     cluster.up().await;
     let (share, kib) = at_rest(&cluster).await;
@@ -85,7 +86,34 @@ async fn main() {
         most / 10,
         kib >> 10
     );
-    write_results("idle.md", &text);
+    write_results("idle.md", &(text + &watched));
+}
+
+/// The cost of the questions that the page `/cluster`, `nbos top` with its tree, and Prometheus ask one gateway, each at its own pace.
+async fn watched(cluster: &Cluster) -> String {
+    let client = cluster.client_of("h1");
+    let overview = client.admin("overview").await.expect("an overview");
+    let fresh_for = Duration::from_millis(overview["fresh_for_ms"].as_u64().expect("a time"));
+    let http = Http::new(cluster.node("h1").gateway_address(), &cluster.connection().token);
+    let ask = async |(path, pause): (&str, Duration)| loop {
+        assert_eq!(http.send("GET", path, b"").await.status, 200);
+        tokio::time::sleep(pause).await;
+    };
+    let askers = [
+        ("/api/cluster/overview", fresh_for),
+        ("/api/cluster/timeline", Duration::from_secs(12)),
+        ("/api/cluster/overview", fresh_for),
+        ("/api/cluster/tree", fresh_for),
+        ("/metrics", Duration::from_secs(5)),
+    ];
+    let gateway = [cluster.node("h1").pid()];
+    let before = Effort::of(&gateway).processor;
+    let _ = tokio::time::timeout(WATCHED, futures_util::future::join_all(askers.map(&ask))).await;
+    let share = 100.0 * (Effort::of(&gateway).processor - before).as_secs_f64() / WATCHED.as_secs_f64();
+    format!(
+        "\nWhile the page `/cluster`, `nbos top` with its tree, and Prometheus watch all these sessions through one node, that\n\
+         node takes {share:.2} % of a core in all. The target is below 5 %. The benchmark asks their questions at their pace.\n"
+    )
 }
 
 async fn session(cluster: &Cluster) -> Kernel {

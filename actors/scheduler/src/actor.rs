@@ -20,7 +20,7 @@ use nbos_supervision::SpawnTask as _;
 use ractor::{Actor, ActorCell, ActorProcessingErr};
 use tokio::sync::watch;
 
-use crate::choice::{Cluster, When, Wish, choose, need};
+use crate::choice::{Cluster, When, Wish, choose, need_in};
 use crate::idle::{self, Idle};
 use crate::left::left;
 use crate::load::Loads;
@@ -196,7 +196,7 @@ impl Arguments {
         let wish = Wish {
             from,
             to,
-            need: need(&record.spec),
+            need: need_in(&state, &record.spec),
             when,
             executor: newest.and_then(|info| info.executor.clone()),
             pinned: newest.into_iter().flat_map(homes).collect(),

@@ -41,6 +41,23 @@ pub(crate) fn need(spec: &KernelSpec) -> Need {
     }
 }
 
+/// As [`need`], in a cluster that may have GPUs only on added hosts. A kernel then lives on the others, and a cell that waits draws one
+/// replica to a host with GPUs.
+pub(crate) fn need_in(state: &ControlState, spec: &KernelSpec) -> Need {
+    let mut fixed = state
+        .hosts
+        .iter()
+        .filter(|(host, _)| !state.scaled.hosts.contains_key(*host));
+    match fixed.any(|(_, record)| record.gpus > 0) {
+        true => need(spec),
+        false => Need {
+            gpus: 0,
+            vram: 0,
+            ..need(spec)
+        },
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum When {
     /// The target must have what is needed, in use or not.

@@ -7,6 +7,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::actor::Arguments;
 use crate::choice::When;
+use crate::planner::Standing;
 
 pub(crate) struct Relocator;
 
@@ -37,9 +38,12 @@ impl Actor for Relocator {
         let wish = GpuWish::new(relocate.gpus, GpuKind::new(relocate.vram, model));
         let is_particular = |kernel: &&KernelRecord| wish.kind != GpuKind::new(kernel.spec.vram, None);
         if let Some(caller) = delivery.reply {
-            caller.send(Ok(codec::to_bytes(
-                &scheduler.seen(&state, |cluster| cluster.supplies(&wish)),
-            )));
+            // An added host that is up shows what the next one would have.
+            let is_up = |host| state.hosts.contains_key(host) && scheduler.standing(host) == Standing::Up;
+            let has_added = state.scaled.hosts.keys().any(is_up);
+            let may_come = !has_added && wish.kind == GpuKind::new(0, None) && scheduler.planner.may_add(wish.count);
+            let supplied = scheduler.seen(&state, |cluster| cluster.supplies(&wish));
+            caller.send(Ok(codec::to_bytes(&if may_come { Ok(()) } else { supplied })));
         } else if let Some(kernel) = state.kernels.get(&relocate.kernel).filter(is_particular) {
             if let Some(to) = scheduler.seen(&state, |cluster| cluster.host_for(kernel, &wish))
                 && scheduler.leads()

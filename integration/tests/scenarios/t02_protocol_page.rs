@@ -9,7 +9,8 @@ use std::fs;
 use super::t00_tidy::{files, root};
 
 /// The enums that the page must list. Several enums may have one name, so each comes with a variant that only this one has.
-const LISTED: [(&str, &str); 22] = [
+const LISTED: [(&str, &str); 23] = [
+    ("MonitorRequest", "Vitals"),
     ("MemberChange", "Admit"),
     ("PeerRequest", "MayGo"),
     ("Kind", "Ping"),

@@ -34,7 +34,7 @@ pub(crate) async fn browse(driver: &Path, cluster: &Cluster, step: &str, node: &
         .kill_on_drop(true);
     let ended = within(&format!("the browser's step `{step}`"), STEP_WITHIN, command.output()).await;
     let ended = ended.expect("the driver starts");
-    keep_pictures(cluster);
+    keep_pictures(&cluster.path(""));
     print!("{}", String::from_utf8_lossy(&ended.stdout));
     let log = std::fs::read_to_string(cluster.path(&format!("{step}.log"))).unwrap_or_default();
     let said = String::from_utf8_lossy(&ended.stderr);
@@ -42,13 +42,10 @@ pub(crate) async fn browse(driver: &Path, cluster: &Cluster, step: &str, node: &
 }
 
 /// The pictures of the page outlast the cluster's directory, in `target/screenshots`.
-fn keep_pictures(cluster: &Cluster) {
+pub(crate) fn keep_pictures(dir: &Path) {
     let kept = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../target/screenshots");
     std::fs::create_dir_all(&kept).expect("a directory for pictures");
-    for file in std::fs::read_dir(cluster.path(""))
-        .expect("the cluster's directory")
-        .flatten()
-    {
+    for file in std::fs::read_dir(dir).expect("the cluster's directory").flatten() {
         if file.path().extension().is_some_and(|end| end == "png") {
             std::fs::copy(file.path(), kept.join(file.file_name())).expect("a copy");
         }

@@ -29,7 +29,7 @@ use self::observe::{Observer, Seen};
 use self::orders::Order;
 use self::recorder::Recorder;
 use crate::actor::Arguments;
-use crate::choice::need;
+use crate::choice::{need, need_in};
 use crate::options::Options;
 use crate::scaling::{self, HostProvider};
 
@@ -179,6 +179,11 @@ impl Planner {
         self.0.options.max_subscription
     }
 
+    /// Whether a host with so many GPUs can be ordered.
+    pub(crate) fn may_add(&self, gpus: u32) -> bool {
+        self.0.bounds.max as usize > self.0.configured.len() && gpus <= self.0.bounds.gpus
+    }
+
     /// Hosts beyond those of the configuration, at most.
     fn most_ordered(&self) -> u32 {
         let configured = u32::try_from(self.0.configured.len()).unwrap_or(u32::MAX);
@@ -198,7 +203,11 @@ impl Planner {
         state.wanted.insert(kernel, Instant::now());
         let event = Event::KernelWanted {
             kernel: KernelNo(state.observer.kernels.of(&kernel)),
-            need: need(spec),
+            need: if self.may_add(spec.gpus) {
+                need_in(control, spec)
+            } else {
+                need(spec)
+            },
         };
         let answer = self.step(&mut state, &event);
         if !state.orders.is_empty() {

@@ -8,7 +8,7 @@ use nbos_policy::{Capacity, Event, HostId, Hosts, KernelNo, Need, Origin, Vrams}
 use nbos_protocol::KernelId;
 
 use super::numbers::Numbers;
-use crate::choice::need;
+use crate::choice::need_in;
 
 /// Whether a host answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl Observer {
                 .iter()
                 .map(|placement| HostId(self.hosts.of(&placement.host)));
             let home = Home {
-                need: need(&record.spec),
+                need: need_in(seen.state, &record.spec),
                 hosts: hosts.take(nbos_policy::MAX_REPLICAS).collect(),
                 moving: record.moving.is_some(),
             };

@@ -1,0 +1,112 @@
+"""Hosts are jobs of a real Slurm: one waits in the queue, is cancelled, drains before its time limit, and ends when it is not needed."""
+
+import os
+import socket
+from pathlib import Path
+
+from stage import HERE, Kernel, Nodes, free_port, http, needs, run, say, start, until
+
+needs("slurmctld", "slurmd", "sbatch", "munged", root=True)
+
+
+def jobs():
+    """The name and the state of each job."""
+    return dict(line.split() for line in run("squeue", "--noheader", "--format=%j %T").stdout.splitlines())
+
+
+def added(status):
+    hosts = http("GET", f"{nodes.url}/api/cluster/hosts")[1]
+    return [host["name"] for host in hosts if host["added"] and host["status"] == status]
+
+
+def in_job(code):
+    """Runs a cell that needs more GPUs than the fixed hosts have, and gives its output and its host."""
+    printed, meta = kernel.run(f"%%gpu 2\nimport os; assert os.environ['SLURM_JOB_NAME'].startswith('nbos-auto-')\n{code}")
+    return printed, meta["host"]
+
+
+machine = socket.gethostname().split(".")[0]
+Path("slurm.conf").write_text(
+    f"""
+ClusterName=test
+SlurmctldHost={machine}(127.0.0.1)
+SlurmctldPort={free_port()}
+SlurmdPort={free_port()}
+SlurmUser=root
+AuthInfo=socket={HERE}/munge.socket
+StateSaveLocation={HERE}/controller
+SlurmdSpoolDir={HERE}/spool
+SlurmctldPidFile={HERE}/controller.pid
+SlurmdPidFile={HERE}/%n.pid
+ProctrackType=proctrack/linuxproc
+TaskPlugin=task/none
+SelectType=select/cons_tres
+SlurmdParameters=config_overrides
+SchedulerParameters=batch_sched_delay=0,sched_interval=2
+GresTypes=gpu
+NodeName=n1 NodeAddr=127.0.0.1 CPUs=4 Gres=gpu:4
+PartitionName=gpu Nodes=ALL Default=YES State=UP
+"""
+)
+Path("gres.conf").write_text(f"Name=gpu File={HERE}/gpu[0-3]\n")
+for number in range(4):
+    run("mknod", f"gpu{number}", "c", 1, 3)
+os.environ["SLURM_CONF"] = str(HERE / "slurm.conf")
+run("mungekey", "-c", "-k", "munge.key")
+start("munged", "munged", "-F", "-f", *(f"--{it}={HERE}/munge.{it}" for it in ("socket", "pid-file", "seed-file")), f"--key-file={HERE}/munge.key")
+until("munged listens", Path("munge.socket").exists)
+start("slurmctld", "slurmctld", "-D")
+start("slurmd", "slurmd", "-D", "-N", "n1")
+until("the machine is idle", lambda: run("sinfo", "--noheader", "--format=%T", check=False).stdout.strip() == "idle")
+
+config = f"""
+kernel = { take_files = true, gpus = 1 }
+gateway.lab = false
+scheduler.hosts = {{ provider = "slurm", max = 5, gpus = {{ simulated = 2 }}, mesh = "127.0.0.1:{free_port() + 100}", within = 60 }}
+slurm = {{ options = ["--partition=gpu", "--gres=gpu:2", "--time=60"], drain_before = 600, prologue = "export GREETING='a b'" }}
+"""
+nodes = Nodes(3, config, gpus=0).boot()
+try:
+    kernel = Kernel(nodes.url, "a.ipynb")
+    kernel.run("count = 1")
+    assert not jobs()
+
+    run("sbatch", "--job-name=other", "--gres=gpu:4", "--wrap=sleep 900")
+    until("another job has all GPUs", lambda: jobs() == {"other": "RUNNING"})
+    waiting = kernel.send("%%gpu 2\ncount += 1", "waits")
+    until("the waiting cell causes a job", lambda: jobs().get("nbos-auto-1") == "PENDING")
+    order = run("squeue", "--noheader", "--name=nbos-auto-1", "--format=%i").stdout
+    until("the job has waited longer than `within`", lambda: int(run("squeue", "-h", "-n", "nbos-auto-1", "-O", "PendingTime").stdout) > 65)
+    assert run("squeue", "--noheader", "--name=nbos-auto-1", "--format=%i").stdout == order
+    run("scancel", "--name=other")
+    reply = Kernel.outcome(waiting, "waits")[1]
+    assert (reply["content"]["status"], reply["metadata"]["nbos"]["host"]) == ("ok", "auto-1"), reply
+    say("a cell has waited for its job, and ran in it")
+
+    printed, host = in_job("count += 1; open('kept', 'w').write('x'); print(os.environ['GREETING'])")
+    assert printed == "a b"
+    run("scancel", f"--name=nbos-{host}")
+    until("the job has ended", lambda: f"nbos-{host}" not in jobs())
+    printed, host = in_job("count += 1; print(count, open('kept').read())")
+    assert printed == "4 x"
+    say("scancel lost nothing")
+
+    long = kernel.send("%%gpu 2\nimport os, time\nwhile not os.path.exists('go'): time.sleep(0.1)\ncount += 1", "long")
+    host = until("the long cell runs", lambda: (it := kernel.record())["resources"]["leased"] and it["executor"])
+    job = run("squeue", "--noheader", f"--name=nbos-{host}", "--format=%i").stdout.strip()
+    run("scontrol", "update", f"JobId={job}", "TimeLimit=10")
+    until("the host drains before its time limit", lambda: host in added("draining"))
+    Path("notebooks/go").touch()
+    assert Kernel.outcome(long, "long")[1]["content"]["status"] == "ok"
+    until("the drained job ends", lambda: f"nbos-{host}" not in jobs(), 180)
+    assert kernel.run("print(count)")[0] == "5"
+    say("a job drained before its time limit")
+
+    in_job("pass")
+    nodes.nbos("shutdown", "a.ipynb")
+    until("no job is left when none is needed", lambda: not jobs(), 600)
+    say("the last job has ended")
+finally:
+    for node in nodes.running.values():
+        node.kill()
+    run("scancel", "--user=root", "--signal=KILL", "--full", check=False)

@@ -1,0 +1,21 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "nbos.labels" . | nindent 4 }}
+data:
+  cluster.toml: | {{- include "nbos.config" . | nindent 4 }}
+{{- if not .Values.existingSecret }}
+{{- $kept := dig "data" dict (lookup "v1" "Secret" .Release.Namespace .Release.Name) }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "nbos.labels" . | nindent 4 }}
+  # The volumes outlive an uninstallation, and their sessions need these secrets.
+  annotations: { helm.sh/resource-policy: keep }
+data:
+  token: {{ $kept.token | default (randAlphaNum 48 | b64enc) }}
+  mesh: {{ $kept.mesh | default (randAlphaNum 48 | b64enc) }}
+{{- end }}
