@@ -48,15 +48,25 @@ disable_hugetlb_controller = true
 cni = { bin_dir = "/usr/lib/cni", conf_dir = "$here/cni" }
 END
 cat >kubelet.yaml <<'END'
-{apiVersion: kubelet.config.k8s.io/v1beta1, kind: KubeletConfiguration, cgroupDriver: cgroupfs, failSwapOn: false, oomScoreAdj: 0,
- protectKernelDefaults: true, makeIPTablesUtilChains: false, resolvConf: "", imageGCHighThresholdPercent: 100,
- evictionHard: {memory.available: 10Mi}, clusterDNS: [10.78.0.1], clusterDomain: cluster.local,
- authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}, authorization: {mode: AlwaysAllow}}
+apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+cgroupDriver: cgroupfs
+failSwapOn: false
+oomScoreAdj: 0
+protectKernelDefaults: true
+makeIPTablesUtilChains: false
+resolvConf: ""
+imageGCHighThresholdPercent: 100
+evictionHard: {memory.available: 10Mi}
+clusterDNS: [10.78.0.1]
+clusterDomain: cluster.local
+authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
+authorization: {mode: AlwaysAllow}
 END
 printf 'cluster.local:53 {\n bind 10.78.0.1\n kubernetes cluster.local {\n  kubeconfig %s test\n }\n}\n' "$KUBECONFIG" >Corefile
 
 serve() { "$@" >"$1.log" 2>&1 & }
-await() { timeout 600 sh -c 'until "$@" >/dev/null 2>&1; do sleep 1; done' - "$@"; }
+await() { timeout 300 sh -c 'until "$@" >/dev/null 2>&1; do sleep 1; done' - "$@"; }
 
 serve etcd --data-dir etcd
 serve containerd --config containerd.toml

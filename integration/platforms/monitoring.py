@@ -119,9 +119,21 @@ for kernel, (*_, gpus) in zip(kernels, work):
 with browser() as new_page:
     page = new_page()
     page.goto(f"{nodes.url}/cluster?token={TOKEN}")
-    page.get_by_label("Time").select_option("10")
+    page.get_by_label("Time", exact=True).select_option("10")
     well()
-    run("tmux", "-S", "tmux", "new-session", "-d", "-x", 150, "-y", 40, f"timeout 900 {NBOS} top --state-dir h1", env={**os.environ, "LANG": "C.UTF-8"})
+    run(
+        "tmux",
+        "-S",
+        "tmux",
+        "new-session",
+        "-d",
+        "-x",
+        150,
+        "-y",
+        40,
+        f"timeout 900 {NBOS} top --state-dir h1",
+        env={**os.environ, "LANG": "C.UTF-8"},
+    )
     press("2", "/", "resnet", "Enter", then="Kernels: 1")
     before = kernels[0].record()["executor"]
     press("h", "y", then="Done: hand over")
@@ -170,7 +182,7 @@ with browser() as new_page:
     Kernel(nodes.url, NASTY)
     expect(page.locator("#kernels")).to_contain_text("<img src=x")
     assert page.title() == "nbos cluster" and page.locator("img").count() == 0
-    press("2", then=r'<img src=x.*\?\[2J')
+    press("2", then=r"<img src=x.*\?\[2J")
 
     named(lambda: set_fault("fall_off"), "GPU 1 of h2 has failed", "NbosGpuFailed")
     set_fault("repair")

@@ -53,14 +53,21 @@ for number in range(4):
     run("mknod", f"gpu{number}", "c", 1, 3)
 os.environ["SLURM_CONF"] = str(HERE / "slurm.conf")
 run("mungekey", "-c", "-k", "munge.key")
-start("munged", "munged", "-F", "-f", *(f"--{it}={HERE}/munge.{it}" for it in ("socket", "pid-file", "seed-file")), f"--key-file={HERE}/munge.key")
+start(
+    "munged",
+    "munged",
+    "-F",
+    "-f",
+    *(f"--{it}={HERE}/munge.{it}" for it in ("socket", "pid-file", "seed-file")),
+    f"--key-file={HERE}/munge.key",
+)
 until("munged listens", Path("munge.socket").exists)
 start("slurmctld", "slurmctld", "-D")
 start("slurmd", "slurmd", "-D", "-N", "n1")
 until("the machine is idle", lambda: run("sinfo", "--noheader", "--format=%T", check=False).stdout.strip() == "idle")
 
 config = f"""
-kernel = { take_files = true, gpus = 1 }
+kernel = {{ take_files = true, gpus = 1 }}
 gateway.lab = false
 scheduler.hosts = {{ provider = "slurm", max = 5, gpus = {{ simulated = 2 }}, mesh = "127.0.0.1:{free_port() + 100}", within = 60 }}
 slurm = {{ options = ["--partition=gpu", "--gres=gpu:2", "--time=60"], drain_before = 600, prologue = "export GREETING='a b'" }}

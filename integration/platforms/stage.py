@@ -44,7 +44,7 @@ def say(text):
 
 
 def run(*words, check=True, **options):
-    ended = subprocess.run([str(word) for word in words], capture_output=True, text=True, timeout=1800, **options)
+    ended = subprocess.run([str(word) for word in words], capture_output=True, text=True, timeout=1800, check=False, **options)
     assert not check or ended.returncode == 0, f"{words}: {ended.returncode}\n{ended.stdout}{ended.stderr}"
     return ended
 

@@ -247,5 +247,5 @@ async fn heavy_a_cell_that_leaves_its_gpu_unused_is_told_once_and_the_accounts_s
             .in_use_seconds
     };
     assert!(in_use(&idle) < 20.0 && in_use(&busy) > 70.0, "{rows:#?}");
-    assert!(cluster.nbos(&["usage"]).await.stdout.contains("GPU-HOURS  IN USE"));
+    assert!(cluster.nbos(&["usage"]).await.stdout.contains("GPU TIME  IN USE"));
 }
