@@ -163,6 +163,7 @@ impl Gateway {
         let homes = Arc::new(Homes::new(contents));
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { lab } else { LabFiles::default() };
+        homes.directory().clone_into(&mut pages.homes);
         pages.terminals = options.terminals;
         extras.base_url.prefix().clone_into(&mut pages.prefix);
         (pages.ping_interval, pages.pong_timeout) = (options.ping_interval(), options.pong_timeout());
@@ -196,7 +197,7 @@ impl Gateway {
             audit,
             rules,
             accounts,
-            lab: Arc::new(Lab::new(pages, cluster.control.clone())),
+            lab: Arc::new(Lab::new(pages, cluster.control.clone(), mesh.clone())),
             homes,
             folders,
             files,

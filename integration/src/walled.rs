@@ -47,6 +47,16 @@ impl Walled {
 
     /// `kernel` is the rest of `[kernel]`, and may go on with other tables. None, after saying so, where the machine does not allow it.
     pub async fn start(hosts: usize, level: &str, kernel: &str) -> Option<Self> {
+        Self::with(hosts, level, &format!("{kernel}\n[gateway]\nlab = false")).await
+    }
+
+    /// The same with JupyterLab's pages, which the nodes download.
+    pub async fn with_pages(hosts: usize, level: &str) -> Option<Self> {
+        Self::with(hosts, level, "[gateway]").await
+    }
+
+    /// `kernel` ends in the table `[gateway]`.
+    async fn with(hosts: usize, level: &str, kernel: &str) -> Option<Self> {
         let (dir, mark) = marked_dir();
         if level == "sandbox" && Command::new("bwrap").arg("--version").output().is_err() {
             println!("skipped: a sandbox needs bubblewrap");
@@ -163,8 +173,9 @@ impl Walled {
     fn configure(&mut self, names: &[String], level: &str, kernel: &str) {
         let (notebooks, python, mark, hosts) = (self.path("notebooks"), &self.python, &self.mark, names.len());
         let mut text = format!(
-            "[cluster]\nreplicas = {hosts}\n[python]\ninterpreter = {python:?}\n[gateway]\nlab = false\nnotebooks = {notebooks:?}\n\
-             [kernel]\nisolation = {level:?}\ntake_files = {}\nworking_dir = {notebooks:?}\nenv = {{ {MARK} = {mark:?} }}\n{kernel}\n",
+            "[cluster]\nreplicas = {hosts}\n[python]\ninterpreter = {python:?}\n\
+             [kernel]\nisolation = {level:?}\ntake_files = {}\nworking_dir = {notebooks:?}\nenv = {{ {MARK} = {mark:?} }}\n{kernel}\n\
+             notebooks = {notebooks:?}\n",
             hosts > 1
         );
         for (name, ports) in names.iter().zip(free_ports(hosts * 2).chunks(2)) {

@@ -5,6 +5,7 @@
 
 mod actor;
 mod contexts;
+mod extensions;
 mod garbage;
 mod holders;
 mod lender;

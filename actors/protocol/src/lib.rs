@@ -8,6 +8,7 @@ pub mod backup;
 mod code;
 mod environment;
 mod events;
+mod extension;
 mod gpu;
 mod gpu_options;
 pub mod health;
@@ -42,6 +43,7 @@ pub use environment::{
     EnvironmentInfo, EnvironmentSpec, EnvironmentState, NAME_MAX, Package, is_name, is_python_version,
 };
 pub use events::{CellOutput, Cursor, EventBody, GATEWAY_PATH, KernelEvent};
+pub use extension::{EXTENSIONS_PATH, ExtensionPiece, ExtensionRequest, ProjectExtension};
 pub use gpu::{DeviceState, GpuInfo, GpuProcess, Health, LeaseInfo, Vacated};
 pub use gpu_options::GpuOptions;
 pub use host::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, NODE_PATH, NodeReply, NodeRequest};

@@ -15,6 +15,8 @@ const KEY: &str = "nbos";
 pub struct RequestMeta {
     /// From the client: the number of GPUs for the cell, or the JSON that stands there and is no such number.
     pub gpus: Option<Result<u32, String>>,
+    /// From the client: the number of GPUs that the cell's notebook asks for, in place of its kernel's. `%gpu` and `%%gpu` come first.
+    pub notebook_gpus: Option<u32>,
     /// From the gateway: an earlier executor may have run this cell of a subshell.
     pub may_have_run: bool,
     /// From the executor's core: the cell goes on from a save point.
@@ -71,6 +73,7 @@ impl RequestMeta {
         let count = |gpus: &Value| gpus.as_u64()?.try_into().ok();
         Self {
             gpus: field("gpus").map(|gpus| count(gpus).ok_or_else(|| gpus.to_string())),
+            notebook_gpus: field("notebook_gpus").and_then(count),
             may_have_run: field("may_have_run") == Some(&Value::Bool(true)),
             resumed: field("resumed") == Some(&Value::Bool(true)),
             original,

@@ -148,6 +148,10 @@ subcodes! {
     AuthenticatorSilent = "NB0555" of HubSilent,
     /// a login at the provider has failed
     LoginFailed = "NB0556" of Unauthorized,
+    /// the page needs a reload for a new extension
+    ReloadNeeded = "NB0570" of PythonLacksPackages,
+    /// a project cannot add an extension with a server part
+    ServerPartInProject = "NB0571" of PythonLacksPackages,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

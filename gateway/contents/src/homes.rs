@@ -69,6 +69,11 @@ impl Homes {
         }
     }
 
+    /// The directory that has all homes.
+    pub fn directory(&self) -> &Path {
+        &self.below
+    }
+
     pub fn of(&self, user: &str) -> Disk {
         Disk {
             contents: self.contents(user),

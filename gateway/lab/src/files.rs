@@ -5,14 +5,14 @@ use std::path::{Component, Path, PathBuf};
 use actix_files::NamedFile;
 use actix_web::http::header::{ACCEPT_ENCODING, CACHE_CONTROL, ContentEncoding, HeaderValue, VARY};
 use actix_web::{HttpRequest, HttpResponse, web};
-use nbos_web::Error;
+use nbos_web::{Caller, Error};
 
-use crate::Lab;
+use crate::{Lab, projects};
 
 /// The names of these files have a hash of their content.
 const FOR_EVER: &str = "private, max-age=31536000, immutable";
 /// The browser asks whether it has changed.
-const UNTIL_CHANGED: &str = "private, no-cache";
+pub(crate) const UNTIL_CHANGED: &str = "private, no-cache";
 
 /// `GET /static/lab/{path}`
 pub(crate) async fn of_lab(
@@ -39,8 +39,12 @@ pub(crate) async fn theme(
     request: HttpRequest,
     path: web::Path<String>,
     lab: web::Data<Lab>,
+    caller: Caller,
 ) -> Result<HttpResponse, Error> {
     let installed = lab.installed()?;
+    if let Some((name, place)) = lab.place_of(caller.name(), &path) {
+        return projects::send(&request, lab.clone(), place, format!("{name}/themes/{path}")).await;
+    }
     let mut of_extensions = installed
         .extensions
         .iter()
@@ -50,10 +54,36 @@ pub(crate) async fn theme(
     send(&request, themes, &path, UNTIL_CHANGED).await
 }
 
-/// The gateway's own extensions, which `page` names.
-const OWN: [(&str, &str); 2] = [
-    ("nbos/running_cells.js", include_str!("running_cells.js")),
-    ("nbos-history/history.js", include_str!("history.js")),
+/// An extension of the gateway itself.
+pub(crate) struct Own {
+    pub(crate) name: &'static str,
+    pub(crate) file: &'static str,
+    script: &'static str,
+}
+
+/// One script of several files, in a block that keeps their names from other scripts.
+macro_rules! script {
+    ($($file:literal),+) => {
+        concat!("{\n", include_str!("prebuilt.js"), $(include_str!($file),)+ "}\n")
+    };
+}
+
+pub(crate) const OWN: [Own; 3] = [
+    Own {
+        name: "nbos",
+        file: "running_cells.js",
+        script: include_str!("running_cells.js"),
+    },
+    Own {
+        name: "nbos-history",
+        file: "history.js",
+        script: script!("history.js"),
+    },
+    Own {
+        name: "nbos-status",
+        file: "status.js",
+        script: script!("status.js", "cells.js", "notices.js"),
+    },
 ];
 
 /// `GET /lab/extensions/{path}`, which begins with the extension's name.
@@ -61,13 +91,20 @@ pub(crate) async fn extension(
     request: HttpRequest,
     path: web::Path<String>,
     lab: web::Data<Lab>,
+    caller: Caller,
 ) -> Result<HttpResponse, Error> {
     let installed = lab.installed()?;
-    if let Some((_, script)) = OWN.into_iter().find(|(own, _)| *path == **own) {
+    if let Some(own) = OWN
+        .iter()
+        .find(|own| path.split_once('/') == Some((own.name, own.file)))
+    {
         return Ok(HttpResponse::Ok()
             .content_type("text/javascript; charset=utf-8")
             .insert_header((CACHE_CONTROL, UNTIL_CHANGED))
-            .body(script));
+            .body(own.script));
+    }
+    if let Some((_, place)) = lab.place_of(caller.name(), &path) {
+        return projects::send(&request, lab.clone(), place, path.into_inner()).await;
     }
     let found = installed.extensions.iter().find_map(|extension| {
         let rest = path.strip_prefix(&extension.name)?.strip_prefix('/')?;

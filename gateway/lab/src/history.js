@@ -32,21 +32,11 @@
     .nbos-report { margin: 0; white-space: pre-wrap; font-family: var(--jp-code-font-family); }
   `;
 
-  // Users' names and code only ever become text nodes.
-  const element = (tag, attributes, ...children) => {
-    const node = document.createElement(tag);
-    for (const [name, value] of Object.entries(attributes)) node.setAttribute(name, value);
-    node.append(...children);
-    return node;
-  };
-
   const size = bytes => {
     const power = Math.min(4, Math.floor(Math.log2(bytes || 1) / 10));
     const number = bytes / 1024 ** power;
     return `${number.toFixed(power && number < 10 ? 1 : 0)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
   };
-
-  const kernel_of = notebook => notebook?.sessionContext.session?.kernel;
 
   // A cell that has run again since has another number, and its point is a later one.
   const point_before = (points, model) =>
@@ -63,14 +53,7 @@
     });
     document.head.append(element('style', {}, STYLE));
 
-    const request = async (path, body) => {
-      const settings = serviceManager.serverSettings;
-      const init = body ? { method: 'POST', body: JSON.stringify(body) } : {};
-      const answer = await services.ServerConnection.makeRequest(settings.baseUrl + path, init, settings);
-      const json = await answer.json();
-      if (!answer.ok) throw Object.assign(new Error(json.message), { code: json.code, status: answer.status });
-      return json;
-    };
+    const request = requester(services, app);
     const ask = (kernel, route, body) => request(`api/cluster/kernels/${kernel.id}/${route}`, body);
 
     // The side panel.
@@ -311,38 +294,10 @@
     restorer?.add(panel, panel.id);
   };
 
-  // The page shares its own copies of these packages with every extension.
-  const PACKAGES = {
-    application: '@jupyterlab/application',
-    apputils: '@jupyterlab/apputils',
-    mainmenu: '@jupyterlab/mainmenu',
-    notebook: '@jupyterlab/notebook',
-    services: '@jupyterlab/services',
-    ui: '@jupyterlab/ui-components',
-    widgets: '@lumino/widgets'
-  };
-  let shared = {};
-  const load = async ([key, name]) => {
-    const versions = Object.values(shared[name]);
-    const factory = await (versions.find(({ loaded }) => loaded) ?? versions[0]).get();
-    return [key, factory()];
-  };
-
-  window._JUPYTERLAB = window._JUPYTERLAB || {};
-  window._JUPYTERLAB['nbos-history'] = {
-    init: scope => {
-      shared = scope;
-    },
-    get: async () => {
-      const lab = Object.fromEntries(await Promise.all(Object.entries(PACKAGES).map(load)));
-      const plugin = {
-        id: 'nbos:history',
-        description: 'Undoes cells, forks sessions, and shows points and variables.',
-        autoStart: true,
-        optional: [lab.notebook.INotebookTracker, lab.apputils.ICommandPalette, lab.mainmenu.IMainMenu, lab.application.ILayoutRestorer],
-        activate: (...parts) => activate(lab, ...parts)
-      };
-      return () => ({ __esModule: true, default: plugin });
-    }
-  };
+  offer('nbos-history', lab => ({
+    id: 'nbos:history',
+    description: 'Undoes cells, forks sessions, and shows points and variables.',
+    optional: [lab.notebook.INotebookTracker, lab.apputils.ICommandPalette, lab.mainmenu.IMainMenu, lab.application.ILayoutRestorer],
+    activate: (...parts) => activate(lab, ...parts)
+  }));
 })();

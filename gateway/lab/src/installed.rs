@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use nbos_protocol::ProjectExtension;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 /// How the script that begins everything is written in JupyterLab's template.
 const SCRIPT: &str = "{{page_config.fullStaticUrl}}/";
@@ -21,7 +22,7 @@ pub struct LabFiles {
     pub marker: &'static str,
     /// Directories with prebuilt extensions; the first that has one of a name counts.
     pub extensions: Vec<PathBuf>,
-    /// A Python environment that may have language packs.
+    /// A Python environment that may have language packs, and other defaults of settings.
     pub prefix: Option<PathBuf>,
 }
 
@@ -35,6 +36,8 @@ pub(crate) struct Installed {
     pub(crate) extensions: Vec<Extension>,
     /// By the name of the plugin that has the settings.
     pub(crate) schemas: BTreeMap<String, Schema>,
+    /// The admin's defaults of settings, by the same names.
+    pub(crate) overrides: Map<String, Value>,
 }
 
 pub(crate) struct Extension {
@@ -42,6 +45,8 @@ pub(crate) struct Extension {
     pub(crate) name: String,
     /// What the page is told of it.
     pub(crate) entry: Value,
+    /// The extensions and plugins that it replaces.
+    pub(crate) disables: Vec<Value>,
 }
 
 pub(crate) struct Schema {
@@ -61,11 +66,90 @@ struct Package {
 impl LabFiles {
     pub(crate) fn find(&self) -> Option<Installed> {
         let mut complete = self.places.iter().filter(|root| root.join(self.marker).is_file());
-        complete.find_map(|root| read(root, &self.extensions))
+        complete.find_map(|root| read(root, &self.extensions, self.overrides()))
+    }
+
+    /// The files of jupyterlab_server's `_get_overrides`, in its order.
+    fn overrides(&self) -> Map<String, Value> {
+        let mut all = json!({});
+        if let Some(prefix) = &self.prefix {
+            let dir = prefix.join("share/jupyter/lab/settings");
+            let last = [
+                dir.join("overrides.json"),
+                dir.join("overrides.json5"),
+                prefix.join("etc/jupyter/labconfig/default_setting_overrides.json"),
+            ];
+            let files = entries(&dir.join("overrides.d")).into_iter().chain(last);
+            let read = |file: PathBuf| json5::from_str::<Value>(&fs::read_to_string(file).ok()?).ok();
+            files
+                .filter_map(read)
+                .filter(Value::is_object)
+                .for_each(|it| merge(&mut all, &it));
+        }
+        all.as_object().cloned().unwrap_or_default()
     }
 }
 
-fn read(root: &Path, extension_dirs: &[PathBuf]) -> Option<Installed> {
+impl Extension {
+    /// An extension with a server part is left out, because no server has the project's packages.
+    pub(crate) fn of_project(found: &ProjectExtension) -> Option<Self> {
+        let package: Package = serde_json::from_str(&found.package).ok()?;
+        let can_work = package.name == found.name && package.jupyterlab["discovery"].get("server").is_none();
+        Self::new(Path::new(&found.name), package).filter(|_| can_work)
+    }
+
+    /// Extensions built for JupyterLab 3 or later say in their `package.json` how the page loads them; others are left out.
+    fn new(dir: &Path, package: Package) -> Option<Self> {
+        let build = package.jupyterlab.get("_build")?.as_object()?;
+        let mut entry =
+            json!({"name": package.name, "load": build.get("load")?, "entrypoints": build.get("entrypoints")});
+        for key in ["extension", "mimeExtension", "style"] {
+            if let Some(value) = build.get(key) {
+                entry[key] = value.clone();
+            }
+        }
+        let disables = package.jupyterlab["disabledExtensions"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        Some(Self {
+            dir: dir.to_owned(),
+            disables: disables.filter(|name| name.is_string()).cloned().collect(),
+            name: package.name,
+            entry,
+        })
+    }
+}
+
+impl Schema {
+    /// `defaults` has the admin's defaults, by the names of the settings.
+    pub(crate) fn new(text: &[u8], version: &str, defaults: Option<&Value>) -> Option<Self> {
+        let mut text: Box<RawValue> = serde_json::from_slice(text).ok()?;
+        if let Some(defaults) = defaults.and_then(Value::as_object) {
+            let mut schema: Value = serde_json::from_str(text.get()).ok()?;
+            for (name, value) in defaults {
+                merge(&mut schema, &json!({"properties": {name: {"default": value}}}));
+            }
+            text = serde_json::value::to_raw_value(&schema).ok()?;
+        }
+        let version = version.to_owned();
+        Some(Self { text, version })
+    }
+}
+
+/// Objects are merged key by key, and other values are replaced.
+fn merge(old: &mut Value, new: &Value) {
+    match (old, new) {
+        (Value::Object(old), Value::Object(new)) => {
+            for (key, value) in new {
+                merge(old.entry(key).or_insert(Value::Null), value);
+            }
+        }
+        (old, new) => old.clone_from(new),
+    }
+}
+
+fn read(root: &Path, extension_dirs: &[PathBuf], overrides: Map<String, Value>) -> Option<Installed> {
     let script = first_script(&root.join("static/index.html"))?;
     let package: Package = package(&root.join("static/package.json"))?;
     let version = package.jupyterlab["version"]
@@ -73,14 +157,14 @@ fn read(root: &Path, extension_dirs: &[PathBuf]) -> Option<Installed> {
         .unwrap_or(&package.version)
         .to_owned();
     let mut schemas = BTreeMap::new();
-    add_schemas(&root.join("schemas"), &mut schemas);
+    add_schemas(&root.join("schemas"), &overrides, &mut schemas);
     let mut extensions: Vec<Extension> = Vec::new();
     let own = root.join("labextensions");
     for dir in [&own].into_iter().chain(extension_dirs).flat_map(|dir| packages(dir)) {
         if let Some(extension) = extension(&dir)
             && extensions.iter().all(|known| known.name != extension.name)
         {
-            add_schemas(&dir.join("schemas"), &mut schemas);
+            add_schemas(&dir.join("schemas"), &overrides, &mut schemas);
             extensions.push(extension);
         }
     }
@@ -91,6 +175,7 @@ fn read(root: &Path, extension_dirs: &[PathBuf]) -> Option<Installed> {
         notebook_script: first_script(&root.join("notebook/templates/tree.html")),
         extensions,
         schemas,
+        overrides,
     })
 }
 
@@ -122,26 +207,12 @@ fn package(file: &Path) -> Option<Package> {
     serde_json::from_slice(&fs::read(file).ok()?).ok()
 }
 
-/// The extension in a directory. Extensions built for JupyterLab 3 or later say in their `package.json` how the page loads them; others are
-/// left out.
 fn extension(dir: &Path) -> Option<Extension> {
-    let package = package(&dir.join("package.json"))?;
-    let build = package.jupyterlab.get("_build")?.as_object()?;
-    let mut entry = json!({"name": package.name, "load": build.get("load")?, "entrypoints": build.get("entrypoints")});
-    for key in ["extension", "mimeExtension", "style"] {
-        if let Some(value) = build.get(key) {
-            entry[key] = value.clone();
-        }
-    }
-    Some(Extension {
-        dir: dir.to_owned(),
-        name: package.name,
-        entry,
-    })
+    Extension::new(dir, package(&dir.join("package.json"))?)
 }
 
 /// `PACKAGE/PLUGIN.json` is the schema of `PACKAGE:PLUGIN`.
-fn add_schemas(dir: &Path, schemas: &mut BTreeMap<String, Schema>) {
+fn add_schemas(dir: &Path, overrides: &Map<String, Value>, schemas: &mut BTreeMap<String, Schema>) {
     for package_dir in packages(dir) {
         let Ok(name) = package_dir.strip_prefix(dir) else {
             continue;
@@ -152,11 +223,10 @@ fn add_schemas(dir: &Path, schemas: &mut BTreeMap<String, Schema>) {
             let text = fs::read(&file)
                 .ok()
                 .filter(|_| file.extension().is_some_and(|end| end == "json"));
-            let text = text.and_then(|text| serde_json::from_slice(&text).ok());
             if let (Some(text), Some(plugin)) = (text, file.file_stem()) {
                 let id = format!("{}:{}", name.display(), plugin.display());
-                let version = version.clone();
-                schemas.insert(id, Schema { text, version });
+                let schema = Schema::new(&text, &version, overrides.get(&id));
+                schemas.extend(schema.map(|schema| (id, schema)));
             }
         }
     }

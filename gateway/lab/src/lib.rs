@@ -1,13 +1,15 @@
 //! JupyterLab's pages, for browsers, and the parts of jupyterlab_server's API that they need. [`Lab`] is the state of all handlers.
 //!
 //! The pages themselves are JupyterLab's own files, which lie somewhere on this machine (`installed`). `page` makes the one document that
-//! loads them. A user's `settings` and `workspaces` are kept in the control state, so that every gateway has them.
+//! loads them, with the extensions of the user's `projects`. A user's `settings` and `workspaces` are kept in the control state,
+//! so that every gateway has them.
 
 mod events;
 mod files;
 mod installed;
 mod languages;
 mod page;
+mod projects;
 mod settings;
 mod shell;
 mod small;
@@ -24,6 +26,7 @@ nbos_web::routes! {
     lab_file = files::of_lab,
     notebook_file = files::of_notebook,
     extension = files::extension,
+    look_for_extensions = projects::look,
     theme = files::theme,
     list_settings = settings::list,
     get_settings = settings::get,

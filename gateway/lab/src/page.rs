@@ -7,7 +7,8 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::Lab;
-use crate::installed::Installed;
+use crate::files::OWN;
+use crate::installed::{Extension, Installed};
 
 const DOCUMENT: &str = include_str!("page.html");
 
@@ -39,11 +40,17 @@ pub(crate) async fn document(request: HttpRequest, caller: Caller, lab: web::Dat
         let notebook = request.path().replacen("/tree", "/notebooks", 1);
         return Ok(HttpResponse::Found().insert_header((LOCATION, notebook)).finish());
     }
+    // An extension that breaks the page must not keep its user from uninstalling it.
+    let of_projects = match request.query_string().split('&').any(|it| it == "extensions=cluster") {
+        true => Vec::new(),
+        false => lab.of_projects(caller.name(), &asked.tree).await,
+    };
     let (mut response, text) = match lab.installed() {
         Ok(installed) => (
             HttpResponse::Ok(),
             write(
                 installed,
+                &of_projects,
                 &asked,
                 &lab.options.prefix,
                 lab.terminals_for(&caller).is_ok(),
@@ -88,8 +95,14 @@ impl PageAddress {
     }
 }
 
-fn write(lab: &Installed, asked: &PageAddress, prefix: &str, has_terminals: bool) -> Result<String, Error> {
-    let mut config = config(lab, asked);
+fn write(
+    lab: &Installed,
+    of_projects: &[Extension],
+    asked: &PageAddress,
+    prefix: &str,
+    has_terminals: bool,
+) -> Result<String, Error> {
+    let mut config = config(lab, of_projects, asked);
     config["terminalsAvailable"] = json!(has_terminals);
     let (name, script, marks) = match (asked.notebook_page, &lab.notebook_script) {
         (None, _) => ("JupyterLab", format!("/static/lab/{}", lab.script), String::new()),
@@ -140,13 +153,17 @@ fn for_notebook(config: &mut Value, lab: &Installed, page: &str) {
 }
 
 /// What jupyterlab_server puts into its page, as far as JupyterLab reads it. There is no token in it: the cookie is enough.
-fn config(lab: &Installed, asked: &PageAddress) -> Value {
-    let own = [
-        json!({"name": "nbos", "load": "running_cells.js", "extension": "./running-cells"}),
-        json!({"name": "nbos-history", "load": "history.js", "extension": "./history"}),
-    ];
-    let installed = lab.extensions.iter().map(|extension| &extension.entry);
-    let extensions: Vec<&Value> = installed.chain(&own).collect();
+fn config(lab: &Installed, of_projects: &[Extension], asked: &PageAddress) -> Value {
+    // A project's version comes before the cluster's, as in its Python.
+    let of_cluster = lab
+        .extensions
+        .iter()
+        .filter(|it| of_projects.iter().all(|own| own.name != it.name));
+    let installed: Vec<&Extension> = of_cluster.chain(of_projects).collect();
+    let own = OWN.map(|own| json!({"name": own.name, "load": own.file, "extension": "./extension"}));
+    let extensions: Vec<&Value> = installed.iter().map(|it| &it.entry).chain(&own).collect();
+    let replaced = installed.iter().flat_map(|it| it.disables.iter().cloned());
+    let disabled: Vec<Value> = DISABLED.into_iter().map(Value::from).chain(replaced).collect();
     let mut config = json!({
         "appName": "JupyterLab",
         "appNamespace": "lab",
@@ -169,7 +186,7 @@ fn config(lab: &Installed, asked: &PageAddress) -> Value {
         "devMode": false,
         "buildAvailable": false,
         "buildCheck": false,
-        "disabledExtensions": DISABLED,
+        "disabledExtensions": disabled,
         "ignorePlugins": [],
         "federated_extensions": extensions,
         "mathjaxConfig": "TeX-AMS_HTML-full,Safe",

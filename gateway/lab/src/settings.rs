@@ -1,5 +1,7 @@
 //! `/lab/api/settings`: the schemas of all settings, each with what the users set.
 
+use std::collections::BTreeMap;
+
 use actix_web::{HttpResponse, web};
 use nbos_control::{Document, Documents, MAX_DOCUMENT};
 use nbos_protocol::time::iso8601;
@@ -52,8 +54,11 @@ struct Written {
 pub(crate) async fn list(query: web::Query<Query>, lab: web::Data<Lab>, caller: Caller) -> Result<HttpResponse, Error> {
     let shelf = Documents::shelf_of(caller.name(), SHELF);
     let installed = lab.installed()?;
+    let own = lab.schemas_of_projects(installed, caller.name()).await;
+    let mut schemas: BTreeMap<&String, &Schema> = installed.schemas.iter().collect();
+    schemas.extend(own.iter());
     // jupyterlab_server's order.
-    let schemas = installed.schemas.iter().rev();
+    let schemas = schemas.into_iter().rev();
     if query.ids_only == "true" {
         let settings = schemas.map(|(id, _)| Id { id }).collect();
         return Ok(HttpResponse::Ok().json(Settings { settings }));
@@ -68,7 +73,9 @@ pub(crate) async fn list(query: web::Query<Query>, lab: web::Data<Lab>, caller: 
 pub(crate) async fn get(id: web::Path<String>, lab: web::Data<Lab>, caller: Caller) -> Result<HttpResponse, Error> {
     let shelf = Documents::shelf_of(caller.name(), SHELF);
     let installed = lab.installed()?;
-    let schema = installed.schemas.get(id.as_str()).ok_or_else(|| missing(&id))?;
+    let own = lab.schemas_of_projects(installed, caller.name()).await;
+    let schema = own.get(id.as_str()).or_else(|| installed.schemas.get(id.as_str()));
+    let schema = schema.ok_or_else(|| missing(&id))?;
     let view = lab.control.current().await?;
     let kept = view.documents.get(&format!("{shelf}/{id}"));
     Ok(HttpResponse::Ok().json(setting(&id, schema, kept)))
@@ -83,7 +90,12 @@ pub(crate) async fn put(
 ) -> Result<HttpResponse, Error> {
     let shelf = Documents::shelf_of(caller.name(), SHELF);
     let installed = lab.installed()?;
-    if !installed.schemas.contains_key(id.as_str()) {
+    if !installed.schemas.contains_key(id.as_str())
+        && !lab
+            .schemas_of_projects(installed, caller.name())
+            .await
+            .contains_key(id.as_str())
+    {
         return Err(missing(&id));
     }
     let body = body.text(MAX_DOCUMENT).await?;

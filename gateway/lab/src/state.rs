@@ -1,8 +1,10 @@
 //! The state that the handlers of this crate share.
 
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use nbos_mesh::Mesh;
 use nbos_web::{Caller, ControlView, Error};
 
 use crate::LabFiles;
@@ -17,6 +19,8 @@ pub struct Options {
     pub terminals: bool,
     /// The text in front of every path in a browser.
     pub prefix: String,
+    /// The directory of the users' homes.
+    pub homes: PathBuf,
     pub ping_interval: Duration,
     /// A WebSocket whose client is silent for so long is closed.
     pub pong_timeout: Duration,
@@ -26,15 +30,17 @@ pub struct Options {
 pub struct Lab {
     pub(crate) options: Options,
     pub(crate) control: ControlView,
+    pub(crate) mesh: Mesh,
     terminals: Terminals,
     found: OnceLock<Installed>,
 }
 
 impl Lab {
-    pub fn new(options: Options, control: ControlView) -> Self {
+    pub fn new(options: Options, control: ControlView, mesh: Mesh) -> Self {
         Self {
             options,
             control,
+            mesh,
             terminals: Terminals::default(),
             found: OnceLock::new(),
         }

@@ -166,6 +166,7 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/{page:tree|notebooks|edit|consoles}/{path:.*}", nbos_lab::document()),
         row(User,         Method::GET,    "/static/notebook/{path:.*}",           nbos_lab::notebook_file()),
         row(User,         Method::GET,    "/lab/extensions/{path:.*}",            nbos_lab::extension()),
+        row(User,         Method::POST,   "/lab/api/extensions",                  nbos_lab::look_for_extensions()),
         row(User,         Method::GET,    "/lab/api/themes/{path:.*}",            nbos_lab::theme()),
         row(User,         Method::GET,    "/lab/api/settings",                    nbos_lab::list_settings()),
         row(User,         Method::GET,    "/lab/api/settings/{id:.+}",            nbos_lab::get_settings()),

@@ -85,7 +85,7 @@ fn a_browser_logs_in_once() {
         assert_eq!(config["federated_extensions"][0]["name"], "@some/widgets");
         assert_eq!(config["federated_extensions"][1]["name"], "nbos");
         assert_eq!(config["federated_extensions"][2]["name"], "nbos-history");
-        assert_eq!(config["federated_extensions"].as_array().unwrap().len(), 3);
+        assert_eq!(config["federated_extensions"].as_array().unwrap().len(), 4);
 
         let link = ask(fixture, "GET", &format!("/?token={TOKEN}&x=1"), HTML, "").await;
         assert_eq!((link.status, header(&link, "location")), (302, "/?x=1"));

@@ -8,6 +8,7 @@ use ractor::rpc::CallResult;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{Arguments, Message, RETRY};
+use crate::extensions::Extensions;
 use crate::garbage::Collection;
 use crate::{load, memory, trespass};
 
@@ -46,6 +47,7 @@ pub(super) async fn start(arguments: &Arguments, host: &ActorRef<Message>) -> Re
         task("sweeps", with, sweep),
         task("heap", with, |it, _| it.services.sleepers.trim_heap()),
         task("load", with, |it, _| load::report(it.services.gpus, it.control)),
+        Extensions::child(arguments.clone()),
         task("memory", with, |it, _| {
             memory::spare(
                 it.services.mesh.local().clone(),

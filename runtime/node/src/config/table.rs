@@ -193,6 +193,7 @@ impl Default for PythonTable {
             "matplotlib==3.10.7",
             "ipywidgets==8.1.8",
             "tqdm==4.67.1",
+            "nbformat==5.10.4",
         ];
         Self {
             interpreter: None,

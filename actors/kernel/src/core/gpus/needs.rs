@@ -1,4 +1,5 @@
-//! Which GPUs a cell needs: what its request's metadata say, else its `%%gpu`, else the notebook's `%gpu`, else its kernel.
+//! Which GPUs a cell needs: what its request's metadata say, else its `%%gpu`, else the notebook's `%gpu`, else the notebook's metadata,
+//! else its kernel.
 
 use nbos_protocol::{GpuKind, GpuWish, JupyterMessage, RequestMeta};
 use nbos_python::{GpuUse, Group};
@@ -55,6 +56,7 @@ impl Needs {
     ) -> Result<Self, String> {
         let Magics { cell, notebook } = Magics::of(&code_of(message).unwrap_or_default())?;
         let chosen = notebook.clone().or(preference.chosen);
+        let chosen = chosen.or_else(|| meta.notebook_gpus.map(GpuWish::any));
         let declines = chosen.as_ref().is_some_and(|wish| wish.count == 0);
         let usual = chosen.or(preference.of_cuda).unwrap_or_else(|| GpuWish::any(kernel));
         let unreadable = |gpus| format!("the cell's metadata asks for {gpus} GPUs, which is not a number of GPUs");

@@ -39,6 +39,7 @@ from nbos_kernel.graph.scrub import OF_READER, Scrub
 from nbos_kernel.graph.session import Session
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
+from nbos_kernel.packages.extensions import Extensions
 from nbos_kernel.project.courier import Courier
 from nbos_kernel.run.cuda_watch import CudaWatch
 from nbos_kernel.run.debugger import Debugger
@@ -94,6 +95,7 @@ class Kernel(TurnKernel):
         self._running = 0
         self._main_plan: static.Plan | None = None
         self._numbered = False
+        self._extensions = Extensions()
         # The code of the cell that is about to run, if it says which packages it needs.
         self._asking = ""
         self._is_first = True
@@ -299,6 +301,7 @@ class Kernel(TurnKernel):
         BOOK.ended = frozenset(told.texts(self.get_parent().get("metadata"), "ended"))
         self._state.packages.shelved = told.value(self.get_parent().get("metadata"), "packages")
         self._main_plan = self._capture.begin()
+        self._extensions.news()  # earlier installations are not this cell's
         self._capture.hear(told.texts(self.get_parent().get("metadata"), "files"))
         self._numbered = store_history and not silent
         for expression in (user_expressions or {}).values():
@@ -311,7 +314,7 @@ class Kernel(TurnKernel):
                         code, silent, store_history, user_expressions, allow_stdin, cell_meta=cell_meta, cell_id=cell_id
                     )
                 errors.append(str(reply.get("evalue", "")))
-            for complaint in check.after_cell():
+            for complaint in (*check.after_cell(), *self._extensions.news()):
                 warn(complaint)
             self._shield.disarm()
         except BaseException as error:  # noqa: BLE001 - an interrupt between two statements of ipykernel
