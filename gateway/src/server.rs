@@ -167,6 +167,7 @@ impl Gateway {
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { lab } else { LabFiles::default() };
         let user_servers = UserServers::new(extras.user_servers, ServerParts::find(&pages.files), cluster.control.clone());
+        homes.directory().clone_into(&mut pages.homes);
         pages.terminals = options.terminals;
         extras.base_url.prefix().clone_into(&mut pages.prefix);
         (pages.ping_interval, pages.pong_timeout) = (options.ping_interval(), options.pong_timeout());
@@ -200,8 +201,8 @@ impl Gateway {
             audit,
             rules,
             accounts,
-            lab: Arc::new(Lab::new(pages, cluster.control.clone())),
             user_servers,
+            lab: Arc::new(Lab::new(pages, cluster.control.clone(), mesh.clone())),
             homes,
             folders,
             files,

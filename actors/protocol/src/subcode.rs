@@ -152,6 +152,10 @@ subcodes! {
     UserServerUnusable = "NB0565" of HttpServerEnded,
     /// an extension of JupyterLab is left out
     ExtensionLeftOut = "NB0566" of NoLab,
+    /// the page needs a reload for a new extension
+    ReloadNeeded = "NB0570" of PythonLacksPackages,
+    /// a project cannot add an extension with a server part
+    ServerPartInProject = "NB0571" of PythonLacksPackages,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

@@ -91,4 +91,5 @@ mod t82_forks;
 mod t84_servers;
 mod t88_health;
 mod t89_platforms;
+mod t85_lab;
 mod t90_issue_02;
