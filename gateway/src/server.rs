@@ -166,7 +166,11 @@ impl Gateway {
         let homes = Arc::new(Homes::new(contents));
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { lab } else { LabFiles::default() };
-        let user_servers = UserServers::new(extras.user_servers, ServerParts::find(&pages.files), cluster.control.clone());
+        let user_servers = UserServers::new(
+            extras.user_servers,
+            ServerParts::find(&pages.files),
+            cluster.control.clone(),
+        );
         homes.directory().clone_into(&mut pages.homes);
         pages.terminals = options.terminals;
         extras.base_url.prefix().clone_into(&mut pages.prefix);

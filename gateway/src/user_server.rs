@@ -53,7 +53,13 @@ impl UserServerOptions {
         sockets: PathBuf,
         guard: Guard,
     ) -> Self {
-        Self { interpreter, packages, kernels, sockets, guard }
+        Self {
+            interpreter,
+            packages,
+            kernels,
+            sockets,
+            guard,
+        }
     }
 }
 
@@ -76,7 +82,12 @@ struct Server {
 
 impl UserServers {
     pub(crate) fn new(options: Option<UserServerOptions>, parts: ServerParts, control: ControlView) -> Self {
-        Self { parts, options, control, by_user: Mutex::default() }
+        Self {
+            parts,
+            options,
+            control,
+            by_user: Mutex::default(),
+        }
     }
 
     /// Passes a request on to the caller's server. `owner` says whose it is, as for a kernel, and `home` is its root.
@@ -88,14 +99,21 @@ impl UserServers {
         owner: &KernelSpec,
         home: PathBuf,
     ) -> Result<HttpResponse, Error> {
-        let options = self.options.as_ref().ok_or_else(|| unusable("this gateway has no Python"))?;
+        let options = self
+            .options
+            .as_ref()
+            .ok_or_else(|| unusable("this gateway has no Python"))?;
         let server = self.server_of(options, owner, home)?;
         let last_used = Arc::clone(&server.last_used);
         if let Proof::Named(hash) | Proof::Proxy(hash) = caller.proof {
             server.tokens.lock().insert(hash);
         }
         let mut socket = server.socket.clone();
-        let started = socket.wait_for(Option::is_some).await.ok().and_then(|started| (*started).clone());
+        let started = socket
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|started| (*started).clone());
         let socket = started.ok_or_else(|| unusable("it was stopped"))?.map_err(unusable)?;
         let stream = process::connect(options, &socket).await.map_err(unusable)?;
         let stream = InspectReader::new(stream, move |_: &[u8]| *last_used.lock() = Instant::now());
@@ -103,7 +121,9 @@ impl UserServers {
         let answer = nbos_web::forward(request, payload, request.path(), &[("origin", "")], stream);
         let answer = tokio::time::timeout(ANSWER_WITHIN, answer).await;
         let mut answer = answer.map_err(|_| unusable("it does not answer"))?.map_err(unusable)?;
-        answer.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(CONFINED));
+        answer
+            .headers_mut()
+            .insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(CONFINED));
         Ok(answer)
     }
 
@@ -114,9 +134,12 @@ impl UserServers {
             return Ok(Arc::clone(server));
         }
         if all.len() >= MAX_SERVERS {
-            let idle = all.iter().filter_map(|(user, server)| Some((server.idle_for()?, user.clone())));
+            let idle = all
+                .iter()
+                .filter_map(|(user, server)| Some((server.idle_for()?, user.clone())));
             let longest = idle.max().and_then(|(_, user)| all.remove(&user));
-            let longest = longest.ok_or_else(|| unusable(format!("{MAX_SERVERS} other users have one at this gateway")))?;
+            let longest =
+                longest.ok_or_else(|| unusable(format!("{MAX_SERVERS} other users have one at this gateway")))?;
             longest.stop.notify_one();
         }
         let (started, socket) = watch::channel(None);

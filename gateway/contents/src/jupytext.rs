@@ -3,17 +3,23 @@
 
 use std::io::Read;
 
+use actix_web::HttpRequest;
 use actix_web::http::Method;
 use actix_web::http::header::CONTENT_LENGTH;
 use actix_web::web::{Bytes, Query};
-use actix_web::HttpRequest;
 use nbos_web::{Body, Error};
 use serde::Deserialize;
 
 use crate::{ApiPath, Contents, Disk, Homes};
 
 /// jupytext looks for these in a notebook's directory and in those above, also with a dot in front.
-const CONFIG_FILES: [&str; 5] = ["jupytext", "jupytext.toml", "jupytext.yml", "jupytext.yaml", "jupytext.json"];
+const CONFIG_FILES: [&str; 5] = [
+    "jupytext",
+    "jupytext.toml",
+    "jupytext.yml",
+    "jupytext.yaml",
+    "jupytext.json",
+];
 
 /// The key in a notebook's metadata. The same word in a cell has a backslash before its closing quote.
 const METADATA_KEY: &str = "\"jupytext\"";
@@ -72,7 +78,9 @@ impl Disk {
                 && if method == Method::POST {
                     asked.ext.is_some_and(|ext| !["", ".ipynb"].contains(&ext.as_str()))
                 } else {
-                    !path.is_notebook() || String::from_utf8_lossy(&body).contains(METADATA_KEY) || contents.has_config(&path)
+                    !path.is_notebook()
+                        || String::from_utf8_lossy(&body).contains(METADATA_KEY)
+                        || contents.has_config(&path)
                 })
         })
         .await

@@ -60,7 +60,10 @@ impl Contents {
                         stamps.insert(path, None);
                     }
                     Ok(known) => {
-                        stamps.insert(path, Some((known.ino(), known.len(), known.ctime(), known.ctime_nsec())));
+                        stamps.insert(
+                            path,
+                            Some((known.ino(), known.len(), known.ctime(), known.ctime_nsec())),
+                        );
                     }
                     Err(_) => {}
                 }

@@ -36,7 +36,12 @@ pub(crate) async fn first(lab: web::Data<Lab>) -> Result<HttpResponse, Error> {
 }
 
 /// `GET /lab…` and `/doc…`; Jupyter Notebook's `/tree…`, `/notebooks/…`, `/edit/…` and `/consoles/…`
-pub(crate) async fn document(request: HttpRequest, caller: Caller, disk: Disk, lab: web::Data<Lab>) -> Result<HttpResponse, Error> {
+pub(crate) async fn document(
+    request: HttpRequest,
+    caller: Caller,
+    disk: Disk,
+    lab: web::Data<Lab>,
+) -> Result<HttpResponse, Error> {
     let asked = PageAddress::of(&request);
     // Jupyter Notebook's links to notebooks lead to its list of files.
     if asked.notebook_page == Some("tree") && asked.tree.ends_with(".ipynb") {

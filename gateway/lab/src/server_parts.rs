@@ -49,7 +49,12 @@ const LSP_FRONT_END: &str = "@jupyter-lsp/jupyterlab-lsp";
 const JUPYTEXT: &str = "jupyterlab_jupytext";
 
 /// The characters that Python's `Path.as_uri` leaves as they are.
-const IN_URI: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const IN_URI: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'/')
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
 
 /// The modules that a user's own Jupyter server loads.
 #[derive(Clone, Debug, Default)]
@@ -93,7 +98,9 @@ fn enabled(prefix: &Path) -> Vec<String> {
         serde_json::from_value(config["ServerApp"]["jpserver_extensions"].clone()).ok()
     };
     let all: BTreeMap<String, bool> = files.iter().filter_map(|file| read(file)).flatten().collect();
-    all.into_iter().filter_map(|(module, is_on)| is_on.then_some(module)).collect()
+    all.into_iter()
+        .filter_map(|(module, is_on)| is_on.then_some(module))
+        .collect()
 }
 
 /// Whether the page must not load the front end of this name.

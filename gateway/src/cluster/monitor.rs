@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nbos_mesh::Readiness;
 use nbos_control::KernelRecord;
-use nbos_protocol::{NodeName, ReplicaInfo, Role};
+use nbos_mesh::Readiness;
 use nbos_protocol::health::{LogLine, MONITOR_PATH, MonitorRequest, ProcessUsage, Vitals};
+use nbos_protocol::{NodeName, ReplicaInfo, Role};
 use serde::de::DeserializeOwned;
 
 use super::Cluster;
@@ -48,10 +48,15 @@ impl Cluster {
     }
 
     /// A kernel that sleeps, or whose host does not answer, is left out.
-    pub(crate) async fn executor_usage<'a>(&self, kernels: impl IntoIterator<Item = &'a KernelRecord>) -> Vec<ExecutorUsage> {
+    pub(crate) async fn executor_usage<'a>(
+        &self,
+        kernels: impl IntoIterator<Item = &'a KernelRecord>,
+    ) -> Vec<ExecutorUsage> {
         let measure = async |info: ReplicaInfo| {
             let pid = info.pid.filter(|_| info.role == Role::Executor)?;
-            let mut answers = self.ask_monitors(&MonitorRequest::Usage { pid }, Some(info.host.as_str())).await;
+            let mut answers = self
+                .ask_monitors(&MonitorRequest::Usage { pid }, Some(info.host.as_str()))
+                .await;
             let (host, usage) = answers.pop_first()?;
             Some(ExecutorUsage { host, pid, usage })
         };

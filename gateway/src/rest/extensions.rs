@@ -27,12 +27,31 @@ const PYTHON: &str = "python";
 
 /// The beginnings of paths that are the gateway's own, also where it has no route.
 const OWN_PATHS: [&str; 10] = [
-    "/api/cluster", "/api/config", "/api/contents", "/api/kernel", "/api/sessions", "/favicon", "/lab/", "/nbconvert", "/proxy", "/static",
+    "/api/cluster",
+    "/api/config",
+    "/api/contents",
+    "/api/kernel",
+    "/api/sessions",
+    "/favicon",
+    "/lab/",
+    "/nbconvert",
+    "/proxy",
+    "/static",
 ];
 
 /// The ends of jupyterlab-git's paths that take a `POST`, but change no file that travels. The panel asks for some every few seconds.
 const GIT_QUERIES: [&str; 11] = [
-    "/branch", "/changed_files", "/content", "/detailed_log", "/diff", "/log", "/show_prefix", "/show_top_level", "/status", "/tags", "/upstream",
+    "/branch",
+    "/changed_files",
+    "/content",
+    "/detailed_log",
+    "/diff",
+    "/log",
+    "/show_prefix",
+    "/show_top_level",
+    "/status",
+    "/tags",
+    "/upstream",
 ];
 
 /// Files of other hosts that take longer are used as they are here.
@@ -53,7 +72,9 @@ pub(super) async fn export(
 ) -> Result<HttpResponse, Error> {
     let format = request.match_info().get("format").unwrap_or_default();
     if format != PYTHON && FORMATS.iter().all(|(name, _)| *name != format) {
-        return Err(Error::NoSuchPage(format!("the format {format}; notebooks are exported to html, markdown and script")));
+        return Err(Error::NoSuchPage(format!(
+            "the format {format}; notebooks are exported to html, markdown and script"
+        )));
     }
     if request.method() == Method::GET {
         let path = path_of(&request)?;
@@ -81,7 +102,11 @@ pub(super) async fn language_servers(
 }
 
 /// A path without a route may be one of an extension.
-pub(super) async fn other(request: HttpRequest, payload: web::Payload, app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(super) async fn other(
+    request: HttpRequest,
+    payload: web::Payload,
+    app: web::Data<App>,
+) -> Result<HttpResponse, Error> {
     let path = request.path();
     let missing = || Error::NoSuchPage(path.to_owned());
     if app.user_servers.parts.modules().is_empty() || OWN_PATHS.iter().any(|own| path.starts_with(own)) {
@@ -122,7 +147,9 @@ pub(super) async fn jupytext(
 
 /// None if the gateway is to answer itself. The request then has its body again.
 async fn by_jupytext(request: &mut ServiceRequest, app: &App) -> Result<Option<HttpResponse>, Error> {
-    let Ok(path) = path_of(request.request()) else { return Ok(None) };
+    let Ok(path) = path_of(request.request()) else {
+        return Ok(None);
+    };
     let unreadable = |error: actix_web::Error| Error::BadRequest(error.to_string());
     let caller = Caller::extract(request.request()).await?;
     let (disk, is_read) = (app.homes.of(caller.name()), request.method() == Method::GET);
@@ -159,7 +186,11 @@ async fn forward(
     disk.run(|_| Ok(())).await?;
     let mut spec = KernelSpec::default();
     owner::assign(&mut spec, &caller.person, disk.root(), &app.rules.get().users);
-    Box::pin(app.user_servers.forward(request, payload, caller, &spec, disk.root().to_owned())).await
+    Box::pin(
+        app.user_servers
+            .forward(request, payload, caller, &spec, disk.root().to_owned()),
+    )
+    .await
 }
 
 fn path_of(request: &HttpRequest) -> Result<ApiPath, Error> {

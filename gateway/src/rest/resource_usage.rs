@@ -10,7 +10,10 @@ use crate::app::App;
 /// The sum over the caller's own kernels, for the status bar.
 pub(super) async fn total(app: web::Data<App>, caller: Caller) -> HttpResponse {
     let view = app.cluster.view();
-    let own = view.kernels.values().filter(|kernel| kernel.spec.owner() == caller.name());
+    let own = view
+        .kernels
+        .values()
+        .filter(|kernel| kernel.spec.owner() == caller.name());
     let executors = app.cluster.executor_usage(own).await;
     let rss: u64 = executors.iter().map(|executor| executor.usage.rss).sum();
     let limit = app.rules.get().users.tightest(&caller.person, Resource::Memory);

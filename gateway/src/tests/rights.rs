@@ -115,7 +115,9 @@ fn every_route_lets_in_whom_it_should() {
         let row = async |method: Method, path: &'static str| {
             let asked = filled(&path.replace("{id}", &id));
             let statuses = join_all(callers.iter().map(|caller| status(fixture, &method, &asked, caller))).await;
-            let has_owner = ["kernels/{id}", "sessions/{id}", "usage/{id}"].iter().any(|part| path.contains(part));
+            let has_owner = ["kernels/{id}", "sessions/{id}", "usage/{id}"]
+                .iter()
+                .any(|part| path.contains(part));
             let got = statuses.iter().map(|status| match status {
                 401 | 403 => *status,
                 404 if has_owner => 404,

@@ -41,7 +41,7 @@ pub(super) struct Life {
 impl Life {
     pub(super) async fn run(self, started: watch::Sender<Option<Result<PathBuf, String>>>) {
         let user = self.owner.owner();
-        let (mut process, dir, _enclosure) = match Box::pin(self.start()).await {
+        let (_enclosure, dir, mut process) = match Box::pin(self.start()).await {
             Ok(running) => running,
             Err(why) => {
                 tracing::warn!(code = %Subcode::UserServerUnusable, user, why, "a user's jupyter server did not start");
@@ -64,12 +64,15 @@ impl Life {
     }
 
     /// The enclosure is given too, because it must be dropped after the directory in it.
-    async fn start(&self) -> Result<(Process, ProcessDir, Option<Arc<Enclosure>>), String> {
+    async fn start(&self) -> Result<(Option<Arc<Enclosure>>, ProcessDir, Process), String> {
         let (fetch, options) = (Arc::clone(&self.options.packages), &self.options);
         let packages = tokio::task::spawn_blocking(move || fetch()).await;
         let packages = packages.map_err(|error| error.to_string())??;
         let home = self.home.canonicalize().map_err(|error| error.to_string())?;
-        let enclosure = options.kernels.is_isolated().then(|| self.enclosure(&home, packages.as_deref()));
+        let enclosure = options
+            .kernels
+            .is_isolated()
+            .then(|| self.enclosure(&home, packages.as_deref()));
         let enclosure = enclosure.transpose()?;
         let dir = ProcessDir::create(&options.sockets, enclosure.as_ref()).map_err(|error| error.to_string())?;
         let socket = dir.path(SOCKET);
@@ -80,7 +83,9 @@ impl Life {
         let arguments = ["-c".to_owned(), LAUNCHER.to_owned(), settings.to_string()].map(OsString::from);
         let variables = options.kernels.env.iter();
         let program = Program {
-            argv: std::iter::once(options.interpreter.clone().into()).chain(arguments).collect(),
+            argv: std::iter::once(OsString::from(&options.interpreter))
+                .chain(arguments)
+                .collect(),
             env: variables.map(|(name, value)| (name.into(), value.into())).collect(),
             cwd: Some(home),
             store_has_credentials: options.kernels.store_has_credentials,
@@ -95,7 +100,7 @@ impl Life {
         let why = tokio::select! {
             status = process.wait() => status,
             listens = timeout(START_WITHIN, listening) => match listens {
-                Ok(()) => return Ok((process, dir, enclosure)),
+                Ok(()) => return Ok((enclosure, dir, process)),
                 Err(_) => format!("it did not start within {} s", START_WITHIN.as_secs()),
             },
         };

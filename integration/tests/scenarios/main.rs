@@ -89,7 +89,7 @@ mod t80_history;
 mod t81_views;
 mod t82_forks;
 mod t84_servers;
+mod t85_lab;
 mod t88_health;
 mod t89_platforms;
-mod t85_lab;
 mod t90_issue_02;

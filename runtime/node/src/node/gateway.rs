@@ -31,7 +31,13 @@ impl Boot<'_> {
         let python = self.paths.python.clone();
         let interpreter = python.interpreter.clone();
         let packages = move || crate::python::server::fetch(&python).map_err(|error| error.to_string());
-        UserServerOptions::new(interpreter, Arc::new(packages), self.kernels(), self.sockets.to_owned(), guard)
+        UserServerOptions::new(
+            interpreter,
+            Arc::new(packages),
+            self.kernels(),
+            self.sockets.to_owned(),
+            guard,
+        )
     }
 
     pub(super) async fn gateway(

@@ -21,7 +21,9 @@ pub(super) async fn of(pid: u32) -> ProcessUsage {
         let before: BTreeMap<u32, u64> = family.iter().filter_map(|&pid| Some((pid, ticks(pid)?))).collect();
         let began = Instant::now();
         std::thread::sleep(SAMPLE);
-        let used = before.iter().filter_map(|(&pid, &before)| ticks(pid)?.checked_sub(before));
+        let used = before
+            .iter()
+            .filter_map(|(&pid, &before)| ticks(pid)?.checked_sub(before));
         let seconds = used.sum::<u64>() as f64 / TICKS_PER_SECOND;
         ProcessUsage {
             cpu_percent: (100.0 * seconds / began.elapsed().as_secs_f64()).round(),

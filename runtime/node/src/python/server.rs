@@ -12,7 +12,8 @@ use super::{PythonEnv, venv};
 /// The releases that the scenarios have tried.
 const PACKAGES: [&str; 2] = ["jupyter_server==2.21.3", "nbconvert==7.18.0"];
 
-const HAS_BOTH: &str = "import importlib.util as u, sys; sys.exit(not (u.find_spec('jupyter_server') and u.find_spec('nbconvert')))";
+const HAS_BOTH: &str =
+    "import importlib.util as u, sys; sys.exit(not (u.find_spec('jupyter_server') and u.find_spec('nbconvert')))";
 
 /// 20 MB over a slow line.
 const FETCH_WITHIN: Duration = Duration::from_secs(10 * 60);
@@ -20,7 +21,11 @@ const FETCH_WITHIN: Duration = Duration::from_secs(10 * 60);
 /// The directory with the packages, which are fetched if need be. None if the interpreter has them itself. Blocks while pip runs.
 pub fn fetch(python: &PythonEnv) -> Result<Option<PathBuf>, Error> {
     let mut has_both = Command::new(&python.interpreter);
-    if has_both.args(["-I", "-c", HAS_BOTH]).output().is_ok_and(|ended| ended.status.success()) {
+    if has_both
+        .args(["-I", "-c", HAS_BOTH])
+        .output()
+        .is_ok_and(|ended| ended.status.success())
+    {
         return Ok(None);
     }
     let state = python.shim_path.parent().unwrap_or(&python.shim_path);
@@ -43,7 +48,9 @@ pub fn fetch(python: &PythonEnv) -> Result<Option<PathBuf>, Error> {
         let mut pip = venv::pip_install(&python.interpreter);
         pip.arg("--target").arg(&fresh).args(PACKAGES);
         venv::follow(pip, &dir, Instant::now() + FETCH_WITHIN, &mut |_| {})?;
-        venv::flush(&fresh).and_then(|()| fs::rename(&fresh, &dir)).map_err(io_error)?;
+        venv::flush(&fresh)
+            .and_then(|()| fs::rename(&fresh, &dir))
+            .map_err(io_error)?;
     }
     Ok(Some(dir))
 }
