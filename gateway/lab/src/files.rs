@@ -42,8 +42,9 @@ pub(crate) async fn theme(
     caller: Caller,
 ) -> Result<HttpResponse, Error> {
     let installed = lab.installed()?;
-    if let Some((name, place)) = lab.place_of(caller.name(), &path) {
-        return projects::send(&request, lab.clone(), place, format!("{name}/themes/{path}")).await;
+    if let Some((name, place)) = lab.place_of(caller.name(), &path)
+        && let Some(file) = projects::send(&request, lab.clone(), place, format!("{name}/themes/{path}")).await {
+        return Ok(file);
     }
     let mut of_extensions = installed
         .extensions
@@ -103,8 +104,9 @@ pub(crate) async fn extension(
             .insert_header((CACHE_CONTROL, UNTIL_CHANGED))
             .body(own.script));
     }
-    if let Some((_, place)) = lab.place_of(caller.name(), &path) {
-        return projects::send(&request, lab.clone(), place, path.into_inner()).await;
+    if let Some((_, place)) = lab.place_of(caller.name(), &path)
+        && let Some(file) = projects::send(&request, lab.clone(), place, path.to_string()).await {
+        return Ok(file);
     }
     let found = installed.extensions.iter().find_map(|extension| {
         let rest = path.strip_prefix(&extension.name)?.strip_prefix('/')?;

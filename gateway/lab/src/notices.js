@@ -2,8 +2,8 @@
 (() => {
   const STDERR = 'application/vnd.jupyter.stderr';
   const ERROR = 'application/vnd.jupyter.error';
-  // A whole line in one of the forms of the replica and of the Python process.
-  const NOTICE = /^((?:\[(?:NB\d{4}|nbos)\] |nbos: |UsageError: NB\d{4}: ).*)\n?/m;
+  // The forms of the replica and of the Python process. A progress bar may stand before them in the same line.
+  const NOTICE = /((?:\[(?:NB\d{4}|nbos)\] |^nbos: |(?:nbos|^UsageError): NB\d{4}: ).*)\n?/m;
   // A gateway that was killed is back within this time.
   const QUIET_FOR = 4000;
   const ASKED_EVERY = 1000;

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::http::header::{CACHE_CONTROL, ETAG, IF_NONE_MATCH};
@@ -95,9 +96,8 @@ impl Lab {
         now.extend(found.iter().map(|it| (it.extension.name.clone(), it.place.clone())));
         if now != known {
             let text = serde_json::to_string(&now).unwrap_or_default();
-            self.control
-                .put_document(document(user), text.into(), LIST_WITHIN)
-                .await?;
+            // Without the control nodes, the places that are known already still serve.
+            let _ = self.control.put_document(document(user), text.into(), LIST_WITHIN).await;
         }
         Ok(found.into_iter().map(|it| it.extension).collect())
     }
@@ -162,7 +162,7 @@ impl Lab {
     }
 
     /// The state as it is known now: a page does not wait for the control nodes.
-    fn state(&self) -> std::sync::Arc<ControlState> {
+    fn state(&self) -> Arc<ControlState> {
         self.control.watch().borrow().clone()
     }
 
@@ -186,7 +186,7 @@ pub(crate) async fn send(
     lab: web::Data<Lab>,
     mut place: Place,
     path: String,
-) -> Result<HttpResponse, Error> {
+) -> Option<HttpResponse> {
     place.hosts.retain(|host| lab.is_up(host));
     place.hosts.sort_by_key(|host| host != lab.mesh.local());
     for host in place.hosts.clone() {
@@ -195,7 +195,7 @@ pub(crate) async fn send(
         };
         let (size, tag) = (first.size, format!("\"{}\"", first.stamp));
         if request.headers().get(IF_NONE_MATCH).is_some_and(|known| *known == tag) {
-            return Ok(HttpResponse::NotModified().finish());
+            return Some(HttpResponse::NotModified().finish());
         }
         let ending = path.rsplit('.').next().unwrap_or_default();
         let mut response = HttpResponse::Ok();
@@ -224,9 +224,9 @@ pub(crate) async fn send(
                 Ok::<_, io::Error>(Some((bytes, next)))
             }
         });
-        return Ok(response.no_chunking(size).streaming(pieces));
+        return Some(response.no_chunking(size).streaming(pieces));
     }
-    Err(Error::NoSuchPage(request.path().to_owned()))
+    None
 }
 
 /// The extensions of nbos, and those that come with JupyterLab's files, fit no other version of them.

@@ -9,7 +9,7 @@ use std::fs;
 use super::t00_tidy::{files, root};
 
 /// The enums that the page must list. Several enums may have one name, so each comes with a variant that only this one has.
-const LISTED: [(&str, &str); 22] = [
+const LISTED: [(&str, &str); 23] = [
     ("MemberChange", "Admit"),
     ("PeerRequest", "MayGo"),
     ("Kind", "Ping"),
@@ -17,6 +17,7 @@ const LISTED: [(&str, &str); 22] = [
     ("NodeReply", "Tree"),
     ("HostRequest", "Infos"),
     ("HostReply", "Infos"),
+    ("ExtensionRequest", "List"),
     ("Request", "Watch"),
     ("Command", "RegisterHost"),
     ("AccountsRequest", "Book"),
