@@ -92,18 +92,14 @@ def status(page: Page, address: str, token: str) -> None:
         cell = notebook.start(magic + HOLDS)
         host = see_lease(page, gpus)
         Path("go").touch()
-        expect(cell.locator(".nbos-gpu-time")).to_have_text(
-            re.compile(rf"^{gpus} for [\d.:]+ \w+ on {host}")
-        )
+        expect(cell.locator(".nbos-gpu-time")).to_have_text(re.compile(rf"^{gpus} for [\d.:]+ \w+ on {host}"))
 
     headers = {"Authorization": f"token {token}"}
     for change in (
         {"limits": {"user": "admin", "gpus": 16}},
         {"price": {"gpu_hour": 3600}},
     ):
-        assert page.request.post(
-            f"{address}/api/cluster/settings", headers=headers, data=change
-        ).ok
+        assert page.request.post(f"{address}/api/cluster/settings", headers=headers, data=change).ok
     page.set_viewport_size({"width": 1100, "height": 700})
     notebook, item = (
         open_new(page, address, token, "train"),
@@ -118,13 +114,9 @@ def status(page: Page, address: str, token: str) -> None:
 
     refused = notebook.start("%%gpu 99\npass")
     expect(refused.locator(".nbos-stopped")).to_contain_text("NB0")
-    mixed = notebook.run(
-        "import sys; print('mine\\nnbos: a <b>notice</b>\\nmine too', file=sys.stderr); raise OSError('NB0000: mine')"
-    )
+    mixed = notebook.run("import sys; print('mine\\nnbos: a <b>notice</b>\\nmine too', file=sys.stderr); raise OSError('NB0000: mine')")
     expect(mixed.locator(".nbos-notice")).to_have_text("nbos: a <b>notice</b>")
-    expect(mixed.locator(".jp-RenderedText:visible")).to_contain_text(
-        ["mine", "mine too", "Traceback"]
-    )
+    expect(mixed.locator(".jp-RenderedText:visible")).to_contain_text(["mine", "mine too", "Traceback"])
     cell = notebook.start(HOLDS)
     see_lease(page, "2 GPUs")
     page.screenshot(path="status-light.png")
@@ -133,12 +125,8 @@ def status(page: Page, address: str, token: str) -> None:
     expect(page.locator("#jupyterlab-splash")).to_have_count(0)
     page.screenshot(path="status-dark.png")
     item.click()
-    expect(
-        page.get_by_role("row", name="This kernel").get_by_role("cell")
-    ).to_have_text([re.compile(it) for it in (".", "[1-9]", "[1-9]")])
-    expect(
-        page.get_by_role("row", name="GPUs at once").get_by_role("cell")
-    ).to_have_text(["GPUs at once (user admin)", "2", "16"])
+    expect(page.get_by_role("row", name="This kernel").get_by_role("cell")).to_have_text([re.compile(it) for it in (".", "[1-9]", "[1-9]")])
+    expect(page.get_by_role("row", name="GPUs at once").get_by_role("cell")).to_have_text(["GPUs at once (user admin)", "2", "16"])
     page.screenshot(path="status-dialog.png")
     page.get_by_role("button", name="Cancel").click()
 
@@ -146,13 +134,9 @@ def status(page: Page, address: str, token: str) -> None:
     choose(page, "File", "New Launcher")
     expect(item).to_be_hidden()
     page.evaluate("() => { const now = Date.now; Date.now = () => now() + 3600e3; }")
-    page.evaluate(
-        "() => { window.Notification = class { static permission = 'granted'; constructor(text) { window.told = text; } }; }"
-    )
+    page.evaluate("() => { window.Notification = class { static permission = 'granted'; constructor(text) { window.told = text; } }; }")
     Path("go").touch()
-    expect(page.locator(".jp-toast-message")).to_contain_text(
-        re.compile(r"train.ipynb has finished after 1:0\d h")
-    )
+    expect(page.locator(".jp-toast-message")).to_contain_text(re.compile(r"train.ipynb has finished after 1:0\d h"))
     assert "train.ipynb has finished" in page.evaluate("window.told")
     page.get_by_role("button", name="Show", exact=True).click()
     ended(cell)
@@ -162,9 +146,7 @@ def status(page: Page, address: str, token: str) -> None:
     expect(page.locator(".jp-mod-dirty")).to_have_count(0)
     page.goto("about:blank")
     session = page.request.get(f"{address}/api/sessions", headers=headers).json()[0]
-    assert page.request.delete(
-        f"{address}/api/sessions/{session['id']}", headers=headers
-    ).ok
+    assert page.request.delete(f"{address}/api/sessions/{session['id']}", headers=headers).ok
     page.set_viewport_size({"width": 1100, "height": 1600})
     page.goto(f"{address}/lab/workspaces/train/tree/train.ipynb?token={token}")
     notebook = Notebook(page)
@@ -176,9 +158,7 @@ def status(page: Page, address: str, token: str) -> None:
     # Jupyter Notebook has no status bar.
     simple = page.context.new_page()
     simple.goto(f"{address}/notebooks/train.ipynb")
-    expect(Notebook(simple).run("eval('1')").locator(".nbos-gpu-time")).to_contain_text(
-        "2 GPUs"
-    )
+    expect(Notebook(simple).run("eval('1')").locator(".nbos-gpu-time")).to_contain_text("2 GPUs")
     choose(simple, "Kernel", "Choose GPUs…")
     expect(simple.get_by_label("GPUs of this notebook")).to_have_value("2")
     simple.close()
@@ -186,9 +166,7 @@ def status(page: Page, address: str, token: str) -> None:
     # Another notebook waits for the GPUs of all hosts.
     others = [page.context.new_page() for _ in range(3)]
     for number, other in enumerate(others):
-        open_new(other, address, token, f"other{number}").start(
-            "%%gpu 4\nimport time; time.sleep(600)"
-        )
+        open_new(other, address, token, f"other{number}").start("%%gpu 4\nimport time; time.sleep(600)")
         see_lease(other, "4 GPUs")
         other.close(run_before_unload=False)
     cell = notebook.start(HOLDS)
@@ -213,16 +191,12 @@ def away(page: Page, address: str, token: str) -> None:
 def widgets(page: Page, address: str, token: str) -> None:
     open_new(page, address, token, "widgets").run("kept = 42")
     # The cluster has other versions of anywidget and plotly.
-    notebook = install(
-        page, "anywidget==0.9.18 ipympl==0.10.0 plotly==7.3.0 nbformat==5.10.4"
-    )
+    notebook = install(page, "anywidget==0.9.18 ipympl==0.10.0 plotly==7.3.0 nbformat==5.10.4")
     move_widget(notebook)
     bars = notebook.run("import plotly.express as px; px.bar(y=[1, 3, kept])")
     expect(bars.locator(".js-plotly-plot .point")).to_have_count(3)
     expect(bars).not_to_contain_text("Error")
-    figure = notebook.run(
-        "%matplotlib widget\nimport matplotlib.pyplot as plt\nplt.plot([1, 4, 2]);"
-    )
+    figure = notebook.run("%matplotlib widget\nimport matplotlib.pyplot as plt\nplt.plot([1, 4, 2]);")
     expect(figure.locator(".jupyter-matplotlib-figure canvas").first).to_be_visible()
     figure.locator(".jupyter-matplotlib-figure canvas").last.hover()
     expect(figure.locator(".jupyter-matplotlib-footer")).to_contain_text("(x, y)")

@@ -43,7 +43,8 @@ pub(crate) async fn theme(
 ) -> Result<HttpResponse, Error> {
     let installed = lab.installed()?;
     if let Some((name, place)) = lab.place_of(caller.name(), &path)
-        && let Some(file) = projects::send(&request, lab.clone(), place, format!("{name}/themes/{path}")).await {
+        && let Some(file) = projects::send(&request, lab.clone(), place, format!("{name}/themes/{path}")).await
+    {
         return Ok(file);
     }
     let mut of_extensions = installed
@@ -105,7 +106,8 @@ pub(crate) async fn extension(
             .body(own.script));
     }
     if let Some((_, place)) = lab.place_of(caller.name(), &path)
-        && let Some(file) = projects::send(&request, lab.clone(), place, path.to_string()).await {
+        && let Some(file) = projects::send(&request, lab.clone(), place, path.to_string()).await
+    {
         return Ok(file);
     }
     let found = installed.extensions.iter().find_map(|extension| {

@@ -90,14 +90,19 @@ impl Lab {
         let mut sessions = state.sessions.values().filter(|it| it.path == notebook);
         let shown = sessions.find_map(|it| kernels.iter().find(|kernel| kernel.id == it.kernel));
         let known = places(&state, user);
-        let (found, heard) = self.find(self.installed()?, &kernels, shown.map(|it| it.id), &known, within).await;
+        let (found, heard) = self
+            .find(self.installed()?, &kernels, shown.map(|it| it.id), &known, within)
+            .await;
         let mut now = known.clone();
         now.retain(|_, place| !place.hosts.iter().any(|host| heard.contains(host)));
         now.extend(found.iter().map(|it| (it.extension.name.clone(), it.place.clone())));
         if now != known {
             let text = serde_json::to_string(&now).unwrap_or_default();
             // Without the control nodes, the places that are known already still serve.
-            let _ = self.control.put_document(document(user), text.into(), LIST_WITHIN).await;
+            let _ = self
+                .control
+                .put_document(document(user), text.into(), LIST_WITHIN)
+                .await;
         }
         Ok(found.into_iter().map(|it| it.extension).collect())
     }

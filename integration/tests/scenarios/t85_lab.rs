@@ -50,7 +50,13 @@ async fn config(address: &str, token: &str, page: &str) -> Value {
 async fn loaded(address: &str, token: &str, page: &str) -> Vec<String> {
     let config = config(address, token, page).await;
     let all = config["federated_extensions"].as_array().expect("a list").iter();
-    let script = |it: &Value| Some(format!("{}/{}", it["name"].as_str()?.strip_prefix("@test/")?, it["load"].as_str()?));
+    let script = |it: &Value| {
+        Some(format!(
+            "{}/{}",
+            it["name"].as_str()?.strip_prefix("@test/")?,
+            it["load"].as_str()?
+        ))
+    };
     all.filter_map(script).collect()
 }
 
@@ -70,10 +76,17 @@ async fn the_extensions_of_a_project_are_in_its_owners_pages_only() {
     })
     .await;
     let (at, admin) = (cluster.node("h2").gateway_address(), cluster.connection().token);
-    let (ada, bob) = (Person::at(&cluster, "h2", "ada").await, Person::at(&cluster, "h2", "bob").await);
+    let (ada, bob) = (
+        Person::at(&cluster, "h2", "ada").await,
+        Person::at(&cluster, "h2", "bob").await,
+    );
     let (kernel, mut cells) = ada.opens("a.ipynb").await;
     cells.ok(WHEEL).await;
-    let said = stderr(&mut cells, "install('dial', disabledExtensions=['@jupyterlab/toc-extension'])").await;
+    let said = stderr(
+        &mut cells,
+        "install('dial', disabledExtensions=['@jupyterlab/toc-extension'])",
+    )
+    .await;
     assert!(said.contains("NB0570") && said.contains("@test/dial"), "{said}");
     assert_eq!(stderr(&mut cells, "pass").await, "");
 
@@ -82,13 +95,19 @@ async fn the_extensions_of_a_project_are_in_its_owners_pages_only() {
     assert!(disabled.contains("@jupyterlab/toc-extension"), "{disabled}");
     assert!(loaded(&at, &ada.token, "/lab?extensions=cluster").await.is_empty());
     assert!(has_script(&ada.http).await);
-    assert_eq!(ada.http.send("GET", SETTINGS, b"").await.body["schema"]["title"], "dial");
+    assert_eq!(
+        ada.http.send("GET", SETTINGS, b"").await.body["schema"]["title"],
+        "dial"
+    );
     assert_eq!(ada.http.send("PUT", SETTINGS, br#"{"raw": "{}"}"#).await.status, 204);
 
     // The admin's kernel in her folder has her packages, and the admin's page must not.
     let of_admin = Http::new(at.clone(), &admin);
     let session = json!({"path": "users/ada/b.ipynb"}).to_string();
-    assert_eq!(of_admin.send("POST", "/api/sessions", session.as_bytes()).await.status, 201);
+    assert_eq!(
+        of_admin.send("POST", "/api/sessions", session.as_bytes()).await.status,
+        201
+    );
     for (token, http) in [(&bob.token, &bob.http), (&admin, &of_admin)] {
         assert!(loaded(&at, token, "/lab/tree/users/ada/b.ipynb").await.is_empty());
         for path in [SCRIPT, SETTINGS] {
@@ -100,8 +119,17 @@ async fn the_extensions_of_a_project_are_in_its_owners_pages_only() {
 open('outside.js', 'w').write('{}'); os.mkfifo(own + 'pipe.js')
 os.symlink(os.path.abspath('outside.js'), own + 'link.js'); os.symlink(os.getcwd(), own + 'folder')";
     cells.ok(traps).await;
-    for file in ["link.js", "folder/outside.js", "pipe.js", "static", "../../../../../pyvenv.cfg"] {
-        let answer = ada.http.send("GET", &format!("/lab/extensions/@test/dial/{file}"), b"").await;
+    for file in [
+        "link.js",
+        "folder/outside.js",
+        "pipe.js",
+        "static",
+        "../../../../../pyvenv.cfg",
+    ] {
+        let answer = ada
+            .http
+            .send("GET", &format!("/lab/extensions/@test/dial/{file}"), b"")
+            .await;
         assert_eq!(answer.status, 404, "{file}");
     }
 
@@ -118,7 +146,10 @@ async fn heavy_a_page_follows_the_projects_of_its_user() {
         ..Shape::default()
     };
     let mut cluster = Cluster::shaped(shape).await;
-    let (at, ada) = (cluster.node("h1").gateway_address(), Person::at(&cluster, "h1", "ada").await);
+    let (at, ada) = (
+        cluster.node("h1").gateway_address(),
+        Person::at(&cluster, "h1", "ada").await,
+    );
     let (_, mut one) = ada.opens("a.ipynb").await;
     one.ok(&format!("{WHEEL}\ninstall('dial'); os.mkdir('other')")).await;
     let said = stderr(&mut one, "install('served', discovery={'server': {}})").await;
@@ -128,7 +159,10 @@ async fn heavy_a_page_follows_the_projects_of_its_user() {
     let (_, mut other) = ada.opens("other/b.ipynb").await;
     other.ok(&format!("{WHEEL}\ninstall('dial', '2')")).await;
     for (page, version) in [("/lab", 1), ("/lab/tree/other/b.ipynb", 2), ("/lab/tree/a.ipynb", 1)] {
-        assert_eq!(loaded(&at, &ada.token, page).await, [format!("dial/static/entry.{version}.js")]);
+        assert_eq!(
+            loaded(&at, &ada.token, page).await,
+            [format!("dial/static/entry.{version}.js")]
+        );
     }
     for cells in [&mut one, &mut other] {
         cells.ok("%pip uninstall -qy dial").await;
@@ -175,24 +209,42 @@ async fn heavy_the_admins_overrides_are_the_defaults_of_settings() {
         return println!("skipped: it needs the environments that .ci/python makes");
     };
     let prefix = tempfile::tempdir().expect("a directory");
-    let (interpreter, settings) = (prefix.path().join("bin/python"), prefix.path().join("share/jupyter/lab/settings"));
+    let (interpreter, settings) = (
+        prefix.path().join("bin/python"),
+        prefix.path().join("share/jupyter/lab/settings"),
+    );
     for dir in [&prefix.path().join("bin"), &settings] {
         fs::create_dir_all(dir).expect("a directory");
     }
     fs::write(&interpreter, format!("#!/bin/sh\nexec {python:?} \"$@\"\n")).expect("a script");
     fs::set_permissions(&interpreter, fs::Permissions::from_mode(0o755)).expect("its mode");
     let id = "@jupyterlab/apputils-extension:themes";
-    fs::write(settings.join("overrides.json"), json!({id: {"theme": "JupyterLab Dark"}}).to_string()).expect("a file");
+    fs::write(
+        settings.join("overrides.json"),
+        json!({id: {"theme": "JupyterLab Dark"}}).to_string(),
+    )
+    .expect("a file");
     let mut cluster = Cluster::shaped(Shape {
         pages: true,
         interpreter: Some(interpreter),
         ..Shape::default()
     })
     .await;
-    config(&cluster.node("h1").gateway_address(), &cluster.connection().token, "/lab").await;
-    let found = cluster.client_of("h1").get(&format!("/lab/api/settings/{id}"), SHORT).await;
+    config(
+        &cluster.node("h1").gateway_address(),
+        &cluster.connection().token,
+        "/lab",
+    )
+    .await;
+    let found = cluster
+        .client_of("h1")
+        .get(&format!("/lab/api/settings/{id}"), SHORT)
+        .await;
     let theme = &found.expect("the settings")["schema"]["properties"]["theme"];
-    assert_eq!((&theme["default"], &theme["type"]), (&json!("JupyterLab Dark"), &json!("string")));
+    assert_eq!(
+        (&theme["default"], &theme["type"]),
+        (&json!("JupyterLab Dark"), &json!("string"))
+    );
     cluster.stop().await;
 }
 
