@@ -56,11 +56,27 @@ def move_widget(notebook: Notebook) -> Locator:
 
 
 def open_new(page: Page, address: str, token: str, name: str) -> Notebook:
-    cell = {"cell_type": "code", "id": "first", "source": "", "metadata": {}, "outputs": [], "execution_count": None}
+    cell = {
+        "cell_type": "code",
+        "id": "first",
+        "source": "",
+        "metadata": {},
+        "outputs": [],
+        "execution_count": None,
+    }
     metadata = {"kernelspec": {"name": "python3", "display_name": "Python 3"}}
-    content = {"cells": [cell], "metadata": metadata, "nbformat": 4, "nbformat_minor": 5}
+    content = {
+        "cells": [cell],
+        "metadata": metadata,
+        "nbformat": 4,
+        "nbformat_minor": 5,
+    }
     headers = {"Authorization": f"token {token}"}
-    assert page.request.put(f"{address}/api/contents/{name}.ipynb", headers=headers, data={"type": "notebook", "content": content}).ok
+    assert page.request.put(
+        f"{address}/api/contents/{name}.ipynb",
+        headers=headers,
+        data={"type": "notebook", "content": content},
+    ).ok
     page.goto(f"{address}/lab/workspaces/{name}/tree/{name}.ipynb?token={token}")
     return Notebook(page)
 
@@ -78,8 +94,17 @@ def status(page: Page, address: str, token: str) -> None:
         Path("go").touch()
         expect(cell.locator(".nbos-gpu-time")).to_have_text(re.compile(rf"^{gpus} for [\d.:]+ \w+ on {host}"))
 
+    headers = {"Authorization": f"token {token}"}
+    for change in (
+        {"limits": {"user": "admin", "gpus": 16}},
+        {"price": {"gpu_hour": 3600}},
+    ):
+        assert page.request.post(f"{address}/api/cluster/settings", headers=headers, data=change).ok
     page.set_viewport_size({"width": 1100, "height": 700})
-    notebook, item = open_new(page, address, token, "train"), page.locator("#nbos-status")
+    notebook, item = (
+        open_new(page, address, token, "train"),
+        page.locator("#nbos-status"),
+    )
     page.locator(".jp-SideBar [data-id=filebrowser]").click()
     notebook.run("rate = 0.1")
     expect(item).to_have_text(re.compile(r"^h\d·no GPU·safe on 3 hosts$"))
@@ -87,7 +112,7 @@ def status(page: Page, address: str, token: str) -> None:
     expect(item).to_contain_text("2 GPUs on demand")
     holds("2 GPUs")
 
-    refused = notebook.run("%%gpu 99\npass")
+    refused = notebook.start("%%gpu 99\npass")
     expect(refused.locator(".nbos-stopped")).to_contain_text("NB0")
     mixed = notebook.run("import sys; print('mine\\nnbos: a <b>notice</b>\\nmine too', file=sys.stderr); raise OSError('NB0000: mine')")
     expect(mixed.locator(".nbos-notice")).to_have_text("nbos: a <b>notice</b>")
@@ -100,7 +125,8 @@ def status(page: Page, address: str, token: str) -> None:
     expect(page.locator("#jupyterlab-splash")).to_have_count(0)
     page.screenshot(path="status-dark.png")
     item.click()
-    expect(page.get_by_role("row", name="This kernel")).to_have_text(re.compile(r"kernel(?!0\.0 s)\d"))
+    expect(page.get_by_role("row", name="This kernel").get_by_role("cell")).to_have_text([re.compile(it) for it in (".", "[1-9]", "[1-9]")])
+    expect(page.get_by_role("row", name="GPUs at once").get_by_role("cell")).to_have_text(["GPUs at once (user admin)", "2", "16"])
     page.screenshot(path="status-dialog.png")
     page.get_by_role("button", name="Cancel").click()
 
@@ -108,15 +134,16 @@ def status(page: Page, address: str, token: str) -> None:
     choose(page, "File", "New Launcher")
     expect(item).to_be_hidden()
     page.evaluate("() => { const now = Date.now; Date.now = () => now() + 3600e3; }")
+    page.evaluate("() => { window.Notification = class { static permission = 'granted'; constructor(text) { window.told = text; } }; }")
     Path("go").touch()
     expect(page.locator(".jp-toast-message")).to_contain_text(re.compile(r"train.ipynb has finished after 1:0\d h"))
+    assert "train.ipynb has finished" in page.evaluate("window.told")
     page.get_by_role("button", name="Show", exact=True).click()
     ended(cell)
 
     # The choice holds in a new page with a new kernel, and a cell's own comes first.
     page.keyboard.press("Control+s")
     expect(page.locator(".jp-mod-dirty")).to_have_count(0)
-    headers = {"Authorization": f"token {token}"}
     page.goto("about:blank")
     session = page.request.get(f"{address}/api/sessions", headers=headers).json()[0]
     assert page.request.delete(f"{address}/api/sessions/{session['id']}", headers=headers).ok
@@ -125,6 +152,16 @@ def status(page: Page, address: str, token: str) -> None:
     notebook = Notebook(page)
     holds("2 GPUs")
     holds("1 GPU", "%%gpu 1\n")
+    page.keyboard.press("Control+s")
+    expect(page.locator(".jp-mod-dirty")).to_have_count(0)
+
+    # Jupyter Notebook has no status bar.
+    simple = page.context.new_page()
+    simple.goto(f"{address}/notebooks/train.ipynb")
+    expect(Notebook(simple).run("eval('1')").locator(".nbos-gpu-time")).to_contain_text("2 GPUs")
+    choose(simple, "Kernel", "Choose GPUs…")
+    expect(simple.get_by_label("GPUs of this notebook")).to_have_value("2")
+    simple.close()
 
     # Another notebook waits for the GPUs of all hosts.
     others = [page.context.new_page() for _ in range(3)]
@@ -139,7 +176,10 @@ def status(page: Page, address: str, token: str) -> None:
 
 
 def away(page: Page, address: str, token: str) -> None:
-    notebook, dialog = open_new(page, address, token, "away"), page.get_by_role("dialog", name="Server Connection Error")
+    notebook, dialog = (
+        open_new(page, address, token, "away"),
+        page.get_by_role("dialog", name="Server Connection Error"),
+    )
     page.route("**/api**", lambda route: route.abort())
     page.route("**/api/**", lambda route: route.abort())
     expect(dialog).to_be_visible()

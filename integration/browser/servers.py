@@ -63,7 +63,7 @@ def extensions(page: Page, address: str, token: str) -> None:
     page.goto(f"{address}/lab/tree/work/plan.ipynb?token={token}")
     notebook = Notebook(page)
     notebook.says("large = b'x' * 300_000_000; print(6 * 7)", "42")
-    expect(page.locator("#jp-main-statusbar")).to_contain_text(re.compile(r"Mem: [345]\d\d\.\d\d MB"))
+    expect(page.locator("#jp-main-statusbar")).to_contain_text(re.compile(r"Mem:\s+[345]\d\d\.\d\d MB"))
 
     # The language server finds a mistake that no kernel has seen.
     notebook.cells.last.locator(".cm-content").click()

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nbos_integration::{
-    Cluster, Hosts, Http, LONG, Person, Process, SHORT, Shape, Walled, eventually, holds, is_alive, kill_9, memory_kib,
+    Cluster, Hosts, Http, Isolation, LONG, Person, Process, SHORT, Shape, Walled, eventually, holds, is_alive, kill_9, memory_kib,
     small_disks_work, within,
 };
 use serde_json::{Value, json};
@@ -232,7 +232,7 @@ async fn heavy_exports_need_no_installation_and_outlast_their_server() {
 
 #[tokio::test]
 async fn heavy_an_isolated_users_server_has_her_account() {
-    let Some(walled) = Walled::start(1, "user", "[cluster]\nreplicas = 1\n").await else {
+    let Some(walled) = Walled::start(1, "user", "").await else {
         return;
     };
     let ada = walled.user("ada").await;
@@ -263,6 +263,9 @@ async fn heavy_files_of_git_and_jupytext_reach_the_other_hosts() {
     let Some(interpreter) = with_extensions().filter(|_| small_disks_work()) else {
         return;
     };
+    if Isolation::of("t84_servers::heavy_files_of_git_and_jupytext_reach_the_other_hosts") == Isolation::Done {
+        return;
+    }
     let hosts = Hosts::with_disks_and_python(64, &interpreter).await;
     let (here, there) = (hosts.client_of(&["h1"]), hosts.client_of(&["h2"]));
     let origin = hosts.path("origin");
