@@ -25,7 +25,7 @@ def build_and_enter():
     for _, place, kind, options, *_ in map(str.split, Path("/proc/mounts").read_text().splitlines()):
         if kind.startswith("cgroup"):
             path = next((path for names, path in own.items() if names.split(",")[0] in options.split(",")), own.get(""))
-            groups.append(Path(place + path, HERE.name))
+            groups.append(Path(place + path, f"nbos-kubernetes-{os.getpid()}"))
             groups[-1].mkdir()
             for name in ("cpuset.cpus", "cpuset.mems") if "cpuset" in options else ():
                 (groups[-1] / name).write_text((groups[-1].parent / name).read_text())
@@ -38,7 +38,8 @@ def build_and_enter():
     cluster = [Path(__file__).with_suffix(".sh"), image]
     ended = run(*walls, *cluster, sys.executable, "-B", __file__, NBOS, HERE, preexec_fn=enter, check=False)
     print(ended.stdout, ended.stderr)
-    run("find", *groups, "-depth", "-type", "d", "-delete", check=False)
+    until("the cgroups are empty", lambda: not any(it.read_text() for group in groups for it in group.rglob("cgroup.procs")))
+    run("find", *groups, "-depth", "-type", "d", "-delete")
     sys.exit(ended.returncode)
 
 

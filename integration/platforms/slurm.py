@@ -98,12 +98,12 @@ try:
     assert printed == "4 x"
     say("scancel lost nothing")
 
-    long = kernel.send("%%gpu 2\nimport os, time\nwhile not os.path.exists('go'): time.sleep(0.1)\ncount += 1", "long")
+    long = kernel.send(f"%%gpu 2\nimport os, time\nwhile not os.path.exists('{HERE}/go'): time.sleep(0.1)\ncount += 1", "long")
     host = until("the long cell runs", lambda: (it := kernel.record())["resources"]["leased"] and it["executor"])
     job = run("squeue", "--noheader", f"--name=nbos-{host}", "--format=%i").stdout.strip()
     run("scontrol", "update", f"JobId={job}", "TimeLimit=10")
     until("the host drains before its time limit", lambda: host in added("draining"))
-    Path("notebooks/go").touch()
+    Path("go").touch()
     assert Kernel.outcome(long, "long")[1]["content"]["status"] == "ok"
     until("the drained job ends", lambda: f"nbos-{host}" not in jobs(), 180)
     assert kernel.run("print(count)")[0] == "5"

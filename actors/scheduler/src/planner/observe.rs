@@ -102,8 +102,9 @@ impl Observer {
                 false => Origin::Configured,
             };
             let up = |capacity| Event::HostUp { host, capacity, origin };
-            if told.is_none() && matches!(stage, Stage::Lost | Stage::Draining) {
-                // A policy that has just begun learns first what there is.
+            let is_ordered_and_away = *stage == Stage::Away && origin == Origin::Ordered;
+            if told.is_none() && (is_ordered_and_away || matches!(stage, Stage::Lost | Stage::Draining)) {
+                // A policy that has just begun learns first what there is. It would never remove a host that it took for a configured one.
                 events.push(up(capacity(seen, name)));
             }
             events.push(match stage {

@@ -94,6 +94,24 @@ fn an_ordered_host_comes_goes_up_drains_and_ends() {
 }
 
 #[test]
+fn an_ordered_host_that_a_new_policy_cannot_reach_yet_is_known_as_ordered() {
+    let mut scene = Scene::new(&[]);
+    scene.state.apply(Command::Scale(ScaleCommand::Order {
+        count: 1,
+        max: 1,
+        first: "127.0.0.1:7700".parse().unwrap(),
+    }));
+    scene.register("auto-1");
+    let told = scene.observer.observe(&Seen {
+        state: &scene.state,
+        loads: &scene.loads,
+        standing: &|_| Standing::Away,
+        configured: &[],
+    });
+    assert_eq!(told, [up(H1, Origin::Ordered), Event::HostAway { host: H1 }]);
+}
+
+#[test]
 fn a_host_that_does_not_answer_is_away_then_lost_then_back() {
     let mut scene = Scene::new(&["h1"]);
     scene.told();
