@@ -134,6 +134,7 @@ with browser() as new_page:
         f"timeout 900 {NBOS} top --state-dir h1",
         env={**os.environ, "LANG": "C.UTF-8"},
     )
+    until("the terminal shows the hosts", lambda: "Hosts: 3" in screen())
     press("2", "/", "resnet", "Enter", then="Kernels: 1")
     before = kernels[0].record()["executor"]
     press("h", "y", then="Done: hand over")

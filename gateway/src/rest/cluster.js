@@ -113,8 +113,9 @@
 
   const draw_timeline = () => {
     const { users, since, until, reserved_hours, used_hours, saved_cost, currency } = timeline;
-    const money = saved_cost ? ` · ${number(saved_cost)} ${currency}` : '';
-    figure('saved', `${number(reserved_hours - used_hours)} GPU-h${money}`, `${number(used_hours)} used instead of ${number(reserved_hours)}, in the ${at('window').selectedOptions[0].text}`);
+    const money = saved_cost ? `${number(saved_cost)} ${currency} ` : '';
+    const against = `A GPU for each open session would have taken ${number(reserved_hours)}.`;
+    figure('saved', `${number(reserved_hours - used_hours)} GPU-hours`, `${money}in the ${at('window').selectedOptions[0].text}. ${against}`);
     const ranked = Object.entries(users).sort(([, a], [, b]) => sum(b) - sum(a));
     const named = ranked.slice(0, COLOURS.length).sort(([a], [b]) => a.localeCompare(b));
     const rest = ranked.slice(COLOURS.length).map(([, means]) => means);

@@ -103,8 +103,14 @@ impl Screen {
     }
 
     pub(super) fn step(&mut self, key: KeyEvent) -> Step {
-        match (std::mem::take(&mut self.mode), key.code) {
-            (_, KeyCode::Char('c')) if key.modifiers.contains(KeyModifiers::CONTROL) => return Step::Quit,
+        let code = match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
+            (KeyCode::Char('c'), true) => return Step::Quit,
+            // A line that was typed before the view began ends with this key.
+            (KeyCode::Char('j'), true) => KeyCode::Enter,
+            (_, true) => KeyCode::Null,
+            (code, false) => code,
+        };
+        match (std::mem::take(&mut self.mode), code) {
             (Mode::Asking(action), KeyCode::Char('y')) => {
                 self.message = format!("Under way: {action}");
                 return Step::Act(action);
