@@ -57,7 +57,7 @@ impl Audit {
         })
     }
 
-    /// Notes a request that changes something, connects to a kernel or terminal, downloads a file or a session, or is denied. Pages ask
+    /// Notes a request that changes something, connects to a kernel, terminal or web app, downloads a file or a session, or is denied. Pages ask
     /// for all else every few seconds.
     pub(crate) fn request(&self, request: &HttpRequest, status: StatusCode) {
         let (method, path, extensions) = (request.method(), request.path(), request.extensions());
@@ -65,7 +65,7 @@ impl Audit {
         let changes = ![Method::GET, Method::HEAD, Method::OPTIONS].contains(method) && !path.starts_with("/lab/api/");
         let is_noted = match status.as_u16() {
             401 | 403 => true,
-            101 | 404 if kernel.is_some() => true,
+            101 | 307 | 404 if kernel.is_some() => true,
             _ if path.ends_with("/export") && kernel.is_some() => true,
             _ => changes || path.starts_with("/files/") || path.starts_with("/terminals/"),
         };

@@ -7,6 +7,7 @@ mod hub;
 mod logins;
 mod named_tokens;
 mod provider;
+mod ticket;
 
 use std::fmt;
 use std::future::ready;
@@ -27,6 +28,7 @@ pub(crate) use self::chain::Authenticators;
 pub(crate) use self::logins::Attempt;
 pub(crate) use self::named_tokens::new_token;
 pub use self::provider::LoginOptions;
+pub(crate) use self::ticket::Ticket;
 
 /// The cluster's own token, which is the admin's. Never printed. All clones see its replacement.
 #[derive(Clone)]

@@ -7,6 +7,7 @@ mod installed;
 mod kernels;
 mod monitor;
 mod people;
+mod ports;
 mod recovery;
 mod sessions;
 mod tree;

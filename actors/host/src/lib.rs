@@ -13,6 +13,7 @@ mod load;
 mod memory;
 mod node;
 mod plan;
+mod ports;
 mod reporter;
 mod stand_in;
 mod stopping;

@@ -61,6 +61,14 @@ impl Helper {
         self.ask(&Request::Evict { pid, gpu }).await.map(drop)
     }
 
+    /// The socket with which a process of a job listens on this port.
+    pub async fn listener(&self, pid: u32, port: u16) -> Result<Option<crate::Listener>, String> {
+        match self.ask(&Request::Listener { pid, port }).await? {
+            (Answer::Listener(found), _) => Ok(found),
+            (other, _) => Err(format!("the helper answered {other:?}")),
+        }
+    }
+
     /// Orders the end of a job and does not wait for it. It needs no runtime.
     pub fn kill(&self, pid: u32) -> std::io::Result<()> {
         std::os::unix::net::UnixStream::connect(&self.socket)?.write_all(&line(&Request::Kill { pid })?)

@@ -56,11 +56,7 @@ fn signal(ancestors: &[u32], signal: Signal) {
     let mut reached = BTreeSet::new();
     for _ in 0..ROUNDS {
         let before = reached.len();
-        let all = fs::read_dir("/proc").into_iter().flatten().flatten();
-        for pid in all
-            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-            .filter(is_marked)
-        {
+        for pid in all().filter(is_marked) {
             // The second look proves that the held process is still the marked one.
             if reached.insert(pid)
                 && let Ok(process) = hold(pid)
@@ -73,6 +69,17 @@ fn signal(ancestors: &[u32], signal: Signal) {
             return;
         }
     }
+}
+
+/// This process, and every one that has its mark.
+pub(crate) fn members(ancestor: u32) -> BTreeSet<u32> {
+    let mark = Some(mark_of(ancestor));
+    all().filter(|pid| *pid == ancestor || sys::limit_of_locks(*pid) == mark).collect()
+}
+
+fn all() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 pub(crate) fn offer_to_oom_killer(pid: u32) {

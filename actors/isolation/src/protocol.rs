@@ -115,6 +115,11 @@ pub(crate) enum Request {
         pid: u32,
         gpu: u32,
     },
+    /// Asks whether a process of a job listens on this port.
+    Listener {
+        pid: u32,
+        port: u16,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -127,6 +132,7 @@ pub(crate) enum Answer {
     },
     /// Follows `Running`, when the process and all that it started have ended.
     Ended(Ended),
+    Listener(Option<crate::Listener>),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

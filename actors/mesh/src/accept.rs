@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::manager::Message;
 use crate::probe;
 use crate::shared::Shared;
-use crate::{farewell, guest, handshake};
+use crate::{farewell, guest, handshake, tunnel};
 
 /// Pause after a failed accept, which most likely means that no file descriptor is left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -53,7 +53,7 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: Arc<TcpListener>, manager
     }
 }
 
-/// A connection is a peer's link, brings the farewell of a peer that has ended, or comes from a guest or a probe.
+/// A connection is a peer's link or tunnel, brings the farewell of a peer that has ended, or comes from a guest or a probe.
 async fn hear(shared: &Shared, mut stream: TcpStream) -> Result<Option<Message>, handshake::Error> {
     let within = shared.options.handshake();
     let error = match handshake::first_byte(shared, &stream).await {
@@ -66,6 +66,7 @@ async fn hear(shared: &Shared, mut stream: TcpStream) -> Result<Option<Message>,
             let received = timeout(within, guest::receive(shared, stream)).await;
             return received.unwrap_or(Err(handshake::Error::TooLate)).map(|()| None);
         }
+        Ok(tunnel::MARK) => return tunnel::receive(shared, stream).await.map(|()| None),
         Ok(first) => {
             if first == probe::MARK {
                 let answered = timeout(within, probe::answer(shared, &mut stream)).await;

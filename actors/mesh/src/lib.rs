@@ -40,6 +40,7 @@ mod shared;
 mod socket;
 mod timing;
 mod tls;
+mod tunnel;
 mod wire;
 
 pub use address::Address;

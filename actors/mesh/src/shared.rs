@@ -39,6 +39,8 @@ pub(crate) struct Shared {
     pub readiness: Mutex<Readiness>,
     /// The node's queue of machines that want to join.
     pub guests: Mutex<Option<mpsc::Sender<Guest>>>,
+    /// The node's queue of tunnels that have been opened to it.
+    pub tunnels: Mutex<Option<mpsc::Sender<Box<dyn crate::Duplex>>>>,
     pub status: watch::Sender<Arc<BTreeMap<NodeName, PeerStatus>>>,
     pub node_server: Mutex<Option<ActorRef<NodeServerMessage>>>,
     links: RwLock<HashMap<NodeName, Arc<Link>>>,
@@ -81,6 +83,7 @@ impl Shared {
             membership: Mutex::new(membership),
             readiness: Mutex::default(),
             guests: Mutex::new(None),
+            tunnels: Mutex::new(None),
             status: watch::Sender::default(),
             node_server: Mutex::new(None),
             links: RwLock::default(),

@@ -22,6 +22,7 @@ mod membership;
 mod message;
 mod meta;
 mod node;
+mod port;
 mod refusal;
 mod replica;
 mod report;
@@ -53,6 +54,7 @@ pub use membership::{Member, Membership, Replacement};
 pub use message::{HeaderFields, JupyterMessage, execution_state};
 pub use meta::{LentDevice, ReplyMeta, RequestMeta};
 pub use node::NodeName;
+pub use port::{KernelPort, PortReply};
 pub use refusal::Refusal;
 pub use replica::{
     Channel, Known, Listener, Origin, ReplicaReply, ReplicaRequest, SUBSCRIPTION_LEASE, SUBSCRIPTION_RENEWAL,

@@ -148,6 +148,14 @@ subcodes! {
     AuthenticatorSilent = "NB0555" of HubSilent,
     /// a login at the provider has failed
     LoginFailed = "NB0556" of Unauthorized,
+    /// no web app listens on this port
+    NoApp = "NB0560" of NoSuchPage,
+    /// a web app does not answer
+    AppSilent = "NB0561" of KernelUnreachable,
+    /// the address of a web app is not valid
+    TicketInvalid = "NB0562" of NoSuchPage,
+    /// several kernels listen on this port
+    SeveralApps = "NB0563" of BadRequest,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

@@ -51,9 +51,10 @@ pub(crate) async fn theme(
 }
 
 /// The gateway's own extensions, which `page` names.
-const OWN: [(&str, &str); 2] = [
+const OWN: [(&str, &str); 3] = [
     ("nbos/running_cells.js", include_str!("running_cells.js")),
     ("nbos-history/history.js", include_str!("history.js")),
+    ("nbos-web-apps/web_apps.js", include_str!("web_apps.js")),
 ];
 
 /// `GET /lab/extensions/{path}`, which begins with the extension's name.

@@ -144,6 +144,7 @@ fn config(lab: &Installed, asked: &PageAddress) -> Value {
     let own = [
         json!({"name": "nbos", "load": "running_cells.js", "extension": "./running-cells"}),
         json!({"name": "nbos-history", "load": "history.js", "extension": "./history"}),
+        json!({"name": "nbos-web-apps", "load": "web_apps.js", "extension": "./web-apps"}),
     ];
     let installed = lab.extensions.iter().map(|extension| &extension.entry);
     let extensions: Vec<&Value> = installed.chain(&own).collect();

@@ -14,7 +14,9 @@ use nbos_web::Error;
 
 use super::login::enter;
 use super::permission::Permission;
+use super::proxy::PROXIED;
 use super::routes::is_public;
+use super::sandbox;
 use crate::app::App;
 
 /// jupyter_server's policy for answers of the API: a browser that shows one loads and runs nothing.
@@ -28,6 +30,14 @@ pub(crate) async fn authenticate(
 ) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
     let app = app(request.request());
     app.metrics.requests.count();
+    // The answers of web apps have headers of their own, and the audit log has a line for the way in instead.
+    if request.path().starts_with(PROXIED) {
+        if request.method() == Method::OPTIONS {
+            let response = sandbox::preflight(request.headers());
+            return Ok(request.into_response(response));
+        }
+        return Ok(next.call(request).await?.map_into_boxed_body());
+    }
     let mut response = if request.method() == Method::OPTIONS {
         request.into_response(HttpResponse::Ok().finish()).map_into_boxed_body()
     } else {

@@ -13,7 +13,7 @@ use super::{
     admin, environments, exports, forks, history, imports, kernels, kernelspecs, login, members, middleware, operation,
     sessions, shares, status, tokens, usage,
 };
-use super::{backup, health, metrics, recover, timeline};
+use super::{backup, health, metrics, proxy, recover, timeline};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -148,6 +148,15 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/api/cluster/timeline",                web::to(timeline::get)),
         row(Admin,        Method::GET,    "/api/cluster/logs",                    web::to(health::logs)),
         row(User,         Method::GET,    "/cluster",                             web::to(health::page)),
+        row(Kernel(Run),  Method::GET,    "/proxy/{id}/{port:[0-9]+}{path:(/.*)?}", web::to(proxy::of_kernel)),
+        row(Kernel(Run),  Method::POST,   "/proxy/{id}/{port:[0-9]+}{path:(/.*)?}", web::to(proxy::of_kernel)),
+        row(User,         Method::GET,    "/proxy/{port:[0-9]+}{path:(/.*)?}", web::to(proxy::of_caller)),
+        row(Public,       Method::GET,    "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::HEAD,   "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::POST,   "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::PUT,    "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::PATCH,  "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::DELETE, "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
         row(Metrics,      Method::GET,    "/metrics",                             web::to(metrics::get)),
         row(Public,       Method::GET,    "/healthz",                             web::to(health::probe)),
         row(Public,       Method::GET,    "/readyz",                              web::to(health::probe)),

@@ -53,6 +53,8 @@ pub(super) fn filled(path: &str) -> String {
     let mut path = path
         .replace("{id}", &KernelId::random().to_string())
         .replace("{name}", "python3")
+        .replace("{port:[0-9]+}", "6006")
+        .replace("{path:(/.*)?}", "/")
         .replace("{file}", "logo.png")
         .replace("{path:.*}", "a.txt");
     while let Some((before, rest)) = path.split_once('{') {
@@ -68,7 +70,8 @@ fn every_route_and_every_unknown_path_wants_the_token() {
         // An answer to HEAD has no body, and the login page is open.
         let table = routes()
             .into_iter()
-            .filter(|route| route.method != Method::HEAD && route.path != "/login");
+            .filter(|route| route.method != Method::HEAD && route.path != "/login")
+            .filter(|route| !route.path.starts_with("/proxied/"));
         let table = table.map(|route| (route.method, filled(route.path)));
         for (method, path) in table.chain(unknown) {
             let refused = ask(fixture, method.as_str(), &path, "", "").await;

@@ -49,6 +49,10 @@ fn expected(method: &Method, path: &str) -> [u16; 7] {
     let [other, reader, runner, owner] = match of_kernel {
         _ if path == "/login/callback" => return [401; 7],
         _ if path.starts_with("/login") || path.ends_with('z') => return [IN; 7],
+        // A login does not take the place of a ticket.
+        _ if path.starts_with("/proxied/") => return [404; 7],
+        _ if path.starts_with("/proxy/{id}") => [404, 403, IN, IN],
+        _ if path.starts_with("/proxy/") => [404; 4],
         _ if path == "/api/terminals" && method == Method::GET => [IN; 4],
         // A backup has the files of all users, which other admins do not see.
         _ if path.contains("/terminals") || path.starts_with("/api/cluster/backup/") => {
@@ -114,7 +118,7 @@ fn every_route_lets_in_whom_it_should() {
         let row = async |method: Method, path: &'static str| {
             let asked = filled(&path.replace("{id}", &id));
             let statuses = join_all(callers.iter().map(|caller| status(fixture, &method, &asked, caller))).await;
-            let has_owner = path.contains("kernels/{id}") || path.contains("sessions/{id}");
+            let has_owner = path.contains("kernels/{id}") || path.contains("sessions/{id}") || path.starts_with("/prox");
             let got = statuses.iter().map(|status| match status {
                 401 | 403 => *status,
                 404 if has_owner => 404,
@@ -144,6 +148,7 @@ fn a_token_for_metrics_opens_nothing_else() {
             let wanted = match route.path {
                 "/metrics" => 200,
                 "/login/callback" => 401,
+                path if path.starts_with("/proxied/") => 404,
                 _ => 403,
             };
             assert_eq!(got, wanted, "{} {}", route.method, route.path);

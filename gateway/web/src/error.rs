@@ -183,6 +183,7 @@ fn status_of_code(code: Code) -> StatusCode {
         | Code::SessionUnknown
         | Code::NoSuchActor
         | Code::NoSuchGpu
+        | Code::NoSuchPage
         | Code::TokenUnknown
         | Code::UnknownNode
         | Code::EnvironmentUnknown => StatusCode::NOT_FOUND,

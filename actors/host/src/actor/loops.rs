@@ -9,7 +9,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::{Arguments, Message, RETRY};
 use crate::garbage::Collection;
-use crate::{load, memory, trespass};
+use crate::{load, memory, ports, trespass};
 
 /// The control group may be electing; registration goes on until it succeeds.
 const REGISTER_WITHIN: Duration = Duration::from_secs(5);
@@ -46,6 +46,7 @@ pub(super) async fn start(arguments: &Arguments, host: &ActorRef<Message>) -> Re
         task("sweeps", with, sweep),
         task("heap", with, |it, _| it.services.sleepers.trim_heap()),
         task("load", with, |it, _| load::report(it.services.gpus, it.control)),
+        task("ports", with, |it, _| ports::serve(it.services, it.replicas)),
         task("memory", with, |it, _| {
             memory::spare(
                 it.services.mesh.local().clone(),

@@ -132,6 +132,11 @@ impl Jobs {
         self.find(pid).map(|entry| entry.cgroup.signal(signal))
     }
 
+    pub(super) fn listener(&self, pid: u32, port: u16) -> Option<crate::Listener> {
+        let job = self.find(pid).ok()?;
+        crate::Listener::among(|| job.cgroup.members(), port)
+    }
+
     /// Ends the job that a process belongs to.
     pub(super) fn evict(&self, pid: u32, gpu: u32) -> io::Result<()> {
         let found = self

@@ -68,6 +68,11 @@ struct Server {
     jobs: Jobs,
 }
 
+enum Outcome<'a> {
+    Job(Box<Job<'a>>),
+    Answer(Answer),
+}
+
 /// Serves until `SIGTERM` or `SIGINT`, then ends all jobs. The caller has started no thread yet.
 pub fn serve(options: Options) -> Result<(), Error> {
     if !nix::unistd::geteuid().is_root() {
@@ -218,27 +223,29 @@ impl Server {
 
     fn converse(&self, stream: &UnixStream) {
         match self.obey(stream) {
-            Ok(Some(job)) => {
+            Ok(Outcome::Job(job)) => {
                 answer(stream, &Answer::Running { pid: job.pid() });
                 answer(stream, &Answer::Ended(job.attend(stream)));
             }
-            Ok(None) => answer(stream, &Answer::Done),
+            Ok(Outcome::Answer(said)) => answer(stream, &said),
             Err(why) => refuse(stream, &why),
         }
     }
 
-    fn obey(&self, stream: &UnixStream) -> io::Result<Option<Job<'_>>> {
+    fn obey(&self, stream: &UnixStream) -> io::Result<Outcome<'_>> {
         let mut request = Vec::new();
         BufReader::new(stream.take(MAX_LINE)).read_until(b'\n', &mut request)?;
         // The parser's own message may quote a variable of the kernel, and refusals are logged.
         let unknown = |_| io::Error::other("the helper does not understand the request; it may be of another version");
+        let done = |()| Outcome::Answer(Answer::Done);
         match serde_json::from_slice(&request).map_err(unknown)? {
-            Request::Hello => Ok(None),
-            Request::Kill { pid } => self.jobs.kill(pid).map(|()| None),
-            Request::Pause { pid } => self.jobs.signal(pid, rustix::process::Signal::STOP).map(|()| None),
-            Request::Resume { pid } => self.jobs.signal(pid, rustix::process::Signal::CONT).map(|()| None),
-            Request::Evict { pid, gpu } => self.jobs.evict(pid, gpu).map(|()| None),
-            Request::Adopt { parent, pid } => self.jobs.adopt(parent, pid).map(Some),
+            Request::Hello => Ok(done(())),
+            Request::Listener { pid, port } => Ok(Outcome::Answer(Answer::Listener(self.jobs.listener(pid, port)))),
+            Request::Kill { pid } => self.jobs.kill(pid).map(done),
+            Request::Pause { pid } => self.jobs.signal(pid, rustix::process::Signal::STOP).map(done),
+            Request::Resume { pid } => self.jobs.signal(pid, rustix::process::Signal::CONT).map(done),
+            Request::Evict { pid, gpu } => self.jobs.evict(pid, gpu).map(done),
+            Request::Adopt { parent, pid } => self.jobs.adopt(parent, pid).map(|job| Outcome::Job(Box::new(job))),
             Request::Start(start) => {
                 start.check().map_err(io::Error::other)?;
                 let uid = self.accounts.of(&start.tenant.user)?;
@@ -251,7 +258,7 @@ impl Server {
                     user: Ids { uid, gid: uid },
                     groups: self.options.groups.clone(),
                 };
-                self.jobs.start(&plan).map(Some)
+                self.jobs.start(&plan).map(|job| Outcome::Job(Box::new(job)))
             }
         }
     }

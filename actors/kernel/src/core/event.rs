@@ -110,6 +110,8 @@ pub(crate) enum Event {
     Suspension(Suspension),
     /// The host is short of memory, and this session has not been used for longer than the others there.
     Unload,
+    /// A gateway has a connection to a server that the session runs on this host.
+    Visited,
     /// This host's disk, or the quota of the session's owner, is nearly full.
     ShortOfRoom,
     /// The session was asleep when this replica last ran: idle since then, after so many cells.

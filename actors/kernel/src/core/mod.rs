@@ -233,6 +233,7 @@ impl Core {
             Event::GpusWanted => self.gpus_wanted(),
             Event::Suspension(aside) => self.note_suspension(aside),
             Event::Unload => self.unload(),
+            Event::Visited => self.note_visit(),
             Event::ShortOfRoom => self.keeper.lacks_room(),
             Event::Slept { since, cells } => self.slept(since, cells),
             Event::Alarm(attendance) => self.offer_hibernation(attendance),

@@ -98,6 +98,12 @@ impl Core {
         }
     }
 
+    pub(super) fn note_visit(&mut self) {
+        if !self.is_asleep() {
+            self.sleep.used_at = self.step.now;
+        }
+    }
+
     /// The log has shown no cell yet beyond those before the sleep.
     pub(super) fn still_sleeps(&self) -> bool {
         let state = self.log.state();

@@ -46,6 +46,11 @@ impl ReplicaHandle {
         let _ = self.0.cast(Message::Event(Event::Unload));
     }
 
+    /// A web app of the session is in use, so the session is not idle.
+    pub fn note_visit(&self) {
+        let _ = self.0.cast(Message::Event(Event::Visited));
+    }
+
     /// The host is drained, or no longer is.
     pub fn plan_stop(&self, plan: Option<PlannedStop>) {
         let _ = self.0.cast(Message::Event(Event::Stop(plan)));

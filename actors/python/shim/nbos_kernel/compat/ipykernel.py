@@ -19,7 +19,8 @@ LIBRARY = Library(
         "ipykernel.kernelapp": "IPKernelApp._bind_socket",
         "ipykernel.kernelbase": "Kernel._execute_sleep" if IS_KNOWN else "",
     },
-    unchecked="_events _fid _main_to_shell_channel _original_stdstream_copy _reply_subshell_for _shell_channel_to_main _should_watch",
+    unchecked="_events _fid _main_to_shell_channel _original_stdstream_copy _pipe_port "
+    "_reply_subshell_for _shell_channel_to_main _should_watch",
     files="run/app.py run/comm_routes.py run/lean.py run/outputs.py",
 )
 LIBRARY.require()

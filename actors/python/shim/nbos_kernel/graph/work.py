@@ -2,7 +2,7 @@
 
 They cannot leave their process. So the session's record says what is at work and where: the cluster moves such a session only if
 it has to, and the notebook is told then. What only waits for something to do is not at work: an idle pool, a monitor of
-progress bars, a server that nobody asks.
+progress bars. A server in a thread is at work, because its pages may be asked for at any time.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Any
 
 from nbos_kernel.compat import stdlib
 from nbos_kernel.graph.background import Background
+from nbos_kernel.graph.ports import Ports
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.settings.magics import is_library_file
 from nbos_kernel.wire.delta import Delta, Packed
@@ -53,6 +54,7 @@ class Work:
         self._worked: dict[str, float] = {}
         self._spent: dict[str, tuple[float, float]] = {}
         self._processes: list[tuple[str, Item, bool]] = []
+        self._ports = Ports()
         # What the session's record says.
         self._told: dict[str, Any] | None = None
 
@@ -105,6 +107,8 @@ class Work:
             busy = name is not None and not waits or self._uses_processor(key, f"/proc/self/task/{thread.native_id}/stat", now)
             what = name or getattr(stdlib.target_of(thread), "__qualname__", type(thread).__qualname__)
             found.append((key, {"kind": "thread", "name": thread.name, "what": what}, busy))
+        for port in self._ports.listening() if found else ():
+            found.append((f"port {port}", {"kind": "server", "name": f"port {port}", "what": "listening"}, True))
         for task in background.tasks():
             what = getattr(task.get_coro(), "__qualname__", "")
             found.append((f"task {id(task)}", {"kind": "task", "name": task.get_name(), "what": what}, True))

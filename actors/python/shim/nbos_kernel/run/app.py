@@ -23,6 +23,7 @@ from traitlets import Type
 from traitlets.config import Config
 
 from nbos_kernel.compat import check
+from nbos_kernel.graph import ports
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
 from nbos_kernel.run import comm_routes, debugger, gpu_magic, history_magics, lean, saver
@@ -133,4 +134,6 @@ def main(argv: list[str] | None = None) -> None:
     app: Any = KernelApp.instance(config=_settings())
     app.side, app.audited = side, args.audit
     app.initialize(["-f", args.connection_file])
+    # Forked processes send their outputs to this port.
+    ports.keep_out(getattr(app.iopub_thread, "_pipe_port", 0), beside=args.side)
     app.start()
