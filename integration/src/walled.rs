@@ -88,7 +88,10 @@ impl Walled {
 
     /// The first gateway's `HOST:PORT`, and the admin's token.
     pub fn entrance(&self) -> (String, String) {
-        (self.gateways[0].trim_start_matches("http://").to_owned(), TOKEN.to_owned())
+        (
+            self.gateways[0].trim_start_matches("http://").to_owned(),
+            TOKEN.to_owned(),
+        )
     }
 
     /// A client with a new token of this user.

@@ -102,14 +102,18 @@ impl Ports {
     async fn permit(&self, kernel: KernelId) -> Option<OwnedSemaphorePermit> {
         let mut free = self.free.lock().await;
         free.retain(|_, permits| permits.available_permits() < MAX_OF_KERNEL);
-        let permits = free.entry(kernel).or_insert_with(|| Arc::new(Semaphore::new(MAX_OF_KERNEL)));
+        let permits = free
+            .entry(kernel)
+            .or_insert_with(|| Arc::new(Semaphore::new(MAX_OF_KERNEL)));
         Arc::clone(permits).try_acquire_owned().ok()
     }
 
     async fn listener(&self, pid: u32, port: u16) -> Option<Listener> {
         match &self.helper {
             Some(helper) => helper.listener(pid, port).await.ok()?,
-            None => tokio::task::spawn_blocking(move || Listener::below(pid, port)).await.ok()?,
+            None => tokio::task::spawn_blocking(move || Listener::below(pid, port))
+                .await
+                .ok()?,
         }
     }
 }

@@ -74,7 +74,9 @@ fn signal(ancestors: &[u32], signal: Signal) {
 /// This process, and every one that has its mark.
 pub(crate) fn members(ancestor: u32) -> BTreeSet<u32> {
     let mark = Some(mark_of(ancestor));
-    all().filter(|pid| *pid == ancestor || sys::limit_of_locks(*pid) == mark).collect()
+    all()
+        .filter(|pid| *pid == ancestor || sys::limit_of_locks(*pid) == mark)
+        .collect()
 }
 
 fn all() -> impl Iterator<Item = u32> {

@@ -48,7 +48,10 @@ impl Listener {
 }
 
 fn on_port(port: u16) -> Vec<Listener> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(File::open).into_iter().flatten();
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"]
+        .map(File::open)
+        .into_iter()
+        .flatten();
     // Linux lists the listening sockets first, and a busy host has many others.
     let listening = tables.flat_map(|table| {
         let rows = BufReader::new(table).lines().map_while(Result::ok);
@@ -60,7 +63,10 @@ fn on_port(port: u16) -> Vec<Listener> {
 /// A row as proc_net_tcp.rst describes it. None for a socket that does not listen.
 fn parse(row: &str) -> Option<Listener> {
     let fields: Vec<&str> = row.split_whitespace().collect();
-    let (ip, port) = fields.get(1).filter(|_| fields.get(3) == Some(&LISTEN))?.split_once(':')?;
+    let (ip, port) = fields
+        .get(1)
+        .filter(|_| fields.get(3) == Some(&LISTEN))?
+        .split_once(':')?;
     let words = (0..ip.len()).step_by(8);
     let words = words.filter_map(|at| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok());
     let bytes: Vec<u8> = words.flat_map(u32::to_ne_bytes).collect();

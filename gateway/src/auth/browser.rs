@@ -167,7 +167,15 @@ fn is_page(path: &str) -> bool {
         path.strip_prefix(root)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    let pages = ["/cluster", "/doc", "/tree", "/notebooks", "/edit", "/consoles", "/proxy"];
+    let pages = [
+        "/cluster",
+        "/doc",
+        "/tree",
+        "/notebooks",
+        "/edit",
+        "/consoles",
+        "/proxy",
+    ];
     path == "/" || pages.into_iter().any(below) || below("/lab") && !below("/lab/api") && !below("/lab/extensions")
 }
 

@@ -59,7 +59,9 @@ impl Ticket {
         if token.secret().is_empty() || signature(token, body) != *shown {
             return None;
         }
-        nbos_mesh::codec::decode::<Self>(body).ok().filter(|ticket| ticket.until > now)
+        nbos_mesh::codec::decode::<Self>(body)
+            .ok()
+            .filter(|ticket| ticket.until > now)
     }
 
     /// The kernel, as long as the user may run cells in it.

@@ -56,7 +56,9 @@ pub(super) async fn of_caller(
     let (port, view) = (port(&request)?, app.cluster.current_view().await?);
     let own = view.kernels.values().filter(|it| it.spec.owner() == caller.name());
     let infos = app.cluster.infos(own).await;
-    let awake = infos.iter().filter(|(_, infos)| infos.iter().any(|it| it.pid.is_some()));
+    let awake = infos
+        .iter()
+        .filter(|(_, infos)| infos.iter().any(|it| it.pid.is_some()));
     let awake: Vec<&KernelRecord> = awake.filter_map(|(id, _)| view.kernels.get(id)).collect();
     let tunnels = join_all(awake.iter().map(|kernel| app.cluster.connect(kernel, port))).await;
     let found = awake.iter().zip(tunnels);
@@ -64,7 +66,10 @@ pub(super) async fn of_caller(
     if found.len() > 1 {
         let address = |kernel| format!("{}/proxy/{kernel}/{port}/", app.base_url.prefix());
         let addresses: Vec<String> = found.iter().map(|(kernel, _)| address(*kernel)).collect();
-        let why = format!("several of your kernels listen on port {port}; open {}", addresses.join(" or "));
+        let why = format!(
+            "several of your kernels listen on port {port}; open {}",
+            addresses.join(" or ")
+        );
         return Err(Error::Refused(Subcode::SeveralApps.refusal(why)));
     }
     let none = || Error::Refused(Subcode::NoApp.refusal(format!("none of your kernels listens on port {port}")));
@@ -193,7 +198,10 @@ fn guarded(tunnel: Box<dyn Duplex>, app: web::Data<App>, ticket: String) -> Dupl
 /// The path to which an app redirects, counted from its root. None for a relative address and for another site.
 fn path_in_app<'a>(location: &'a str, port: u16, prefix: &str) -> Option<&'a str> {
     let local = |host| location.strip_prefix(&format!("http://{host}:{port}"));
-    let path = ["localhost", "127.0.0.1"].into_iter().find_map(local).unwrap_or(location);
+    let path = ["localhost", "127.0.0.1"]
+        .into_iter()
+        .find_map(local)
+        .unwrap_or(location);
     let path = path.strip_prefix(prefix).unwrap_or(path);
     (path.starts_with('/') && !path.starts_with("//")).then_some(path)
 }
@@ -206,7 +214,8 @@ fn below(request: &HttpRequest, names: usize) -> &str {
 
 fn port(request: &HttpRequest) -> Result<u16, Error> {
     let text = request.match_info().query("port");
-    text.parse().map_err(|_| Error::BadRequest(format!("{text} is not a port")))
+    text.parse()
+        .map_err(|_| Error::BadRequest(format!("{text} is not a port")))
 }
 
 fn invalid() -> Error {

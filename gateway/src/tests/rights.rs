@@ -118,7 +118,8 @@ fn every_route_lets_in_whom_it_should() {
         let row = async |method: Method, path: &'static str| {
             let asked = filled(&path.replace("{id}", &id));
             let statuses = join_all(callers.iter().map(|caller| status(fixture, &method, &asked, caller))).await;
-            let has_owner = path.contains("kernels/{id}") || path.contains("sessions/{id}") || path.starts_with("/prox");
+            let has_owner =
+                path.contains("kernels/{id}") || path.contains("sessions/{id}") || path.starts_with("/prox");
             let got = statuses.iter().map(|status| match status {
                 401 | 403 => *status,
                 404 if has_owner => 404,

@@ -64,10 +64,14 @@ impl Answer {
 /// `line` is a method and a path.
 async fn ask(gateway: &str, line: &str, headers: &str, body: &[u8]) -> Answer {
     let length = body.len();
-    let head = format!("{line} HTTP/1.1\r\nhost: {gateway}\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n");
+    let head =
+        format!("{line} HTTP/1.1\r\nhost: {gateway}\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n");
     within(line, SHORT, async {
         let mut stream = TcpStream::connect(gateway).await.expect("the gateway accepts");
-        stream.write_all(&[head.as_bytes(), body].concat()).await.expect("it reads");
+        stream
+            .write_all(&[head.as_bytes(), body].concat())
+            .await
+            .expect("it reads");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.expect("it answers");
         Answer(answer)
@@ -76,7 +80,13 @@ async fn ask(gateway: &str, line: &str, headers: &str, body: &[u8]) -> Answer {
 }
 
 async fn get(gateway: &str, path: &str, token: &str) -> Answer {
-    ask(gateway, &format!("GET {path}"), &format!("authorization: token {token}\r\n"), b"").await
+    ask(
+        gateway,
+        &format!("GET {path}"),
+        &format!("authorization: token {token}\r\n"),
+        b"",
+    )
+    .await
 }
 
 /// The address with the ticket.
@@ -94,36 +104,57 @@ async fn serve(cells: &mut Cells, port: u16) -> u16 {
 }
 
 async fn share(owner: &Person, kernel: &Kernel, access: &str) {
-    let (path, body) = (format!("/api/cluster/kernels/{}/shares/bob", kernel.id), json!({"access": access}));
+    let (path, body) = (
+        format!("/api/cluster/kernels/{}/shares/bob", kernel.id),
+        json!({"access": access}),
+    );
     let answer = owner.http.send("PUT", &path, body.to_string().as_bytes()).await;
     assert!(answer.status < 300, "{}", answer.body);
 }
 
 #[tokio::test]
 async fn an_app_is_reached_through_every_gateway_by_those_who_may_run_cells() {
-    let cluster = Cluster::shaped(Shape::default()).await;
-    let (ada, bob) = (Person::at(&cluster, "h1", "ada").await, Person::at(&cluster, "h1", "bob").await);
+    let mut cluster = Cluster::shaped(Shape::default()).await;
+    let (ada, bob) = (
+        Person::at(&cluster, "h1", "ada").await,
+        Person::at(&cluster, "h1", "bob").await,
+    );
     let (kernel, mut cells) = ada.opens("a.ipynb").await;
     let port = serve(&mut cells, 0).await;
-    let (h1, app) = (&cluster.node("h1").gateway_address(), format!("/proxy/{}/{port}", kernel.id));
+    let (h1, app) = (
+        &cluster.node("h1").gateway_address(),
+        format!("/proxy/{}/{port}", kernel.id),
+    );
     let root = enter(h1, &format!("/proxy/{port}"), &ada.token).await;
     let deep = enter(h1, &format!("{app}/a%2Fb?x=1&token={}", ada.token), "").await;
     assert!(deep.ends_with("/a%2Fb?x=1"), "{deep}");
 
     let login = "authorization: token hunter2\r\ncookie: a=hunter2\r\nx-forwarded-access-token: hunter2\r\n";
     for node in ["h1", "h2", "h3"] {
-        let (gateway, line) = (cluster.node(node).gateway_address(), format!("PUT {deep}&token=hunter2"));
+        let (gateway, line) = (
+            cluster.node(node).gateway_address(),
+            format!("PUT {deep}&token=hunter2"),
+        );
         let answer = ask(&gateway, &line, login, &vec![7; 3_000_000]).await;
         let told = answer.json();
-        assert_eq!((&told["uri"], &told["bytes"]), (&json!("/a%2Fb?x=1"), &json!(3_000_000)));
-        assert!(!answer.0.contains("hunter2") && !answer.0.contains("planted"), "{}", answer.0);
+        assert_eq!(
+            (&told["uri"], &told["bytes"]),
+            (&json!("/a%2Fb?x=1"), &json!(3_000_000))
+        );
+        assert!(
+            !answer.0.contains("hunter2") && !answer.0.contains("planted"),
+            "{}",
+            answer.0
+        );
         let policy = answer.header("content-security-policy").expect("a policy");
         assert!(policy.starts_with("sandbox ") && !policy.contains("same-origin"));
     }
     assert_eq!(enter(h1, &format!("{root}away"), "").await, format!("{root}there?a=1"));
     let page = ask(h1, &format!("GET {root}page"), "accept: text/html\r\n", b"").await;
     page.is(200, "<!DOCTYPE html><script src=");
-    get(h1, &root.replacen("/proxied/", "/proxied/AAAA", 1), &ada.token).await.is(404, "NB0562");
+    get(h1, &root.replacen("/proxied/", "/proxied/AAAA", 1), &ada.token)
+        .await
+        .is(404, "NB0562");
 
     get(h1, &app, &bob.token).await.is(404, "Kernel does not exist");
     get(h1, &format!("/proxy/{port}/"), &bob.token).await.is(404, "NB0560");
@@ -132,7 +163,11 @@ async fn an_app_is_reached_through_every_gateway_by_those_who_may_run_cells() {
     let connected = tokio_tungstenite::connect_async(format!("ws://{h1}{his}echo")).await;
     let (mut socket, large) = (connected.expect("a WebSocket").0, Message::binary(vec![1; 1_000_000]));
     socket.send(large.clone()).await.expect("it is sent");
-    assert!(within("the echo", SHORT, socket.next()).await.is_some_and(|it| it.is_ok_and(|it| it == large)));
+    assert!(
+        within("the echo", SHORT, socket.next())
+            .await
+            .is_some_and(|it| it.is_ok_and(|it| it == large))
+    );
     share(&ada, &kernel, "read").await;
     assert!(!matches!(within("its end", SHORT, socket.next()).await, Some(Ok(_))));
     get(h1, &his, "").await.is(404, "NB0562");
@@ -149,7 +184,11 @@ async fn reaches_only_its_own(gateway: &str, token: &str, kernel: &Kernel, cells
     get(gateway, &root, "").await.is(200, "Directory listing");
     let ours = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let pipe = port_of(cells, "print(get_ipython().kernel.iopub_thread._pipe_port)").await;
-    for port in [ours.local_addr().expect("its address").port(), serve(other, 0).await, pipe] {
+    for port in [
+        ours.local_addr().expect("its address").port(),
+        serve(other, 0).await,
+        pipe,
+    ] {
         get(gateway, &path(port), token).await.is(404, "NB0560");
     }
     assert!(tokio::time::timeout(Duration::ZERO, ours.accept()).await.is_err());
@@ -170,15 +209,22 @@ async fn heavy_isolated_kernels_show_their_own_ports_only() {
 
 #[tokio::test]
 async fn heavy_a_port_that_is_no_web_app_or_not_one_kernels_is_refused() {
-    let cluster = Cluster::shaped(Shape::default()).await;
-    let (ada, h1) = (Person::at(&cluster, "h1", "ada").await, &cluster.node("h1").gateway_address());
+    let mut cluster = Cluster::shaped(Shape::default()).await;
+    let (ada, h1) = (
+        Person::at(&cluster, "h1", "ada").await,
+        &cluster.node("h1").gateway_address(),
+    );
     let ((kernel, mut cells), (_, mut other)) = (ada.opens("a.ipynb").await, ada.opens("b.ipynb").await);
     let mute = "import socket, threading\ns = socket.create_server(('127.0.0.1', 0)); print(s.getsockname()[1])\n\
         def close():\n    while True: s.accept()[0].close()\nthreading.Thread(target=close, daemon=True).start()";
     let port = port_of(&mut cells, mute).await;
     let root = enter(h1, &format!("/proxy/{port}/"), &ada.token).await;
     get(h1, &root, "").await.is(503, "NB0561");
-    other.ok(&format!("import socket; s = socket.create_server(('127.0.0.2', {port}))")).await;
+    other
+        .ok(&format!(
+            "import socket; s = socket.create_server(('127.0.0.2', {port}))"
+        ))
+        .await;
     get(h1, &format!("/proxy/{port}/"), &ada.token).await.is(400, "NB0563");
     get(h1, "/proxy/70000/", &ada.token).await.is(400, "not a port");
     kernel.delete().await;
@@ -189,15 +235,27 @@ async fn heavy_a_port_that_is_no_web_app_or_not_one_kernels_is_refused() {
 #[tokio::test]
 async fn heavy_an_app_keeps_its_session_awake() {
     let extra = "[idle]\nsleep_after = 3\n".to_owned();
-    let cluster = Cluster::shaped(Shape { extra, ..Shape::default() }).await;
-    let (ada, h1) = (Person::at(&cluster, "h1", "ada").await, &cluster.node("h1").gateway_address());
+    let mut cluster = Cluster::shaped(Shape {
+        extra,
+        ..Shape::default()
+    })
+    .await;
+    let (ada, h1) = (
+        Person::at(&cluster, "h1", "ada").await,
+        &cluster.node("h1").gateway_address(),
+    );
     let (_, mut cells) = ada.opens("thread.ipynb").await;
     let thread = "import http.server as h, threading\ndef serve():\n    s = h.HTTPServer(('127.0.0.1', 0), h.SimpleHTTPRequestHandler)\n    \
         threading.Thread(target=s.serve_forever, daemon=True).start()\n    print(s.server_port)\nserve()";
     let unasked = port_of(&mut cells, thread).await;
     // The kernel does not know of a daemon, so only its use counts.
     let (kernel, mut cells) = ada.opens("daemon.ipynb").await;
-    let root = enter(h1, &format!("/proxy/{}/", port_of(&mut cells, DAEMON).await), &ada.token).await;
+    let root = enter(
+        h1,
+        &format!("/proxy/{}/", port_of(&mut cells, DAEMON).await),
+        &ada.token,
+    )
+    .await;
     for _ in 0..40 {
         get(h1, &root, "").await.is(200, "Directory listing");
         tokio::time::sleep(Duration::from_millis(250)).await;
@@ -219,7 +277,7 @@ async fn heavy_tensorboard_gradio_and_dask_work_from_unchanged_cells() {
         interpreter: Some(kernels),
         ..Shape::default()
     };
-    let cluster = Cluster::shaped(shape).await;
+    let mut cluster = Cluster::shaped(shape).await;
     browse(&driver, &cluster, "apps:every_app", "h2").await;
     cluster.stop().await;
 }

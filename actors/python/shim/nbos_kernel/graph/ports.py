@@ -15,7 +15,7 @@ _OWN = ".own-port-"
 
 
 def keep_out(port: int, beside: str) -> None:
-    """Tell the node that a port is the kernel's own and no web app. An open file says so, because forked processes inherit it with the socket."""
+    """Tell the node that a port is the kernel's own by an open file, which forked processes inherit with the socket."""
     path = f"{beside}{_OWN}{port}"
     with suppress(OSError):
         os.open(path, os.O_CREAT | os.O_RDONLY, 0o600)
