@@ -70,7 +70,7 @@ macro_rules! script {
     };
 }
 
-pub(crate) const OWN: [Own; 3] = [
+pub(crate) const OWN: [Own; 4] = [
     Own {
         name: "nbos",
         file: "running_cells.js",
@@ -85,6 +85,11 @@ pub(crate) const OWN: [Own; 3] = [
         name: "nbos-status",
         file: "status.js",
         script: script!("status.js", "cells.js", "notices.js"),
+    },
+    Own {
+        name: "nbos-web-apps",
+        file: "web_apps.js",
+        script: include_str!("web_apps.js"),
     },
 ];
 
