@@ -29,7 +29,7 @@ def commit(page: Page, name: str, message: str) -> None:
     row = panel.locator(f"[title^='{name} ']").first
     row.hover()
     row.locator("button[title='Stage this change'], button[title='Track this file']").click()
-    panel.get_by_placeholder(re.compile("^Summary")).fill(message)
+    panel.get_by_placeholder(re.compile("^Commit message")).fill(message)
     with page.expect_response(re.compile("/git/.*commit")) as committed:
         panel.get_by_role("button", name="Commit", exact=True).click()
     assert committed.value.ok, committed.value.text()

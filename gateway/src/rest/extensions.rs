@@ -40,13 +40,15 @@ const OWN_PATHS: [&str; 10] = [
 ];
 
 /// The ends of jupyterlab-git's paths that take a `POST`, but change no file that travels. The panel asks for some every few seconds.
-const GIT_QUERIES: [&str; 11] = [
+const GIT_QUERIES: [&str; 13] = [
     "/branch",
     "/changed_files",
     "/content",
     "/detailed_log",
     "/diff",
+    "/diffnotebook",
     "/log",
+    "/remote/fetch",
     "/show_prefix",
     "/show_top_level",
     "/status",
@@ -115,7 +117,7 @@ pub(super) async fn other(
     Permission::User.check(&request, &app).await?;
     let caller = Caller::extract(&request).await?;
     let disk = app.homes.of(caller.name());
-    let is_git_query = path.starts_with("/git/") && GIT_QUERIES.iter().any(|end| path.ends_with(end));
+    let is_git_query = path.starts_with("/git/") && GIT_QUERIES.iter().any(|end| path.ends_with(end)) || path == "/nbdime/api/isgit";
     let answer = forward(&request, payload, &app, &caller, &disk);
     let answer = match request.method().is_safe() || is_git_query {
         true => answer.await?,

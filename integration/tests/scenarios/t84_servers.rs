@@ -306,6 +306,25 @@ async fn heavy_files_of_git_and_jupytext_reach_the_other_hosts() {
     hosts.end().await;
 }
 
+#[tokio::test]
+async fn heavy_a_paired_notebook_opens_although_its_server_cannot_start() {
+    let Some(interpreter) = with_extensions() else { return };
+    let config = tempfile::tempdir().expect("a directory");
+    fs::write(config.path().join("jupyter_server_config.py"), "import os; os._exit(3)").expect("a file");
+    let extra = format!("[kernel.env]\nJUPYTER_CONFIG_DIR = {:?}\n", config.path());
+    let shape = Shape { pages: true, interpreter: Some(interpreter), ..alone(&extra) };
+    let mut cluster = Cluster::shaped(shape).await;
+    let paired = notebook("1", &json!({"jupytext": {"formats": "ipynb,py"}}));
+    fs::write(cluster.path("a.ipynb"), paired["content"].to_string()).expect("a notebook");
+    let opened = cluster.client().get("/api/contents/a.ipynb", LONG).await.expect("the notebook");
+    assert_eq!(opened["content"]["cells"][0]["source"], "1");
+    // A save that left the script behind would make jupytext refuse the pair later.
+    let admin = Http::new(cluster.node("h1").gateway_address(), &cluster.connection().token);
+    let saved = admin.send("PUT", "/api/contents/a.ipynb", paired.to_string().as_bytes()).await;
+    assert_eq!(saved.code(), "NB0565");
+    cluster.stop().await;
+}
+
 /// Git, a language server, jupytext, resource usage and the export, beside two extensions that cannot work.
 #[tokio::test(flavor = "multi_thread")]
 async fn heavy_real_extensions_work_in_a_browser() {
