@@ -64,6 +64,9 @@ def extensions(page: Page, address: str, token: str) -> None:
     notebook = Notebook(page)
     notebook.says("large = b'x' * 300_000_000; print(6 * 7)", "42")
     expect(page.locator("#jp-main-statusbar")).to_contain_text(re.compile(r"Mem:\s+[345]\d\d\.\d\d MB"))
+    page.locator(".jp-SideBar [data-id=kernelusage-panel-id]").click()
+    expect(page.locator("#kernelusage-panel-id")).to_contain_text(re.compile(r"Kernel Host:\s*h1"))
+    page.screenshot(path="usage.png")
 
     # The language server finds a mistake that no kernel has seen.
     notebook.cells.last.locator(".cm-content").click()
@@ -91,7 +94,7 @@ def extensions(page: Page, address: str, token: str) -> None:
     page.locator("#filebrowser button[title^=Refresh], #filebrowser jp-button[title^=Refresh]").click()
     page.locator(".jp-DirListing-item", has_text="text.py").click(button="right")
     page.locator(".lm-Menu-itemLabel", has_text="Open With").click()
-    page.locator(".lm-Menu-itemLabel", has_text=re.compile("^Notebook$")).click()
+    page.locator(".lm-Menu-itemLabel", has_text="Jupytext Notebook").click()
     opened = page.locator(".jp-NotebookPanel:not(.lm-mod-hidden) .jp-CodeCell")
     expect(opened.first.locator(".cm-content")).to_have_text("rate = 5")
 
