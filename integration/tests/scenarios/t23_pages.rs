@@ -74,11 +74,38 @@ async fn a_page_shows_everything_whatever_is_lost_behind_it() {
         return;
     };
     browse(&driver, &cluster, "first", "h1").await;
+    repeat(&driver, &mut cluster, "loses").await;
+    cluster.stop().await;
+}
+
+/// Runs a step that kills nodes, once or `NBOS_RUNS` times.
+async fn repeat(driver: &Path, cluster: &mut Cluster, step: &str) {
     let runs = std::env::var("NBOS_RUNS").ok().and_then(|runs| runs.parse().ok());
-    for _ in 0..runs.unwrap_or(1) {
+    for run in 1..=runs.unwrap_or(1) {
         cluster.whole().await;
-        browse(&driver, &cluster, "loses", "h1").await;
+        browse(driver, cluster, step, "h1").await;
+        println!("run {run} has passed");
     }
+}
+
+/// An unchanged training notebook, its lease, an installed widget, TensorBoard, a commit, a renamed folder, a lost host and an export.
+#[tokio::test(flavor = "multi_thread")]
+async fn heavy_a_day_of_work_in_one_page() {
+    let has_torch = python("python-tests").is_some_and(|python| python.with_file_name("../torch").exists());
+    let (Some(driver), Some(kernels), true) = (
+        python("python-browser"),
+        python("python-extensions"),
+        has_torch && has_chromium(),
+    ) else {
+        return println!("skipped: it needs chromium, torch, and the environments that `.ci/python --all` makes");
+    };
+    let shape = Shape {
+        pages: true,
+        interpreter: Some(kernels),
+        ..Shape::default()
+    };
+    let mut cluster = Cluster::shaped(shape).await;
+    repeat(&driver, &mut cluster, "day:day").await;
     cluster.stop().await;
 }
 
