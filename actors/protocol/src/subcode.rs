@@ -156,6 +156,10 @@ subcodes! {
     TicketInvalid = "NB0562" of NoSuchPage,
     /// several kernels listen on this port
     SeveralApps = "NB0563" of BadRequest,
+    /// the page needs a reload for a new extension
+    ReloadNeeded = "NB0570" of PythonLacksPackages,
+    /// a project cannot add an extension with a server part
+    ServerPartInProject = "NB0571" of PythonLacksPackages,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

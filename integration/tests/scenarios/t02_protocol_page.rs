@@ -9,7 +9,7 @@ use std::fs;
 use super::t00_tidy::{files, root};
 
 /// The enums that the page must list. Several enums may have one name, so each comes with a variant that only this one has.
-const LISTED: [(&str, &str); 23] = [
+const LISTED: [(&str, &str); 24] = [
     ("MonitorRequest", "Vitals"),
     ("MemberChange", "Admit"),
     ("PeerRequest", "MayGo"),
@@ -18,6 +18,7 @@ const LISTED: [(&str, &str); 23] = [
     ("NodeReply", "Tree"),
     ("HostRequest", "Infos"),
     ("HostReply", "Infos"),
+    ("ExtensionRequest", "List"),
     ("Request", "Watch"),
     ("Command", "RegisterHost"),
     ("AccountsRequest", "Book"),
