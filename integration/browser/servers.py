@@ -95,7 +95,7 @@ def extensions(page: Page, address: str, token: str) -> None:
     page.locator(".jp-DirListing-item", has_text="text.py").click(button="right")
     page.locator(".lm-Menu-itemLabel", has_text="Open With").click()
     page.locator(".lm-Menu-itemLabel", has_text="Jupytext Notebook").click()
-    opened = page.locator(".jp-NotebookPanel:not(.lm-mod-hidden) .jp-CodeCell")
+    opened = page.locator(".jp-NotebookPanel").last.locator(".jp-CodeCell")
     expect(opened.first.locator(".cm-content")).to_have_text("rate = 5")
 
 
