@@ -232,7 +232,7 @@ async fn heavy_exports_need_no_installation_and_outlast_their_server() {
 
 #[tokio::test]
 async fn heavy_an_isolated_users_server_has_her_account() {
-    let Some(walled) = Walled::start(1, "user", "[gateway]").await else {
+    let Some(walled) = Walled::start(1, "user", "").await else {
         return;
     };
     let ada = walled.user("ada").await;
