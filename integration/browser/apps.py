@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 import sys
+import time
 
-from notebook import Notebook, browse
+from notebook import PATIENCE, Notebook, browse
 from playwright.sync_api import FrameLocator, Locator, Page, expect
 
 THROUGH_GATEWAY = re.compile(r"/proxy/[-0-9a-f]{36}/\d+/")
@@ -27,10 +28,18 @@ server = http.server.ThreadingHTTPServer(('127.0.0.1', 0), http.server.SimpleHTT
 threading.Thread(target=server.serve_forever, daemon=True).start()
 IPython.display.IFrame(f'http://localhost:{server.server_port}/', 400, 60)"""
 
-# The things that a page could do as the user if it had the gateway's origin.
-AS_THE_USER = """async api => {
-  const can = async attempt => { try { return Boolean(await attempt()); } catch { return false; } };
-  return [await can(() => parent.document), await can(async () => (await fetch(api, {credentials: 'include'})).ok)];
+# Makes a folder with the browser's cookie, and says whether the page around this one can be read.
+AS_THE_USER = """async (_, api) => {
+  await fetch(api, {method: 'POST', mode: 'no-cors', credentials: 'include', body: '{"type": "directory"}'}).catch(() => {});
+  try { return Boolean(parent.document); } catch { return false; }
+}"""
+# Counts the pixels of a picture that have the dark blue of the first run. The rest of a chart is grey.
+BLUE_PIXELS = """async bytes => {
+  const picture = await createImageBitmap(new Blob([new Uint8Array(bytes)]));
+  const canvas = new OffscreenCanvas(picture.width, picture.height).getContext('2d');
+  canvas.drawImage(picture, 0, 0);
+  const { data } = canvas.getImageData(0, 0, picture.width, picture.height);
+  return data.filter((red, at) => at % 4 == 0 && red < 140 && data[at + 2] > red + 20).length;
 }"""
 
 
@@ -48,6 +57,9 @@ def tensorboard(page: Page) -> None:
     board = frame_of(notebook.run(TENSORBOARD))
     expect(board.locator("scalar-card").first).to_contain_text("loss")
     expect(board.locator("scalar-card").first).to_contain_text("0.02")
+    chart, until = board.locator("scalar-card line-chart .series-view").first, time.monotonic() + PATIENCE / 1000
+    while page.evaluate(BLUE_PIXELS, list(chart.screenshot())) < 200:
+        assert time.monotonic() < until, "TensorBoard has drawn no curve"
     page.screenshot(path="tensorboard.png")
 
 
@@ -80,15 +92,17 @@ def dask(page: Page) -> None:
 def no_login(page: Page, address: str) -> None:
     """An app's page has nothing of the user's login, in a frame or in a tab of its own."""
     cell = Notebook(page).run(HTTP_SERVER)
-    body, api = frame_of(cell).locator("body"), f"{address}/api/me"
+    body, api = frame_of(cell).locator("body"), f"{address}/api/contents"
     expect(body).to_have_text("a page of the user")
-    assert page.evaluate(AS_THE_USER, api) == [True, True]
-    assert body.evaluate(f"(_, api) => ({AS_THE_USER})(api)", api) == [False, False]
+    assert page.locator("body").evaluate(AS_THE_USER, api)
+    assert not body.evaluate(AS_THE_USER, api)
     tab = page.context.new_page()
     tab.goto(cell.locator("iframe").get_attribute("src") or "")
     expect(tab.locator("body")).to_have_text("a page of the user")
-    assert tab.evaluate(AS_THE_USER, api)[1] is False
+    tab.locator("body").evaluate(AS_THE_USER, api)
     tab.close()
+    made = [it["name"] for it in page.request.get(api).json()["content"] if it["name"].startswith("Untitled Folder")]
+    assert made == ["Untitled Folder"], f"only JupyterLab's own page may make a folder: {made}"
 
 
 def every_app(page: Page, address: str, token: str) -> None:
@@ -98,6 +112,11 @@ def every_app(page: Page, address: str, token: str) -> None:
     tensorboard(page)
     gradio(page)
     dask(page)
+    # The first TensorBoard is killed with its kernel, and leaves its note.
+    page.locator("jp-button[data-command='kernelmenu:restart']").click()
+    with page.expect_response(re.compile("/restart")):
+        page.locator(".jp-Dialog .jp-mod-accept").click()
+    tensorboard(page)
 
 
 if __name__ == "__main__":

@@ -10,16 +10,18 @@
     const { baseUrl } = app.serviceManager.serverSettings;
     const questions = new Map();
 
-    // The address of a port at the gateway. Null if the kernel does not listen there.
+    // The address of a port at the gateway. Null if no kernel of the user listens there.
     const find = async port => {
       await context.sessionContext.ready;
       for (const pause of PAUSES) {
         await new Promise(done => setTimeout(done, pause));
         const kernel = context.sessionContext.session?.kernel;
         if (!kernel) continue;
-        const root = `${baseUrl}proxy/${kernel.id}/${port}`;
-        const answer = await fetch(`${root}/`, { redirect: 'manual' }).catch(() => null);
-        if (answer?.type === 'opaqueredirect') return root;
+        // TensorBoard uses the server of another notebook if that shows the same directory.
+        for (const path of pause ? [`${kernel.id}/${port}`, port] : [`${kernel.id}/${port}`]) {
+          const answer = await fetch(`${baseUrl}proxy/${path}/`, { redirect: 'manual' }).catch(() => null);
+          if (answer?.type === 'opaqueredirect') return `${baseUrl}proxy/${path}`;
+        }
       }
       return null;
     };

@@ -28,4 +28,15 @@
     },
     configurable: true
   });
+
+  // A worker's script must have the page's origin, but may load others. TensorBoard draws its curves in a worker.
+  window.Worker = class extends Worker {
+    constructor(script, options) {
+      const address = new URL(script, document.baseURI);
+      const quoted = JSON.stringify(address.href);
+      const code = options?.type === 'module' ? `import ${quoted};` : `importScripts(${quoted});`;
+      const loader = `data:text/javascript,${encodeURIComponent(code)}`;
+      super(address.protocol.startsWith('http') ? loader : script, options);
+    }
+  };
 })();

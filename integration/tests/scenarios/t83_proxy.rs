@@ -14,7 +14,7 @@ use super::t23_pages::{browse, has_chromium, python};
 /// `serve(port)` starts an app in a thread, and gives its port. The app tells what it has got.
 const APP: &str = r#"
 import asyncio, os, threading, tornado.netutil, tornado.web, tornado.websocket
-def serve(port=0):
+def serve(port, address='127.0.0.1'):
     class Told(tornado.web.RequestHandler):
         def get(self):
             if self.request.path == '/away': return self.redirect('/there?a=1')
@@ -24,7 +24,7 @@ def serve(port=0):
         post = put = get
     class Echo(tornado.websocket.WebSocketHandler):
         def on_message(self, message): self.write_message(message, binary=True)
-    sockets = tornado.netutil.bind_sockets(port, '127.0.0.1')
+    sockets = tornado.netutil.bind_sockets(port, address)
     async def run():
         tornado.httpserver.HTTPServer(tornado.web.Application([('/echo', Echo), ('/.*', Told)])).add_sockets(sockets)
         await asyncio.Event().wait()
@@ -226,9 +226,32 @@ async fn heavy_a_port_that_is_no_web_app_or_not_one_kernels_is_refused() {
         ))
         .await;
     get(h1, &format!("/proxy/{port}/"), &ada.token).await.is(400, "NB0563");
+    let debugger = port_of(&mut other, "import debugpy; print(debugpy.listen(('127.0.0.1', 0))[1])").await;
+    get(h1, &format!("/proxy/{debugger}/"), &ada.token).await.is(404, "NB0560");
     get(h1, "/proxy/70000/", &ada.token).await.is(400, "not a port");
     kernel.delete().await;
     get(h1, &root, "").await.is(404, "NB0562");
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn heavy_an_address_below_a_prefix_follows_its_session() {
+    let extra = "[gateway]\nbase_url = \"/nb/\"\n".to_owned();
+    let mut cluster = Cluster::shaped(Shape { extra, ..Shape::default() }).await;
+    let (ada, h1) = (Person::at(&cluster, "h1", "ada").await, &cluster.node("h1").gateway_address());
+    let (kernel, mut cells) = ada.opens("a.ipynb").await;
+    let port = serve(&mut cells, 0).await;
+    let root = enter(h1, &format!("/nb/proxy/{port}/"), &ada.token).await;
+    assert!(root.starts_with("/nb/proxied/"), "{root}");
+    assert_eq!(enter(h1, &format!("{root}away"), "").await, format!("{root}there?a=1"));
+    let first = get(h1, &root, "").await.json()["pid"].clone();
+    kernel.settled().await;
+    kernel.handover(None).await;
+    assert_eq!(get(h1, &root, "").await.json()["pid"], first, "it has stayed behind");
+    // The hosts of this test share one machine, so the new server has the same port on another address.
+    let second = cells.value(&format!("serve({port}, '127.0.0.2') and os.getpid()")).await;
+    assert_ne!(first, second);
+    assert_eq!(get(h1, &root, "").await.json()["pid"], second);
     cluster.stop().await;
 }
 

@@ -11,6 +11,7 @@ from IPython.core.interactiveshell import ExecutionResult
 
 from nbos_kernel.gpu.offload import Failed
 from nbos_kernel.packages.script import ScriptError
+from nbos_kernel.run import boards
 from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
 
@@ -37,6 +38,11 @@ class ZMQInteractiveShell(zmqshell.ZMQInteractiveShell):
             self.showtraceback((type(error), error, None))  # no line of the cell has run
             return True
         return await super().run_ast_nodes(nodelist, cell_name, *args, **kwargs)
+
+    def find_line_magic(self, magic_name: str) -> Any:
+        if magic_name == "tensorboard":
+            boards.forget_ended()
+        return super().find_line_magic(magic_name)
 
     def init_magics(self) -> None:
         super().init_magics()
