@@ -227,7 +227,9 @@ async fn heavy_a_port_that_is_no_web_app_or_not_one_kernels_is_refused() {
         .await;
     get(h1, &format!("/proxy/{port}/"), &ada.token).await.is(400, "NB0563");
     let debugger = port_of(&mut other, "import debugpy; print(debugpy.listen(('127.0.0.1', 0))[1])").await;
-    get(h1, &format!("/proxy/{debugger}/"), &ada.token).await.is(404, "NB0560");
+    get(h1, &format!("/proxy/{debugger}/"), &ada.token)
+        .await
+        .is(404, "NB0560");
     get(h1, "/proxy/70000/", &ada.token).await.is(400, "not a port");
     kernel.delete().await;
     get(h1, &root, "").await.is(404, "NB0562");
@@ -237,8 +239,15 @@ async fn heavy_a_port_that_is_no_web_app_or_not_one_kernels_is_refused() {
 #[tokio::test]
 async fn heavy_an_address_below_a_prefix_follows_its_session() {
     let extra = "[gateway]\nbase_url = \"/nb/\"\n".to_owned();
-    let mut cluster = Cluster::shaped(Shape { extra, ..Shape::default() }).await;
-    let (ada, h1) = (Person::at(&cluster, "h1", "ada").await, &cluster.node("h1").gateway_address());
+    let mut cluster = Cluster::shaped(Shape {
+        extra,
+        ..Shape::default()
+    })
+    .await;
+    let (ada, h1) = (
+        Person::at(&cluster, "h1", "ada").await,
+        &cluster.node("h1").gateway_address(),
+    );
     let (kernel, mut cells) = ada.opens("a.ipynb").await;
     let port = serve(&mut cells, 0).await;
     let root = enter(h1, &format!("/nb/proxy/{port}/"), &ada.token).await;
@@ -249,7 +258,9 @@ async fn heavy_an_address_below_a_prefix_follows_its_session() {
     kernel.handover(None).await;
     assert_eq!(get(h1, &root, "").await.json()["pid"], first, "it has stayed behind");
     // The hosts of this test share one machine, so the new server has the same port on another address.
-    let second = cells.value(&format!("serve({port}, '127.0.0.2') and os.getpid()")).await;
+    let second = cells
+        .value(&format!("serve({port}, '127.0.0.2') and os.getpid()"))
+        .await;
     assert_ne!(first, second);
     assert_eq!(get(h1, &root, "").await.json()["pid"], second);
     cluster.stop().await;
