@@ -34,7 +34,7 @@ pub use auth::{Authentication, Authenticator, Credentials, Identity, LoginOption
 pub use base_url::BaseUrl;
 pub use defaults::KernelDefaults;
 pub use metrics::Metric;
-pub use nbos_lab::LabFiles;
+pub use nbos_lab::{LabFiles, ShellWrapper};
 pub use nbos_protocol::rules::Prices;
 pub use nbos_web::Error;
 pub use options::Options;

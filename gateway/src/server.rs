@@ -79,6 +79,8 @@ pub struct GatewayExtras {
     pub backed_up: Vec<(&'static str, PathBuf)>,
     /// The rules that the gateway follows. Without them, its options count as the file.
     pub rules: Option<LiveRules>,
+    /// The command that gives a terminal the Python of its folder's notebooks.
+    pub shell_wrapper: Option<nbos_lab::ShellWrapper>,
     pub base_url: BaseUrl,
     /// Whether clients can see and change files whose names begin with a dot.
     pub allow_hidden: bool,
@@ -164,6 +166,7 @@ impl Gateway {
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { lab } else { LabFiles::default() };
         pages.terminals = options.terminals;
+        pages.shell_wrapper = extras.shell_wrapper;
         extras.base_url.prefix().clone_into(&mut pages.prefix);
         (pages.ping_interval, pages.pong_timeout) = (options.ping_interval(), options.pong_timeout());
         let output_saver = Arc::new(OutputSaver {

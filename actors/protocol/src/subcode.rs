@@ -50,6 +50,10 @@ subcodes! {
     CommandFailed = "NB0173" of UnknownReason,
     /// a cell of `nbos run` took too long
     CellTooLong = "NB0174" of KernelNotInTime,
+    /// the notebook's code has ended its kernel
+    KernelExited = "NB0175" of BadRequest,
+    /// `nbos run` cannot give an environment variable to the notebook
+    VariableNotPassed = "NB0176" of BadRequest,
     /// a backup is damaged
     BackupDamaged = "NB0180" of FileFailed,
     /// a backup was made by a newer version

@@ -16,6 +16,7 @@ mod terminals;
 mod workspaces;
 
 pub use installed::LabFiles;
+pub use shell::ShellWrapper;
 pub use state::{Lab, Options};
 
 nbos_web::routes! {

@@ -1,6 +1,7 @@
 //! Shells on the gateway's machine, for JupyterLab's terminals. They outlive pages, and end with the HTTP server.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,9 @@ const ENDS_WITHIN: Duration = Duration::from_secs(2);
 
 /// All that a shell inherits: the node's environment has secrets.
 const INHERITED: [&str; 8] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "SHELL", "TZ", "USER"];
+
+/// The command that prepares a terminal in this folder, and then becomes the shell that is its last argument.
+pub type ShellWrapper = Arc<dyn Fn(&Path) -> Vec<OsString> + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Terminals(Mutex<BTreeMap<String, Arc<Terminal>>>);
@@ -57,7 +61,7 @@ impl Terminals {
     }
 
     /// The terminal of this name, which is started if need be; without a name a new one.
-    pub(crate) fn open(&self, name: Option<String>, dir: &Path) -> Result<Arc<Terminal>, Error> {
+    pub(crate) fn open(&self, name: Option<String>, dir: &Path, wrapper: Option<&ShellWrapper>) -> Result<Arc<Terminal>, Error> {
         let mut all = self.running();
         if let Some(open) = name.as_ref().and_then(|name| all.get(name)) {
             return Ok(Arc::clone(open));
@@ -69,7 +73,7 @@ impl Terminals {
         };
         let name = name.or_else(free).filter(|_| all.len() < MOST);
         let name = name.ok_or_else(|| Error::BadRequest(format!("{MOST} terminals are open already")))?;
-        let (pty, shell) = start(dir).map_err(|error| Error::FileFailed {
+        let (pty, shell) = start(dir, wrapper).map_err(|error| Error::FileFailed {
             path: "a terminal's shell".to_owned(),
             source: std::io::Error::other(error),
         })?;
@@ -94,10 +98,13 @@ impl Terminals {
     }
 }
 
-fn start(dir: &Path) -> pty_process::Result<(Pty, Child)> {
+fn start(dir: &Path, wrapper: Option<&ShellWrapper>) -> pty_process::Result<(Pty, Child)> {
     let (pty, pts) = pty_process::open()?;
     pty.resize(Size::new(24, 80))?;
-    let shell = Command::new(std::env::var_os("SHELL").unwrap_or_else(|| "sh".into()))
+    let mut words = wrapper.map(|wrapper| wrapper(dir)).unwrap_or_default();
+    words.push(std::env::var_os("SHELL").unwrap_or_else(|| "sh".into()));
+    let shell = Command::new(&words[0])
+        .args(&words[1..])
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|kept| name == kept)))
         .env("TERM", "xterm-256color")

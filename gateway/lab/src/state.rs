@@ -15,6 +15,7 @@ pub struct Options {
     /// Without places, no pages are served.
     pub files: LabFiles,
     pub terminals: bool,
+    pub shell_wrapper: Option<crate::ShellWrapper>,
     /// The text in front of every path in a browser.
     pub prefix: String,
     pub ping_interval: Duration,

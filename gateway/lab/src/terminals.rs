@@ -47,7 +47,8 @@ pub(crate) async fn create(lab: web::Data<Lab>, caller: Caller, disk: Disk, body
     let dir = disk
         .contents
         .working_directory(&ApiPath::parse(&cwd.unwrap_or_default())?);
-    let terminal = terminals.open(name, dir.as_deref().unwrap_or_else(|| disk.root()))?;
+    let dir = dir.as_deref().unwrap_or_else(|| disk.root());
+    let terminal = terminals.open(name, dir, lab.options.shell_wrapper.as_ref())?;
     Ok(HttpResponse::Ok().json(model(&terminal)))
 }
 

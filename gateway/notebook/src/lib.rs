@@ -39,21 +39,37 @@ pub fn read(text: &[u8]) -> Result<Value, String> {
 /// # Errors
 /// Says what is wrong in words for the notebook's owner.
 pub fn in_file_form(mut root: Value) -> Result<Value, String> {
+    for key in ["nbformat", "nbformat_minor"] {
+        // Python takes 4.0 for 4, so Jupyter opens such a file.
+        if let Some(version) = root.get_mut(key)
+            && let Some(whole) = (0..10_u8).find(|whole| version.as_f64() == Some(f64::from(*whole)))
+        {
+            *version = whole.into();
+        }
+    }
     match root.get("nbformat").and_then(Value::as_u64) {
         Some(4) => {}
-        Some(3) => root = upgrade::from_3(&root).ok_or("not a notebook: `worksheets` is missing")?,
+        Some(3) => root = upgrade::from_3(&root).ok_or_else(|| wrong(&root, "worksheets", "a list"))?,
         Some(other) => {
             return Err(format!(
                 "nbformat {other} is not supported; save it as nbformat 4 with Jupyter"
             ));
         }
-        None => return Err("not a notebook: `nbformat` is missing".into()),
+        None => return Err(wrong(&root, "nbformat", "the number 4, without quotes")),
     }
     if !root.get("cells").is_some_and(Value::is_array) {
-        return Err("not a notebook: `cells` is missing".into());
+        return Err(wrong(&root, "cells", "a list"));
     }
     tidy(&mut root);
     Ok(root)
+}
+
+/// The words for a field that is missing, or has another kind of value than `expected`.
+fn wrong(root: &Value, key: &str, expected: &str) -> String {
+    match root.get(key) {
+        None => format!("not a notebook: `{key}` is missing"),
+        Some(found) => format!("not a notebook: `{key}` is {:.40}, but it must be {expected}", found.to_string()),
+    }
 }
 
 #[cfg(test)]

@@ -83,6 +83,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``app``              its start, without what a kernel under a replica does not need; ``late_env``  what a kernel started ahead is told
   - ``kernel``           ipykernel's request handling with capture and apply hooked in; ``turns``  apply takes its turn among the requests
   - ``shield``           which moments of a cell an interrupt may cut; ``shell``  tracebacks without lines of this package
+  - ``exits``            asks the replica for a restart when the notebook's code ends its kernel
   - ``history_magics``   help for ``%undo`` and its relatives, which the replica answers
   - ``cuda_watch``       tells when CUDA has started, found no GPU or failed; ``gpu_magic``  help for ``%%gpu`` and ``%gpu``
   - ``debugger``         debugpy, loaded only when a client debugs; ``comm_routes``  which shell gets the messages of a widget

@@ -1,9 +1,15 @@
 //! The one-off installation of Python packages.
 
-use indicatif::ProgressBar;
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
 
-use super::bar::bar;
+use indicatif::{ProgressBar, ProgressState};
+
+use super::bar::{bar, style};
 use crate::python::Progress;
+
+/// The installer prints nothing during this step, which is the longest on a busy machine.
+const UNPACKING: &str = "unpacking and compiling, which can take minutes";
 
 /// A bar on a terminal, a line a step elsewhere.
 #[derive(Debug, Default)]
@@ -11,13 +17,14 @@ pub(crate) struct PythonProgress {
     bar: Option<ProgressBar>,
     /// Of an `[environments.NAME]`.
     name: Option<String>,
+    dir: PathBuf,
 }
 
 impl PythonProgress {
     pub(crate) fn of(environment: &str) -> Self {
         Self {
-            bar: None,
             name: Some(environment.to_owned()),
+            ..Self::default()
         }
     }
 
@@ -33,6 +40,7 @@ impl PythonProgress {
                 direct_requirements,
             } => {
                 eprintln!("preparing {} in {} (first start only)", self.what(), dir.display());
+                dir.clone_into(&mut self.dir);
                 self.bar = bar(
                     direct_requirements,
                     "{spinner} {bar:30} {pos}/{len} packages  {msg}  {elapsed}",
@@ -51,8 +59,15 @@ impl PythonProgress {
                 None => eprintln!("  getting {name}"),
             },
             Progress::Installing => match &self.bar {
-                Some(bar) => bar.set_message("unpacking"),
-                None => eprintln!("  unpacking"),
+                Some(bar) => {
+                    let dir = self.dir.clone();
+                    let count = move |_: &ProgressState, text: &mut dyn Write| {
+                        let _ = write!(text, "{}", unpacked(&dir));
+                    };
+                    bar.set_message(UNPACKING);
+                    bar.set_style(style("{spinner} {msg}: {count} packages so far  {elapsed}").with_key("count", count));
+                }
+                None => eprintln!("  {UNPACKING}"),
             },
             Progress::Done => {
                 if let Some(bar) = self.bar.take() {
@@ -65,4 +80,13 @@ impl PythonProgress {
             }
         }
     }
+}
+
+/// The number of packages that a virtual environment has.
+fn unpacked(environment: &Path) -> usize {
+    let entries = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
+    entries(environment.join("lib"))
+        .flat_map(|python| entries(python.path().join("site-packages")))
+        .filter(|entry| entry.file_name().as_encoded_bytes().ends_with(b".dist-info"))
+        .count()
 }

@@ -55,6 +55,7 @@ impl Boot<'_> {
         let mut extras = GatewayExtras::default();
         extras.kernel_defaults = self.settings.kernel_defaults(self.config);
         extras.rules = Some(self.rules(control));
+        extras.shell_wrapper = crate::python::terminal::wrapper(&self.paths.python, &self.kernels());
         let base_url = self.settings.gateway.base_url.as_deref().unwrap_or_default();
         extras.base_url = base_url.parse().map_err(anyhow::Error::msg)?;
         extras.allow_hidden = self.settings.gateway.allow_hidden;

@@ -6,6 +6,7 @@ mod interpreter;
 pub mod lab;
 mod requirements;
 mod shim;
+pub(crate) mod terminal;
 pub mod unused;
 mod uv;
 mod venv;

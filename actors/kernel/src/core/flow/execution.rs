@@ -17,6 +17,10 @@ const STAYS_US: Micros = 5_000_000;
 impl Core {
     /// Moves the cell at hand on, or begins the next one.
     pub(in crate::core) fn advance_cell(&mut self) {
+        // The cells that were sent with `exit()` do not run.
+        if !self.turn.has_begun() && self.restarts.begin_own(self.step.now) {
+            self.abort_queue();
+        }
         if self.turn.cell().is_none() {
             self.start_next_cell();
         }
@@ -167,6 +171,7 @@ impl Core {
         self.drop_finds();
         self.clients.forget_owed();
         self.log.drop_waiting();
+        self.restarts.forget_own();
         self.turn.stop_yielding();
         self.turn.take_queue();
     }

@@ -27,6 +27,9 @@ impl Core {
         if msg_type == "error" && self.cell() == Some(&parent.msg_id) {
             self.explain_interrupt(&mut message);
         }
+        if msg_type == "shutdown_reply" {
+            return self.restarts.ask_after_cell();
+        }
         let is_its = |cell: &&mut Cell| cell.is_running() && cell.msg_id() == parent.msg_id;
         let Some(cell) = self.turn.cell_mut().filter(is_its) else {
             let made_already = status.as_deref() == Some("idle") && self.clients.have_idle(&parent.msg_id);

@@ -56,6 +56,8 @@ impl Core {
                 Acting::Here if fields.msg_type == "execute_request" && self.lists_at_once(&message, &origin) => {
                     self.step.answer(ticket, ReplicaReply::Accepted);
                 }
+                // The client cannot know of this restart, so its request waits for the empty session.
+                Acting::Here if self.restarts.own_is_due() => self.step.answer(ticket, ReplicaReply::Busy),
                 Acting::Vacant if self.cannot_take_over() => self.step.answer(ticket, ReplicaReply::Busy),
                 Acting::Here | Acting::Vacant => {
                     self.process.forgive();

@@ -1,4 +1,4 @@
-//! Requests for an empty session, by the kernel's users.
+//! Requests for an empty session, by the kernel's users or by its own code.
 
 use nbos_protocol::ReplicaReply;
 
@@ -12,6 +12,15 @@ pub(in crate::core) struct Restarts {
     is_due: bool,
     /// When a restart was last asked for.
     asked: Micros,
+    own: Option<Own>,
+}
+
+/// A restart that the session's code has asked for, as `exit()` does. No client waits for its answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Own {
+    /// The cell that asked ends first, so that its outputs and its reply are kept.
+    AfterCell,
+    Begun,
 }
 
 impl Restarts {
@@ -21,8 +30,33 @@ impl Restarts {
         self.asked = now;
     }
 
+    /// The process asks for one.
+    pub(in crate::core) fn ask_after_cell(&mut self) {
+        self.own = Some(Own::AfterCell);
+    }
+
+    /// No cell runs. Returns whether a restart has waited for that.
+    pub(in crate::core) fn begin_own(&mut self, now: Micros) -> bool {
+        let begins = self.own == Some(Own::AfterCell);
+        if begins {
+            (self.own, self.is_due, self.asked) = (Some(Own::Begun), true, now);
+        }
+        begins
+    }
+
+    /// The log has yet to take the restart that the session's code has asked for.
+    pub(in crate::core) fn own_is_due(&self) -> bool {
+        self.own == Some(Own::Begun) && self.is_due
+    }
+
+    /// Another replica runs the session now, and a late restart would take its newer variables.
+    pub(in crate::core) fn forget_own(&mut self) {
+        self.own = None;
+        self.is_due &= !self.waiting.is_empty();
+    }
+
     pub(in crate::core) fn are_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() || self.own == Some(Own::Begun)
     }
 
     /// The log has yet to take the restart.
@@ -37,12 +71,14 @@ impl Restarts {
 
     /// The session is empty.
     pub(in crate::core) fn applied(&mut self) {
+        self.own.take_if(|own| *own == Own::AfterCell);
         self.is_due = false;
     }
 
     /// Answers all requests alike. None of them has an effect any more.
     pub(in crate::core) fn settle(&mut self, reply: &ReplicaReply, step: &mut Step) {
         self.is_due = false;
+        self.own.take_if(|own| *own == Own::Begun);
         for ticket in std::mem::take(&mut self.waiting) {
             step.answer(ticket, reply.clone());
         }

@@ -25,7 +25,7 @@ from traitlets.config import Config
 from nbos_kernel.compat import check
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
-from nbos_kernel.run import comm_routes, debugger, gpu_magic, history_magics, lean, saver
+from nbos_kernel.run import comm_routes, debugger, exits, gpu_magic, history_magics, lean, saver
 from nbos_kernel.run.kernel import Kernel
 from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
@@ -75,6 +75,7 @@ class KernelApp(IPKernelApp):
         outputs.schedule(lambda: outputs.schedule(lambda: None))
         lean.after_start(self)
         comm_routes.install(self.kernel)
+        exits.install(self.kernel)
         gpu_magic.register(self.shell)
         saver.register(self.shell)
         history_magics.register(self.shell)
