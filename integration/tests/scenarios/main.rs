@@ -88,4 +88,5 @@ mod t79_recovery;
 mod t80_history;
 mod t81_views;
 mod t82_forks;
+mod t86_papermill;
 mod t90_issue_02;

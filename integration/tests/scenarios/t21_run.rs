@@ -92,8 +92,9 @@ async fn parameters_are_set_and_the_result_is_as_jupyter_saves_it() {
         &["data.csv"],
     );
     let again = written(&cluster, "b.out.ipynb");
-    assert_eq!(again["cells"].as_array().map(Vec::len), Some(3));
-    assert_eq!(again["cells"][1]["source"], json!(["# Parameters\n", "x = 8\n"]));
+    // Two cells more lead to the error: one at the top, and one before it.
+    assert_eq!(again["cells"].as_array().map(Vec::len), Some(5));
+    assert_eq!(again["cells"][2]["source"], json!(["# Parameters\n", "x = 8\n"]));
 
     for words in [["-p", "1st", "2"].as_slice(), &["--parameters", "reports/data.csv"]] {
         let refused = cluster

@@ -1,9 +1,13 @@
 //! A notebook's file: read as nbclient reads it, written as nbformat writes it. Everything that is not an output stays as it was.
 
+mod defaults;
 mod echo;
+mod language;
 mod literal;
 mod observer;
 mod parameters;
+mod record;
+mod template;
 mod widgets;
 mod yaml;
 
@@ -14,7 +18,11 @@ use serde_json::{Value, json};
 
 use crate::client::{DisplayUpdate, Outputs};
 
+pub(crate) use self::defaults::Declared;
 pub use self::echo::Echo;
+pub(crate) use self::language::{Language, is_shell_name};
+pub(crate) use self::record::Status;
+pub(crate) use self::template::Template;
 pub use self::observer::{Observed, Observer, Shown};
 pub use self::parameters::Parameters;
 pub use self::widgets::Widgets;
@@ -119,15 +127,23 @@ impl Notebook {
     /// Adds a cell that sets the parameters after the one with their defaults, at the top where there is none, or in the place of such a
     /// cell of an earlier run. Returns the names that have no default.
     pub fn inject(&mut self, parameters: &Parameters) -> Vec<String> {
+        self.inject_source(parameters, &parameters.source())
+    }
+
+    /// The same in another language than Python.
+    pub(crate) fn inject_in(&mut self, language: Language, parameters: &Parameters) -> Result<Vec<String>, Error> {
+        Ok(self.inject_source(parameters, &parameters.source_in(language)?))
+    }
+
+    fn inject_source(&mut self, parameters: &Parameters, code: &str) -> Vec<String> {
         let tagged = |tag| self.cells().iter().position(|cell| has_tag(cell, tag));
         let (defaults, injected) = (tagged(DEFAULTS), tagged(INJECTED));
-        let known = defaults.map(|index| source(&self.cells()[index])).unwrap_or_default();
         let cell = json!({
             "cell_type": "code",
             "execution_count": null,
             "metadata": {"tags": [INJECTED]},
             "outputs": [],
-            "source": parameters.source(),
+            "source": code,
         });
         if let Value::Array(cells) = &mut self.root["cells"] {
             match (injected, defaults) {
@@ -137,12 +153,22 @@ impl Notebook {
             }
         }
         nbos_notebook::tidy(&mut self.root);
-        let has_default = |name: &&str| {
-            let mut rests = known.lines().filter_map(|line| line.strip_prefix(*name));
-            rests.any(|rest| rest.trim_start().starts_with(['=', ':']))
-        };
-        let missing = parameters.names().filter(|name| !has_default(name));
+        let known = self.declared().unwrap_or_default();
+        let missing = parameters.names().filter(|name| known.iter().all(|it| it.name != *name));
         missing.map(str::to_owned).collect()
+    }
+
+    /// The variables of the cell tagged `parameters`; None without such a cell.
+    pub(crate) fn declared(&self) -> Option<Vec<Declared>> {
+        let cell = self.cells().iter().find(|cell| has_tag(cell, DEFAULTS))?;
+        Some(defaults::declared(&source(cell)))
+    }
+
+    /// The language that it was last saved with.
+    pub(crate) fn language(&self) -> Option<&str> {
+        let metadata = &self.root["metadata"];
+        let names = [&metadata["language_info"]["name"], &metadata["kernelspec"]["language"]];
+        names.into_iter().filter_map(Value::as_str).find(|name| !name.is_empty())
     }
 
     /// Code cells that have something to run, in order: neither empty nor switched off by their author.

@@ -3,6 +3,7 @@
 mod cells;
 mod connection;
 mod parameters;
+mod variables;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use anyhow::Context;
 
 use self::cells::{Cells, Ended, Rules};
 use self::parameters::ParameterOptions;
+use self::variables::{Place, VariableOptions, Variables};
 use super::fork::tell_left_behind;
 use super::kernel_id;
 use super::start::{ClusterRequest, log_to_stderr, token};
@@ -20,7 +22,7 @@ use super::target::Target;
 use crate::client::{CellError, Client, ForkOptions, StartOptions};
 use crate::config::{Ports, Source};
 use crate::connection::Connection;
-use crate::notebook::{Echo, Error, MayFail, Notebook};
+use crate::notebook::{Echo, Error, MayFail, Notebook, Parameters, Status, Template};
 use crate::show::Shown;
 use crate::state_dir::{self, StateDir};
 use crate::up::Cluster;
@@ -40,7 +42,7 @@ const SESSION_NAME: &str = "JPY_SESSION_NAME";
 /// `skip-execution` are left out. Ctrl-C interrupts the running cell.
 ///
 /// The run stops at the first cell that fails, unless that cell is tagged `raises-exception`. The exit code is then 1,
-/// and the traceback is on standard error.
+/// and the traceback is on standard error. `sys.exit(0)` ends the run with exit code 0.
 ///
 /// Parameters are set in a new cell after the one tagged `parameters`, as papermill does it. Packages that the first
 /// cell names in a `# /// script` block (PEP 723) are installed.
@@ -51,7 +53,8 @@ pub(super) struct Run {
     /// The same as --output
     #[arg(value_name = "OUT", conflicts_with_all = ["output", "inplace"])]
     second: Option<PathBuf>,
-    /// File for the executed notebook, or `-` for standard output. Default: NAME.out.ipynb beside NAME.ipynb
+    /// File for the executed notebook, or `-` for standard output. `{n}` in it stands for the parameter n. Default:
+    /// NAME.out.ipynb beside NAME.ipynb
     #[arg(short, long, value_name = "OUT")]
     output: Option<PathBuf>,
     /// Replace the notebook by the executed one
@@ -59,6 +62,11 @@ pub(super) struct Run {
     inplace: bool,
     #[command(flatten)]
     given: ParameterOptions,
+    /// List the notebook's parameters with their defaults, and run nothing
+    #[arg(long)]
+    help_notebook: bool,
+    #[command(flatten)]
+    variables: VariableOptions,
     /// Interrupt a cell that runs for longer, and stop with exit code 1. Default: no limit
     #[arg(long, aliases = ["timeout", "execution_timeout"], value_name = "SECONDS", value_parser = seconds, allow_negative_numbers = true)]
     execution_timeout: Option<Duration>,
@@ -69,8 +77,10 @@ pub(super) struct Run {
     #[arg(long, value_name = "DIR")]
     cwd: Option<PathBuf>,
     /// Set the parameters and write the notebook without running it
-    #[arg(long)]
+    #[arg(long, overrides_with = "prepare_execute")]
     prepare_only: bool,
+    #[arg(long, hide = true, overrides_with = "prepare_only")]
+    prepare_execute: bool,
     /// Hide the code in the executed notebook
     #[arg(long, overrides_with = "no_report_mode")]
     report_mode: bool,
@@ -92,9 +102,15 @@ pub(super) struct Run {
     /// Copy the cells' standard error to this file
     #[arg(long, value_name = "FILE")]
     stderr_file: Option<PathBuf>,
-    /// Seconds between saves of the notebook during the run. It is saved only between cells
+    /// Seconds between saves of the notebook during the run; 0 saves it only at the end
     #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "10")]
     autosave_cell_every: Duration,
+    #[arg(long, hide = true, overrides_with = "no_request_save_on_cell_execute")]
+    request_save_on_cell_execute: bool,
+    #[arg(long, hide = true, overrides_with = "request_save_on_cell_execute")]
+    no_request_save_on_cell_execute: bool,
+    #[arg(long, hide = true, value_parser = ["NOTSET", "DEBUG", "INFO", "WARNING", "ERROR", "CRITICAL"])]
+    log_level: Option<String>,
     /// Continue after cells that fail
     #[arg(long)]
     allow_errors: bool,
@@ -120,47 +136,77 @@ pub(super) struct Run {
     target: Target,
 }
 
+/// A run that is ready for its kernel.
+struct Job {
+    notebook: Notebook,
+    output: PathBuf,
+    directory: Option<PathBuf>,
+    echo: Echo,
+    variables: Variables,
+}
+
 impl Run {
-    pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
-        log_to_stderr("warn");
-        let output = self.output();
-        let mut notebook = self.prepared(&output)?;
+    pub(super) async fn run(mut self) -> anyhow::Result<ExitCode> {
+        log_to_stderr(match self.log_level.as_deref() {
+            Some("ERROR" | "CRITICAL") => "error",
+            _ => "warn",
+        });
+        let parameters = self.given.parameters()?;
+        let named = self.fill_names(&Template::new(&parameters))?;
+        let output = stream_or_file(&named, "/dev/stdout").to_owned();
+        let mut notebook = Notebook::read(stream_or_file(&self.notebook, "/dev/stdin"))?;
+        if self.help_notebook {
+            return Ok(self.list_parameters(&notebook));
+        }
+        self.prepare(&mut notebook, parameters, &named)?;
         Notebook::check_output(&output)?;
-        if self.prepare_only {
+        if self.prepare_only && !self.prepare_execute {
             notebook.write(&output)?;
             return Ok(ExitCode::SUCCESS);
         }
-        let directory = self.directory()?;
-        let echo = self.echo()?;
-        let started = self.cluster()?;
-        let outcome = match &started {
-            None => {
-                let client = self.target.client()?;
-                self.execute(&client, &mut notebook, &output, directory, echo).await
-            }
-            Some(cluster) => match self.is_ready(cluster).await {
-                Ok(true) => {
-                    self.execute(&cluster.client(), &mut notebook, &output, directory, echo)
-                        .await
-                }
-                Ok(false) => Ok(ExitCode::from(INTERRUPTED)),
-                Err(error) => Err(error),
-            },
+        let job = Job {
+            notebook,
+            output,
+            directory: self.directory()?,
+            variables: self.variables.variables()?,
+            echo: self.echo()?,
         };
-        if let Some(cluster) = started {
-            cluster.stop().await;
-        }
+        let Some(cluster) = self.cluster()? else {
+            let place = if self.target.url.is_empty() { Place::ThisMachine } else { Place::Elsewhere };
+            return self.execute(&self.target.client()?, place, job).await;
+        };
+        let outcome = match self.is_ready(&cluster).await {
+            Ok(true) => self.execute(&cluster.client(), Place::Own, job).await,
+            Ok(false) => Ok(ExitCode::from(INTERRUPTED)),
+            Err(error) => Err(error),
+        };
+        cluster.stop().await;
         outcome
     }
 
-    fn output(&self) -> PathBuf {
-        match self.output.as_ref().or(self.second.as_ref()) {
-            Some(output) if output.as_os_str() == "-" => "/dev/stdout".into(),
-            Some(output) => output.clone(),
-            None if self.notebook.as_os_str() == "-" => "/dev/stdout".into(),
-            None if self.inplace => self.notebook.clone(),
-            None => beside(&self.notebook),
+    /// Puts the parameters into the notebook's name, and returns the name of the result.
+    fn fill_names(&mut self, template: &Template<'_>) -> Result<PathBuf, Error> {
+        // The name of a file that exists may have braces of its own.
+        if !self.notebook.exists() {
+            self.notebook = template.fill(&self.notebook)?;
         }
+        match self.output.as_ref().or(self.second.as_ref()) {
+            Some(output) => template.fill(output),
+            None if self.inplace || self.notebook.as_os_str() == "-" => Ok(self.notebook.clone()),
+            None => Ok(beside(&self.notebook)),
+        }
+    }
+
+    fn list_parameters(&self, notebook: &Notebook) -> ExitCode {
+        let Some(declared) = notebook.declared() else {
+            eprintln!("{} has no cell tagged `parameters`", self.notebook.display());
+            return ExitCode::FAILURE;
+        };
+        println!("Parameters inferred for notebook '{}':", self.notebook.display());
+        for parameter in declared {
+            println!("{parameter}");
+        }
+        ExitCode::SUCCESS
     }
 
     /// Where the kernel works: where its author expects the files beside it. `None` for a notebook that lies nowhere.
@@ -200,15 +246,12 @@ impl Run {
         })
     }
 
-    /// The notebook with its parameters.
-    fn prepared(&self, output: &Path) -> anyhow::Result<Notebook> {
-        let parameters = self.given.parameters(&self.notebook, output)?;
-        let mut notebook = match self.notebook.as_os_str() == "-" {
-            true => Notebook::read(Path::new("/dev/stdin"))?,
-            false => Notebook::read(&self.notebook)?,
-        };
+    /// Gives the notebook its parameters.
+    fn prepare(&self, notebook: &mut Notebook, mut parameters: Parameters, output: &Path) -> Result<(), Error> {
+        self.given.add_paths(&mut parameters, &self.notebook, output);
         if !parameters.is_empty() {
-            let unknown = notebook.inject(&parameters);
+            let language = self.given.language(self.kernel.as_deref(), notebook)?;
+            let unknown = notebook.inject_in(language, &parameters)?;
             if !unknown.is_empty() {
                 eprintln!("no cell tagged `parameters` sets {}", unknown.join(", "));
             }
@@ -216,7 +259,8 @@ impl Run {
         if self.report_mode && !self.no_report_mode {
             notebook.hide_code();
         }
-        Ok(notebook)
+        notebook.note_inputs(&parameters, &self.notebook.to_string_lossy(), &output.to_string_lossy());
+        Ok(())
     }
 
     /// The cluster of this command alone; `None` when there is one to use.
@@ -256,50 +300,63 @@ impl Run {
         }
     }
 
-    async fn execute(
-        &self,
-        client: &Client,
-        notebook: &mut Notebook,
-        output: &Path,
-        directory: Option<PathBuf>,
-        echo: Echo,
-    ) -> anyhow::Result<ExitCode> {
-        let began = Instant::now();
-        let options = self.options(directory)?;
+    async fn execute(&self, client: &Client, place: Place, job: Job) -> anyhow::Result<ExitCode> {
+        let (began, mut notebook, output) = (Instant::now(), job.notebook, job.output);
+        notebook.begin_run();
+        let options = self.options(job.directory)?;
         let (kernel, kernelspec) = match &self.from {
             Some(source) => self.fork(client, source, options).await?,
             None => {
-                let kernelspec = self.kernelspec(client, notebook).await?;
+                let kernelspec = self.kernelspec(client, &notebook).await?;
                 let started = client.start_kernel_of(&kernelspec, &options).await;
                 started.map(|it| (it.id, it.name)).context("cannot start a kernel")?
             }
         };
         notebook.clear();
         notebook.name_kernel(&kernelspec);
-        let cells = Cells {
-            client,
-            kernel: &kernel,
-            notebook,
-            output,
-            rules: Rules {
-                errors: if self.allow_errors { MayFail::Yes } else { MayFail::No },
-                time: self.execution_timeout,
-                start: self.start_timeout,
-                save_every: self.autosave_cell_every,
-                shown: match (self.no_progress_bar && !self.progress_bar, self.log_output) {
-                    (true, _) => Shown::Nothing,
-                    (false, true) => Shown::Lines,
-                    (false, false) => Shown::Usual,
-                },
-            },
-        };
-        let ended = cells.run(echo).await;
+        let ended = async {
+            let cells = Cells {
+                client,
+                kernel: &kernel,
+                notebook: &mut notebook,
+                output: &output,
+                rules: self.rules(),
+                variables: job.variables.cell(place, client, &kernelspec).await?,
+                saved: began,
+            };
+            cells.run(job.echo).await
+        }
+        .await;
         // The kernel goes whatever happened; a cluster that does not answer any more must not hold up the result.
         if let Err(error) = client.delete_kernel(&kernel).await {
             tracing::warn!(kernel, %error, "cannot delete the kernel");
         }
-        notebook.write(output)?;
-        Ok(self.tell(&ended?, notebook.code_cells().len(), output, began.elapsed()))
+        notebook.end_run(match ended {
+            Ok(Ended::Finished { .. }) => Status::Completed,
+            _ => Status::Failed,
+        });
+        if matches!(ended, Ok(Ended::Failed { .. })) {
+            notebook.mark_error();
+        }
+        notebook.write(&output)?;
+        Ok(self.tell(&ended?, notebook.code_cells().len(), &output, began.elapsed()))
+    }
+
+    fn rules(&self) -> Rules {
+        Rules {
+            errors: if self.allow_errors { MayFail::Yes } else { MayFail::No },
+            time: self.execution_timeout,
+            start: self.start_timeout,
+            save_every: match self.no_request_save_on_cell_execute && !self.request_save_on_cell_execute {
+                true => Duration::MAX,
+                false => self.autosave_cell_every,
+            },
+            shown: match (self.no_progress_bar && !self.progress_bar, self.log_output) {
+                (true, _) => Shown::Nothing,
+                (false, true) => Shown::Lines,
+                (false, false) => Shown::Usual,
+            },
+        }
     }
 
     /// Gives the id and the kernelspec of the fork.
@@ -356,6 +413,16 @@ impl Run {
                 eprintln!("wrote {output} up to that cell");
                 ExitCode::FAILURE
             }
+            Ended::Exited { number } => {
+                eprintln!("cell {number} of {cells} called sys.exit(0); wrote {output} up to that cell");
+                ExitCode::SUCCESS
+            }
+            Ended::KernelEnded { number } => {
+                let code = nbos_protocol::Subcode::KernelExited;
+                eprintln!("error {code}: cell {number} of {cells} ended its kernel; to end a run early, use sys.exit(0)");
+                eprintln!("wrote {output} up to that cell");
+                ExitCode::FAILURE
+            }
             Ended::TimedOut { number, source, error } => {
                 error.iter().for_each(show_traceback);
                 let limit = self.execution_timeout.unwrap_or_default().as_secs_f64();
@@ -372,6 +439,11 @@ impl Run {
             }
         }
     }
+}
+
+/// `-` stands for a standard stream.
+fn stream_or_file<'a>(name: &'a Path, stream: &'static str) -> &'a Path {
+    if name.as_os_str() == "-" { Path::new(stream) } else { name }
 }
 
 fn show_traceback(error: &CellError) {

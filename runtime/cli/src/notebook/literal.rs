@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde_json::Value;
+
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Literal {
     None,
@@ -49,6 +51,20 @@ impl Literal {
             }
         };
         found.unwrap_or_else(|| Self::Text(word.to_owned()))
+    }
+
+    /// The value as a notebook's file keeps it, with every digit.
+    pub(super) fn to_json(&self) -> Value {
+        let number = |text: &str| nbos_notebook::parse(text.as_bytes()).unwrap_or_default();
+        match self {
+            Self::None => Value::Null,
+            Self::Bool(value) => Value::Bool(*value),
+            Self::Int(digits) => number(digits),
+            Self::Float(value) => number(&nbos_notebook::float_repr(*value).replace("nan", "NaN").replace("inf", "Infinity")),
+            Self::Text(text) => Value::String(text.clone()),
+            Self::List(values) => values.iter().map(Self::to_json).collect(),
+            Self::Dict(entries) => entries.iter().map(|(key, value)| (key.clone(), value.to_json())).collect(),
+        }
     }
 
     /// What Python's `str` makes of it; the keys of dictionaries are texts.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nbos_supervision::{ScopedTask, spawn_scoped};
 use serde_json::{Value, json};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::echo::Echo;
@@ -36,12 +36,16 @@ pub struct Shown {
     pub outputs: Outputs,
 }
 
+/// A request for the cell that began last.
+type Peek = oneshot::Sender<Option<Shown>>;
+
 /// A connection of its own to the kernel.
 #[derive(Debug)]
 pub struct Observer {
     finish: oneshot::Sender<()>,
     begun: watch::Receiver<String>,
     answered: watch::Receiver<bool>,
+    peeks: mpsc::Sender<Peek>,
     heard: ScopedTask<Observed>,
 }
 
@@ -53,6 +57,7 @@ impl Observer {
         let (finish, finished) = oneshot::channel();
         let (begins, begun) = watch::channel(String::new());
         let (answers, answered) = watch::channel(false);
+        let (peeks, peeked) = mpsc::channel(1);
         let listener = Listener {
             client: client.clone(),
             kernel: kernel.to_owned(),
@@ -66,7 +71,8 @@ impl Observer {
             finish,
             begun,
             answered,
-            heard: spawn_scoped(listener.hear(finished)),
+            peeks,
+            heard: spawn_scoped(listener.hear(finished, peeked)),
         })
     }
 
@@ -84,6 +90,13 @@ impl Observer {
         if begun.wait_for(|id| id == msg_id).await.is_err() {
             std::future::pending().await
         }
+    }
+
+    /// The cell that began last, with its outputs so far. Waits while the connection is lost.
+    pub(crate) async fn last(&self) -> Option<Shown> {
+        let (peek, answer) = oneshot::channel();
+        self.peeks.send(peek).await.ok()?;
+        answer.await.ok()?
     }
 
     /// Waits for what the kernel has said already.
@@ -110,7 +123,7 @@ struct Listener {
 }
 
 impl Listener {
-    async fn hear(mut self, mut finished: oneshot::Receiver<()>) -> Observed {
+    async fn hear(mut self, mut finished: oneshot::Receiver<()>, mut peeked: mpsc::Receiver<Peek>) -> Observed {
         let waits = loop {
             tokio::select! {
                 heard = self.connection.recv() => match heard {
@@ -120,6 +133,7 @@ impl Listener {
                         _ = &mut finished => break false,
                     },
                 },
+                Some(peek) = peeked.recv() => drop(peek.send(self.observed.last.clone())),
                 asked = &mut finished => break asked.is_ok(),
             }
         };

@@ -3,23 +3,39 @@
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::Value;
 
 use super::Error;
+use super::language::{Language, python_assignment};
 use super::literal::Literal;
 use super::yaml;
 
-/// Words that Python keeps for itself.
-const KEYWORDS: [&str; 35] = [
-    "False", "None", "True", "and", "as", "assert", "async", "await", "break", "class", "continue", "def", "del",
-    "elif", "else", "except", "finally", "for", "from", "global", "if", "import", "in", "is", "lambda", "nonlocal",
-    "not", "or", "pass", "raise", "return", "try", "while", "with", "yield",
-];
+const HEADING: &str = "# Parameters\n";
 
 /// Variables and their values, in the order in which they were first named.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Parameters(Vec<(String, Literal)>);
+pub struct Parameters {
+    values: Vec<(String, Literal)>,
+    /// Names are checked when the notebook's language is known, and not at once by Python's rules.
+    is_for_any_language: bool,
+}
 
 impl Parameters {
+    /// Parameters for [`Self::source_in`].
+    pub(crate) fn for_any_language() -> Self {
+        Self {
+            values: Vec::new(),
+            is_for_any_language: true,
+        }
+    }
+
+    /// Puts a text before all others, unless its name has a value.
+    pub(crate) fn prepend(&mut self, name: &str, text: &str) {
+        if self.get(name).is_none() {
+            self.values.insert(0, (name.to_owned(), Literal::Text(text.to_owned())));
+        }
+    }
+
     /// Takes a value from the command line: `True`, `False`, `None` and numbers are what they are in Python, all else is a text.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
         self.insert(name.to_owned(), Literal::from_word(value))
@@ -64,38 +80,45 @@ impl Parameters {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.values.is_empty()
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|(name, _)| name.as_str())
+        self.values.iter().map(|(name, _)| name.as_str())
     }
 
-    /// The code that sets them.
+    pub(super) fn get(&self, name: &str) -> Option<&Literal> {
+        self.values.iter().find(|(known, _)| known == name).map(|(_, value)| value)
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        Literal::Dict(self.values.clone()).to_json()
+    }
+
+    /// The Python code that sets them.
     pub(super) fn source(&self) -> String {
-        let lines = self.0.iter().map(|(name, value)| format!("{name} = {value}\n"));
-        std::iter::once("# Parameters\n".to_owned()).chain(lines).collect()
+        let lines = self.values.iter().map(|(name, value)| python_assignment(name, value));
+        std::iter::once(HEADING.to_owned()).chain(lines).collect()
+    }
+
+    /// Refuses names and values that the language does not have.
+    pub(super) fn source_in(&self, language: Language) -> Result<String, Error> {
+        let lines = self.values.iter().map(|(name, value)| language.assignment(name, value));
+        let lines = lines.collect::<Result<String, _>>().map_err(Error::Parameters)?;
+        Ok(format!("{HEADING}{lines}"))
     }
 
     /// The last value counts.
     fn insert(&mut self, name: String, value: Literal) -> Result<(), String> {
-        if !is_identifier(&name) {
-            return Err(format!("`{name}` cannot be the name of a Python variable"));
+        if !self.is_for_any_language {
+            Language::Python.check(&name)?;
         }
-        match self.0.iter_mut().find(|(known, _)| *known == name) {
+        match self.values.iter_mut().find(|(known, _)| *known == name) {
             Some((_, known)) => *known = value,
-            None => self.0.push((name, value)),
+            None => self.values.push((name, value)),
         }
         Ok(())
     }
-}
-
-fn is_identifier(name: &str) -> bool {
-    let mut letters = name.chars();
-    let begins = letters
-        .next()
-        .is_some_and(|first| first == '_' || unicode_ident::is_xid_start(first));
-    begins && letters.all(unicode_ident::is_xid_continue) && !KEYWORDS.contains(&name)
 }
 
 #[cfg(test)]

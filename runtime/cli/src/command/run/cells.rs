@@ -1,20 +1,25 @@
 //! A notebook's cells on their kernel, one after the other.
 
+use std::convert::Infallible;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use nbos_protocol::Subcode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::connection::CellConnection;
 use crate::client::{CellError, Client, Execute, ExecuteOutcome};
-use crate::notebook::{CodeCell, Echo, Error, MayFail, Notebook, Observer};
+use crate::notebook::{CodeCell, Echo, Error, MayFail, Notebook, Observer, Status};
 use crate::show::{CellProgress, Shown};
 
 /// After Ctrl-C, or its time, the running cell gets this long to end with `KeyboardInterrupt`.
 const INTERRUPT_WITHIN: Duration = Duration::from_secs(10);
+
+/// A large notebook must not be written all the time, whatever the command line says.
+const LEAST_SAVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// How a notebook's run ended.
 #[derive(Debug)]
@@ -23,6 +28,10 @@ pub(super) enum Ended {
     Finished { failed: usize },
     /// At the cell with this number among the code cells, from 1.
     Failed { number: usize, error: CellError },
+    /// The cell has called `sys.exit()` or `sys.exit(0)`, which is the end of a good run.
+    Exited { number: usize },
+    /// The cell has ended its kernel, so the next one would find no variables.
+    KernelEnded { number: usize },
     /// The cell did not end in time. An error tells where it was interrupted.
     TimedOut {
         number: usize,
@@ -40,18 +49,20 @@ pub(super) struct Rules {
     pub(super) time: Option<Duration>,
     /// For the kernel, until it answers.
     pub(super) start: Option<Duration>,
-    /// What a run that is killed loses at most, beside the running cell.
+    /// What a run that is killed loses at most.
     pub(super) save_every: Duration,
     pub(super) shown: Shown,
 }
 
-#[derive(Debug)]
 pub(super) struct Cells<'a> {
     pub(super) client: &'a Client,
     pub(super) kernel: &'a str,
     pub(super) notebook: &'a mut Notebook,
     pub(super) output: &'a Path,
     pub(super) rules: Rules,
+    /// The cell that sets the caller's environment variables.
+    pub(super) variables: Option<Execute>,
+    pub(super) saved: Instant,
 }
 
 /// The cell at work: its place in the notebook and its message id.
@@ -95,22 +106,40 @@ impl Cells<'_> {
             return Err(Error::NotStarted(limit.as_secs_f64()).into());
         }
         let mut line = CellConnection::new(self.client, self.kernel);
+        if let Some(variables) = &self.variables
+            && let Some(error) = line.execute(variables).await?.error()
+        {
+            // The kernel's own errors quote the code, with the values.
+            let is_ours = crate::explain::code_in(&error.evalue).is_some_and(|code| error.evalue.starts_with(code));
+            let why = if is_ours { error.evalue } else { error.ename };
+            return Err(Subcode::VariableNotPassed.refusal(format!("the kernel has not taken the environment variables: {why}")).into());
+        }
         let cells = self.notebook.code_cells();
         let progress = CellProgress::new(cells.len(), self.rules.shown);
-        let (mut failed, mut saved) = (0, Instant::now());
-        // What reads a pipe wants one notebook.
-        let is_pipe = self.output.metadata().is_ok_and(|output| !output.is_file());
+        let mut failed = 0;
         for (number, cell) in (1..).zip(&cells) {
+            if stop.load(Ordering::Relaxed) {
+                progress.finish();
+                return Ok(Ended::Interrupted);
+            }
+            self.notebook.begin_cell(cell.index);
             progress.begin(&cell.source);
             let execute = Execute::new(&cell.source);
             *running = Some((cell.index, execute.msg_id.clone()));
             let asked = Instant::now();
-            let ended = self.one(&mut line, &execute, observer).await;
+            let mut saved = self.saved;
+            let ended = tokio::select! {
+                ended = self.one(&mut line, &execute, observer) => ended,
+                never = self.autosave(&mut saved, cell.index, &execute.msg_id, observer) => match never {},
+            };
+            self.saved = saved;
             let (outcome, in_time) = ended
                 .inspect_err(|_| progress.finish())
                 .with_context(|| format!("cell {number} has no result"))?;
             let error = outcome.as_ref().and_then(ExecuteOutcome::error);
+            let ends_kernel = outcome.as_ref().is_some_and(ends_kernel);
             if let Some(outcome) = outcome {
+                self.notebook.note_times(cell.index, &outcome);
                 *running = None;
                 progress.end(number, asked.elapsed());
                 self.notebook
@@ -124,25 +153,48 @@ impl Cells<'_> {
             match (error, cell.may_fail, self.rules.errors) {
                 (Some(error), MayFail::No, MayFail::No) => {
                     progress.finish();
-                    return Ok(Ended::Failed { number, error });
+                    let is_good = error.ename == "SystemExit" && ["", "0", "None"].contains(&error.evalue.as_str());
+                    return Ok(if is_good { Ended::Exited { number } } else { Ended::Failed { number, error } });
                 }
                 (Some(_), MayFail::No, MayFail::Yes) => failed += 1,
                 _ => {}
             }
-            if stop.load(Ordering::Relaxed) {
+            if ends_kernel && number < cells.len() {
                 progress.finish();
-                return Ok(Ended::Interrupted);
+                return Ok(Ended::KernelEnded { number });
             }
-            if saved.elapsed() >= self.rules.save_every && !is_pipe {
-                // The last attempt counts.
-                if let Err(error) = self.notebook.write(self.output) {
-                    tracing::warn!(%error, "the cells so far are not saved");
-                }
-                saved = Instant::now();
-            }
+            self.notebook.end_cell(cell.index, Status::Completed);
         }
         progress.finish();
-        Ok(Ended::Finished { failed })
+        Ok(match stop.load(Ordering::Relaxed) {
+            true => Ended::Interrupted,
+            false => Ended::Finished { failed },
+        })
+    }
+
+    /// Saves the notebook from time to time, with what the running cell has shown so far.
+    async fn autosave(&self, saved: &mut Instant, index: usize, msg_id: &str, observer: &Observer) -> Infallible {
+        // What reads a pipe wants one notebook.
+        if self.output.metadata().is_ok_and(|output| !output.is_file()) {
+            return std::future::pending().await;
+        }
+        let (mut pause, mut written) = (self.rules.save_every, None);
+        loop {
+            sleep(pause.saturating_sub(saved.elapsed())).await;
+            let shown = observer.last().await.filter(|shown| shown.msg_id == msg_id);
+            if written.as_ref() != Some(&shown) {
+                let mut notebook = self.notebook.clone();
+                if let Some(shown) = shown.clone() {
+                    notebook.store(index, shown.execution_count, shown.outputs);
+                }
+                // The last attempt counts.
+                match notebook.write(self.output) {
+                    Ok(()) => written = Some(shown),
+                    Err(error) => tracing::warn!(%error, "the cells so far are not saved"),
+                }
+            }
+            (*saved, pause) = (Instant::now(), pause.max(LEAST_SAVE_PAUSE));
+        }
     }
 
     /// One cell's outcome, and whether it ended in time; no outcome where it did not even end when it was interrupted.
@@ -170,6 +222,12 @@ impl Cells<'_> {
             Err(_) => Ok((None, false)),
         }
     }
+}
+
+/// IPython's `exit()` says so in its reply.
+fn ends_kernel(outcome: &ExecuteOutcome) -> bool {
+    let mut payloads = outcome.reply["payload"].as_array().into_iter().flatten();
+    payloads.any(|payload| payload["source"] == "ask_exit" && payload["keepkernel"] != true)
 }
 
 fn first_line(cell: &CodeCell) -> String {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::notebook::{Error, Parameters};
+use crate::notebook::{Error, Language, Notebook, Parameters};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ParameterOptions {
@@ -48,20 +48,38 @@ pub(super) struct ParameterOptions {
     /// Set both PAPERMILL_INPUT_PATH and PAPERMILL_OUTPUT_PATH
     #[arg(long)]
     inject_paths: bool,
+    /// Write the parameters in this language: python, R or bash. Default: the notebook's
+    #[arg(short, long, value_name = "NAME")]
+    language: Option<String>,
 }
 
 impl ParameterOptions {
-    /// In papermill's order; the last value of a name counts.
-    pub(super) fn parameters(&self, notebook: &Path, output: &Path) -> Result<Parameters, Error> {
-        let mut parameters = Parameters::default();
+    /// Adds the paths that were asked for. They come first, as in papermill.
+    pub(super) fn add_paths(&self, parameters: &mut Parameters, notebook: &Path, output: &Path) {
         for (wanted, name, path) in [
-            (self.inject_input_path, "PAPERMILL_INPUT_PATH", notebook),
             (self.inject_output_path, "PAPERMILL_OUTPUT_PATH", output),
+            (self.inject_input_path, "PAPERMILL_INPUT_PATH", notebook),
         ] {
             if wanted || self.inject_paths {
-                parameters.set_text(name, &path.to_string_lossy())?;
+                parameters.prepend(name, &path.to_string_lossy());
             }
         }
+    }
+
+    /// The language in which the parameters are written. A notebook that names none is Python.
+    pub(super) fn language(&self, kernel: Option<&str>, notebook: &Notebook) -> Result<Language, Error> {
+        let of_kernel = kernel.or(notebook.kernelspec()).filter(|name| Language::named(name).is_some());
+        let name = self.language.as_deref().or(of_kernel).or(notebook.language()).unwrap_or("python");
+        Language::named(name).ok_or_else(|| {
+            Error::Parameters(format!(
+                "nbos writes them in Python, R and bash, but not in `{name}`; if one of these fits, name it with --language"
+            ))
+        })
+    }
+
+    /// In papermill's order; the last value of a name counts.
+    pub(super) fn parameters(&self) -> Result<Parameters, Error> {
+        let mut parameters = Parameters::for_any_language();
         for text in &self.base64 {
             parameters.read_base64(text)?;
         }
