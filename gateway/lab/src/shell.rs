@@ -61,7 +61,12 @@ impl Terminals {
     }
 
     /// The terminal of this name, which is started if need be; without a name a new one.
-    pub(crate) fn open(&self, name: Option<String>, dir: &Path, wrapper: Option<&ShellWrapper>) -> Result<Arc<Terminal>, Error> {
+    pub(crate) fn open(
+        &self,
+        name: Option<String>,
+        dir: &Path,
+        wrapper: Option<&ShellWrapper>,
+    ) -> Result<Arc<Terminal>, Error> {
         let mut all = self.running();
         if let Some(open) = name.as_ref().and_then(|name| all.get(name)) {
             return Ok(Arc::clone(open));

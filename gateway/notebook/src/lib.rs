@@ -68,7 +68,10 @@ pub fn in_file_form(mut root: Value) -> Result<Value, String> {
 fn wrong(root: &Value, key: &str, expected: &str) -> String {
     match root.get(key) {
         None => format!("not a notebook: `{key}` is missing"),
-        Some(found) => format!("not a notebook: `{key}` is {:.40}, but it must be {expected}", found.to_string()),
+        Some(found) => format!(
+            "not a notebook: `{key}` is {:.40}, but it must be {expected}",
+            found.to_string()
+        ),
     }
 }
 

@@ -21,10 +21,10 @@ use crate::client::{DisplayUpdate, Outputs};
 pub(crate) use self::defaults::Declared;
 pub use self::echo::Echo;
 pub(crate) use self::language::{Language, is_shell_name};
-pub(crate) use self::record::Status;
-pub(crate) use self::template::Template;
 pub use self::observer::{Observed, Observer, Shown};
 pub use self::parameters::Parameters;
+pub(crate) use self::record::Status;
+pub(crate) use self::template::Template;
 pub use self::widgets::Widgets;
 
 /// Tags that Jupyter's own runner, nbclient, obeys.
@@ -154,7 +154,9 @@ impl Notebook {
         }
         nbos_notebook::tidy(&mut self.root);
         let known = self.declared().unwrap_or_default();
-        let missing = parameters.names().filter(|name| known.iter().all(|it| it.name != *name));
+        let missing = parameters
+            .names()
+            .filter(|name| known.iter().all(|it| it.name != *name));
         missing.map(str::to_owned).collect()
     }
 
@@ -164,11 +166,19 @@ impl Notebook {
         Some(defaults::declared(&source(cell)))
     }
 
+    /// The number of GPUs that its author has chosen in JupyterLab.
+    pub(crate) fn gpus(&self) -> Option<u32> {
+        self.root["metadata"]["nbos"]["gpus"].as_u64()?.try_into().ok()
+    }
+
     /// The language that it was last saved with.
     pub(crate) fn language(&self) -> Option<&str> {
         let metadata = &self.root["metadata"];
         let names = [&metadata["language_info"]["name"], &metadata["kernelspec"]["language"]];
-        names.into_iter().filter_map(Value::as_str).find(|name| !name.is_empty())
+        names
+            .into_iter()
+            .filter_map(Value::as_str)
+            .find(|name| !name.is_empty())
     }
 
     /// Code cells that have something to run, in order: neither empty nor switched off by their author.

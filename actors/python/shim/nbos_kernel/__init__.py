@@ -27,6 +27,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``tree``             one look at all that is there; ``watch``  which files have changed, beside many
 - ``packages/``  what notebooks install, which belongs to their project
   - ``environment``      the virtual environment over the cluster's, and how a process takes it on; ``installed``  what is in it
+  - ``terminal``         the same environment for a terminal's shell
   - ``script``           what a notebook's first cell says that it needs; ``renewal``  the packages of a project after a change of Python
   - ``baggage``          takes them to other hosts; ``parcel``  how one travels; ``notes``  what the kernels of a host know of them
   - ``shelf``            those that the cluster keeps for new kernels of the project

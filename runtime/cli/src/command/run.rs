@@ -117,7 +117,8 @@ pub(super) struct Run {
     /// Kernelspec to use. Default: the notebook's own if the cluster has it, else python3
     #[arg(short, long, aliases = ["kernel-name", "kernel_name"], value_name = "NAME")]
     kernel: Option<String>,
-    /// Number of GPUs for each cell that may use one. Default: the cluster's default for new kernels
+    /// Number of GPUs for each cell that may use one. Default: the number that is saved with the notebook, else the
+    /// cluster's default for new kernels
     #[arg(long, value_name = "N")]
     gpus: Option<u32>,
     /// Run in a fork of this kernel, which has its variables, its kernelspec and its directory
@@ -172,7 +173,11 @@ impl Run {
             echo: self.echo()?,
         };
         let Some(cluster) = self.cluster()? else {
-            let place = if self.target.url.is_empty() { Place::ThisMachine } else { Place::Elsewhere };
+            let place = if self.target.url.is_empty() {
+                Place::ThisMachine
+            } else {
+                Place::Elsewhere
+            };
             return self.execute(&self.target.client()?, place, job).await;
         };
         let outcome = match self.is_ready(&cluster).await {
@@ -303,7 +308,7 @@ impl Run {
     async fn execute(&self, client: &Client, place: Place, job: Job) -> anyhow::Result<ExitCode> {
         let (began, mut notebook, output) = (Instant::now(), job.notebook, job.output);
         notebook.begin_run();
-        let options = self.options(job.directory)?;
+        let options = self.options(&notebook, job.directory)?;
         let (kernel, kernelspec) = match &self.from {
             Some(source) => self.fork(client, source, options).await?,
             None => {
@@ -372,12 +377,12 @@ impl Run {
         Ok((fork.id, fork.name))
     }
 
-    fn options(&self, directory: Option<PathBuf>) -> std::io::Result<StartOptions> {
-        let notebook = std::path::absolute(&self.notebook)?;
+    fn options(&self, notebook: &Notebook, directory: Option<PathBuf>) -> std::io::Result<StartOptions> {
+        let file = std::path::absolute(&self.notebook)?;
         Ok(StartOptions {
-            gpus: self.gpus,
+            gpus: self.gpus.or_else(|| notebook.gpus()),
             path: directory.as_deref().and_then(Path::to_str).map(str::to_owned),
-            env: [(SESSION_NAME.to_owned(), notebook.display().to_string())].into(),
+            env: [(SESSION_NAME.to_owned(), file.display().to_string())].into(),
         })
     }
 
@@ -417,9 +422,11 @@ impl Run {
                 eprintln!("cell {number} of {cells} called sys.exit(0); wrote {output} up to that cell");
                 ExitCode::SUCCESS
             }
-            Ended::KernelEnded { number } => {
+            Ended::KernelGone { number } => {
                 let code = nbos_protocol::Subcode::KernelExited;
-                eprintln!("error {code}: cell {number} of {cells} ended its kernel; to end a run early, use sys.exit(0)");
+                eprintln!(
+                    "error {code}: cell {number} of {cells} ended its kernel; to end a run early, use sys.exit(0)"
+                );
                 eprintln!("wrote {output} up to that cell");
                 ExitCode::FAILURE
             }
@@ -443,7 +450,11 @@ impl Run {
 
 /// `-` stands for a standard stream.
 fn stream_or_file<'a>(name: &'a Path, stream: &'static str) -> &'a Path {
-    if name.as_os_str() == "-" { Path::new(stream) } else { name }
+    if name.as_os_str() == "-" {
+        Path::new(stream)
+    } else {
+        name
+    }
 }
 
 fn show_traceback(error: &CellError) {

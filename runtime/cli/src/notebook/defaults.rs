@@ -52,7 +52,8 @@ impl Declared {
         };
         let (name, kind) = target.split_once(':').unwrap_or((target, typed));
         let (name, kind) = (name.trim(), kind.trim().trim_matches(['"', '\'']));
-        let is_name = !name.is_empty() && !name.contains(|it: char| it.is_ascii() && !it.is_alphanumeric() && !"._".contains(it));
+        let is_name =
+            !name.is_empty() && !name.contains(|it: char| it.is_ascii() && !it.is_alphanumeric() && !"._".contains(it));
         is_name.then(|| Self {
             name: name.to_owned(),
             kind: (!kind.is_empty()).then(|| kind.to_owned()),

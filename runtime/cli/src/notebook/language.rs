@@ -114,11 +114,15 @@ fn in_r(value: &Literal) -> String {
         Literal::None => "NULL".to_owned(),
         Literal::Bool(value) => value.to_string().to_uppercase(),
         Literal::Int(digits) => digits.clone(),
-        Literal::Float(value) => nbos_notebook::float_repr(*value).replace("nan", "NaN").replace("inf", "Inf"),
+        Literal::Float(value) => nbos_notebook::float_repr(*value)
+            .replace("nan", "NaN")
+            .replace("inf", "Inf"),
         Literal::Text(text) => r_text(text),
         Literal::List(values) => list(values.iter().map(in_r).collect()),
         Literal::Dict(entries) => {
-            let entries = entries.iter().map(|(key, value)| format!("{} = {}", r_text(key), in_r(value)));
+            let entries = entries
+                .iter()
+                .map(|(key, value)| format!("{} = {}", r_text(key), in_r(value)));
             list(entries.collect())
         }
     }
@@ -148,7 +152,11 @@ fn bash_word(value: &Literal) -> Option<String> {
 
 /// As Python's `shlex.quote`. The kernel types the code into a terminal, where a tab or an escape would be a key.
 fn bash_text(text: &str) -> String {
-    if !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "_@%+=:,./-".contains(it)) {
+    if !text.is_empty()
+        && text
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || "_@%+=:,./-".contains(it))
+    {
         return text.to_owned();
     }
     let letters = text.chars().map(|letter| match letter {

@@ -60,10 +60,17 @@ impl Literal {
             Self::None => Value::Null,
             Self::Bool(value) => Value::Bool(*value),
             Self::Int(digits) => number(digits),
-            Self::Float(value) => number(&nbos_notebook::float_repr(*value).replace("nan", "NaN").replace("inf", "Infinity")),
+            Self::Float(value) => number(
+                &nbos_notebook::float_repr(*value)
+                    .replace("nan", "NaN")
+                    .replace("inf", "Infinity"),
+            ),
             Self::Text(text) => Value::String(text.clone()),
             Self::List(values) => values.iter().map(Self::to_json).collect(),
-            Self::Dict(entries) => entries.iter().map(|(key, value)| (key.clone(), value.to_json())).collect(),
+            Self::Dict(entries) => entries
+                .iter()
+                .map(|(key, value)| (key.clone(), value.to_json()))
+                .collect(),
         }
     }
 

@@ -88,7 +88,10 @@ impl Parameters {
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Literal> {
-        self.values.iter().find(|(known, _)| known == name).map(|(_, value)| value)
+        self.values
+            .iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, value)| value)
     }
 
     pub(super) fn to_json(&self) -> Value {

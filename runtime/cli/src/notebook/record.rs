@@ -9,7 +9,8 @@ use crate::client::ExecuteOutcome;
 const KEY: &str = "papermill";
 /// The tag of the two cells that lead a reader to the error.
 const ERROR_MARKER: &str = "papermill-error-cell-tag";
-const ERROR_STYLE: &str = r#"style="color:red; font-family:Helvetica Neue, Helvetica, Arial, sans-serif; font-size:2em;""#;
+const ERROR_STYLE: &str =
+    r#"style="color:red; font-family:Helvetica Neue, Helvetica, Arial, sans-serif; font-size:2em;""#;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
@@ -22,7 +23,8 @@ impl Notebook {
     pub(crate) fn note_inputs(&mut self, parameters: &Parameters, input: &str, output: &str) {
         if !self.root["metadata"][KEY].is_object() {
             let version = concat!("nbos ", env!("CARGO_PKG_VERSION"));
-            let empty = json!({"default_parameters": {}, "environment_variables": {}, "parameters": {}, "version": version});
+            let empty =
+                json!({"default_parameters": {}, "environment_variables": {}, "parameters": {}, "version": version});
             self.set_metadata(KEY, empty);
         }
         let record = &mut self.root["metadata"][KEY];
@@ -45,7 +47,8 @@ impl Notebook {
         begin(record);
         record["exception"] = Value::Null;
         for metadata in self.cell_metadata() {
-            let pending = json!({"duration": null, "end_time": null, "exception": null, "start_time": null, "status": "pending"});
+            let pending =
+                json!({"duration": null, "end_time": null, "exception": null, "start_time": null, "status": "pending"});
             metadata.insert(KEY.to_owned(), pending);
         }
     }
@@ -113,7 +116,10 @@ impl Notebook {
         );
         if let Value::Array(cells) = &mut self.root["cells"] {
             for (at, source) in [(index, anchor), (0, link)] {
-                cells.insert(at, json!({"cell_type": "markdown", "metadata": {"tags": [ERROR_MARKER]}, "source": source}));
+                cells.insert(
+                    at,
+                    json!({"cell_type": "markdown", "metadata": {"tags": [ERROR_MARKER]}, "source": source}),
+                );
             }
         }
         self.outputs.clear();

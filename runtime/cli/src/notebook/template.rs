@@ -137,7 +137,11 @@ fn formatted(value: &Literal, format: &str) -> Option<String> {
         _ => missing,
     };
     let fill = fill.to_string();
-    Some(format!("{}{text}{}", fill.repeat(before), fill.repeat(missing - before)))
+    Some(format!(
+        "{}{text}{}",
+        fill.repeat(before),
+        fill.repeat(missing - before)
+    ))
 }
 
 /// The mantissa and the power of ten.

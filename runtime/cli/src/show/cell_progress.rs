@@ -37,7 +37,9 @@ impl CellProgress {
         if let Some(bar) = &self.bar {
             let line = source.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
             let described = source.split_once("papermill_description=");
-            let line = described.and_then(|(_, rest)| rest.split_whitespace().next()).unwrap_or(line);
+            let line = described
+                .and_then(|(_, rest)| rest.split_whitespace().next())
+                .unwrap_or(line);
             bar.set_message(line.chars().take(40).collect::<String>());
         }
     }

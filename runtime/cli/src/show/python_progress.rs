@@ -65,7 +65,9 @@ impl PythonProgress {
                         let _ = write!(text, "{}", unpacked(&dir));
                     };
                     bar.set_message(UNPACKING);
-                    bar.set_style(style("{spinner} {msg}: {count} packages so far  {elapsed}").with_key("count", count));
+                    bar.set_style(
+                        style("{spinner} {msg}: {count} packages so far  {elapsed}").with_key("count", count),
+                    );
                 }
                 None => eprintln!("  {UNPACKING}"),
             },

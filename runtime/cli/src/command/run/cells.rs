@@ -31,7 +31,7 @@ pub(super) enum Ended {
     /// The cell has called `sys.exit()` or `sys.exit(0)`, which is the end of a good run.
     Exited { number: usize },
     /// The cell has ended its kernel, so the next one would find no variables.
-    KernelEnded { number: usize },
+    KernelGone { number: usize },
     /// The cell did not end in time. An error tells where it was interrupted.
     TimedOut {
         number: usize,
@@ -112,7 +112,9 @@ impl Cells<'_> {
             // The kernel's own errors quote the code, with the values.
             let is_ours = crate::explain::code_in(&error.evalue).is_some_and(|code| error.evalue.starts_with(code));
             let why = if is_ours { error.evalue } else { error.ename };
-            return Err(Subcode::VariableNotPassed.refusal(format!("the kernel has not taken the environment variables: {why}")).into());
+            return Err(Subcode::VariableNotPassed
+                .refusal(format!("the kernel has not taken the environment variables: {why}"))
+                .into());
         }
         let cells = self.notebook.code_cells();
         let progress = CellProgress::new(cells.len(), self.rules.shown);
@@ -154,14 +156,18 @@ impl Cells<'_> {
                 (Some(error), MayFail::No, MayFail::No) => {
                     progress.finish();
                     let is_good = error.ename == "SystemExit" && ["", "0", "None"].contains(&error.evalue.as_str());
-                    return Ok(if is_good { Ended::Exited { number } } else { Ended::Failed { number, error } });
+                    return Ok(if is_good {
+                        Ended::Exited { number }
+                    } else {
+                        Ended::Failed { number, error }
+                    });
                 }
                 (Some(_), MayFail::No, MayFail::Yes) => failed += 1,
                 _ => {}
             }
             if ends_kernel && number < cells.len() {
                 progress.finish();
-                return Ok(Ended::KernelEnded { number });
+                return Ok(Ended::KernelGone { number });
             }
             self.notebook.end_cell(cell.index, Status::Completed);
         }

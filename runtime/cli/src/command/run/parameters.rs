@@ -68,8 +68,15 @@ impl ParameterOptions {
 
     /// The language in which the parameters are written. A notebook that names none is Python.
     pub(super) fn language(&self, kernel: Option<&str>, notebook: &Notebook) -> Result<Language, Error> {
-        let of_kernel = kernel.or(notebook.kernelspec()).filter(|name| Language::named(name).is_some());
-        let name = self.language.as_deref().or(of_kernel).or(notebook.language()).unwrap_or("python");
+        let of_kernel = kernel
+            .or_else(|| notebook.kernelspec())
+            .filter(|name| Language::named(name).is_some());
+        let name = self
+            .language
+            .as_deref()
+            .or(of_kernel)
+            .or_else(|| notebook.language())
+            .unwrap_or("python");
         Language::named(name).ok_or_else(|| {
             Error::Parameters(format!(
                 "nbos writes them in Python, R and bash, but not in `{name}`; if one of these fits, name it with --language"

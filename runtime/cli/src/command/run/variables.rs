@@ -18,7 +18,8 @@ const OF_MACHINE: &str = "_ CDPATH COLORTERM COLUMNS CUDA_HOME CUDA_PATH CUDA_VI
                           SHELL SHELLOPTS SHLVL TEMP TERM TMP TMPDIR UID USER VIRTUAL_ENV";
 
 /// Beginnings of such names, and of those that belong to nbos and Jupyter themselves, with their tokens.
-const OF_MACHINE_BEGIN: &str = "BASH CONDA_ DBUS_ IPYTHON JPY_ JUPYTER LC_ LD_ NBOS_ NVIDIA_VISIBLE PYENV_ PYTHON R_LIBS SSH_ XDG_";
+const OF_MACHINE_BEGIN: &str =
+    "BASH CONDA_ DBUS_ IPYTHON JPY_ JUPYTER LC_ LD_ NBOS_ NVIDIA_VISIBLE PYENV_ PYTHON R_LIBS SSH_ XDG_";
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
@@ -59,10 +60,14 @@ impl VariableOptions {
 
 fn asked(word: &str) -> Result<(String, String), Refusal> {
     let refuse = |why: &str| Subcode::VariableNotPassed.refusal(why);
-    let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
+    let (name, value) = word
+        .split_once('=')
+        .map_or((word, None), |(name, value)| (name, Some(value)));
     if !is_shell_name(name) {
         // The word may be a secret that has lost its name.
-        return Err(refuse("--env needs a name of letters, digits and `_`, as in --env REGION=north"));
+        return Err(refuse(
+            "--env needs a name of letters, digits and `_`, as in --env REGION=north",
+        ));
     }
     let value = value.map_or_else(|| std::env::var(name), |value| Ok(value.to_owned()));
     let value = value.map_err(|_| refuse(&format!("--env {name}: the variable is not set, or is no UTF-8 text")))?;
@@ -71,7 +76,12 @@ fn asked(word: &str) -> Result<(String, String), Refusal> {
 
 impl Variables {
     /// The cell that sets them in a kernel of this kernelspec; None when there are none.
-    pub(super) async fn cell(&self, place: Place, client: &Client, kernelspec: &str) -> anyhow::Result<Option<Execute>> {
+    pub(super) async fn cell(
+        &self,
+        place: Place,
+        client: &Client,
+        kernelspec: &str,
+    ) -> anyhow::Result<Option<Execute>> {
         let mut all = self.asked.clone();
         if self.inherits && place == Place::ThisMachine {
             inherit(&mut all);
@@ -104,7 +114,10 @@ impl Variables {
 /// Adds the caller's variables to those that were asked for.
 fn inherit(all: &mut BTreeMap<String, String>) {
     for (name, value) in std::env::vars_os() {
-        let Some(name) = name.to_str().filter(|name| is_shell_name(name) && !all.contains_key(*name)) else {
+        let Some(name) = name
+            .to_str()
+            .filter(|name| is_shell_name(name) && !all.contains_key(*name))
+        else {
             continue;
         };
         let is_of_machine = OF_MACHINE.split(' ').any(|known| known == name)
