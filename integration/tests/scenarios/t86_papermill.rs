@@ -142,7 +142,12 @@ async fn a_run_has_the_callers_variables_and_records_its_parameters() {
         .expect("a file");
         ended(&run(&cluster, "v.ipynb --prepare-only").await, code, part);
     }
-    put(&cluster, "g.ipynb", "python", &["import nbos_kernel; print(len(nbos_kernel.gpus()), 'GPUs')"]);
+    put(
+        &cluster,
+        "g.ipynb",
+        "python",
+        &["import nbos_kernel; print(len(nbos_kernel.gpus()), 'GPUs')"],
+    );
     let mut chosen = read(&cluster, "g.ipynb").expect("a notebook");
     chosen["metadata"]["nbos"] = json!({"gpus": 2});
     fs::write(cluster.path("g.ipynb"), chosen.to_string()).expect("a notebook");

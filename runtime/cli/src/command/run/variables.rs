@@ -1,7 +1,7 @@
 //! The caller's environment variables, on their way into the notebook's kernel.
 //!
 //! They often hold secrets. A kernel's creation is stored in the control log of every node and in backups, so they are no part of it. A
-//! silent cell sets them instead: no other client sees its code, and they end with the session.
+//! silent cell sets them instead: it is in no notebook and in no history, and they end with the session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
