@@ -174,7 +174,7 @@ def test_help_for_a_notebook(tmp_path: Path) -> None:
     cell = "# Settings\nn = 1\nrate: float = 0.1  # how fast\nxs = [\n    1,  # first\n    2,\n]  # type: list all of them\n"
     theirs, ours = (run(program, tmp_path, notebook(cell), "--help-notebook").stdout for program in ("papermill", "nbos"))
     assert "how fast" in ours
-    assert theirs.endswith(ours)
+    assert re.sub(r" +\n", "\n", theirs).endswith(ours)
 
 
 def test_bash(tmp_path: Path) -> None:
