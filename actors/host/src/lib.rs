@@ -5,6 +5,7 @@
 
 mod actor;
 mod contexts;
+mod extensions;
 mod garbage;
 mod holders;
 mod lender;
@@ -13,6 +14,7 @@ mod load;
 mod memory;
 mod node;
 mod plan;
+mod ports;
 mod reporter;
 mod stand_in;
 mod stopping;

@@ -8,6 +8,7 @@ pub mod backup;
 mod code;
 mod environment;
 mod events;
+mod extension;
 mod gpu;
 mod gpu_options;
 pub mod health;
@@ -22,6 +23,7 @@ mod membership;
 mod message;
 mod meta;
 mod node;
+mod port;
 mod refusal;
 mod replica;
 mod report;
@@ -42,6 +44,7 @@ pub use environment::{
     EnvironmentInfo, EnvironmentSpec, EnvironmentState, NAME_MAX, Package, is_name, is_python_version,
 };
 pub use events::{CellOutput, Cursor, EventBody, GATEWAY_PATH, KernelEvent};
+pub use extension::{EXTENSIONS_PATH, ExtensionPiece, ExtensionRequest, ProjectExtension};
 pub use gpu::{DeviceState, GpuInfo, GpuProcess, Health, LeaseInfo, Vacated};
 pub use gpu_options::GpuOptions;
 pub use host::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, NODE_PATH, NodeReply, NodeRequest};
@@ -53,6 +56,7 @@ pub use membership::{Member, Membership, Replacement};
 pub use message::{HeaderFields, JupyterMessage, execution_state};
 pub use meta::{LentDevice, ReplyMeta, RequestMeta};
 pub use node::NodeName;
+pub use port::{KernelPort, PortReply};
 pub use refusal::Refusal;
 pub use replica::{
     Channel, Known, Listener, Origin, ReplicaReply, ReplicaRequest, SUBSCRIPTION_LEASE, SUBSCRIPTION_RENEWAL,

@@ -152,6 +152,22 @@ subcodes! {
     AuthenticatorSilent = "NB0555" of HubSilent,
     /// a login at the provider has failed
     LoginFailed = "NB0556" of Unauthorized,
+    /// no web app listens on this port
+    NoApp = "NB0560" of NoSuchPage,
+    /// a web app does not answer
+    AppSilent = "NB0561" of KernelUnreachable,
+    /// the address of a web app is not valid
+    TicketInvalid = "NB0562" of NoSuchPage,
+    /// several kernels listen on this port
+    SeveralApps = "NB0563" of BadRequest,
+    /// your own Jupyter server cannot be used
+    UserServerUnusable = "NB0565" of HttpServerEnded,
+    /// an extension of JupyterLab is left out
+    ExtensionLeftOut = "NB0566" of NoLab,
+    /// the page needs a reload for a new extension
+    ReloadNeeded = "NB0570" of PythonLacksPackages,
+    /// a project cannot add an extension with a server part
+    ServerPartInProject = "NB0571" of PythonLacksPackages,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

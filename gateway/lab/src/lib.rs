@@ -1,13 +1,16 @@
 //! JupyterLab's pages, for browsers, and the parts of jupyterlab_server's API that they need. [`Lab`] is the state of all handlers.
 //!
 //! The pages themselves are JupyterLab's own files, which lie somewhere on this machine (`installed`). `page` makes the one document that
-//! loads them. A user's `settings` and `workspaces` are kept in the control state, so that every gateway has them.
+//! loads them, with the extensions of the user's `projects`. A user's `settings` and `workspaces` are kept in the control state,
+//! so that every gateway has them.
 
 mod events;
 mod files;
 mod installed;
 mod languages;
 mod page;
+mod projects;
+mod server_parts;
 mod settings;
 mod shell;
 mod small;
@@ -16,7 +19,11 @@ mod terminals;
 mod workspaces;
 
 pub use installed::LabFiles;
+<<<<<<< HEAD
 pub use shell::ShellWrapper;
+=======
+pub use server_parts::ServerParts;
+>>>>>>> next
 pub use state::{Lab, Options};
 
 nbos_web::routes! {
@@ -25,6 +32,7 @@ nbos_web::routes! {
     lab_file = files::of_lab,
     notebook_file = files::of_notebook,
     extension = files::extension,
+    look_for_extensions = projects::look,
     theme = files::theme,
     list_settings = settings::list,
     get_settings = settings::get,
@@ -36,8 +44,6 @@ nbos_web::routes! {
     list_languages = languages::list,
     get_language = languages::get,
     listings = small::listings,
-    language_servers = small::language_servers,
-    nbconvert = small::nbconvert,
     list_terminals = terminals::list,
     create_terminal = terminals::create,
     get_terminal = terminals::get,

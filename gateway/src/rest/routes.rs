@@ -13,7 +13,7 @@ use super::{
     admin, environments, exports, forks, history, imports, kernels, kernelspecs, login, members, middleware, operation,
     sessions, shares, status, tokens, usage,
 };
-use super::{backup, health, metrics, recover, timeline};
+use super::{backup, extensions, health, metrics, proxy, recover, resource_usage, timeline};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -148,6 +148,15 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/api/cluster/timeline",                web::to(timeline::get)),
         row(Admin,        Method::GET,    "/api/cluster/logs",                    web::to(health::logs)),
         row(User,         Method::GET,    "/cluster",                             web::to(health::page)),
+        row(Kernel(Run),  Method::GET,    "/proxy/{id}/{port:[0-9]+}{path:(/.*)?}", web::to(proxy::of_kernel)),
+        row(Kernel(Run),  Method::POST,   "/proxy/{id}/{port:[0-9]+}{path:(/.*)?}", web::to(proxy::of_kernel)),
+        row(User,         Method::GET,    "/proxy/{port:[0-9]+}{path:(/.*)?}", web::to(proxy::of_caller)),
+        row(Public,       Method::GET,    "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::HEAD,   "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::POST,   "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::PUT,    "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::PATCH,  "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
+        row(Public,       Method::DELETE, "/proxied/{ticket}{path:(/.*)?}", web::to(proxy::with_ticket)),
         row(Metrics,      Method::GET,    "/metrics",                             web::to(metrics::get)),
         row(Public,       Method::GET,    "/healthz",                             web::to(health::probe)),
         row(Public,       Method::GET,    "/readyz",                              web::to(health::probe)),
@@ -166,6 +175,7 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/{page:tree|notebooks|edit|consoles}/{path:.*}", nbos_lab::document()),
         row(User,         Method::GET,    "/static/notebook/{path:.*}",           nbos_lab::notebook_file()),
         row(User,         Method::GET,    "/lab/extensions/{path:.*}",            nbos_lab::extension()),
+        row(User,         Method::POST,   "/lab/api/extensions",                  nbos_lab::look_for_extensions()),
         row(User,         Method::GET,    "/lab/api/themes/{path:.*}",            nbos_lab::theme()),
         row(User,         Method::GET,    "/lab/api/settings",                    nbos_lab::list_settings()),
         row(User,         Method::GET,    "/lab/api/settings/{id:.+}",            nbos_lab::get_settings()),
@@ -177,8 +187,12 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/lab/api/translations",                nbos_lab::list_languages()),
         row(User,         Method::GET,    "/lab/api/translations/{locale}",       nbos_lab::get_language()),
         row(User,         Method::GET,    "/lab/api/listings/{path:.*}",          nbos_lab::listings()),
-        row(User,         Method::GET,    "/lsp/status",                          nbos_lab::language_servers()),
-        row(User,         Method::GET,    "/api/nbconvert",                       nbos_lab::nbconvert()),
+        row(User,         Method::GET,    "/lsp/status",                          web::to(extensions::language_servers)),
+        row(User,         Method::GET,    "/api/nbconvert",                       web::to(extensions::formats)),
+        row(User,         Method::GET,    "/nbconvert/{format}/{path:.*}",        web::to(extensions::export)),
+        row(User,         Method::POST,   "/nbconvert/{format}",                  web::to(extensions::export)),
+        row(User,         Method::GET,    "/api/metrics/v1",                      web::to(resource_usage::total)),
+        row(Kernel(Read), Method::GET,    "/api/metrics/v1/kernel_usage/get_usage/{id}", web::to(resource_usage::of_kernel)),
         row(User,         Method::GET,    "/api/terminals",                       nbos_lab::list_terminals()),
         row(Admin,        Method::POST,   "/api/terminals",                       nbos_lab::create_terminal()),
         row(Admin,        Method::GET,    "/api/terminals/{name}",                nbos_lab::get_terminal()),
@@ -215,11 +229,15 @@ pub(crate) fn configure(config: &mut ServiceConfig) {
             .remove(path)
             .unwrap_or_else(|| web::resource(path).default_service(web::to(status::method_not_allowed)));
         let check = from_fn(move |request, next| middleware::authorize(permission, request, next));
-        resources.insert(path, resource.route(route.handler.wrap(check).method(route.method)));
+        let handler = match path {
+            "/api/contents" | "/api/contents/{path:.*}" => route.handler.wrap(from_fn(extensions::jupytext)),
+            _ => route.handler,
+        };
+        resources.insert(path, resource.route(handler.wrap(check).method(route.method)));
     }
     // The longer of two paths that begin alike comes first, for the shorter one would take its requests.
     for resource in resources.into_values().rev() {
         config.service(resource);
     }
-    config.default_service(web::to(status::no_such_page));
+    config.default_service(web::to(extensions::other));
 }
