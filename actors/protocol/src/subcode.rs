@@ -156,6 +156,10 @@ subcodes! {
     TicketInvalid = "NB0562" of NoSuchPage,
     /// several kernels listen on this port
     SeveralApps = "NB0563" of BadRequest,
+    /// your own Jupyter server cannot be used
+    UserServerUnusable = "NB0565" of HttpServerEnded,
+    /// an extension of JupyterLab is left out
+    ExtensionLeftOut = "NB0566" of NoLab,
     /// the page needs a reload for a new extension
     ReloadNeeded = "NB0570" of PythonLacksPackages,
     /// a project cannot add an extension with a server part

@@ -100,6 +100,9 @@ impl Extension {
 
     /// Extensions built for JupyterLab 3 or later say in their `package.json` how the page loads them; others are left out.
     fn new(dir: &Path, package: Package) -> Option<Self> {
+        if crate::server_parts::cannot_work(&package.name) {
+            return None;
+        }
         let build = package.jupyterlab.get("_build")?.as_object()?;
         let mut entry =
             json!({"name": package.name, "load": build.get("load")?, "entrypoints": build.get("entrypoints")});

@@ -1,7 +1,10 @@
 //! The document that loads JupyterLab or Jupyter Notebook, and what it is told about this gateway.
 
+use std::path::Path;
+
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_contents::Disk;
 use nbos_web::{Caller, Error};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
@@ -33,7 +36,12 @@ pub(crate) async fn first(lab: web::Data<Lab>) -> Result<HttpResponse, Error> {
 }
 
 /// `GET /lab…` and `/doc…`; Jupyter Notebook's `/tree…`, `/notebooks/…`, `/edit/…` and `/consoles/…`
-pub(crate) async fn document(request: HttpRequest, caller: Caller, lab: web::Data<Lab>) -> Result<HttpResponse, Error> {
+pub(crate) async fn document(
+    request: HttpRequest,
+    caller: Caller,
+    disk: Disk,
+    lab: web::Data<Lab>,
+) -> Result<HttpResponse, Error> {
     let asked = PageAddress::of(&request);
     // Jupyter Notebook's links to notebooks lead to its list of files.
     if asked.notebook_page == Some("tree") && asked.tree.ends_with(".ipynb") {
@@ -53,6 +61,7 @@ pub(crate) async fn document(request: HttpRequest, caller: Caller, lab: web::Dat
                 &of_projects,
                 &asked,
                 &lab.options.prefix,
+                disk.root(),
                 lab.terminals_for(&caller).is_ok(),
             )?,
         ),
@@ -100,9 +109,11 @@ fn write(
     of_projects: &[Extension],
     asked: &PageAddress,
     prefix: &str,
+    home: &Path,
     has_terminals: bool,
 ) -> Result<String, Error> {
     let mut config = config(lab, of_projects, asked);
+    crate::server_parts::add_root(&mut config, home);
     config["terminalsAvailable"] = json!(has_terminals);
     let (name, script, marks) = match (asked.notebook_page, &lab.notebook_script) {
         (None, _) => ("JupyterLab", format!("/static/lab/{}", lab.script), String::new()),

@@ -89,6 +89,7 @@ mod t80_history;
 mod t81_views;
 mod t82_forks;
 mod t83_proxy;
+mod t84_servers;
 mod t85_lab;
 mod t88_health;
 mod t89_platforms;
