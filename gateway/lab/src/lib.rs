@@ -19,11 +19,8 @@ mod terminals;
 mod workspaces;
 
 pub use installed::LabFiles;
-<<<<<<< HEAD
 pub use shell::ShellWrapper;
-=======
 pub use server_parts::ServerParts;
->>>>>>> next
 pub use state::{Lab, Options};
 
 nbos_web::routes! {
