@@ -19,8 +19,8 @@ mod terminals;
 mod workspaces;
 
 pub use installed::LabFiles;
-pub use shell::ShellWrapper;
 pub use server_parts::ServerParts;
+pub use shell::ShellWrapper;
 pub use state::{Lab, Options};
 
 nbos_web::routes! {
