@@ -28,13 +28,14 @@ mod socket;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod user_server;
 
 pub use audit::AuditOptions;
 pub use auth::{Authentication, Authenticator, Credentials, Identity, LoginOptions};
 pub use base_url::BaseUrl;
 pub use defaults::KernelDefaults;
 pub use metrics::Metric;
-pub use nbos_lab::LabFiles;
+pub use nbos_lab::{LabFiles, ShellWrapper};
 pub use nbos_protocol::rules::Prices;
 pub use nbos_web::Error;
 pub use options::Options;
@@ -42,3 +43,4 @@ pub use reload::Reloader;
 pub use rest::Endpoint;
 pub use server::{Gateway, GatewayExtras, GatewayHandle, GatewayOptions};
 pub use tls::Tls;
+pub use user_server::{FetchPackages, UserServerOptions};

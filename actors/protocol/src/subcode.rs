@@ -50,6 +50,10 @@ subcodes! {
     CommandFailed = "NB0173" of UnknownReason,
     /// a cell of `nbos run` took too long
     CellTooLong = "NB0174" of KernelNotInTime,
+    /// the notebook's code has ended its kernel
+    KernelExited = "NB0175" of BadRequest,
+    /// `nbos run` cannot give an environment variable to the notebook
+    VariableNotPassed = "NB0176" of BadRequest,
     /// a backup is damaged
     BackupDamaged = "NB0180" of FileFailed,
     /// a backup was made by a newer version
@@ -156,6 +160,14 @@ subcodes! {
     TicketInvalid = "NB0562" of NoSuchPage,
     /// several kernels listen on this port
     SeveralApps = "NB0563" of BadRequest,
+    /// your own Jupyter server cannot be used
+    UserServerUnusable = "NB0565" of HttpServerEnded,
+    /// an extension of JupyterLab is left out
+    ExtensionLeftOut = "NB0566" of NoLab,
+    /// the page needs a reload for a new extension
+    ReloadNeeded = "NB0570" of PythonLacksPackages,
+    /// a project cannot add an extension with a server part
+    ServerPartInProject = "NB0571" of PythonLacksPackages,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded
