@@ -17,6 +17,7 @@ pub struct Options {
     /// Without places, no pages are served.
     pub files: LabFiles,
     pub terminals: bool,
+    pub shell_wrapper: Option<crate::ShellWrapper>,
     /// The text in front of every path in a browser.
     pub prefix: String,
     /// The directory of the users' homes.

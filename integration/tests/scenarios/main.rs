@@ -91,6 +91,7 @@ mod t82_forks;
 mod t83_proxy;
 mod t84_servers;
 mod t85_lab;
+mod t86_papermill;
 mod t88_health;
 mod t89_platforms;
 mod t90_issue_02;

@@ -7,6 +7,7 @@ pub mod lab;
 mod requirements;
 pub mod server;
 mod shim;
+pub(crate) mod terminal;
 pub mod unused;
 mod uv;
 mod venv;
