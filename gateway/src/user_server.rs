@@ -1,6 +1,6 @@
 //! A jupyter_server for each user who exports a notebook or uses an extension with a server part.
 //!
-//! It starts at the first request and ends when it is idle. It holds no kernel, so the next request can simply start another one.
+//! A server starts at the first request and ends when it is idle. It holds no kernel, so the next request can simply start another one.
 //! `process` runs one server, and `launcher.py` is its program.
 
 mod process;

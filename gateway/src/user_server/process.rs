@@ -19,7 +19,7 @@ use super::{Server, UserServerOptions};
 const LAUNCHER: &str = include_str!("launcher.py");
 const SOCKET: &str = "server";
 
-/// Its imports take seconds, and much longer from a cold file server.
+/// A server's imports take seconds, and much longer from a cold file server.
 const START_WITHIN: Duration = Duration::from_secs(180);
 const CONNECT_PAUSE: Duration = Duration::from_millis(50);
 

@@ -1,4 +1,4 @@
-//! The packages of the users' own Jupyter servers. They are fetched at the first export, so that nobody else waits for them.
+//! The packages of the users' own Jupyter servers. They are fetched at the first export, so that a start does not wait for them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
