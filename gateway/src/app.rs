@@ -18,6 +18,7 @@ use crate::health::Observer;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::output_saver::OutputSaver;
+use crate::renames::Renames;
 
 pub(crate) struct App {
     pub(crate) authenticators: Authenticators,
@@ -36,6 +37,7 @@ pub(crate) struct App {
     /// The files that hosts with disks of their own share.
     pub(crate) files: Option<nbos_files::Files>,
     pub(crate) output_saver: Arc<OutputSaver>,
+    pub(crate) renames: Arc<Renames>,
     pub(crate) feed: Feed,
     pub(crate) observer: Observer,
     pub(crate) metrics: Arc<Metrics>,

@@ -11,7 +11,7 @@ use std::{io, thread};
 use actix_web::dev::ServerHandle;
 use actix_web::middleware::from_fn;
 use actix_web::{HttpServer, web};
-use nbos_contents::OutputSource;
+use nbos_contents::{OutputSource, RenameListener};
 use nbos_web::{BodyLimit, Error};
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -143,11 +143,13 @@ async fn serve(
     let server = HttpServer::new(move || {
         threads.add_this_one();
         let outputs: Arc<dyn OutputSource> = app.output_saver.clone();
+        let renames: Arc<dyn RenameListener> = app.renames.clone();
         actix_web::App::new()
             .app_data(web::Data::from(Arc::clone(&app)))
             .app_data(web::Data::from(Arc::clone(&app.homes)))
             .app_data(web::Data::from(Arc::clone(&app.lab)))
             .app_data(web::Data::from(outputs))
+            .app_data(web::Data::from(renames))
             .app_data(BodyLimit::new(app.options.max_body_bytes))
             .app_data(web::QueryConfig::default().error_handler(|error, _| rest::unreadable(error)))
             .app_data(web::FormConfig::default().error_handler(|error, _| rest::unreadable(error)))

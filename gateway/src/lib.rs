@@ -22,6 +22,7 @@ mod model;
 mod options;
 mod output_saver;
 mod reload;
+mod renames;
 mod rest;
 mod server;
 mod socket;

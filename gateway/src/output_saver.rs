@@ -13,6 +13,7 @@ use nbos_protocol::KernelId;
 use nbos_web::Error;
 
 use crate::cluster::{CELLS_WITHIN, Cluster};
+use crate::renames::Renames;
 
 /// Jupyter's word for sessions whose path is a notebook.
 const NOTEBOOK: &str = "notebook";
@@ -23,6 +24,7 @@ const SAVE_AFTER: Duration = Duration::from_millis(200);
 pub(crate) struct OutputSaver {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) homes: Arc<Homes>,
+    pub(crate) renames: Arc<Renames>,
 }
 
 /// Lets one save of a kernel run and one wait.
@@ -34,7 +36,10 @@ pub(crate) struct SaveTurns {
 
 impl OutputSource for OutputSaver {
     fn update<'a>(&'a self, user: &'a str, path: &'a ApiPath) -> BoxFuture<'a, ()> {
-        Box::pin(self.update_all(self.notebooks(|of, at| at == path && of.spec.owner() == user)))
+        Box::pin(async move {
+            self.renames.look(user).await;
+            self.update_all(self.notebooks(|of, at| at == path && of.spec.owner() == user)).await;
+        })
     }
 }
 
@@ -51,6 +56,10 @@ impl OutputSaver {
             let _turn = turns.running.lock().await;
             turns.is_waiting.store(false, Ordering::Relaxed);
             tokio::time::sleep(SAVE_AFTER).await;
+            let record = saver.cluster.view().kernels.get(&kernel).cloned();
+            if let Some(record) = record {
+                saver.renames.look(record.spec.owner()).await;
+            }
             saver.update_all(saver.notebooks(|of, _| of.id == kernel)).await;
         });
     }

@@ -17,6 +17,7 @@ mod middleware;
 pub(crate) mod notebook;
 mod operation;
 mod owner;
+mod paths;
 mod permission;
 mod recover;
 mod routes;
@@ -29,6 +30,7 @@ mod usage;
 
 pub(crate) use backup::folders;
 pub(crate) use middleware::{app, authenticate, unreadable};
+pub(crate) use notebook::SESSION_NAME;
 pub use routes::Endpoint;
 pub(crate) use routes::configure;
 #[cfg(test)]

@@ -32,6 +32,7 @@ use crate::http::{Http, HttpArguments, Threads};
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::output_saver::OutputSaver;
+use crate::renames::Renames;
 use crate::reload::Reloader;
 use crate::tls::Certificate;
 
@@ -158,15 +159,19 @@ impl Gateway {
         (contents.root, contents.homes) = (options.notebooks.clone(), users.homes.clone());
         (contents.max_bytes, contents.trash) = (options.max_contents_bytes, options.trash);
         (contents.closed, contents.reserve, contents.files) = (closed, disk_reserve, files.clone());
+        contents.allow_hidden = extras.allow_hidden;
         contents.token.clone_from(&token);
         let folders = crate::rest::folders(&contents, extras.backed_up);
         let homes = Arc::new(Homes::new(contents));
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { lab } else { LabFiles::default() };
         pages.terminals = options.terminals;
+        pages.allow_hidden = extras.allow_hidden;
         extras.base_url.prefix().clone_into(&mut pages.prefix);
         (pages.ping_interval, pages.pong_timeout) = (options.ping_interval(), options.pong_timeout());
+        let renames = Arc::new(Renames::new(Arc::clone(&cluster), Arc::clone(&homes)));
         let output_saver = Arc::new(OutputSaver {
+            renames: Arc::clone(&renames),
             cluster: Arc::clone(&cluster),
             homes: Arc::clone(&homes),
         });
@@ -201,6 +206,7 @@ impl Gateway {
             folders,
             files,
             output_saver,
+            renames,
             options,
             defaults: extras.kernel_defaults,
             cluster,
@@ -262,13 +268,14 @@ impl GatewayHandle {
 }
 
 /// The children that a gateway always has, in the order of their start. Bridges come and go beside them.
-fn children(mesh: Mesh, http: HttpArguments) -> [ChildSpec; 3] {
+fn children(mesh: Mesh, http: HttpArguments) -> [ChildSpec; 4] {
     let watched = (mesh.clone(), Arc::clone(&http.app.cluster), http.app.feed.clone());
     let registry = Arc::clone(http.app.bridges.registry());
     let endpoint = EndpointArguments { mesh, registry };
     [
         ChildSpec::actor("endpoint", "endpoint", Restart::Permanent, || Endpoint, endpoint),
         ChildSpec::task_with("events", watched, events::watch),
+        ChildSpec::task_with("renames", Arc::clone(&http.app.renames), Renames::watch),
         ChildSpec::actor("http", "http", Restart::Permanent, || Http, http),
     ]
 }

@@ -20,6 +20,7 @@ mod moves;
 mod operating;
 mod operation;
 mod people;
+mod relocation;
 mod roster;
 mod scaled;
 mod scheduling;
@@ -39,6 +40,7 @@ pub use machine::ControlMachine;
 pub use moves::{MAX_MOVES, Mark, Move, Phase, Step, Undone, Why};
 pub use nbos_policy::{JournalPage, MAX_REPLICAS};
 pub use people::{People, PeopleCommand, TokenHash, TokenRecord};
+pub use relocation::Relocation;
 pub use roster::{
     Applicant, JoinKey, JoinProof, Member, MemberChange, MemberService, PEER_PATH, PeerRequest, ROSTER, Roster, Seat,
 };

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use crate::documents::Documents;
 use crate::operation::RULES_FORMAT;
 use crate::people::People;
+use crate::relocation::RELOCATION_FORMAT;
 use crate::state::{Command, ControlState, Outcome};
 use crate::survivors::SURVIVORS_FORMAT;
 use crate::view::History;
@@ -63,6 +64,10 @@ impl nbos_consensus::StateMachine for ControlMachine {
         if stored::split(command).0 == SURVIVORS_FORMAT {
             let survivors = stored::decode(SURVIVORS_FORMAT, command).map_err(|error| error.to_string())?;
             return Ok(self.change(|state| state.keep_survivors(survivors)));
+        }
+        if stored::split(command).0 == RELOCATION_FORMAT && self.1 >= Level::RULES {
+            let relocation = stored::decode(RELOCATION_FORMAT, command).map_err(|error| error.to_string())?;
+            return Ok(self.change(|state| state.relocate(relocation)));
         }
         let command = stored::decode::<Command>(FORMAT, command).map_err(|error| error.to_string())?;
         Ok(self.change(|state| state.apply_and_keep(command)))

@@ -111,7 +111,7 @@ impl ControlHandle {
     }
 
     /// Refuses while the cluster is below a level and cannot rise to it.
-    async fn reach(&self, level: Level, within: Duration) -> Result<(), Error> {
+    pub(crate) async fn reach(&self, level: Level, within: Duration) -> Result<(), Error> {
         if self.view().level() < level {
             self.raise_level(within).await;
         }

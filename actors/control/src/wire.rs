@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::handle::leader_silence;
 use crate::machine::FORMAT;
 use crate::operation::{RULES_FORMAT, SetRules};
+use crate::relocation::{RELOCATION_FORMAT, Relocation};
 use crate::scheduling::{GpuModel, HostLoad, JournalRequest};
 use crate::state::{Command, Duty, Outcome};
 use crate::survivors::{SURVIVORS_FORMAT, Survivors};
@@ -47,13 +48,15 @@ pub enum Request {
     SetRules(SetRules),
     /// Record that a kernel has only these replicas left.
     KeepSurvivors(Survivors),
+    /// Let kernels and sessions follow a renamed notebook or folder. From [`Level::RULES`] on.
+    Rename(Relocation),
 }
 
 impl Request {
     /// The lowest level that has this request.
     pub fn level(&self) -> Level {
         match self {
-            Self::SetRules(_) => Level::RULES,
+            Self::SetRules(_) | Self::Rename(_) => Level::RULES,
             _ => Level::FIRST,
         }
     }
@@ -72,6 +75,11 @@ pub async fn set_rules(group: &Group, rules: &SetRules) -> Result<Outcome, Refus
 /// As [`propose`], for [`Request::KeepSurvivors`].
 pub async fn keep_survivors(group: &Group, survivors: &Survivors) -> Result<Outcome, Refusal> {
     propose_entry(group, stored::encode(SURVIVORS_FORMAT, survivors)).await
+}
+
+/// As [`propose`], for [`Request::Rename`].
+pub async fn relocate(group: &Group, relocation: &Relocation) -> Result<Outcome, Refusal> {
+    propose_entry(group, stored::encode(RELOCATION_FORMAT, relocation)).await
 }
 
 async fn propose_entry(group: &Group, entry: Bytes) -> Result<Outcome, Refusal> {

@@ -54,6 +54,7 @@ pub(crate) enum Message {
         cursor: Cursor,
         sent: Result<(), nbos_mesh::Error>,
     },
+    Relocated(Box<KernelSpec>),
     Tick,
     Info(RpcReplyPort<ReplicaInfo>),
 }
@@ -72,7 +73,7 @@ impl TryFrom<Message> for Delivery {
     fn try_from(message: Message) -> Result<Self, ()> {
         match message {
             Message::Delivery(delivery) => Ok(delivery),
-            Message::Process(_) | Message::LargeSent { .. } | Message::Tick | Message::Info(_) => Err(()),
+            Message::Process(_) | Message::LargeSent { .. } | Message::Relocated(_) | Message::Tick | Message::Info(_) => Err(()),
         }
     }
 }
@@ -172,6 +173,7 @@ impl Actor for Replica {
                 drop(flow.permit);
             }
             Message::LargeSent { gateway, cursor, sent } => state.large_sent(&gateway, cursor, &sent),
+            Message::Relocated(spec) => state.arguments.identity.spec = *spec,
             Message::Tick => state.outbox.expire(now_us()),
             Message::Info(port) => drop(port.send(state.info())),
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_kernel::HostServices;
-use nbos_protocol::{InstalledKernel, KernelId, NodeName, ReplicaInfo};
+use nbos_protocol::{InstalledKernel, KernelId, KernelSpec, NodeName, ReplicaInfo};
 use nbos_scheduler::{ControlState, KernelRecord};
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
 use ractor::rpc::CallResult;
@@ -108,6 +108,13 @@ impl Reconciler {
         }
     }
 
+    /// The kernel's directory or notebook has another path, with which its next process begins.
+    pub fn relocate(&self, kernel: KernelId, spec: KernelSpec) {
+        if let Some(actor) = self.supervisor.child(&kernel.to_string()) {
+            let _ = ActorRef::<Message>::from(actor).cast(Message::Relocated(Box::new(spec)));
+        }
+    }
+
     /// What the kernels here tell of themselves; those that do not answer in time are left out.
     pub fn infos(&self, within: Duration) -> impl Future<Output = Vec<ReplicaInfo>> + Send + use<> {
         let kernels = self.running.keys();
@@ -182,7 +189,6 @@ fn lives(dir: &Path, kernel: KernelId, replica: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use nbos_protocol::KernelSpec;
     use nbos_scheduler::Command;
 
     use super::*;

@@ -2,6 +2,7 @@
 
 mod hibernation;
 mod loops;
+mod renames;
 
 use std::collections::BTreeMap;
 use std::sync::Once;
@@ -13,7 +14,7 @@ use nbos_control::ControlHandle;
 use nbos_foreign::Keeper;
 use nbos_kernel::{HostServices, Identity, ReplicaHandle};
 use nbos_mesh::{Delivery, Responder};
-use nbos_protocol::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, Refusal};
+use nbos_protocol::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, KernelSpec, Refusal};
 use nbos_supervision::{BackOff, ChildSpec, Restart, SpawnTask, Status, SupervisorHandle, Tree};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 
@@ -60,6 +61,8 @@ pub struct State {
     hibernating: BTreeMap<KernelId, Hibernating>,
     /// The kernel after which each replica's directory is named, if the host makes one.
     directories: BTreeMap<KernelId, KernelId>,
+    /// The specs of the kernels here, as these know them.
+    specs: BTreeMap<KernelId, KernelSpec>,
     /// Replicas whose last start has failed; the tree says why.
     not_started: Vec<KernelId>,
     foreign: Keeper,
@@ -115,6 +118,7 @@ impl Actor for Host {
             running: Running::new(),
             hibernating: BTreeMap::new(),
             directories: BTreeMap::new(),
+            specs: BTreeMap::new(),
             not_started: Vec::new(),
             retry: (0, None),
         })
@@ -165,6 +169,7 @@ impl State {
             // Nothing is known yet: that no kernel is placed here would be a guess.
             return;
         }
+        self.follow_renames(&view);
         let mut failed = false;
         for kernel in std::mem::take(&mut self.not_started)
             .into_iter()

@@ -27,6 +27,8 @@ pub struct RequestMeta {
     pub files: Vec<String>,
     /// From the executor's working directory: a number that changes with the project's packages.
     pub packages: Option<u64>,
+    /// From the executor's working directory: the kernel's directory and notebook, if they were renamed since its process began.
+    pub renamed: Option<Value>,
     /// All metadata as they were read, so that unknown keys are kept.
     original: Map<String, Value>,
 }
@@ -96,9 +98,11 @@ impl RequestMeta {
             ("devices", (!self.devices.is_empty()).then(|| json!(self.devices))),
             ("files", has_news.then(|| json!(self.files))),
             ("packages", has_news.then(|| json!(self.packages))),
+            ("renamed", self.renamed.clone()),
         ];
         let mut after = before.clone();
         after.remove("devices");
+        after.remove("renamed");
         for (name, value) in fields {
             after.extend(value.map(|value| (name.to_owned(), value)));
         }

@@ -40,6 +40,19 @@ impl KernelSpec {
     pub const FORK_INDEX: &str = "NBOS_FORK_INDEX";
     pub const DIRECTORY_OF: &str = "NBOS_DIRECTORY_OF";
     pub const DURABLE: &str = "NBOS_DURABLE";
+    pub const PROJECT: &str = "NBOS_PROJECT";
+    /// The old and the new path of the folder above the kernel's directory that was renamed last.
+    pub const RENAMED: [&str; 2] = ["NBOS_RENAMED_FROM", "NBOS_RENAMED_TO"];
+
+    /// The directory that the kernel is to work in, if it has asked for one.
+    pub fn directory(&self) -> Option<&Path> {
+        self.env.get("KERNEL_WORKING_DIR").or(self.path.as_ref()).map(Path::new)
+    }
+
+    /// The path after which the kernel's packages are named, where that is not its directory: a renamed folder keeps its packages.
+    pub fn project(&self) -> Option<&Path> {
+        self.env.get(Self::PROJECT).map(Path::new)
+    }
 
     /// Whether the kernel's replies come before their changes are on other hosts, until its user chooses otherwise.
     pub fn is_durable_later(&self) -> bool {

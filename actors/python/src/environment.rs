@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use nbos_objects::BlobId;
+use nbos_protocol::KernelSpec;
 
 /// Letters of a project's name that its environment shows.
 const SHOWN: usize = 32;
@@ -24,7 +25,19 @@ impl Environments {
     /// The environment that all kernels share which work in this directory, by whatever path they name it, and run in the same Python.
     /// `python` names the kernelspec where that has a Python of its own; `None` stands for the cluster's common Python.
     pub fn of(&self, project: &Path, python: Option<&str>) -> PathBuf {
-        let project = project.canonicalize().unwrap_or_else(|_| project.to_owned());
+        self.of_project(&project.canonicalize().unwrap_or_else(|_| project.to_owned()), python)
+    }
+
+    /// The environment of a kernel that works in this directory, which may have been renamed.
+    pub fn of_kernel(&self, spec: &KernelSpec, directory: &Path, python: Option<&str>) -> PathBuf {
+        match spec.project() {
+            Some(project) => self.of_project(project, python),
+            None => self.of(directory, python),
+        }
+    }
+
+    /// The environment that is named after this path, whatever is at the path today.
+    pub fn of_project(&self, project: &Path, python: Option<&str>) -> PathBuf {
         let name = project.file_name().unwrap_or_default().to_string_lossy();
         // A user meets the name in paths and prompts; it must need no quotes there.
         let name: String = name

@@ -108,6 +108,7 @@ impl Arguments {
             }
             Request::Change(command) => self.propose(command).await?,
             Request::Move { kernel, from, to } => self.begin_move(kernel, (from, to), When::Ever, Why::Asked).await?,
+            Request::Rename(relocation) => wire::relocate(&self.group, &relocation).await?,
             Request::KeepSurvivors(survivors) => wire::keep_survivors(&self.group, &survivors).await?,
             Request::SetRules(rules) => wire::set_rules(&self.group, &rules).await?,
             Request::Load(..) => Outcome::Done,

@@ -12,7 +12,6 @@ use crate::checkpoints::{FOLDER, copy};
 use crate::model::{Model, is_writable};
 use crate::read::ReadOptions;
 use crate::resolve::failed;
-use crate::save::refuse_hidden;
 use crate::{ApiPath, Contents, names, trash};
 
 /// Largest directory that is copied, as in jupyter_server: who waits for the answer would give up on a larger one.
@@ -21,8 +20,8 @@ const MAX_COPY: u64 = 500 * 1024 * 1024;
 impl Contents {
     /// Gives a file or directory another path, which must be free.
     pub(crate) fn rename(&self, from: &ApiPath, to: &ApiPath) -> Result<Model, Error> {
-        refuse_hidden("rename", from)?;
-        refuse_hidden("rename", to)?;
+        self.refuse_hidden("rename", from)?;
+        self.refuse_hidden("rename", to)?;
         if from == to {
             return self.get(to, ReadOptions::default());
         }
@@ -43,8 +42,8 @@ impl Contents {
 
     /// Copies a file or directory into a directory, under a name that is free there, or to a path that is free.
     pub(crate) fn copy(&self, from: &ApiPath, to: &ApiPath) -> Result<Model, Error> {
-        refuse_hidden("copy", from)?;
-        refuse_hidden("copy", to)?;
+        self.refuse_hidden("copy", from)?;
+        self.refuse_hidden("copy", to)?;
         let source = self.place(from)?;
         let known = fs::metadata(&source).map_err(failed(from))?;
         self.refuse_state(from, &source)?;
@@ -102,7 +101,7 @@ impl Contents {
 
     /// Deletes a file or directory, which can be found in the account's trash afterwards. Without a trash, only empty directories go.
     pub(crate) fn delete(&self, path: &ApiPath) -> Result<(), Error> {
-        refuse_hidden("delete", path)?;
+        self.refuse_hidden("delete", path)?;
         if path.is_root() {
             return Err(Error::BadRequest("Can't delete root".to_owned()));
         }

@@ -106,12 +106,12 @@ impl Contents {
 
     /// The place of something that is kept of a file.
     pub(crate) fn place_of(&self, sidecar: Sidecar, path: &ApiPath) -> Result<PathBuf, Error> {
-        if path.is_hidden() || path.is_root() {
+        if self.hides(path) || path.is_root() {
             return Err(Error::NoSuchFile(path.to_string()));
         }
         let name = path.name();
         let notebook = name.strip_suffix(".ipynb").unwrap_or(name);
-        let (stem, ending) = name.split_at(name.rfind('.').unwrap_or(name.len()));
+        let (stem, ending) = name.split_at(name.rfind('.').filter(|dot| *dot > 0).unwrap_or(name.len()));
         let name = match sidecar {
             Sidecar::Checkpoint => format!("{stem}-{ID}{ending}"),
             Sidecar::Signature => format!("{notebook}-trusted"),

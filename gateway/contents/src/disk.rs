@@ -26,6 +26,11 @@ impl Disk {
         &self.contents.root
     }
 
+    /// Whether other nodes may have disks of their own, to which changes come later.
+    pub fn has_copies(&self) -> bool {
+        self.files.is_some()
+    }
+
     /// Does the work on a thread that may wait, once what other hosts have written is on the disk.
     pub async fn run<T: Send + 'static>(
         &self,
@@ -43,7 +48,7 @@ impl Disk {
     }
 
     /// Does the work on a thread that may wait.
-    pub(crate) async fn run_now<T: Send + 'static>(
+    pub async fn run_now<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Contents) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
@@ -70,7 +75,7 @@ impl Disk {
     }
 
     /// Tells the other hosts what was changed here. The client waits for it: its next request may go to another gateway.
-    pub(crate) async fn share(&self, paths: &[&ApiPath]) {
+    pub async fn share(&self, paths: &[&ApiPath]) {
         if let Some(files) = &self.files {
             let places = paths.iter().flat_map(|path| self.contents.traces(path));
             files.share(self.root(), places.collect()).await;

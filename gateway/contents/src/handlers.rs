@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::model::{Format, Kind, Model};
 use crate::read::{ReadOptions, media_type};
 use crate::save::{Saved, Upload};
-use crate::{ApiPath, Contents, Disk, Homes, OutputSource};
+use crate::{ApiPath, Contents, Disk, Homes, OutputSource, RenameListener};
 
 /// A page among the files gets an origin of its own: its scripts cannot ask this gateway for anything in its reader's name.
 const CONFINED: &str = "frame-ancestors 'self'; sandbox allow-scripts";
@@ -66,7 +66,17 @@ pub(crate) async fn get(
     caller: Caller,
     disk: Disk,
 ) -> Result<HttpResponse, Error> {
-    let path = path_of(&request)?;
+    show(path_of(&request)?, &shown, &homes, &**outputs, &caller, disk).await
+}
+
+pub(crate) async fn show(
+    path: ApiPath,
+    shown: &GetQuery,
+    homes: &Homes,
+    outputs: &dyn OutputSource,
+    caller: &Caller,
+    disk: Disk,
+) -> Result<HttpResponse, Error> {
     let format = shown
         .format
         .as_deref()
@@ -96,7 +106,10 @@ pub(crate) async fn get(
 
 /// Something new whose name the gateway chooses: empty, or a copy.
 pub(crate) async fn create(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
-    let path = path_of(&request)?;
+    create_in(path_of(&request)?, disk, body).await
+}
+
+pub(crate) async fn create_in(path: ApiPath, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
     let wanted: CreateBody = body.json().await?;
     let made = disk.run(move |contents| {
         if contents.is_file(&path) {
@@ -135,7 +148,7 @@ pub(crate) async fn put(
             // As Python reads it: notebooks have numbers that are none.
             text => nbos_notebook::parse(text).map_err(|error| Error::BadRequest(format!("not JSON: {error}")))?,
         };
-        match upload(body)? {
+        match upload(contents, body)? {
             Some(upload) => contents.put(&path, upload),
             None => Ok((contents.new_untitled(&path, Kind::File, "")?, Saved::New)),
         }
@@ -150,7 +163,7 @@ pub(crate) async fn put(
 }
 
 /// Renames.
-pub(crate) async fn patch(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
+pub(crate) async fn patch(request: HttpRequest, listener: web::Data<dyn RenameListener>, caller: Caller, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
     let path = path_of(&request)?;
     let renamed: RenameBody = body.json().await?;
     let to = match renamed.path {
@@ -159,6 +172,10 @@ pub(crate) async fn patch(request: HttpRequest, disk: Disk, body: Body) -> Resul
     };
     let before = path.clone();
     let model = disk.run(move |contents| contents.rename(&path, &to)).await?;
+    // Hosts with kernels in a folder rename their copies of it, before they hear that its files have gone.
+    if before != model.path {
+        listener.renamed(caller.name(), &before, &model.path).await;
+    }
     disk.share(&[&before, &model.path]).await;
     described(StatusCode::OK, &model)
 }
@@ -166,43 +183,6 @@ pub(crate) async fn patch(request: HttpRequest, disk: Disk, body: Body) -> Resul
 pub(crate) async fn delete(request: HttpRequest, disk: Disk) -> Result<HttpResponse, Error> {
     disk.change(&path_of(&request)?, Contents::delete).await?;
     Ok(HttpResponse::NoContent().finish())
-}
-
-pub(crate) async fn checkpoints(request: HttpRequest, disk: Disk) -> Result<HttpResponse, Error> {
-    let path = path_of(&request)?;
-    let checkpoints = disk.run(move |contents| contents.checkpoints(&path)).await?;
-    Ok(HttpResponse::Ok().json(checkpoints))
-}
-
-pub(crate) async fn create_checkpoint(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
-    body.ignore().await?;
-    let path = path_of(&request)?;
-    let location = format!("{}/checkpoints/", location(&path));
-    let made = disk.change(&path, Contents::create_checkpoint).await?;
-    Ok(HttpResponse::Created()
-        .insert_header((LOCATION, location + made.id))
-        .json(made))
-}
-
-pub(crate) async fn restore_checkpoint(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
-    body.ignore().await?;
-    let (path, id) = (path_of(&request)?, checkpoint_of(&request));
-    disk.change(&path, move |contents, path| contents.restore_checkpoint(path, &id))
-        .await?;
-    Ok(HttpResponse::NoContent().finish())
-}
-
-pub(crate) async fn delete_checkpoint(request: HttpRequest, disk: Disk) -> Result<HttpResponse, Error> {
-    let (path, id) = (path_of(&request)?, checkpoint_of(&request));
-    disk.change(&path, move |contents, path| contents.delete_checkpoint(path, &id))
-        .await?;
-    Ok(HttpResponse::NoContent().finish())
-}
-
-pub(crate) async fn trust(request: HttpRequest, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
-    body.ignore().await?;
-    disk.change(&path_of(&request)?, Contents::trust).await?;
-    Ok(HttpResponse::Created().finish())
 }
 
 /// A file as it is, of any size, whole or in parts.
@@ -249,19 +229,18 @@ pub(crate) async fn download(
 }
 
 /// The path that a request is about. Its bytes must be UTF-8: the file of another name would be meant otherwise.
-fn path_of(request: &HttpRequest) -> Result<ApiPath, Error> {
+pub(crate) fn path_of(request: &HttpRequest) -> Result<ApiPath, Error> {
+    ApiPath::parse(&parameter(request, "path")?)
+}
+
+pub(crate) fn parameter(request: &HttpRequest, name: &str) -> Result<String, Error> {
     let asked = || Error::NoSuchFile(request.path().to_owned());
     percent_decode_str(request.uri().path())
         .decode_utf8()
         .map_err(|_| asked())?;
     // The router has decoded all but `%`, `/` and `+`.
-    let path = request.match_info().get("path").unwrap_or_default();
-    let path = percent_decode_str(path).decode_utf8().map_err(|_| asked())?;
-    ApiPath::parse(&path)
-}
-
-fn checkpoint_of(request: &HttpRequest) -> String {
-    request.match_info().get("id").unwrap_or_default().to_owned()
+    let text = percent_decode_str(request.match_info().get(name).unwrap_or_default());
+    Ok(text.decode_utf8().map_err(|_| asked())?.into_owned())
 }
 
 fn flag(name: &str, value: Option<&str>, otherwise: bool) -> Result<bool, Error> {
@@ -276,7 +255,7 @@ fn flag(name: &str, value: Option<&str>, otherwise: bool) -> Result<bool, Error>
 }
 
 /// What a `PUT` brings; `None` for an empty body.
-fn upload(body: Value) -> Result<Option<Upload>, Error> {
+fn upload(contents: &Contents, body: Value) -> Result<Option<Upload>, Error> {
     let mut body = match body {
         Value::Null => return Ok(None),
         Value::Object(body) if body.is_empty() => return Ok(None),
@@ -292,10 +271,8 @@ fn upload(body: Value) -> Result<Option<Upload>, Error> {
     if text(body.get("copy_from")).is_some() {
         return Err(Error::BadRequest("Cannot copy with PUT, only POST".to_owned()));
     }
-    if let Some(path) = text(body.get("path"))
-        && ApiPath::parse(&path)?.is_hidden()
-    {
-        return Err(Error::BadRequest(format!("Cannot create file or directory '{path}'")));
+    if let Some(path) = text(body.get("path")) {
+        contents.refuse_hidden("create", &ApiPath::parse(&path)?)?;
     }
     Ok(Some(Upload {
         kind: text(body.get("type")).as_deref().map(Kind::named),
@@ -305,7 +282,7 @@ fn upload(body: Value) -> Result<Option<Upload>, Error> {
     }))
 }
 
-fn location(path: &ApiPath) -> String {
+pub(crate) fn location(path: &ApiPath) -> String {
     format!("/api/contents/{}", path.quoted())
 }
 

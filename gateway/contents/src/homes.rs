@@ -37,6 +37,8 @@ pub struct Options {
     /// The largest file that is shown or taken in one piece.
     pub max_bytes: usize,
     pub trash: bool,
+    /// Whether files whose names begin with a dot are served.
+    pub allow_hidden: bool,
     /// The last bytes on the disk, of which no user's uploads get all; 0 keeps none.
     pub reserve: u64,
     /// The way of changed files to other hosts, where these have disks of their own.
@@ -74,6 +76,12 @@ impl Homes {
             contents: self.contents(user),
             files: self.options.files.clone(),
         }
+    }
+
+    /// The user in whose home a place without links is. All other places are the admin's.
+    pub fn owner_of<'a>(&self, place: &'a Path) -> &'a str {
+        let home = place.strip_prefix(&self.below).ok().and_then(|below| below.iter().next());
+        home.and_then(|name| name.to_str()).unwrap_or(KernelSpec::ADMIN)
     }
 
     fn contents(&self, user: &str) -> Arc<Contents> {

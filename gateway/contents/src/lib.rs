@@ -4,6 +4,7 @@
 //! disk and run on threads that may.
 
 mod change;
+mod checkpoint_handlers;
 mod checkpoints;
 mod disk;
 mod handlers;
@@ -17,6 +18,7 @@ mod read;
 mod reserve;
 mod resolve;
 mod save;
+mod tags;
 mod trash;
 mod trust;
 
@@ -25,6 +27,7 @@ pub use homes::{Homes, Options};
 pub use outputs::OutputSource;
 pub use path::ApiPath;
 pub use resolve::Contents;
+pub use tags::{FolderTag, RenameListener};
 
 nbos_web::routes! {
     get = handlers::get,
@@ -32,10 +35,10 @@ nbos_web::routes! {
     put = handlers::put,
     patch = handlers::patch,
     delete = handlers::delete,
-    checkpoints = handlers::checkpoints,
-    create_checkpoint = handlers::create_checkpoint,
-    restore_checkpoint = handlers::restore_checkpoint,
-    delete_checkpoint = handlers::delete_checkpoint,
-    trust = handlers::trust,
+    checkpoints = checkpoint_handlers::checkpoints,
+    create_checkpoint = checkpoint_handlers::create_checkpoint,
+    restore_checkpoint = checkpoint_handlers::restore_checkpoint,
+    delete_checkpoint = checkpoint_handlers::delete_checkpoint,
+    trust = checkpoint_handlers::trust,
     download = handlers::download,
 }

@@ -6,9 +6,9 @@ use crate::model::Kind;
 const LEFT_OUT: [&str; 2] = ["__pycache__", ".DS_Store"];
 const LEFT_OUT_ENDINGS: [&str; 3] = [".pyc", ".pyo", "~"];
 
-/// Whether a listing shows a file.
+/// Whether a listing shows a file that is not hidden.
 pub(crate) fn is_listed(name: &str) -> bool {
-    !name.starts_with('.') && !LEFT_OUT.contains(&name) && !LEFT_OUT_ENDINGS.iter().any(|ending| name.ends_with(ending))
+    !LEFT_OUT.contains(&name) && !LEFT_OUT_ENDINGS.iter().any(|ending| name.ends_with(ending))
 }
 
 /// `Untitled.ipynb`, `Untitled1.ipynb`, … for something new.
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn leftovers_are_not_listed() {
         assert!(is_listed("a.py") && is_listed("~a"));
-        for name in [".a", "a.pyc", "a.py~", "__pycache__"] {
+        for name in ["a.pyc", "a.py~", "__pycache__"] {
             assert!(!is_listed(name), "{name}");
         }
     }

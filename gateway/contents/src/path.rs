@@ -7,6 +7,8 @@ use nbos_web::Error;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
+use crate::checkpoints::FOLDER;
+
 /// What a path in an address has as it is, as Python quotes it.
 pub(crate) const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
@@ -38,7 +40,7 @@ impl ApiPath {
         Ok(Self(names.join("/")))
     }
 
-    pub(crate) fn as_str(&self) -> &str {
+    pub fn as_str(&self) -> &str {
         &self.0
     }
 
@@ -47,7 +49,7 @@ impl ApiPath {
         utf8_percent_encode(&self.0, PLAIN)
     }
 
-    pub(crate) fn is_root(&self) -> bool {
+    pub fn is_root(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -73,6 +75,14 @@ impl ApiPath {
         self.0.split('/').any(|name| name.starts_with('.'))
     }
 
+    /// Whether it leads to the gateway's own files: notes beside notebooks, unfinished files, marks of folders, or a trash.
+    pub(crate) fn is_reserved(&self) -> bool {
+        let is_reserved = |name: &str| {
+            [FOLDER, ".Trash"].contains(&name) || [".~nbos-", ".nbos-", ".Trash-"].iter().any(|it| name.starts_with(it))
+        };
+        self.0.split('/').any(is_reserved) || format!("/{}/", self.0).contains("/.local/share/Trash/")
+    }
+
     /// Whether it leads through this directory.
     pub(crate) fn is_in(&self, directory: &Self) -> bool {
         self.0
@@ -80,11 +90,11 @@ impl ApiPath {
             .is_some_and(|rest| rest.starts_with('/'))
     }
 
-    pub(crate) fn is_notebook(&self) -> bool {
+    pub fn is_notebook(&self) -> bool {
         self.0.ends_with(".ipynb")
     }
 
-    pub(crate) fn below(&self, root: &Path) -> PathBuf {
+    pub fn below(&self, root: &Path) -> PathBuf {
         match self.is_root() {
             true => root.to_path_buf(),
             false => root.join(&self.0),

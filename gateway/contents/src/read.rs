@@ -99,7 +99,7 @@ impl Contents {
 
     /// A line of a listing; `None` for pipes, directories that are closed to the account, and what goes away meanwhile.
     fn entry(&self, path: &ApiPath) -> Option<Model> {
-        let place = self.place(path).ok()?;
+        let place = self.visible_place(path).ok()?;
         let is_shown = match fs::metadata(&place) {
             Ok(known) => known.is_file() || known.is_dir() && is_open(&place),
             Err(error) => error.kind() == io::ErrorKind::NotFound,

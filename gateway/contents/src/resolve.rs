@@ -28,6 +28,8 @@ pub struct Contents {
     pub(crate) max_bytes: u64,
     /// Whether deleted files go to the account's trash.
     pub(crate) trash: bool,
+    /// Whether files whose names begin with a dot are served.
+    pub(crate) allow_hidden: bool,
     pub(crate) signer: Signer,
 }
 
@@ -50,6 +52,7 @@ impl Contents {
             reserve: None,
             max_bytes: options.max_bytes as u64,
             trash: options.trash,
+            allow_hidden: options.allow_hidden,
             signer: Signer::new(&options.token),
         }
     }
@@ -65,10 +68,43 @@ impl Contents {
 
     /// The same for reading, where hidden files are as good as missing.
     pub(crate) fn visible_place(&self, path: &ApiPath) -> Result<PathBuf, Error> {
-        match path.is_hidden() {
+        match self.hides(path) {
             true => Err(Error::NoSuchFile(path.to_string())),
             false => self.place(path),
         }
+    }
+
+    pub(crate) fn hides(&self, path: &ApiPath) -> bool {
+        path.is_hidden() && (!self.allow_hidden || path.is_reserved())
+    }
+
+    /// `what` is the verb of the refused change.
+    pub(crate) fn refuse_hidden(&self, what: &str, path: &ApiPath) -> Result<(), Error> {
+        match self.hides(path) {
+            true => Err(Error::BadRequest(format!("Cannot {what} file or directory '{path}'"))),
+            false => Ok(()),
+        }
+    }
+
+    /// The path of a place on the disk, if that is among these files.
+    pub fn path_of(&self, place: &Path) -> Option<ApiPath> {
+        let below = place.strip_prefix(&self.root).or_else(|_| place.strip_prefix(real(&self.root)));
+        ApiPath::parse(below.ok()?.to_str()?).ok()
+    }
+
+    /// The place of a path without links, whether it is there or not.
+    pub fn real_place(&self, path: &ApiPath) -> PathBuf {
+        real(&path.below(&self.root))
+    }
+
+    /// As [`Self::real_place`], but a link at the end of the path is not followed.
+    pub fn real_entry(&self, path: &ApiPath) -> PathBuf {
+        self.real_place(&path.parent()).join(path.name())
+    }
+
+    /// Whether a client can ask for a file or directory at this path.
+    pub fn has(&self, path: &ApiPath) -> bool {
+        self.visible_place(path).is_ok_and(|place| place.exists())
     }
 
     /// Where a kernel works that is started for a notebook: beside it. `None` for a path that is not one of these files, as clients have them
@@ -95,6 +131,10 @@ impl Contents {
 
     pub(crate) fn is_file(&self, path: &ApiPath) -> bool {
         self.place(path).is_ok_and(|place| place.is_file())
+    }
+
+    pub(crate) fn is_directory(&self, path: &ApiPath) -> bool {
+        self.place(path).is_ok_and(|place| place.is_dir())
     }
 
     /// Bytes of a file; 0 for what is none.

@@ -54,7 +54,7 @@ pub(crate) enum Saved {
 impl Contents {
     /// Creates or replaces what is at the path.
     pub(crate) fn put(&self, path: &ApiPath, upload: Upload) -> Result<(Model, Saved), Error> {
-        refuse_hidden("create", path)?;
+        self.refuse_hidden("create", path)?;
         let place = self.place(path)?;
         let before = fs::metadata(&place).ok();
         let is_file = before.as_ref().is_some_and(fs::Metadata::is_file);
@@ -117,7 +117,7 @@ impl Contents {
 
     /// Creates something empty in a directory, under a name that is free.
     pub(crate) fn new_untitled(&self, directory: &ApiPath, kind: Kind, ending: &str) -> Result<Model, Error> {
-        refuse_hidden("create", directory)?;
+        self.refuse_hidden("create", directory)?;
         if ending.contains(['/', '\0']) {
             return Err(Error::BadRequest(format!("not a valid file extension: {ending}")));
         }
@@ -211,10 +211,7 @@ impl Contents {
                 Kind::File,
             ));
         }
-        if let Ok(known) = fs::metadata(&target) {
-            crate::resolve::set_mode(&partial, known.permissions()).map_err(failed(path))?;
-        }
-        fs::rename(&partial, &target).map_err(failed(path))?;
+        nbos_notebook::take_place(&partial, &target).map_err(failed(path))?;
         self.get(path, of_kind(Kind::File))
     }
 }
@@ -228,13 +225,6 @@ fn remove_abandoned(target: &Path) {
         if age > ABANDONED && entry.file_name().as_encoded_bytes().starts_with(UNFINISHED.as_bytes()) {
             let _ = fs::remove_file(entry.path());
         }
-    }
-}
-
-pub(crate) fn refuse_hidden(what: &str, path: &ApiPath) -> Result<(), Error> {
-    match path.is_hidden() {
-        true => Err(Error::BadRequest(format!("Cannot {what} file or directory '{path}'"))),
-        false => Ok(()),
     }
 }
 

@@ -15,6 +15,8 @@ pub struct Options {
     /// Without places, no pages are served.
     pub files: LabFiles,
     pub terminals: bool,
+    /// The file browser offers to show files whose names begin with a dot.
+    pub allow_hidden: bool,
     /// The text in front of every path in a browser.
     pub prefix: String,
     pub ping_interval: Duration,

@@ -2,15 +2,19 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{OFlags, XattrFlags, fgetxattr, flistxattr, fsetxattr};
 use tempfile::{Builder, NamedTempFile};
 
 /// What a new file may be, before the account's umask takes its part.
 const OPEN_TO_ALL: u32 = 0o666;
 
-/// Puts a text in a file's place in one step, when all of it is on the disk. A link to it stays, as do its permissions.
+/// Bytes of a file's extended attributes on ext4.
+const MAX_ATTRIBUTE: usize = 4_096;
+
+/// Puts a text in a file's place in one step, when all of it is on the disk. Links to it stay, as do its permissions.
 ///
 /// # Errors
 /// Those of the system. The file is as it was before.
@@ -41,8 +45,55 @@ pub fn replace_with(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>
     }
     write(fresh.as_file_mut())?;
     fresh.as_file().sync_all()?;
-    fresh.persist(&path)?;
+    take_place(fresh.path(), &path)?;
+    // The name is free by now.
+    fresh.disable_cleanup(true);
     Ok(())
+}
+
+/// Puts a complete file in the place of another one, whose group, permissions, attributes and hard links stay.
+///
+/// A file with hard links is overwritten, so its readers may see a part. If that fails, its links are given up, and not the content.
+///
+/// # Errors
+/// Those of the system.
+pub fn take_place(fresh: &Path, path: &Path) -> io::Result<()> {
+    // A cell may have put a pipe or a link there meanwhile.
+    let flags = (OFlags::NONBLOCK | OFlags::NOFOLLOW).bits().cast_signed();
+    let open = |path: &Path, writes: bool| File::options().read(!writes).write(writes).custom_flags(flags).open(path);
+    if let Ok(known) = fs::symlink_metadata(path) {
+        let mut new = open(fresh, false)?;
+        if known.nlink() > 1 && open(path, true).and_then(|old| overwrite(old, &mut new)).is_ok() {
+            return fs::remove_file(fresh);
+        }
+        // Only members of a group can give it a file.
+        let _ = fchown(&new, None, Some(known.gid()));
+        if let Ok(old) = open(path, false) {
+            copy_attributes(&old, &new);
+        }
+        new.set_permissions(known.permissions())?;
+    }
+    fs::rename(fresh, path)
+}
+
+fn overwrite(mut old: File, new: &mut File) -> io::Result<()> {
+    let size = io::copy(new, &mut old)?;
+    old.set_len(size)?;
+    // Only the file's owner may set its time.
+    let _ = old.set_modified(new.metadata()?.modified()?);
+    old.sync_all()
+}
+
+/// Extended attributes hold access lists and the tags of programs. Those that cannot be copied are left out.
+fn copy_attributes(old: &File, new: &File) {
+    let (mut names, mut value) = ([0; MAX_ATTRIBUTE], [0; MAX_ATTRIBUTE]);
+    let length = flistxattr(old, &mut names[..]).unwrap_or(0);
+    let is_kept = |name: &&[u8]| name.starts_with(b"user.") || name.starts_with(b"system.");
+    for name in names[..length].split(|byte| *byte == 0).filter(is_kept) {
+        if let Ok(length) = fgetxattr(old, name, &mut value[..]) {
+            let _ = fsetxattr(new, name, &value[..length], XattrFlags::empty());
+        }
+    }
 }
 
 /// Whether `replace` can work.

@@ -17,12 +17,12 @@ mod validity;
 use serde_json::Value;
 
 pub use self::api_form::to_api;
-pub use self::file::{check, fresh_in, replace, replace_with};
+pub use self::file::{check, fresh_in, replace, replace_with, take_place};
 pub use self::file_form::{tidy, tidy_output};
 pub use self::outputs::{DisplayUpdate, Outputs};
 pub use self::python_float::repr as float_repr;
 pub use self::python_json::{parse, write};
-pub use self::shown::show;
+pub use self::shown::{show, show_by_source};
 pub use self::trust::{is_trusted, mark};
 pub use self::validity::problem;
 

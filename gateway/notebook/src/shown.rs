@@ -19,9 +19,30 @@ pub fn show(
         return false;
     };
     let source = joined(&cell["source"]).unwrap_or_default();
-    if !is_its(&source) {
-        return false;
-    }
+    is_its(&source) && fill(cell, execution_count, outputs)
+}
+
+/// As [`show`], for the cells of notebooks before nbformat 4.5, which have no ids.
+///
+/// Of several cells with the same code, the outputs go to the one that has their number, or else to the first one that has not run.
+pub fn show_by_source(
+    notebook: &mut Value,
+    is_its: impl Fn(&str) -> bool,
+    execution_count: Option<u64>,
+    outputs: &Outputs,
+) -> bool {
+    let cells = notebook["cells"].as_array_mut().into_iter().flatten();
+    let mut cells: Vec<&mut Value> = cells
+        .filter(|cell| cell["cell_type"] == "code" && cell["id"].is_null())
+        .filter(|cell| is_its(&joined(&cell["source"]).unwrap_or_default()))
+        .collect();
+    let numbered = |count: Value| cells.iter().position(|cell| cell["execution_count"] == count);
+    let place = numbered(json!(execution_count)).or_else(|| numbered(Value::Null));
+    let place = place.or((cells.len() == 1).then_some(0));
+    place.is_some_and(|place| fill(cells[place], execution_count, outputs))
+}
+
+fn fill(cell: &mut Value, execution_count: Option<u64>, outputs: &Outputs) -> bool {
     let mut outputs = outputs.list().to_vec();
     outputs.iter_mut().for_each(tidy_output);
     if execution_count.is_some_and(|count| cell["execution_count"] == count) && is_part(&outputs, &cell["outputs"]) {

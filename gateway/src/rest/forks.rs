@@ -61,6 +61,7 @@ pub(super) async fn create(
     let (mut spec, owner) = (spec_of_fork(source.id, &source.spec, &fork)?, source.spec.person());
     if let Some(path) = fork.path {
         spec.env.remove("KERNEL_WORKING_DIR");
+        spec.env.remove(KernelSpec::PROJECT);
         spec.path = Some(kernels::working_directory(&app.homes.of(&owner.name), path).await);
     }
     audit::detail(&request, json!({"fork": id.to_string(), "at": fork.at}));

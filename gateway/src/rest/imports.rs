@@ -106,6 +106,7 @@ async fn receive(
         spec.name = name;
     }
     if let Some(path) = asked.path {
+        spec.env.remove(KernelSpec::PROJECT);
         spec.path = Some(kernels::working_directory(&app.homes.of(&owner.name), path).await);
     }
     spec.gpus = asked.gpus.unwrap_or(spec.gpus);

@@ -138,6 +138,11 @@ pub(super) async fn start(
         // The first work in a home makes it.
         disk.run(|_| Ok(())).await?;
     }
+    if let Some(directory) = spec.directory().filter(|_| spec.project().is_none())
+        && let Some(project) = app.renames.project(&person.name, directory).await
+    {
+        spec.env.insert(KernelSpec::PROJECT.to_owned(), project.display().to_string());
+    }
     let own = kernelspecs::find_own(app, &view, &spec.name);
     // A kernel in another language holds its GPUs for as long as it lives, so it gets none without asking.
     spec.gpus = gpus.or_else(|| Some(own.as_ref()?.gpus)).unwrap_or(0);
@@ -195,6 +200,7 @@ pub(super) async fn interrupt(path: web::Path<String>, app: web::Data<App>, body
 pub(super) async fn restart(path: web::Path<String>, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
     body.ignore().await?;
     let record = app.cluster.kernel(&path).await?;
+    app.renames.before_restart(&record).await;
     if let Some(bridge) = app.bridges.registry().get(record.id) {
         bridge.restarted();
     }

@@ -8,7 +8,7 @@ use nbos_protocol::admin::Notebook;
 
 /// jupyter_server tells a kernel so which file it was started for. It keeps sessions itself, so a gateway behind it hears of notebooks
 /// in this way alone, and only with `--GatewayClient.allowed_envs=JPY_SESSION_NAME`.
-pub(super) const SESSION_NAME: &str = "JPY_SESSION_NAME";
+pub(crate) const SESSION_NAME: &str = "JPY_SESSION_NAME";
 
 /// The sessions in which owners run their kernels.
 pub(crate) struct Index<'a>(BTreeMap<KernelId, &'a SessionRecord>);

@@ -93,6 +93,7 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::POST,   "/api/contents/{path:.*}/checkpoints/{id}", nbos_contents::restore_checkpoint()),
         row(User,         Method::DELETE, "/api/contents/{path:.*}/checkpoints/{id}", nbos_contents::delete_checkpoint()),
         row(User,         Method::POST,   "/api/contents/{path:.*}/trust",        nbos_contents::trust()),
+        row(User,         Method::GET,    "/api/resolvePath",                     web::to(super::paths::resolve)),
         row(User,         Method::GET,    "/files/{path:.*}",                     nbos_contents::download()),
         row(User,         Method::HEAD,   "/files/{path:.*}",                     nbos_contents::download()),
         row(Admin,        Method::GET,    "/api/cluster/tree",                    web::to(admin::tree)),
@@ -211,9 +212,7 @@ pub(crate) fn configure(config: &mut ServiceConfig) {
     let mut resources: BTreeMap<&'static str, actix_web::Resource> = BTreeMap::new();
     for route in routes() {
         let (permission, path) = (route.permission, route.path);
-        let resource = resources
-            .remove(path)
-            .unwrap_or_else(|| web::resource(path).default_service(web::to(status::method_not_allowed)));
+        let resource = resources.remove(path).unwrap_or_else(|| resource(path));
         let check = from_fn(move |request, next| middleware::authorize(permission, request, next));
         resources.insert(path, resource.route(route.handler.wrap(check).method(route.method)));
     }
@@ -222,4 +221,15 @@ pub(crate) fn configure(config: &mut ServiceConfig) {
         config.service(resource);
     }
     config.default_service(web::to(status::no_such_page));
+}
+
+fn resource(path: &'static str) -> actix_web::Resource {
+    let resource = web::resource(path).default_service(web::to(status::method_not_allowed));
+    if !path.starts_with("/api/contents/{path:.*}/") {
+        return resource;
+    }
+    // Files may be named like these routes, so all other methods go on to the routes of files.
+    let own = routes().into_iter().filter(|route| route.path == path);
+    let methods: Vec<Method> = own.map(|route| route.method).collect();
+    resource.guard(actix_web::guard::fn_guard(move |request| methods.contains(&request.head().method)))
 }

@@ -99,6 +99,7 @@ pub(super) async fn create(
         return Err(Error::BadRequest("a session needs a path".to_owned()));
     };
     let kind = wanted.kind.unwrap_or_else(|| "notebook".to_owned());
+    app.renames.look(caller.name()).await;
     let existing = app
         .cluster
         .current_view()
@@ -109,7 +110,7 @@ pub(super) async fn create(
     let session = match existing {
         Some(session) => session,
         None => {
-            let Some(kernel) = kernel_for(&app, &caller, &wanted.kernel, &path).await? else {
+            let Some(kernel) = first_kernel(&app, &caller, &wanted.kernel, &path).await? else {
                 return Ok(no_such_spec(wanted.kernel.name.as_deref().unwrap_or_default()));
             };
             let name = wanted.name.or(wanted.notebook.name).unwrap_or_default();
@@ -121,10 +122,11 @@ pub(super) async fn create(
                 kernel,
             };
             let put = PeopleCommand::PutSession {
-                owner: caller.person.name,
+                owner: caller.name().to_owned(),
                 session: session.clone(),
             };
             app.cluster.change_people(put).await?;
+            app.renames.session_is_at(caller.name(), &session, None).await;
             session
         }
     };
@@ -173,6 +175,12 @@ pub(super) async fn patch(
         change.kernel = Some(kernel);
     }
     let session = app.cluster.change_session(&before.id, change).await?;
+    if session.path != before.path {
+        let (_, mut env) = beside(&app.homes.of(caller.name()), &session.path).await;
+        // A console may share the kernel of a notebook.
+        let file = env.remove(notebook::SESSION_NAME).filter(|_| session.kind != "console");
+        app.renames.session_is_at(caller.name(), &session, file).await;
+    }
     if session.kernel != before.kernel && !is_guest(&app, &before) {
         match app.cluster.delete_kernel(before.kernel).await {
             Ok(()) | Err(Error::NoSuchKernel(_)) => {}
@@ -221,6 +229,21 @@ async fn find(app: &App, id: &str) -> Result<SessionRecord, Error> {
         .ok_or_else(|| Error::NoSuchSession(id.to_owned()))
 }
 
+/// As [`kernel_for`], for a new session, whose client may choose the id of a new kernel.
+async fn first_kernel(
+    app: &web::Data<App>,
+    caller: &Caller,
+    wanted: &WantedKernel,
+    notebook: &str,
+) -> Result<Option<KernelId>, Error> {
+    let found = kernel_for(app, caller, wanted, notebook).await;
+    let id = wanted.id.as_deref().and_then(KernelId::parse);
+    match (found, id.filter(|id| !app.cluster.view().kernels.contains_key(id))) {
+        (Err(Error::NoSuchKernel(_)), Some(id)) => new_kernel(app, caller, wanted, notebook, id).await,
+        (found, _) => found,
+    }
+}
+
 /// The kernel asked for: an existing one by its id, else a new one that works beside the notebook; `None` when there is no such kernelspec.
 async fn kernel_for(
     app: &web::Data<App>,
@@ -233,6 +256,16 @@ async fn kernel_for(
         caller.require(Access::Read, &app.cluster.view(), &kernel)?;
         return Ok(Some(kernel.id));
     }
+    new_kernel(app, caller, wanted, notebook, KernelId::random()).await
+}
+
+async fn new_kernel(
+    app: &App,
+    caller: &Caller,
+    wanted: &WantedKernel,
+    notebook: &str,
+    id: KernelId,
+) -> Result<Option<KernelId>, Error> {
     let name = wanted
         .name
         .clone()
@@ -248,7 +281,6 @@ async fn kernel_for(
         env,
         ..KernelSpec::default()
     };
-    let id = KernelId::random();
     kernels::start(app, &caller.person, id, spec, None).await?;
     Ok(Some(id))
 }

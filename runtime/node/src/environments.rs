@@ -153,7 +153,7 @@ fn of_projects(state: &ControlState, options: &Options, pythons: &Pythons) -> BT
     let of_kernels = state.kernels.values().map(|kernel| {
         let project = options.directory_of(kernel.id, &kernel.spec, |path| path.is_absolute() || path.is_dir());
         let python = Some(kernel.spec.name.as_str()).filter(|name| pythons.has(name));
-        environments.of(project.as_deref().unwrap_or(&here), python)
+        environments.of_kernel(&kernel.spec, project.as_deref().unwrap_or(&here), python)
     });
     of_kernels.collect()
 }

@@ -69,6 +69,7 @@ pub(super) struct State {
     /// The owner's limit on memory was near before the last cell.
     pub(super) is_short_of_memory: bool,
     pub(super) directory: WorkingDirectory,
+    pub(super) renamed: Option<super::renamed::Renamed>,
     pub(super) tree: Tree,
     pub(super) path: String,
     span: CellSpan,
@@ -188,6 +189,7 @@ impl Actor for Replica {
             child_gpus: None,
             usage: GpuUsage::default(),
             directory: WorkingDirectory::default(),
+            renamed: None,
             tree,
             path,
             span,
@@ -229,6 +231,7 @@ impl Actor for Replica {
                 state.step(Event::Members(membership));
                 state.step(Event::Peers(state.liveness()));
             }
+            Message::Relocated(spec) => state.relocate(*spec),
             Message::LargeSent { gateway, cursor, sent } => state.large_sent(&gateway, cursor, sent),
             Message::PeersChanged => {
                 state.outbox_retry();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nbos_files::{CellNotes, Files, Shelf, Waits};
 use nbos_protocol::{Channel, JupyterMessage, Pinned, RequestMeta};
-use nbos_python::{Answer, Captured, ChildEvent, ChildId, Flow, Group, Order, Question, RawDelta, RawPinned};
+use nbos_python::{Answer, Captured, ChildEvent, ChildHandle, ChildId, Flow, Group, Order, Question, RawDelta, RawPinned};
 use nbos_supervision::SpawnTask;
 use tokio::task::AbortHandle;
 
@@ -87,6 +87,16 @@ impl State {
         }
     }
 
+    /// The process works in another folder from now on, with the same packages.
+    pub(super) fn change_folder(&mut self, folder: PathBuf) {
+        if self.directory.folder.as_ref() != Some(&folder) {
+            self.directory.folder = Some(folder);
+            if let Some(pid) = self.child.as_ref().and_then(ChildHandle::pid) {
+                self.has_entered(pid);
+            }
+        }
+    }
+
     pub(super) fn leave(&self) {
         if let Some(files) = &self.services.files {
             files.leave(&self.identity.kernel.to_string());
@@ -98,7 +108,8 @@ impl State {
     }
 
     /// Sends a cell to the process, once its directory has what other hosts have.
-    pub(super) fn run(&mut self, mut cell: JupyterMessage, meta: RequestMeta) {
+    pub(super) fn run(&mut self, mut cell: JupyterMessage, mut meta: RequestMeta) {
+        meta.renamed = self.follow_rename();
         let files = self.files().filter(|_| self.directory.held.is_none());
         let (Some((files, folder)), Some(child)) = (files, self.child.as_ref().map(|child| child.id)) else {
             meta.write(&mut cell);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nbos_objects::BlobId;
-use nbos_protocol::{Membership, ReplicaInfo, Version};
+use nbos_protocol::{KernelSpec, Membership, ReplicaInfo, Version};
 use ractor::rpc::CallResult;
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 
@@ -39,6 +39,11 @@ impl ReplicaHandle {
     /// The control state moved replicas. A replica that is stopping need not know.
     pub fn set_membership(&self, membership: Membership) {
         let _ = self.0.cast(Message::Members(membership));
+    }
+
+    /// The kernel's directory or notebook has another path.
+    pub fn relocate(&self, spec: KernelSpec) {
+        let _ = self.0.cast(Message::Relocated(Box::new(spec)));
     }
 
     /// The host is short of memory: the Python process ends if nothing needs it, until somebody asks for the session.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use nbos_mesh::{Delivery, NodeName, Responder};
 use nbos_objects::BlobId;
-use nbos_protocol::{Cursor, Membership, ReplicaInfo, SessionRequest};
+use nbos_protocol::{Cursor, KernelSpec, Membership, ReplicaInfo, SessionRequest};
 use nbos_python::{ChildId, Flow};
 use ractor::RpcReplyPort;
 
@@ -21,6 +21,8 @@ pub(super) enum Message {
     Child(Flow),
     /// The control state moved replicas.
     Members(Membership),
+    /// The kernel's directory or notebook has another path.
+    Relocated(Box<KernelSpec>),
     /// The failure detector's view changed.
     PeersChanged,
     Tick,

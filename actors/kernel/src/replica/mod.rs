@@ -18,6 +18,7 @@ mod priority;
 mod process;
 mod progress;
 mod questions;
+mod renamed;
 mod sleep;
 mod span;
 mod spill;

@@ -16,6 +16,7 @@ use serde_json::json;
 use super::actor::{State, now};
 use super::files::{self, named_files};
 use super::message::Message;
+use super::renamed;
 use crate::core::{Action, AfterSave, Arrival, ChildCommand, Durable, Event, PREFERENCE_KEY};
 use crate::state::{Behind, Record, SavePoint, Written, checkout_marker};
 
@@ -84,7 +85,11 @@ impl State {
     }
 
     /// Makes the chunks local, as far as that goes in the time given, and hands the change to the child.
-    fn apply(&self, mut apply: Apply) {
+    fn apply(&mut self, mut apply: Apply) {
+        // A change that a running cell has asked for must not move that cell to another directory.
+        if apply.need.is_none() {
+            apply.groups.extend(self.follow_rename().map(renamed::group));
+        }
         let Some(child) = &self.child else {
             return;
         };
@@ -166,6 +171,7 @@ impl State {
 
     fn start_child(&mut self) {
         self.lose_process();
+        self.renamed = None;
         self.next_child += 1;
         let id = ChildId(self.next_child);
         let cwd = self.working_dir();
@@ -195,6 +201,7 @@ impl State {
         let options = &self.services.options;
         let mut env = self.identity.spec.env.clone();
         let mut say = |name: &str, value: String| env.insert(name.to_owned(), value);
+        say("NBOS_KERNEL", self.identity.kernel.to_string());
         say("NBOS_HOST", self.services.mesh.local().to_string());
         // For a notebook that asks for another version of Python than it has.
         let pythons = self.services.pythons.interpreters().into_iter();
@@ -209,7 +216,7 @@ impl State {
             let project = cwd.map(Path::to_owned).or_else(|| std::env::current_dir().ok());
             let kernelspec = &self.identity.spec.name;
             let python = self.services.pythons.has(kernelspec).then_some(kernelspec.as_str());
-            let own = environments.of(&project.unwrap_or_default(), python);
+            let own = environments.of_kernel(&self.identity.spec, &project.unwrap_or_default(), python);
             // A path that is no text cannot be told to the process, which then has the cluster's environment alone.
             if let Ok(own) = own.into_os_string().into_string() {
                 say("NBOS_ENVIRONMENT", own);
@@ -223,7 +230,7 @@ impl State {
 
     /// Where the process starts; None: in the node's own directory. Hosts that are separate machines make what is missing, so that the session
     /// has the same directory on each.
-    fn working_dir(&self) -> Option<PathBuf> {
+    pub(super) fn working_dir(&self) -> Option<PathBuf> {
         let options = &self.services.options;
         let made = |path: &Path| (path.is_absolute() || path.is_dir()) && options.links().make_dir(path).is_ok();
         options.directory_of(self.identity.kernel, &self.identity.spec, made)

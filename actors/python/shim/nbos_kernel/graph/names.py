@@ -92,6 +92,7 @@ class Bindings:
     def _is_variable(self, name: Any, value: Any) -> bool:
         if not isinstance(name, str) or is_absent(value):
             return False
-        if name[:1] == "_" and (_INPUT_NAME.match(name) or self._history.managed(name, value)):
+        # Each process gets `__session__` from its replica, which knows the notebook's present path.
+        if name[:1] == "_" and (name == "__session__" or _INPUT_NAME.match(name) or self._history.managed(name, value)):
             return False
         return not (name in self._own and self._shell.user_ns_hidden.get(name, self) is value and not OUTPUT_NAME.match(name))

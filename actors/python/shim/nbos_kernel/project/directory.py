@@ -74,7 +74,15 @@ class Project:
         """Whether the last look has left changes on this host that are to go to others."""
         return bool(self._unsent)
 
-    def open(self) -> None:
+    def renamed(self, here: str) -> None:
+        """The directory has another path, where this host may have a copy of it."""
+        if self._root is not None and os.path.samestat(os.stat(here), os.fstat(self._root)):
+            self._path = here
+        elif self._root is not None:
+            self.open(here)
+            self.moved_on()
+
+    def open(self, here: str | None = None) -> None:
         """The process has its directory. It keeps this one, whatever is mounted or linked over it later."""
         if self._root is not None:
             os.close(self._root)
@@ -82,7 +90,7 @@ class Project:
         self._unwatch()
         if "NBOS_SEPARATE_HOSTS" not in os.environ:
             return
-        here = os.getcwd()
+        here = here or os.getcwd()
         try:
             self._root = os.open(here, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError:

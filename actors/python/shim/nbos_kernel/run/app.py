@@ -27,6 +27,7 @@ from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import environment
 from nbos_kernel.run import comm_routes, debugger, gpu_magic, history_magics, lean, saver
 from nbos_kernel.run.kernel import Kernel
+from nbos_kernel.run.late_env import look_like_jupyter
 from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
 from nbos_kernel.wire.side import Side
@@ -132,5 +133,5 @@ def main(argv: list[str] | None = None) -> None:
     # As argv, not as a keyword: programs look for "IPKernelApp" in get_ipython().config.
     app: Any = KernelApp.instance(config=_settings())
     app.side, app.audited = side, args.audit
-    app.initialize(["-f", args.connection_file])
+    app.initialize(["-f", look_like_jupyter(args.connection_file)])
     app.start()

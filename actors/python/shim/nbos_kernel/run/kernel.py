@@ -43,6 +43,7 @@ from nbos_kernel.project.courier import Courier
 from nbos_kernel.run.cuda_watch import CudaWatch
 from nbos_kernel.run.debugger import Debugger
 from nbos_kernel.run.late_env import move
+from nbos_kernel.run.renamed import Renames
 from nbos_kernel.run.saver import Saver
 from nbos_kernel.run.shell import ZMQInteractiveShell
 from nbos_kernel.run.shield import Shield
@@ -89,6 +90,7 @@ class Kernel(TurnKernel):
         self._state.ambient.append(CUDA.state.setting())
         self._capture = Capture(self._state)
         self._apply = Apply(self._state)
+        self._renames = Renames(self._state)
         # Subshells run cells beside the main one. Counting them tells whether the namespace stands still.
         self._count_lock = threading.Lock()
         self._running = 0
@@ -298,6 +300,7 @@ class Kernel(TurnKernel):
             self._running += 1
         BOOK.ended = frozenset(told.texts(self.get_parent().get("metadata"), "ended"))
         self._state.packages.shelved = told.value(self.get_parent().get("metadata"), "packages")
+        self._renames.follow(told.value(self.get_parent().get("metadata"), "renamed"))
         self._main_plan = self._capture.begin()
         self._capture.hear(told.texts(self.get_parent().get("metadata"), "files"))
         self._numbered = store_history and not silent
@@ -603,6 +606,7 @@ class Kernel(TurnKernel):
         assert self._side is not None
         start = time.perf_counter()
         try:
+            self._renames.follow_frame(header, bodies)
             if self._audit is not None:
                 self._audit.follow(header, bodies)
             failed = self._apply.run(header, bodies, may_ask=may_ask)

@@ -14,8 +14,8 @@ from nbos_kernel.settings.visible import NAME, VISIBLE
 
 class Environment(Setting):
     key = "@environ"
-    # What a shell sets to the command it starts.
-    _IGNORED = frozenset({"_"})
+    # A shell sets the first to the command that it starts, and the replica the second to the notebook's present path.
+    _IGNORED = frozenset({"_", "JPY_SESSION_NAME"})
 
     def __init__(self) -> None:
         self._seen = _variables()

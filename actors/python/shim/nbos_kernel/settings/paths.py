@@ -5,12 +5,15 @@ from __future__ import annotations
 import multiprocessing.process
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from nbos_kernel.packages import environment
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting, Value
+
+_START = "start"
 
 
 class Directory(Setting):
@@ -20,16 +23,42 @@ class Directory(Setting):
 
     def __init__(self, shell: Any) -> None:
         self._shell = shell
-        self._start = os.getcwd()
+        self._start, self._identity = os.getcwd(), os.stat(".")
         self._seen: Any = None
+        # The working directory at the last look: a directory that is deleted has no path any more.
+        self._here: tuple[str, ...] = (_START, ".")
         # Workers that are spawned search this directory where the kernel searches its working directory. In a plain kernel the notebook
         # imports `multiprocessing`, which takes the directory of that moment; here the kernel has imported it long before.
         multiprocessing.process.ORIGINAL_DIR = ""  # type: ignore[attr-defined]
 
     def moved(self) -> None:
-        self._start = os.getcwd()
+        self._start, self._identity = os.getcwd(), os.stat(".")
         self._shell.starting_dir = self._start
         self._shell.user_ns["_dh"][:] = [Path(self._start)]
+
+    def renamed(self, start: str) -> None:
+        """The directory in which the kernel began is at another path. A host with a disk of its own may have a copy there."""
+        self.read()
+        self._rebase(start)
+        if len(self._here) > 1:
+            here = self._unpack(self._here)
+            os.chdir(here if os.path.isdir(here) else start)
+
+    def _rebase(self, start: str) -> None:
+        history = self._shell.user_ns.get("_dh")
+        visited = [self._pack(str(path)) for path in history] if isinstance(history, list) else []
+        self._start, self._identity = start, os.stat(start)
+        self._shell.starting_dir = start
+        if isinstance(history, list):
+            history[:] = [Path(self._unpack(path)) for path in visited]
+
+    def _notice_rename(self, here: str) -> None:
+        """The directory may be renamed while a cell runs, and the replica tells of that only before the next cell."""
+        with suppress(OSError):
+            for above in (Path(here), *Path(here).parents):
+                if os.path.samestat(above.stat(), self._identity):
+                    self._rebase(str(above))
+                    return
 
     def unchanged(self, scope: Scope) -> bool:
         try:
@@ -44,12 +73,15 @@ class Directory(Setting):
             here = os.getcwd()
         except FileNotFoundError:
             return None
-        return self._pack(here), [self._pack(str(path)) for path in self._shell.user_ns.get("_dh", ())]
+        if len(self._pack(here)) == 1:
+            self._notice_rename(here)
+        self._here = self._pack(here)
+        return self._here, [self._pack(str(path)) for path in self._shell.user_ns.get("_dh", ())]
 
     def _pack(self, path: str) -> tuple[str, ...]:
         """Below the directory a kernel starts in, paths are relative to it: hosts may place it differently."""
         if path == self._start or path.startswith(self._start + os.sep):
-            return "start", os.path.relpath(path, self._start)
+            return _START, os.path.relpath(path, self._start)
         return (path,)
 
     def _unpack(self, packed: tuple[str, ...]) -> str:
@@ -57,7 +89,9 @@ class Directory(Setting):
 
     def write(self, value: Any) -> None:
         here, visited = value
+        self.read()
         os.chdir(self._unpack(here))
+        self._here = here
         history = self._shell.user_ns.get("_dh")
         if isinstance(history, list):
             history[:] = [Path(self._unpack(path)) for path in visited]
@@ -79,6 +113,11 @@ class SearchPath(Setting):
     def moved(self) -> None:
         # The others have their numbers: IPython has put in one since, which travels as itself.
         self._start[0] = sys.path[0]
+
+    def renamed(self, start: str) -> None:
+        """The first entry is the directory in which the kernel began."""
+        before, self._start[0] = self._start[0], start
+        sys.path[:] = [start if entry == before else entry for entry in sys.path]
 
     def read(self) -> Any:
         places = {entry: index for index, entry in reversed(list(enumerate(self._start)))}

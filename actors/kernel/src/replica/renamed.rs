@@ -1,0 +1,58 @@
+//! A process that runs follows its renamed directory and notebook (`nbos_kernel/run/renamed.py`).
+
+use std::path::PathBuf;
+
+use nbos_protocol::KernelSpec;
+use nbos_python::Group;
+use serde_json::{Value, json};
+
+use super::actor::State;
+
+/// The group that tells a standby of the rename: `KEY` in `nbos_kernel/run/renamed.py`.
+const KEY: &str = "@renamed";
+
+/// The paths of a kernel that differ from those with which its process began.
+pub(super) struct Renamed {
+    directory: Option<PathBuf>,
+    notebook: Option<String>,
+}
+
+impl State {
+    /// The control state has other paths for the kernel. A new process begins with them.
+    pub(super) fn relocate(&mut self, spec: KernelSpec) {
+        self.identity.spec = spec;
+        if self.child.is_none() {
+            return;
+        }
+        let (directory, spec) = (self.working_dir(), &self.identity.spec);
+        self.renamed = Some(Renamed {
+            // A directory that is missing here is no reason to move the process to the default one.
+            directory: directory.filter(|_| spec.directory().is_some_and(|asked| asked.is_dir())),
+            notebook: spec.env.get("JPY_SESSION_NAME").cloned(),
+        });
+        // A running cell has moved with its folder. If the folder is still there, the cell's files keep their old names.
+        if self.files().is_some_and(|(_, folder)| !folder.exists()) {
+            self.follow_rename();
+        }
+    }
+
+    /// Gives the paths for the process. They go with every cell and change, because the process drops cells that follow an error.
+    pub(super) fn follow_rename(&mut self) -> Option<Value> {
+        let Renamed { directory, notebook } = self.renamed.as_ref()?;
+        let told = json!({"directory": directory.as_ref().and_then(|it| it.to_str()), "notebook": notebook});
+        if let Some(directory) = directory.clone() {
+            self.change_folder(directory);
+        }
+        Some(told)
+    }
+}
+
+pub(super) fn group(told: Value) -> Group {
+    Group {
+        key: KEY.to_owned(),
+        names: Vec::new(),
+        rank: 0,
+        inline: told.to_string().into(),
+        buffers: Vec::new(),
+    }
+}

@@ -1,0 +1,114 @@
+//! The changes of kernels and sessions that a rename causes. Pure.
+
+use std::path::{Path, PathBuf};
+
+use nbos_contents::{ApiPath, Homes};
+use nbos_control::{Command, ControlState, Relocation, SessionChange, SessionRecord};
+use nbos_protocol::KernelSpec;
+
+use super::projects::moved;
+use crate::rest::SESSION_NAME;
+
+/// A kernel with this variable works in a folder that its notebook has left.
+const LEFT_BEHIND: &str = "NBOS_LEFT_BEHIND";
+
+const WORKING_DIR: &str = "KERNEL_WORKING_DIR";
+
+/// The old and the new place of a file or folder.
+pub(super) struct Rename {
+    /// The places as the served directory spells them.
+    pub(super) served: [PathBuf; 2],
+    /// The same places without links.
+    pub(super) real: [PathBuf; 2],
+}
+
+impl Rename {
+    pub(super) fn relocation(&self, state: &ControlState, homes: &Homes) -> Relocation {
+        let mut relocation = Relocation::default();
+        let kernels = state.kernels.values();
+        relocation.kernels = kernels.filter_map(|it| Some((it.id, self.kernel(&it.spec)?))).collect();
+        for session in state.sessions.values() {
+            let change = self.session(session, homes.of(state.owner_of(session)).root());
+            let id = session.id.clone();
+            relocation.commands.extend(change.map(|change| Command::ChangeSession { id, change }));
+        }
+        relocation
+    }
+
+    fn session(&self, session: &SessionRecord, root: &Path) -> Option<SessionChange> {
+        let before = ApiPath::parse(&session.path).ok()?;
+        let after = self.moved(&before.below(root))?;
+        let after = ApiPath::parse(after.strip_prefix(root).ok()?.to_str()?).ok()?;
+        Some(SessionChange {
+            path: Some(after.to_string()),
+            name: (session.name == before.name()).then(|| after.name().to_owned()),
+            ..SessionChange::default()
+        })
+    }
+
+    /// None for a kernel that the rename does not concern. A user's kernel follows nothing out of the user's home.
+    fn kernel(&self, before: &KernelSpec) -> Option<KernelSpec> {
+        let follow = |path: &Path| {
+            let path = self.moved(path).filter(|path| before.home().is_none_or(|home| path.starts_with(home)))?;
+            path.into_os_string().into_string().ok()
+        };
+        let mut spec = before.clone();
+        if let Some(directory) = before.directory().and_then(follow) {
+            let [from, to] = self.spelling(before.directory()?)?;
+            let project = moved(before.directory()?, from, &self.real[0])?;
+            set_directory(&mut spec, directory, &project);
+            let renamed = [from, to].map(|path| path.display().to_string());
+            spec.env.extend(KernelSpec::RENAMED.map(str::to_owned).into_iter().zip(renamed));
+        }
+        if let Some(notebook) = notebook(before).and_then(follow) {
+            set_notebook(&mut spec, before, notebook);
+        }
+        (spec != *before).then_some(spec)
+    }
+
+    fn moved(&self, place: &Path) -> Option<PathBuf> {
+        let [from, to] = self.spelling(place)?;
+        moved(place, from, to)
+    }
+
+    fn spelling(&self, place: &Path) -> Option<&[PathBuf; 2]> {
+        [&self.served, &self.real].into_iter().find(|[from, _]| place.starts_with(from))
+    }
+}
+
+/// Gives a kernel its notebook's new path. Running code keeps its directory until a restart, as in Jupyter.
+pub(super) fn set_notebook(spec: &mut KernelSpec, before: &KernelSpec, path: String) {
+    spec.env.insert(SESSION_NAME.to_owned(), path);
+    let is_beside = |spec: &KernelSpec| spec.directory().is_some() && notebook(spec).and_then(Path::parent) == spec.directory();
+    if is_beside(spec) {
+        spec.env.remove(LEFT_BEHIND);
+    } else if is_beside(before) {
+        spec.env.insert(LEFT_BEHIND.to_owned(), String::new());
+    }
+}
+
+/// The folder to which a kernel's notebook has gone without it.
+pub(super) fn folder_to_join(spec: &KernelSpec) -> Option<&Path> {
+    notebook(spec)?.parent().filter(|_| spec.env.contains_key(LEFT_BEHIND))
+}
+
+/// The kernel works beside its notebook again, and keeps the packages of `project`.
+pub(super) fn join_notebook(spec: &mut KernelSpec, project: &Path) {
+    if let Some(folder) = folder_to_join(spec).map(|folder| folder.display().to_string()) {
+        set_directory(spec, folder, project);
+        spec.env.retain(|name, _| name != LEFT_BEHIND && !KernelSpec::RENAMED.contains(&name.as_str()));
+    }
+}
+
+/// `project` is that of the old directory, and counts unless the kernel has one already.
+fn set_directory(spec: &mut KernelSpec, directory: String, project: &Path) {
+    match spec.env.get_mut(WORKING_DIR) {
+        Some(asked) => *asked = directory,
+        None => spec.path = Some(directory),
+    }
+    spec.env.entry(KernelSpec::PROJECT.to_owned()).or_insert_with(|| project.display().to_string());
+}
+
+fn notebook(spec: &KernelSpec) -> Option<&Path> {
+    spec.env.get(SESSION_NAME).map(Path::new)
+}
