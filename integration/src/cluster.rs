@@ -90,6 +90,8 @@ pub struct Cluster {
     /// Each node has disks of its own for what sessions write, or GPUs of its own.
     apart: bool,
     up: Option<Child>,
+    /// More environment variables of its nodes and commands.
+    pub variables: Vec<(&'static str, PathBuf)>,
 }
 
 impl Cluster {
@@ -118,6 +120,7 @@ impl Cluster {
             pages: shape.pages,
             apart: shape.small_disks.is_empty() && apart::are_wanted(),
             up: None,
+            variables: Vec::new(),
         }
     }
 
@@ -399,6 +402,7 @@ impl Cluster {
             .env("TMPDIR", self.path(TMP))
             // Kernelspecs that a scenario installs on all hosts.
             .env("JUPYTER_PATH", self.path("jupyter"))
+            .envs(self.variables.clone())
             .current_dir(self.dir.path())
     }
 

@@ -63,15 +63,16 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
 }
 
 pub(super) async fn get(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
-    Ok(HttpResponse::Ok().json(match find(&app, &path).await? {
-        Found::Own(found) => own(&app, &path, &found),
-        Found::Installed(installed) => foreign(&app, &path, &installed),
+    let (name, found) = find_in_any_case(&app, path.into_inner()).await?;
+    Ok(HttpResponse::Ok().json(match found {
+        Found::Own(found) => own(&app, &name, &found),
+        Found::Installed(installed) => foreign(&app, &name, &installed),
     }))
 }
 
 pub(super) async fn resource(path: web::Path<(String, String)>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let (name, file) = path.into_inner();
-    let found = find(&app, &name).await?;
+    let (name, found) = find_in_any_case(&app, name).await?;
     let missing = || Error::NoSuchPage(format!("kernelspecs/{name}/{file}"));
     let (.., kind) = LOGOS.iter().find(|(_, known, _)| *known == file).ok_or_else(missing)?;
     let dir = match found {
@@ -84,6 +85,15 @@ pub(super) async fn resource(path: web::Path<(String, String)>, app: web::Data<A
         .insert_header((CONTENT_TYPE, *kind))
         .insert_header((CACHE_CONTROL, "max-age=86400"))
         .body(content))
+}
+
+/// Jupyter keeps the names of kernelspecs in lower case, and finds them in any.
+async fn find_in_any_case(app: &App, name: String) -> Result<(String, Found), Error> {
+    let lower = name.to_lowercase();
+    match find(app, &name).await {
+        Err(_) if lower != name => find(app, &lower).await.map(|found| (lower, found)),
+        found => Ok((name, found?)),
+    }
 }
 
 pub(super) async fn find(app: &App, name: &str) -> Result<Found, Error> {

@@ -88,4 +88,6 @@ mod t79_recovery;
 mod t80_history;
 mod t81_views;
 mod t82_forks;
+mod t87_files;
+mod t87_renaming;
 mod t90_issue_02;

@@ -21,10 +21,24 @@ async fn the_public_suites_pass() {
     let notebooks = cluster.path("notebooks");
     std::fs::create_dir(&notebooks).expect("a directory");
     cluster.configure(&Shape {
-        extra: format!("[gateway]\nnotebooks = \"{}\"\ntrash = false\n", notebooks.display()),
+        extra: format!("[gateway]\nnotebooks = \"{}\"\n", notebooks.display()),
         ..Shape::default()
     });
-    cluster.up().await;
+    // The tests of `~` make the served directory the server's home. The trash and the cache lie outside it.
+    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
+    let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    cluster.variables = vec![
+        ("HOME", notebooks.clone()),
+        ("XDG_DATA_HOME", cluster.path("data")),
+        ("XDG_CACHE_HOME", cache.expect("a home directory")),
+    ];
+    // One test allows hidden files while it runs, and its requests then go to this cluster.
+    let allowing = Cluster::shaped(Shape {
+        nodes: 1,
+        extra: format!("[gateway]\nnotebooks = {notebooks:?}\nallow_hidden = true\ntrash = false\n[cluster]\nreplicas = 1\n"),
+        ..Shape::default()
+    });
+    let (allowing, ()) = tokio::join!(allowing, cluster.up());
     // jupyter_client's tests ask for a kernelspec of this name.
     let installed = cluster
         .nbos(&["kernelspec", "install", "--name", "echo", "--prefix", "clients"])
@@ -43,6 +57,8 @@ async fn the_public_suites_pass() {
             .arg(suite)
             .env("NBOS_URL", cluster.node("h1").gateway())
             .env("NBOS_TOKEN", cluster.connection().token)
+            .env("SUITES_HIDDEN_URL", allowing.node("h1").gateway())
+            .env("SUITES_HIDDEN_TOKEN", allowing.connection().token)
             .env("SUITES_NOTEBOOKS", &notebooks)
             .env("JUPYTER_PATH", cluster.path(kernelspecs))
             .env("HOME", cluster.path("clients"))
