@@ -81,7 +81,7 @@ impl Renames {
         if folder.is_root() {
             return None;
         }
-        let project = self.adopt(user, &folder, &mut seen).await;
+        let project = Box::pin(self.adopt(user, &folder, &mut seen)).await;
         project.inspect_err(|error| tracing::warn!(%error, "a folder's project is not known")).ok()?
     }
 
@@ -135,7 +135,7 @@ impl Renames {
 
     /// A look that fails leaves `seen` as it was, so the next one searches again.
     async fn look_with(&self, user: &str, seen: &mut Seen) {
-        match self.search(user, seen).await {
+        match Box::pin(self.search(user, seen)).await {
             Ok(now) => *seen = now,
             Err(error) => tracing::debug!(%error, "renamed files are not followed yet"),
         }
@@ -144,7 +144,7 @@ impl Renames {
     async fn search(&self, user: &str, before: &Seen) -> Result<Seen, Error> {
         let (state, homes, disk) = (self.cluster.view(), Arc::clone(&self.homes), self.homes.of(user));
         let specs = state.kernels.values().map(|kernel| &kernel.spec);
-        let directories = specs.filter(|spec| spec.owner() == user).filter_map(|spec| spec.directory());
+        let directories = specs.filter(|spec| spec.owner() == user).filter_map(KernelSpec::directory);
         let directories: BTreeSet<PathBuf> = directories.map(Path::to_owned).collect();
         let (has_copies, mut now) = (disk.has_copies(), Seen::default());
         if !directories.is_empty() {
@@ -231,7 +231,7 @@ impl Renames {
     }
 
     async fn record(&self, relocation: Relocation) -> Result<(), Error> {
-        Ok(self.cluster.control.relocate(relocation, CONTROL_WITHIN).await?)
+        Ok(Box::pin(self.cluster.control.relocate(relocation, CONTROL_WITHIN)).await?)
     }
 
     fn projects<'a>(&'a self, state: &'a ControlState) -> Projects<'a> {

@@ -38,7 +38,7 @@ pub fn show_by_source(
         .collect();
     let numbered = |count: Value| cells.iter().position(|cell| cell["execution_count"] == count);
     let place = numbered(json!(execution_count)).or_else(|| numbered(Value::Null));
-    let place = place.or((cells.len() == 1).then_some(0));
+    let place = place.or_else(|| (cells.len() == 1).then_some(0));
     place.is_some_and(|place| fill(cells[place], execution_count, outputs))
 }
 

@@ -66,7 +66,11 @@ impl<'a> Look<'a> {
     pub(super) fn notebooks(&mut self, notebooks: Vec<(String, ApiPath)>) -> Vec<(ApiPath, ApiPath)> {
         let mut found = Vec::new();
         for (session, notebook) in notebooks {
-            let is_there = self.contents.tag_notebook(&notebook, &session);
+            // A cell that runs beside a copy would take a new tag for a change, and send the copy to other hosts.
+            let is_there = match self.has_copies {
+                true => self.contents.has(&notebook),
+                false => self.contents.tag_notebook(&notebook, &session),
+            };
             self.now.note(&notebook, is_there);
             if !is_there && self.is_due(&notebook) {
                 found.extend(self.contents.find_notebook(&session).map(|to| (notebook, to)));

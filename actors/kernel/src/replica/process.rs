@@ -88,7 +88,7 @@ impl State {
     fn apply(&mut self, mut apply: Apply) {
         // A change that a running cell has asked for must not move that cell to another directory.
         if apply.need.is_none() {
-            apply.groups.extend(self.follow_rename().map(renamed::group));
+            apply.groups.extend(self.follow_rename().as_ref().map(renamed::group));
         }
         let Some(child) = &self.child else {
             return;

@@ -1,6 +1,6 @@
 //! A process that runs follows its renamed directory and notebook (`nbos_kernel/run/renamed.py`).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nbos_protocol::KernelSpec;
 use nbos_python::Group;
@@ -27,7 +27,7 @@ impl State {
         let (directory, spec) = (self.working_dir(), &self.identity.spec);
         self.renamed = Some(Renamed {
             // A directory that is missing here is no reason to move the process to the default one.
-            directory: directory.filter(|_| spec.directory().is_some_and(|asked| asked.is_dir())),
+            directory: directory.filter(|_| spec.directory().is_some_and(Path::is_dir)),
             notebook: spec.env.get("JPY_SESSION_NAME").cloned(),
         });
         // A running cell has moved with its folder. If the folder is still there, the cell's files keep their old names.
@@ -47,7 +47,7 @@ impl State {
     }
 }
 
-pub(super) fn group(told: Value) -> Group {
+pub(super) fn group(told: &Value) -> Group {
     Group {
         key: KEY.to_owned(),
         names: Vec::new(),
