@@ -90,4 +90,7 @@ mod t81_views;
 mod t82_forks;
 mod t87_files;
 mod t87_renaming;
+mod t83_proxy;
+mod t88_health;
+mod t89_platforms;
 mod t90_issue_02;
