@@ -38,7 +38,8 @@ impl OutputSource for OutputSaver {
     fn update<'a>(&'a self, user: &'a str, path: &'a ApiPath) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             self.renames.look(user).await;
-            self.update_all(self.notebooks(|of, at| at == path && of.spec.owner() == user)).await;
+            self.update_all(self.notebooks(|of, at| at == path && of.spec.owner() == user))
+                .await;
         })
     }
 }

@@ -60,7 +60,9 @@ impl Renames {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             let users = owners(&self.cluster.view());
-            self.seen.lock().retain(|user, seen| users.contains(user) || Arc::strong_count(seen) > 1);
+            self.seen
+                .lock()
+                .retain(|user, seen| users.contains(user) || Arc::strong_count(seen) > 1);
             for user in users {
                 self.look(&user).await;
             }
@@ -77,19 +79,26 @@ impl Renames {
         let seen = self.seen_of(user);
         let mut seen = seen.lock().await;
         let (disk, directory) = (self.homes.of(user), directory.to_owned());
-        let folder = disk.run_now(move |contents| Ok(contents.path_of(&directory))).await.ok()??;
+        let folder = disk
+            .run_now(move |contents| Ok(contents.path_of(&directory)))
+            .await
+            .ok()??;
         if folder.is_root() {
             return None;
         }
         let project = Box::pin(self.adopt(user, &folder, &mut seen)).await;
-        project.inspect_err(|error| tracing::warn!(%error, "a folder's project is not known")).ok()?
+        project
+            .inspect_err(|error| tracing::warn!(%error, "a folder's project is not known"))
+            .ok()?
     }
 
     /// A session is new, or its client has given it another path. `file` is its notebook on the disk.
     pub(crate) async fn session_is_at(&self, user: &str, session: &SessionRecord, file: Option<String>) {
         if let Some((id, notebook)) = notebook_of(session) {
             let (seen, disk, path) = (self.seen_of(user), self.homes.of(user), notebook.clone());
-            let is_there = disk.run_now(move |contents| Ok(contents.tag_notebook(&path, &id))).await;
+            let is_there = disk
+                .run_now(move |contents| Ok(contents.tag_notebook(&path, &id)))
+                .await;
             seen.lock().await.note(&notebook, is_there.unwrap_or(false));
         }
         let record = self.cluster.view().kernels.get(&session.kernel).cloned();
@@ -123,7 +132,9 @@ impl Renames {
 
     async fn change(&self, record: &KernelRecord, spec: KernelSpec) {
         let mut relocation = Relocation::default();
-        relocation.kernels.extend((spec != record.spec).then_some((record.id, spec)));
+        relocation
+            .kernels
+            .extend((spec != record.spec).then_some((record.id, spec)));
         if let Err(error) = self.record(relocation).await {
             tracing::warn!(%error, kernel = %record.id, "a kernel does not follow its notebook");
         }
@@ -144,14 +155,22 @@ impl Renames {
     async fn search(&self, user: &str, before: &Seen) -> Result<Seen, Error> {
         let (state, homes, disk) = (self.cluster.view(), Arc::clone(&self.homes), self.homes.of(user));
         let specs = state.kernels.values().map(|kernel| &kernel.spec);
-        let directories = specs.filter(|spec| spec.owner() == user).filter_map(KernelSpec::directory);
+        let directories = specs
+            .filter(|spec| spec.owner() == user)
+            .filter_map(KernelSpec::directory);
         let directories: BTreeSet<PathBuf> = directories.map(Path::to_owned).collect();
         let (has_copies, mut now) = (disk.has_copies(), Seen::default());
         if !directories.is_empty() {
             let before = before.clone();
             let found = disk.run_now(move |contents| {
                 let mut look = Look::new(contents, &before, has_copies);
-                let found = look.folders(&directories, &Projects { state: &state, homes: &homes });
+                let found = look.folders(
+                    &directories,
+                    &Projects {
+                        state: &state,
+                        homes: &homes,
+                    },
+                );
                 Ok((found, look.now))
             });
             let (found, seen) = found.await?;
@@ -207,7 +226,11 @@ impl Renames {
             project = tag.project;
         }
         let (path, tagged) = (folder.clone(), project.clone());
-        seen.note(folder, disk.run_now(move |contents| Ok(contents.tag_folder(&path, tagged))).await?);
+        seen.note(
+            folder,
+            disk.run_now(move |contents| Ok(contents.tag_folder(&path, tagged)))
+                .await?,
+        );
         Ok((project != place).then_some(project))
     }
 
@@ -241,7 +264,11 @@ impl Renames {
 }
 
 fn owners(state: &ControlState) -> BTreeSet<String> {
-    state.kernels.values().map(|kernel| kernel.spec.owner().to_owned()).collect()
+    state
+        .kernels
+        .values()
+        .map(|kernel| kernel.spec.owner().to_owned())
+        .collect()
 }
 
 /// The id of a notebook's session, and the notebook.

@@ -32,8 +32,8 @@ use crate::http::{Http, HttpArguments, Threads};
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::output_saver::OutputSaver;
-use crate::renames::Renames;
 use crate::reload::Reloader;
+use crate::renames::Renames;
 use crate::tls::Certificate;
 
 /// Name of the gateway's supervisor under its node's.

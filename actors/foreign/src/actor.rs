@@ -73,7 +73,11 @@ impl TryFrom<Message> for Delivery {
     fn try_from(message: Message) -> Result<Self, ()> {
         match message {
             Message::Delivery(delivery) => Ok(delivery),
-            Message::Process(_) | Message::LargeSent { .. } | Message::Relocated(_) | Message::Tick | Message::Info(_) => Err(()),
+            Message::Process(_)
+            | Message::LargeSent { .. }
+            | Message::Relocated(_)
+            | Message::Tick
+            | Message::Info(_) => Err(()),
         }
     }
 }

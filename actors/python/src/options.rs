@@ -154,7 +154,8 @@ impl Options {
 
     /// The directory that a kernel works in: the first of its choices that `can_be` one. None: the node's own.
     pub fn directory_of(&self, kernel: KernelId, spec: &KernelSpec, can_be: impl Fn(&Path) -> bool) -> Option<PathBuf> {
-        let asked = spec.directory()
+        let asked = spec
+            .directory()
             .map(PathBuf::from)
             .filter(|path| self.projects.is_some() || path.is_dir());
         if let Some(home) = spec.home() {

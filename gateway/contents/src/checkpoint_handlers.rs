@@ -53,7 +53,10 @@ pub(crate) async fn delete_checkpoint(request: HttpRequest, disk: Disk) -> Resul
     let (path, id) = (path_of(&request)?, parameter(&request, "id")?);
     match ordinary(&disk, &path, &format!("checkpoints/{id}")).await? {
         Some(whole) => disk.change(&whole, Contents::delete).await?,
-        None => disk.change(&path, move |contents, path| contents.delete_checkpoint(path, &id)).await?,
+        None => {
+            disk.change(&path, move |contents, path| contents.delete_checkpoint(path, &id))
+                .await?
+        }
     }
     Ok(HttpResponse::NoContent().finish())
 }
@@ -72,5 +75,7 @@ pub(crate) async fn trust(request: HttpRequest, disk: Disk, body: Body) -> Resul
 async fn ordinary(disk: &Disk, path: &ApiPath, rest: &str) -> Result<Option<ApiPath>, Error> {
     let before = path.clone();
     let is_directory = disk.run(move |contents| Ok(contents.is_directory(&before))).await?;
-    is_directory.then(|| ApiPath::parse(&format!("{path}/{rest}"))).transpose()
+    is_directory
+        .then(|| ApiPath::parse(&format!("{path}/{rest}")))
+        .transpose()
 }

@@ -163,7 +163,13 @@ pub(crate) async fn put(
 }
 
 /// Renames.
-pub(crate) async fn patch(request: HttpRequest, listener: web::Data<dyn RenameListener>, caller: Caller, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
+pub(crate) async fn patch(
+    request: HttpRequest,
+    listener: web::Data<dyn RenameListener>,
+    caller: Caller,
+    disk: Disk,
+    body: Body,
+) -> Result<HttpResponse, Error> {
     let path = path_of(&request)?;
     let renamed: RenameBody = body.json().await?;
     let to = match renamed.path {

@@ -80,7 +80,10 @@ impl Homes {
 
     /// The user in whose home a place without links is. All other places are the admin's.
     pub fn owner_of<'a>(&self, place: &'a Path) -> &'a str {
-        let home = place.strip_prefix(&self.below).ok().and_then(|below| below.iter().next());
+        let home = place
+            .strip_prefix(&self.below)
+            .ok()
+            .and_then(|below| below.iter().next());
         home.and_then(|name| name.to_str()).unwrap_or(KernelSpec::ADMIN)
     }
 

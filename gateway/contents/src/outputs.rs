@@ -84,7 +84,9 @@ impl Contents {
             let is_its = |source: &str| cell.is_of(source);
             has_new |= nbos_notebook::show(&mut notebook, &cell.id, is_its, cell.execution_count, &cell.outputs);
             // An earlier run of a cell must not be taken for another cell with the same code.
-            let is_rerun = shown[index + 1..].iter().any(|later| later.id == cell.id && later.code == cell.code);
+            let is_rerun = shown[index + 1..]
+                .iter()
+                .any(|later| later.id == cell.id && later.code == cell.code);
             if cell.code.is_some() && !is_rerun {
                 has_new |= nbos_notebook::show_by_source(&mut notebook, is_its, cell.execution_count, &cell.outputs);
             }

@@ -88,7 +88,9 @@ impl Contents {
 
     /// The path of a place on the disk, if that is among these files.
     pub fn path_of(&self, place: &Path) -> Option<ApiPath> {
-        let below = place.strip_prefix(&self.root).or_else(|_| place.strip_prefix(real(&self.root)));
+        let below = place
+            .strip_prefix(&self.root)
+            .or_else(|_| place.strip_prefix(real(&self.root)));
         ApiPath::parse(below.ok()?.to_str()?).ok()
     }
 

@@ -60,7 +60,13 @@ pub fn replace_with(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>
 pub fn take_place(fresh: &Path, path: &Path) -> io::Result<()> {
     // A cell may have put a pipe or a link there meanwhile.
     let flags = (OFlags::NONBLOCK | OFlags::NOFOLLOW).bits().cast_signed();
-    let open = |path: &Path, writes: bool| File::options().read(!writes).write(writes).custom_flags(flags).open(path);
+    let open = |path: &Path, writes: bool| {
+        File::options()
+            .read(!writes)
+            .write(writes)
+            .custom_flags(flags)
+            .open(path)
+    };
     if let Ok(known) = fs::symlink_metadata(path) {
         let mut new = open(fresh, false)?;
         if known.nlink() > 1 && open(path, true).and_then(|old| overwrite(old, &mut new)).is_ok() {

@@ -30,7 +30,9 @@ impl Rename {
         for session in state.sessions.values() {
             let change = self.session(session, homes.of(state.owner_of(session)).root());
             let id = session.id.clone();
-            relocation.commands.extend(change.map(|change| Command::ChangeSession { id, change }));
+            relocation
+                .commands
+                .extend(change.map(|change| Command::ChangeSession { id, change }));
         }
         relocation
     }
@@ -49,7 +51,9 @@ impl Rename {
     /// None for a kernel that the rename does not concern. A user's kernel follows nothing out of the user's home.
     fn kernel(&self, before: &KernelSpec) -> Option<KernelSpec> {
         let follow = |path: &Path| {
-            let path = self.moved(path).filter(|path| before.home().is_none_or(|home| path.starts_with(home)))?;
+            let path = self
+                .moved(path)
+                .filter(|path| before.home().is_none_or(|home| path.starts_with(home)))?;
             path.into_os_string().into_string().ok()
         };
         let mut spec = before.clone();
@@ -58,7 +62,8 @@ impl Rename {
             let project = moved(before.directory()?, from, &self.real[0])?;
             set_directory(&mut spec, directory, &project);
             let renamed = [from, to].map(|path| path.display().to_string());
-            spec.env.extend(KernelSpec::RENAMED.map(str::to_owned).into_iter().zip(renamed));
+            spec.env
+                .extend(KernelSpec::RENAMED.map(str::to_owned).into_iter().zip(renamed));
         }
         if let Some(notebook) = notebook(before).and_then(follow) {
             set_notebook(&mut spec, before, notebook);
@@ -72,14 +77,17 @@ impl Rename {
     }
 
     fn spelling(&self, place: &Path) -> Option<&[PathBuf; 2]> {
-        [&self.served, &self.real].into_iter().find(|[from, _]| place.starts_with(from))
+        [&self.served, &self.real]
+            .into_iter()
+            .find(|[from, _]| place.starts_with(from))
     }
 }
 
 /// Gives a kernel its notebook's new path. Running code keeps its directory until a restart, as in Jupyter.
 pub(super) fn set_notebook(spec: &mut KernelSpec, before: &KernelSpec, path: String) {
     spec.env.insert(SESSION_NAME.to_owned(), path);
-    let is_beside = |spec: &KernelSpec| spec.directory().is_some() && notebook(spec).and_then(Path::parent) == spec.directory();
+    let is_beside =
+        |spec: &KernelSpec| spec.directory().is_some() && notebook(spec).and_then(Path::parent) == spec.directory();
     if is_beside(spec) {
         spec.env.remove(LEFT_BEHIND);
     } else if is_beside(before) {
@@ -96,7 +104,8 @@ pub(super) fn folder_to_join(spec: &KernelSpec) -> Option<&Path> {
 pub(super) fn join_notebook(spec: &mut KernelSpec, project: &Path) {
     if let Some(folder) = folder_to_join(spec).map(|folder| folder.display().to_string()) {
         set_directory(spec, folder, project);
-        spec.env.retain(|name, _| name != LEFT_BEHIND && !KernelSpec::RENAMED.contains(&name.as_str()));
+        spec.env
+            .retain(|name, _| name != LEFT_BEHIND && !KernelSpec::RENAMED.contains(&name.as_str()));
     }
 }
 
@@ -106,7 +115,9 @@ fn set_directory(spec: &mut KernelSpec, directory: String, project: &Path) {
         Some(asked) => *asked = directory,
         None => spec.path = Some(directory),
     }
-    spec.env.entry(KernelSpec::PROJECT.to_owned()).or_insert_with(|| project.display().to_string());
+    spec.env
+        .entry(KernelSpec::PROJECT.to_owned())
+        .or_insert_with(|| project.display().to_string());
 }
 
 fn notebook(spec: &KernelSpec) -> Option<&Path> {

@@ -26,7 +26,9 @@ impl Projects<'_> {
     /// The changes with which a folder takes its projects along. A new folder at the old path is a new project.
     pub(super) fn rename(&self, from: &Path, to: &Path, at_us: u64) -> Vec<Command> {
         let stale = self.below(to).into_iter().chain(self.below(from));
-        let stale = stale.map(|folder| Command::DeleteDocument { name: self.name(&folder) });
+        let stale = stale.map(|folder| Command::DeleteDocument {
+            name: self.name(&folder),
+        });
         let inner = self.below(from).into_iter().chain([from.to_owned()]);
         let inner = inner.filter_map(|folder| Some(self.set(&moved(&folder, from, to)?, &self.of(&folder), at_us)));
         let fresh = PathBuf::from(format!("/{at_us}{}", from.display()));
@@ -44,7 +46,11 @@ impl Projects<'_> {
     /// The folders below one that have documents of their own.
     fn below(&self, folder: &Path) -> Vec<PathBuf> {
         let name = self.name(folder);
-        self.state.documents.shelf(&name).map(|(rest, _)| folder.join(rest)).collect()
+        self.state
+            .documents
+            .shelf(&name)
+            .map(|(rest, _)| folder.join(rest))
+            .collect()
     }
 
     /// Each user has a shelf, so that one user's renames cannot push out another's.

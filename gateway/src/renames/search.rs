@@ -35,7 +35,12 @@ impl Seen {
 impl<'a> Look<'a> {
     pub(super) fn new(contents: &'a Contents, before: &'a Seen, has_copies: bool) -> Self {
         let now = Seen::default();
-        Self { contents, before, now, has_copies }
+        Self {
+            contents,
+            before,
+            now,
+            has_copies,
+        }
     }
 
     /// The new paths of those directories of kernels that were renamed.
@@ -80,6 +85,10 @@ impl<'a> Look<'a> {
     }
 
     fn is_due(&self, missing: &ApiPath) -> bool {
-        self.before.paths.get(missing.as_str()).copied().unwrap_or(!self.has_copies)
+        self.before
+            .paths
+            .get(missing.as_str())
+            .copied()
+            .unwrap_or(!self.has_copies)
     }
 }

@@ -141,7 +141,8 @@ pub(super) async fn start(
     if let Some(directory) = spec.directory().filter(|_| spec.project().is_none())
         && let Some(project) = app.renames.project(&person.name, directory).await
     {
-        spec.env.insert(KernelSpec::PROJECT.to_owned(), project.display().to_string());
+        spec.env
+            .insert(KernelSpec::PROJECT.to_owned(), project.display().to_string());
     }
     let own = kernelspecs::find_own(app, &view, &spec.name);
     // A kernel in another language holds its GPUs for as long as it lives, so it gets none without asking.

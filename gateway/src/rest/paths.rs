@@ -30,7 +30,10 @@ pub(super) async fn resolve(
     let Asked { path, kernel } = asked.into_inner();
     let (view, root) = (app.cluster.current_view().await?, disk.root().to_owned());
     let kernel = kernel.filter(|id| !id.is_empty());
-    let record = kernel.as_deref().and_then(KernelId::parse).and_then(|id| view.kernels.get(&id));
+    let record = kernel
+        .as_deref()
+        .and_then(KernelId::parse)
+        .and_then(|id| view.kernels.get(&id));
     let record = record.filter(|record| caller.require(Access::Read, &view, record).is_ok());
     let home = std::env::home_dir().filter(|_| caller.name() == KernelSpec::ADMIN);
     let path = match path.strip_prefix("~/") {

@@ -240,5 +240,7 @@ fn resource(path: &'static str) -> actix_web::Resource {
     // Files may be named like these routes, so all other methods go on to the routes of files.
     let own = routes().into_iter().filter(|route| route.path == path);
     let methods: Vec<Method> = own.map(|route| route.method).collect();
-    resource.guard(actix_web::guard::fn_guard(move |request| methods.contains(&request.head().method)))
+    resource.guard(actix_web::guard::fn_guard(move |request| {
+        methods.contains(&request.head().method)
+    }))
 }

@@ -35,7 +35,9 @@ async fn the_public_suites_pass() {
     // One test allows hidden files while it runs, and its requests then go to this cluster.
     let allowing = Cluster::shaped(Shape {
         nodes: 1,
-        extra: format!("[gateway]\nnotebooks = {notebooks:?}\nallow_hidden = true\ntrash = false\n[cluster]\nreplicas = 1\n"),
+        extra: format!(
+            "[gateway]\nnotebooks = {notebooks:?}\nallow_hidden = true\ntrash = false\n[cluster]\nreplicas = 1\n"
+        ),
         ..Shape::default()
     });
     let (allowing, ()) = tokio::join!(allowing, cluster.up());

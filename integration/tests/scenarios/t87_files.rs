@@ -10,8 +10,14 @@ use serde_json::{Value, json};
 use crate::t87_renaming::{notebook, open, serving, write};
 
 async fn status(http: &Http, method: &str, path: &str, body: &Value) -> u16 {
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    http.send(method, &format!("/api/contents/{path}"), body.as_bytes()).await.status
+    let body = if body.is_null() {
+        String::new()
+    } else {
+        body.to_string()
+    };
+    http.send(method, &format!("/api/contents/{path}"), body.as_bytes())
+        .await
+        .status
 }
 
 fn text(content: &str) -> Value {
@@ -31,7 +37,9 @@ async fn names_of_routes_are_names_of_files(http: &Http, root: &Path) {
     for name in ["checkpoints", "trust"] {
         let (folder, none) = (format!("proj/{name}"), Value::Null);
         write(&root.join(&folder).join("sub/old.txt"), "");
-        let listed = http.send("GET", &format!("/api/contents/{folder}?content=1"), b"").await;
+        let listed = http
+            .send("GET", &format!("/api/contents/{folder}?content=1"), b"")
+            .await;
         assert_eq!(listed.body["content"][0]["name"], "sub", "{listed:?}");
         for (method, path, body, expected) in [
             ("PUT", "/a%20b.txt", text("x"), 201),
@@ -66,7 +74,10 @@ async fn hard_links_stay(http: &Http, root: &Path) {
         assert_eq!(status(http, "PUT", "one.txt", &piece).await, 200);
     }
     assert_eq!(other(), "in pieces");
-    assert_eq!(status(http, "POST", "one.txt/checkpoints/checkpoint", &Value::Null).await, 204);
+    assert_eq!(
+        status(http, "POST", "one.txt/checkpoints/checkpoint", &Value::Null).await,
+        204
+    );
     assert_eq!(other(), "saved");
     let mut names = fs::read_dir(root).expect("the folder").flatten();
     assert!(!names.any(|entry| entry.file_name().to_string_lossy().starts_with(".~")));
@@ -78,17 +89,29 @@ async fn hidden_files_are_served_but_not_the_gateways_own(cluster: &Cluster, htt
     assert_eq!(status(http, "POST", "dots/.env/checkpoints", &Value::Null).await, 201);
     assert_eq!(status(http, "GET", "dots/.github/ci.yml", &Value::Null).await, 200);
     std::os::unix::fs::symlink(cluster.state_dir(), root.join("dots/.state")).expect("a link");
-    assert_eq!(status(http, "GET", "dots/.state/secrets/token", &Value::Null).await, 404);
+    assert_eq!(
+        status(http, "GET", "dots/.state/secrets/token", &Value::Null).await,
+        404
+    );
     for own in [".ipynb_checkpoints/a-trusted", ".Trash/files/a", ".~nbos-1", ".nbos-1"] {
         let path = format!("dots/{own}");
         write(&root.join(&path), "");
         assert_eq!(status(http, "GET", &path, &Value::Null).await, 404, "{own}");
         assert_eq!(status(http, "PUT", &path, &text("x")).await, 400, "{own}");
         assert_eq!(status(http, "DELETE", &path, &Value::Null).await, 400, "{own}");
-        assert_eq!(status(http, "PATCH", "dots/.env", &json!({"path": path})).await, 400, "{own}");
+        assert_eq!(
+            status(http, "PATCH", "dots/.env", &json!({"path": path})).await,
+            400,
+            "{own}"
+        );
     }
     let listed = http.send("GET", "/api/contents/dots", b"").await.body;
-    let names: Vec<&Value> = listed["content"].as_array().into_iter().flatten().map(|it| &it["name"]).collect();
+    let names: Vec<&Value> = listed["content"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|it| &it["name"])
+        .collect();
     assert_eq!(json!(names), json!([".env", ".github"]));
 }
 
@@ -105,6 +128,9 @@ async fn cells_without_ids_get_their_outputs(cluster: &Cluster, root: &Path) {
     for _ in 0..2 {
         let read = client.get("/api/contents/old.ipynb", LONG).await.expect("the notebook");
         let shown = |index: usize| read["content"]["cells"][index]["outputs"][0]["text"].clone();
-        assert_eq!(json!([shown(1), shown(2), read["content"]["nbformat_minor"]]), json!(["1\n", "2\n", 4]));
+        assert_eq!(
+            json!([shown(1), shown(2), read["content"]["nbformat_minor"]]),
+            json!(["1\n", "2\n", 4])
+        );
     }
 }

@@ -17,11 +17,15 @@ const PLACE: &str = "[__import__('os').getcwd(), __session__, __import__('os').e
 const HAS_PACKAGE: &str = "bool(__import__('importlib.util').util.find_spec('mine'))";
 
 /// Runs until the file `go` is in its working directory.
-const WAITS: &str = "import os, time\nprint('begun', flush=True)\nwhile not os.path.exists('go'): time.sleep(0.02)\nprint('ended')";
+const WAITS: &str =
+    "import os, time\nprint('begun', flush=True)\nwhile not os.path.exists('go'): time.sleep(0.02)\nprint('ended')";
 
 /// A cluster that serves a directory of its own, with more lines of `cluster.toml` behind those of `[gateway]`.
 pub(crate) async fn serving(nodes: usize, extra: &str) -> (Cluster, PathBuf, Http) {
-    let mut shape = Shape { nodes, ..Shape::default() };
+    let mut shape = Shape {
+        nodes,
+        ..Shape::default()
+    };
     let mut cluster = Cluster::prepared(&shape);
     let root = cluster.path("notebooks");
     fs::create_dir(&root).expect("a directory");
@@ -35,7 +39,8 @@ pub(crate) async fn serving(nodes: usize, extra: &str) -> (Cluster, PathBuf, Htt
 /// The text of a notebook with these cells. Before nbformat 4.5 they have no ids.
 pub(crate) fn notebook(minor: u64, sources: &[&str]) -> String {
     let cell = |(index, source): (usize, &&str)| {
-        let mut cell = json!({"cell_type": "code", "metadata": {}, "source": source, "outputs": [], "execution_count": null});
+        let mut cell =
+            json!({"cell_type": "code", "metadata": {}, "source": source, "outputs": [], "execution_count": null});
         if minor >= 5 {
             cell["id"] = json!(format!("c{index}"));
         }
@@ -53,7 +58,9 @@ pub(crate) fn write(file: &Path, text: &str) {
 /// Opens a notebook as JupyterLab does.
 pub(crate) async fn open(client: &Client, path: &str) -> Kernel {
     let name = path.rsplit('/').next();
-    let session = client.post("/api/sessions", &json!({"path": path, "name": name}), LONG).await;
+    let session = client
+        .post("/api/sessions", &json!({"path": path, "name": name}), LONG)
+        .await;
     let id = session.expect("a session")["kernel"]["id"].as_str().map(str::to_owned);
     Kernel::new(client.clone(), id.expect("its kernel"))
 }
@@ -71,7 +78,9 @@ async fn start_and_leave(kernel: &Kernel, code: &str) {
     let mut cell = Execute::new(code);
     cell.metadata = json!({"cellId": "c0"});
     let mut page = kernel.visit().await.connection;
-    page.send(&cell.request(page.session())).await.expect("the gateway reads");
+    page.send(&cell.request(page.session()))
+        .await
+        .expect("the gateway reads");
     let begun = async { while page.recv().await.expect("the connection stays").msg_type() != "stream" {} };
     within("the cell begins", LONG, begun).await;
 }
@@ -100,11 +109,17 @@ async fn everything_follows_a_folder_that_is_renamed_without_a_page() {
     kernel.handover(None).await;
     assert_eq!(value(&kernel, &format!("[{PLACE}, kept]")).await, json!([there, 1]));
     client.restart(&kernel.id).await.expect("a restart");
-    assert_eq!(value(&kernel, &format!("[{PLACE}, {HAS_PACKAGE}]")).await, json!([there, true]));
+    assert_eq!(
+        value(&kernel, &format!("[{PLACE}, {HAS_PACKAGE}]")).await,
+        json!([there, true])
+    );
 
     // Libraries recognise Jupyter by these.
     let marks = "[__import__('ipykernel').get_connection_file().rsplit('/')[-1], int(__import__('os').environ['JPY_PARENT_PID']) > 0]";
-    assert_eq!(value(&kernel, marks).await, json!([format!("kernel-{}.json", kernel.id), true]));
+    assert_eq!(
+        value(&kernel, marks).await,
+        json!([format!("kernel-{}.json", kernel.id), true])
+    );
 
     // The packages belong to the folder, and not to its old name.
     for (path, has) in [("play/deep/b.ipynb", true), ("work/deep/b.ipynb", false)] {
@@ -138,19 +153,28 @@ async fn heavy_everything_follows_mv_also_while_the_session_sleeps() {
     renamed.expect("a rename");
     assert_eq!(open(client, "rest/b.ipynb").await.id, kernel.id);
     let all = format!("[{PLACE}, {HAS_PACKAGE}, kept]");
-    assert_eq!(value(&kernel, &all).await, json!([place(&home, "rest", "rest/b.ipynb"), true, 1]));
+    assert_eq!(
+        value(&kernel, &all).await,
+        json!([place(&home, "rest", "rest/b.ipynb"), true, 1])
+    );
 
     // No request tells the gateway of this one.
     cluster.all_asleep(LONG).await;
     fs::rename(home.join("rest"), home.join("last")).expect("a rename");
     let follows = async || (client.get("/api/sessions", LONG).await.ok()?[0]["path"] == "last/b.ipynb").then_some(());
     eventually("the session follows", LONG, follows).await;
-    assert_eq!(value(&kernel, &all).await, json!([place(&home, "last", "last/b.ipynb"), true, 1]));
+    assert_eq!(
+        value(&kernel, &all).await,
+        json!([place(&home, "last", "last/b.ipynb"), true, 1])
+    );
 
     // A folder without kernels keeps its packages too, and a copy gets none.
     kernel.delete().await;
     fs::rename(home.join("last"), home.join("idle")).expect("a rename");
-    let copied = std::process::Command::new("cp").arg("-a").args([home.join("idle"), home.join("copy")]).status();
+    let copied = std::process::Command::new("cp")
+        .arg("-a")
+        .args([home.join("idle"), home.join("copy")])
+        .status();
     assert!(copied.expect("cp runs").success());
     for (path, has) in [("copy/b.ipynb", false), ("idle/b.ipynb", true)] {
         assert_eq!(value(&open(client, path).await, HAS_PACKAGE).await, has, "{path}");
@@ -165,11 +189,20 @@ async fn heavy_a_notebook_in_another_folder_works_there_after_a_restart() {
     write(&root.join("other/data.txt"), "");
     let kernel = open(&client, "one/a.ipynb").await;
     kernel.visit().await.ok(INSTALL).await;
-    client.rename_file("one/a.ipynb", "other/b.ipynb").await.expect("a rename");
-    assert_eq!(value(&kernel, "__import__('os').getcwd()").await, json!(root.join("one")));
+    client
+        .rename_file("one/a.ipynb", "other/b.ipynb")
+        .await
+        .expect("a rename");
+    assert_eq!(
+        value(&kernel, "__import__('os').getcwd()").await,
+        json!(root.join("one"))
+    );
     client.restart(&kernel.id).await.expect("a restart");
     let all = format!("[{PLACE}, {HAS_PACKAGE}]");
-    assert_eq!(value(&kernel, &all).await, json!([place(&root, "other", "other/b.ipynb"), true]));
+    assert_eq!(
+        value(&kernel, &all).await,
+        json!([place(&root, "other", "other/b.ipynb"), true])
+    );
 
     // A deleted notebook is not taken for its copy, and a client may name the new path itself.
     fs::copy(root.join("other/b.ipynb"), root.join("other/c.ipynb")).expect("a copy");
@@ -179,7 +212,12 @@ async fn heavy_a_notebook_in_another_folder_works_there_after_a_restart() {
     let session = client.get("/api/sessions", LONG).await.expect("sessions")[0].clone();
     assert_eq!(session["path"], "other/b.ipynb");
     let address = format!("/api/sessions/{}", session["id"].as_str().expect("an id"));
-    assert_eq!(http.send("PATCH", &address, br#"{"path": "other/c.ipynb"}"#).await.status, 200);
+    assert_eq!(
+        http.send("PATCH", &address, br#"{"path": "other/c.ipynb"}"#)
+            .await
+            .status,
+        200
+    );
     client.restart(&kernel.id).await.expect("a restart");
     assert_eq!(value(&kernel, PLACE).await, place(&root, "other", "other/c.ipynb"));
 }
@@ -191,9 +229,15 @@ async fn heavy_hosts_with_disks_of_their_own_follow_a_renamed_folder() {
     }
     let hosts = Hosts::with_disks(64).await;
     let (client, root) = (hosts.client_of(&["h1"]), hosts.project());
-    client.post("/api/contents", &json!({"type": "directory"}), LONG).await.expect("a folder");
+    client
+        .post("/api/contents", &json!({"type": "directory"}), LONG)
+        .await
+        .expect("a folder");
     client.rename_file("Untitled Folder", "work").await.expect("a rename");
-    client.post("/api/contents/work", &json!({"type": "notebook"}), LONG).await.expect("a notebook");
+    client
+        .post("/api/contents/work", &json!({"type": "notebook"}), LONG)
+        .await
+        .expect("a notebook");
     let kernel = open(&client, "work/Untitled.ipynb").await;
     kernel.visit().await.ok(WHEEL).await;
     kernel.handover(Some("h2")).await;
@@ -212,10 +256,16 @@ async fn heavy_hosts_with_disks_of_their_own_follow_a_renamed_folder() {
     }
     client.restart(&kernel.id).await.expect("a restart");
     let all = format!("[{PLACE}, __import__('hello').VERSION]");
-    assert_eq!(value(&kernel, &all).await, json!([place(&root, "play", "play/Untitled.ipynb"), "1.0"]));
+    assert_eq!(
+        value(&kernel, &all).await,
+        json!([place(&root, "play", "play/Untitled.ipynb"), "1.0"])
+    );
     for host in hosts.names() {
         let at = hosts.client_of(&[host]);
-        assert!(at.file("play/sub/during").await.is_ok() && at.file("work").await.is_err(), "{host}");
+        assert!(
+            at.file("play/sub/during").await.is_ok() && at.file("work").await.is_err(),
+            "{host}"
+        );
     }
     hosts.end().await;
 }

@@ -231,7 +231,7 @@ impl Actor for Replica {
                 state.step(Event::Members(membership));
                 state.step(Event::Peers(state.liveness()));
             }
-            Message::Relocated(spec) => state.relocate(*spec),
+            Message::Relocated(spec) => state.take_paths(*spec),
             Message::LargeSent { gateway, cursor, sent } => state.large_sent(&gateway, cursor, sent),
             Message::PeersChanged => {
                 state.outbox_retry();

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nbos_files::{CellNotes, Files, Shelf, Waits};
 use nbos_protocol::{Channel, JupyterMessage, Pinned, RequestMeta};
-use nbos_python::{Answer, Captured, ChildEvent, ChildHandle, ChildId, Flow, Group, Order, Question, RawDelta, RawPinned};
+use nbos_python::{
+    Answer, Captured, ChildEvent, ChildHandle, ChildId, Flow, Group, Order, Question, RawDelta, RawPinned,
+};
 use nbos_supervision::SpawnTask;
 use tokio::task::AbortHandle;
 

@@ -19,7 +19,7 @@ pub(super) struct Renamed {
 
 impl State {
     /// The control state has other paths for the kernel. A new process begins with them.
-    pub(super) fn relocate(&mut self, spec: KernelSpec) {
+    pub(super) fn take_paths(&mut self, spec: KernelSpec) {
         self.identity.spec = spec;
         if self.child.is_none() {
             return;
