@@ -52,7 +52,7 @@ pub(crate) async fn document(request: HttpRequest, caller: Caller, lab: web::Dat
                 installed,
                 &of_projects,
                 &asked,
-                &lab.options.prefix,
+                &lab.options,
                 lab.terminals_for(&caller).is_ok(),
             )?,
         ),
@@ -99,11 +99,13 @@ fn write(
     lab: &Installed,
     of_projects: &[Extension],
     asked: &PageAddress,
-    prefix: &str,
+    options: &crate::Options,
     has_terminals: bool,
 ) -> Result<String, Error> {
+    let prefix = options.prefix.as_str();
     let mut config = config(lab, of_projects, asked);
     config["terminalsAvailable"] = json!(has_terminals);
+    config["allow_hidden_files"] = json!(options.allow_hidden);
     let (name, script, marks) = match (asked.notebook_page, &lab.notebook_script) {
         (None, _) => ("JupyterLab", format!("/static/lab/{}", lab.script), String::new()),
         (Some(page), Some(script)) => {

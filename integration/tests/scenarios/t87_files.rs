@@ -35,7 +35,7 @@ async fn unusual_files_are_served_like_others() {
 
 async fn names_of_routes_are_names_of_files(http: &Http, root: &Path) {
     for name in ["checkpoints", "trust"] {
-        let (folder, none) = (format!("proj/{name}"), Value::Null);
+        let folder = format!("proj/{name}");
         write(&root.join(&folder).join("sub/old.txt"), "");
         let listed = http
             .send("GET", &format!("/api/contents/{folder}?content=1"), b"")
@@ -43,15 +43,15 @@ async fn names_of_routes_are_names_of_files(http: &Http, root: &Path) {
         assert_eq!(listed.body["content"][0]["name"], "sub", "{listed:?}");
         for (method, path, body, expected) in [
             ("PUT", "/a%20b.txt", text("x"), 201),
-            ("GET", "/a%20b.txt", none.clone(), 200),
-            ("POST", "/a%20b.txt/checkpoints", none.clone(), 201),
-            ("DELETE", "/a%20b.txt/checkpoints/checkpoint", none.clone(), 204),
+            ("GET", "/a%20b.txt", Value::Null, 200),
+            ("POST", "/a%20b.txt/checkpoints", Value::Null, 201),
+            ("DELETE", "/a%20b.txt/checkpoints/checkpoint", Value::Null, 204),
             ("PATCH", "/a%20b.txt", json!({"path": format!("{folder}/c d.txt")}), 200),
-            ("DELETE", "/c%20d.txt", none.clone(), 204),
-            ("DELETE", "/c%20d.txt", none.clone(), 404),
+            ("DELETE", "/c%20d.txt", Value::Null, 204),
+            ("DELETE", "/c%20d.txt", Value::Null, 404),
             ("POST", "", json!({"type": "notebook"}), 201),
             ("POST", "/sub", json!({"type": "notebook"}), 201),
-            ("GET", "/sub/Untitled.ipynb", none.clone(), 200),
+            ("GET", "/sub/Untitled.ipynb", Value::Null, 200),
             ("PATCH", "", json!({"path": format!("{folder}-2")}), 200),
         ] {
             let got = status(http, method, &format!("{folder}{path}"), &body).await;
