@@ -40,6 +40,8 @@ impl KernelSpec {
     pub const FORK_INDEX: &str = "NBOS_FORK_INDEX";
     pub const DIRECTORY_OF: &str = "NBOS_DIRECTORY_OF";
     pub const DURABLE: &str = "NBOS_DURABLE";
+    /// The gateway has seen the kernel's directory. Other clients may name one that only their own machine has.
+    pub const HAD_DIRECTORY: &str = "NBOS_HAD_DIRECTORY";
     pub const PROJECT: &str = "NBOS_PROJECT";
     /// The old and the new path of the folder above the kernel's directory that was renamed last.
     pub const RENAMED: [&str; 2] = ["NBOS_RENAMED_FROM", "NBOS_RENAMED_TO"];

@@ -160,6 +160,8 @@ subcodes! {
     ReloadNeeded = "NB0570" of PythonLacksPackages,
     /// a project cannot add an extension with a server part
     ServerPartInProject = "NB0571" of PythonLacksPackages,
+    /// the notebook's folder is gone
+    FolderGone = "NB0574" of NoSuchFile,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

@@ -274,7 +274,10 @@ async fn new_kernel(
     if kernelspecs::find(app, &name).await.is_err() {
         return Ok(None);
     }
-    let (path, env) = beside(&app.homes.of(caller.name()), notebook).await;
+    let (path, mut env) = beside(&app.homes.of(caller.name()), notebook).await;
+    if path.is_some() {
+        env.insert(KernelSpec::HAD_DIRECTORY.to_owned(), "1".to_owned());
+    }
     let spec = KernelSpec {
         name,
         path,

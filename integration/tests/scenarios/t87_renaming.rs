@@ -220,6 +220,11 @@ async fn heavy_a_notebook_in_another_folder_works_there_after_a_restart() {
     );
     client.restart(&kernel.id).await.expect("a restart");
     assert_eq!(value(&kernel, PLACE).await, place(&root, "other", "other/c.ipynb"));
+
+    fs::remove_dir_all(root.join("other")).expect("the folder is deleted");
+    client.restart(&kernel.id).await.expect("a restart");
+    let told = kernel.visit().await.run(&Execute::new("pass")).await.stderr();
+    assert!(told.contains("NB0574") && told.contains("other"), "{told}");
 }
 
 #[tokio::test]

@@ -41,6 +41,8 @@ pub(super) struct WorkingDirectory {
     /// The session's directory was searched for what cut cells have left there.
     is_searched: bool,
     held: Option<Held>,
+    /// Says that the process works elsewhere, because its folder is gone.
+    pub(super) notice: Option<String>,
 }
 
 /// A cell that waits until the directory is ready, and the messages for the shell that came after it.
@@ -92,7 +94,7 @@ impl State {
     /// The process works in another folder from now on, with the same packages.
     pub(super) fn change_folder(&mut self, folder: PathBuf) {
         if self.directory.folder.as_ref() != Some(&folder) {
-            self.directory.folder = Some(folder);
+            (self.directory.folder, self.directory.notice) = (Some(folder), None);
             if let Some(pid) = self.child.as_ref().and_then(ChildHandle::pid) {
                 self.has_entered(pid);
             }
@@ -112,6 +114,7 @@ impl State {
     /// Sends a cell to the process, once its directory has what other hosts have.
     pub(super) fn run(&mut self, mut cell: JupyterMessage, mut meta: RequestMeta) {
         meta.renamed = self.follow_rename();
+        meta.files.extend(self.directory.notice.clone());
         let files = self.files().filter(|_| self.directory.held.is_none());
         let (Some((files, folder)), Some(child)) = (files, self.child.as_ref().map(|child| child.id)) else {
             meta.write(&mut cell);
@@ -157,7 +160,7 @@ impl State {
         mut meta: RequestMeta,
         leftovers: Option<String>,
     ) {
-        meta.files = files.news(folder, self.directory.told);
+        meta.files.extend(files.news(folder, self.directory.told));
         meta.files.extend(leftovers);
         self.directory.told = files.version();
         meta.packages = self.directory.shelf.as_ref().and_then(Shelf::visit);

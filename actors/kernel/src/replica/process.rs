@@ -176,8 +176,11 @@ impl State {
         let id = ChildId(self.next_child);
         let cwd = self.working_dir();
         let owner = Owner::of(&self.identity.spec, cwd.as_deref());
-        let env = self.variables(cwd.as_deref(), &owner);
+        // A folder that is gone may be found again, and the process then needs that folder's packages.
+        let gone = self.missing_directory();
+        let env = self.variables(gone.as_ref().or(cwd.as_ref()).map(PathBuf::as_path), &owner);
         self.enter(cwd.as_deref(), env.get("NBOS_ENVIRONMENT").map(Path::new));
+        self.directory.notice = gone.as_deref().map(renamed::notice);
         let start = Start {
             id,
             pythons: self.services.pythons.clone(),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use nbos_protocol::KernelSpec;
+use nbos_protocol::{KernelSpec, Subcode};
 use nbos_python::Group;
 use serde_json::{Value, json};
 
@@ -36,6 +36,13 @@ impl State {
         }
     }
 
+    /// The folder of the kernel's notebook, if it was deleted, or renamed without a trace.
+    pub(super) fn missing_directory(&self) -> Option<PathBuf> {
+        let spec = &self.identity.spec;
+        let is_gone = |path: &&Path| spec.env.contains_key(KernelSpec::HAD_DIRECTORY) && !path.is_dir();
+        spec.directory().filter(is_gone).map(Path::to_owned)
+    }
+
     /// Gives the paths for the process. They go with every cell and change, because the process drops cells that follow an error.
     pub(super) fn follow_rename(&mut self) -> Option<Value> {
         let Renamed { directory, notebook } = self.renamed.as_ref()?;
@@ -55,4 +62,9 @@ pub(super) fn group(told: &Value) -> Group {
         inline: told.to_string().into(),
         buffers: Vec::new(),
     }
+}
+
+pub(super) fn notice(gone: &Path) -> String {
+    let (code, gone) = (Subcode::FolderGone, gone.display());
+    format!("{code}: the folder '{gone}' is gone, so this kernel works in another one: see os.getcwd()")
 }
