@@ -134,11 +134,7 @@ def main(argv: list[str] | None = None) -> None:
     # As argv, not as a keyword: programs look for "IPKernelApp" in get_ipython().config.
     app: Any = KernelApp.instance(config=_settings())
     app.side, app.audited = side, args.audit
-<<<<<<< HEAD
     app.initialize(["-f", look_like_jupyter(args.connection_file)])
-=======
-    app.initialize(["-f", args.connection_file])
     # Forked processes send their outputs to this port.
     ports.keep_out(getattr(app.iopub_thread, "_pipe_port", 0), beside=args.side)
->>>>>>> next
     app.start()
