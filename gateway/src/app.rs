@@ -19,6 +19,7 @@ use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::output_saver::OutputSaver;
 use crate::renames::Renames;
+use crate::user_server::UserServers;
 
 pub(crate) struct App {
     pub(crate) authenticators: Authenticators,
@@ -30,6 +31,7 @@ pub(crate) struct App {
     pub(crate) defaults: KernelDefaults,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) lab: Arc<Lab>,
+    pub(crate) user_servers: UserServers,
     pub(crate) bridges: Bridges,
     pub(crate) homes: Arc<Homes>,
     /// The directories that a backup has.

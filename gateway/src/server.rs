@@ -9,7 +9,7 @@ use nbos_accounts::Accounts;
 use nbos_contents::Homes;
 use nbos_control::{ControlHandle, LiveRules};
 use nbos_files::Files;
-use nbos_lab::{Lab, LabFiles};
+use nbos_lab::{Lab, LabFiles, ServerParts};
 use nbos_mesh::Mesh;
 use nbos_protocol::Refusal;
 use nbos_protocol::rules::{Prices, Rules};
@@ -35,6 +35,7 @@ use crate::output_saver::OutputSaver;
 use crate::reload::Reloader;
 use crate::renames::Renames;
 use crate::tls::Certificate;
+use crate::user_server::{UserServerOptions, UserServers};
 
 /// Name of the gateway's supervisor under its node's.
 const NAME: &str = "gateway";
@@ -85,6 +86,8 @@ pub struct GatewayExtras {
     pub allow_hidden: bool,
     /// The provider at which people log in.
     pub login: Option<LoginOptions>,
+    /// Without them, notebooks cannot be exported and extensions have no server part.
+    pub user_servers: Option<UserServerOptions>,
 }
 
 /// Starts gateways.
@@ -165,6 +168,11 @@ impl Gateway {
         let homes = Arc::new(Homes::new(contents));
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { lab } else { LabFiles::default() };
+        let user_servers = UserServers::new(
+            extras.user_servers,
+            ServerParts::find(&pages.files),
+            cluster.control.clone(),
+        );
         homes.directory().clone_into(&mut pages.homes);
         pages.terminals = options.terminals;
         pages.allow_hidden = extras.allow_hidden;
@@ -202,6 +210,7 @@ impl Gateway {
             audit,
             rules,
             accounts,
+            user_servers,
             lab: Arc::new(Lab::new(pages, cluster.control.clone(), mesh.clone())),
             homes,
             folders,

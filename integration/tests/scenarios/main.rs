@@ -91,6 +91,7 @@ mod t82_forks;
 mod t83_proxy;
 mod t87_files;
 mod t87_renaming;
+mod t84_servers;
 mod t85_lab;
 mod t88_health;
 mod t89_platforms;
