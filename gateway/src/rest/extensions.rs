@@ -117,7 +117,8 @@ pub(super) async fn other(
     Permission::User.check(&request, &app).await?;
     let caller = Caller::extract(&request).await?;
     let disk = app.homes.of(caller.name());
-    let is_git_query = path.starts_with("/git/") && GIT_QUERIES.iter().any(|end| path.ends_with(end)) || path == "/nbdime/api/isgit";
+    let is_git_query =
+        path.starts_with("/git/") && GIT_QUERIES.iter().any(|end| path.ends_with(end)) || path == "/nbdime/api/isgit";
     let answer = forward(&request, payload, &app, &caller, &disk);
     let answer = match request.method().is_safe() || is_git_query {
         true => answer.await?,

@@ -7,8 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use nbos_integration::{
-    Cluster, Hosts, Http, Isolation, LONG, Person, Process, SHORT, Shape, Walled, eventually, holds, is_alive, kill_9, memory_kib,
-    small_disks_work, within,
+    Cluster, Hosts, Http, Isolation, LONG, Person, Process, SHORT, Shape, Walled, eventually, holds, is_alive, kill_9,
+    memory_kib, small_disks_work, within,
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -312,15 +312,25 @@ async fn heavy_a_paired_notebook_opens_although_its_server_cannot_start() {
     let config = tempfile::tempdir().expect("a directory");
     fs::write(config.path().join("jupyter_server_config.py"), "import os; os._exit(3)").expect("a file");
     let extra = format!("[kernel.env]\nJUPYTER_CONFIG_DIR = {:?}\n", config.path());
-    let shape = Shape { pages: true, interpreter: Some(interpreter), ..alone(&extra) };
+    let shape = Shape {
+        pages: true,
+        interpreter: Some(interpreter),
+        ..alone(&extra)
+    };
     let mut cluster = Cluster::shaped(shape).await;
     let paired = notebook("1", &json!({"jupytext": {"formats": "ipynb,py"}}));
     fs::write(cluster.path("a.ipynb"), paired["content"].to_string()).expect("a notebook");
-    let opened = cluster.client().get("/api/contents/a.ipynb", LONG).await.expect("the notebook");
+    let opened = cluster
+        .client()
+        .get("/api/contents/a.ipynb", LONG)
+        .await
+        .expect("the notebook");
     assert_eq!(opened["content"]["cells"][0]["source"], "1");
     // A save that left the script behind would make jupytext refuse the pair later.
     let admin = Http::new(cluster.node("h1").gateway_address(), &cluster.connection().token);
-    let saved = admin.send("PUT", "/api/contents/a.ipynb", paired.to_string().as_bytes()).await;
+    let saved = admin
+        .send("PUT", "/api/contents/a.ipynb", paired.to_string().as_bytes())
+        .await;
     assert_eq!(saved.code(), "NB0565");
     cluster.stop().await;
 }
