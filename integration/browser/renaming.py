@@ -27,6 +27,8 @@ def rename_folder(page: Page, old: str, new: str) -> None:
 
 def folder(page: Page, address: str, token: str) -> None:
     page.goto(f"{address}/lab/tree/work/a.ipynb?token={token}")
+    # The notebook names no kernel yet.
+    page.locator(".jp-Dialog .jp-mod-accept").click()
     notebook = Notebook(page)
     notebook.says("import os; kept = 42; print(os.path.basename(os.getcwd()))", "work")
     rename_folder(page, "work", "play")
