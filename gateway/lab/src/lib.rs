@@ -20,6 +20,7 @@ mod workspaces;
 
 pub use installed::LabFiles;
 pub use server_parts::ServerParts;
+pub use shell::ShellWrapper;
 pub use state::{Lab, Options};
 
 nbos_web::routes! {

@@ -19,6 +19,7 @@ pub struct Options {
     pub terminals: bool,
     /// The file browser offers to show files whose names begin with a dot.
     pub allow_hidden: bool,
+    pub shell_wrapper: Option<crate::ShellWrapper>,
     /// The text in front of every path in a browser.
     pub prefix: String,
     /// The directory of the users' homes.

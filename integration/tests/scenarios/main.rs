@@ -93,6 +93,7 @@ mod t84_servers;
 mod t85_lab;
 mod t87_files;
 mod t87_renaming;
+mod t86_papermill;
 mod t88_health;
 mod t89_platforms;
 mod t90_issue_02;
