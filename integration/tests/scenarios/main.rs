@@ -91,6 +91,8 @@ mod t82_forks;
 mod t83_proxy;
 mod t84_servers;
 mod t85_lab;
+mod t87_files;
+mod t87_renaming;
 mod t86_papermill;
 mod t88_health;
 mod t89_platforms;
