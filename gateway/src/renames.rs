@@ -47,6 +47,10 @@ impl RenameListener for Renames {
             }
         })
     }
+
+    fn project_of<'a>(&'a self, user: &'a str, directory: &'a Path) -> BoxFuture<'a, Option<PathBuf>> {
+        Box::pin(self.project(user, directory))
+    }
 }
 
 impl Renames {

@@ -27,6 +27,9 @@ const MOST_READ: usize = 200_000;
 pub trait RenameListener: Send + Sync {
     /// A user's file or folder has the path `to` now.
     fn renamed<'a>(&'a self, user: &'a str, from: &'a ApiPath, to: &'a ApiPath) -> BoxFuture<'a, ()>;
+
+    /// The path after which the packages of a user's directory are named, where that is not the directory itself.
+    fn project_of<'a>(&'a self, user: &'a str, directory: &'a Path) -> BoxFuture<'a, Option<PathBuf>>;
 }
 
 /// The tag of a folder in which a kernel has worked.

@@ -29,7 +29,7 @@ const ENDS_WITHIN: Duration = Duration::from_secs(2);
 /// All that a shell inherits: the node's environment has secrets.
 const INHERITED: [&str; 8] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "SHELL", "TZ", "USER"];
 
-/// The command that prepares a terminal in this folder, and then becomes the shell that is its last argument.
+/// The command that prepares a terminal for this project, and then becomes the shell that is its last argument.
 pub type ShellWrapper = Arc<dyn Fn(&Path) -> Vec<OsString> + Send + Sync>;
 
 #[derive(Default)]
@@ -65,7 +65,7 @@ impl Terminals {
         &self,
         name: Option<String>,
         dir: &Path,
-        wrapper: Option<&ShellWrapper>,
+        wrapper: Vec<OsString>,
     ) -> Result<Arc<Terminal>, Error> {
         let mut all = self.running();
         if let Some(open) = name.as_ref().and_then(|name| all.get(name)) {
@@ -103,10 +103,10 @@ impl Terminals {
     }
 }
 
-fn start(dir: &Path, wrapper: Option<&ShellWrapper>) -> pty_process::Result<(Pty, Child)> {
+fn start(dir: &Path, wrapper: Vec<OsString>) -> pty_process::Result<(Pty, Child)> {
     let (pty, pts) = pty_process::open()?;
     pty.resize(Size::new(24, 80))?;
-    let mut words = wrapper.map(|wrapper| wrapper(dir)).unwrap_or_default();
+    let mut words = wrapper;
     words.push(std::env::var_os("SHELL").unwrap_or_else(|| "sh".into()));
     let shell = Command::new(&words[0])
         .args(&words[1..])

@@ -32,6 +32,7 @@ async fn the_public_suites_pass() {
         ("XDG_DATA_HOME", cluster.path("data")),
         ("XDG_CACHE_HOME", cache.expect("a home directory")),
     ];
+    cluster.up().await;
     // One test allows hidden files while it runs, and its requests then go to this cluster.
     let allowing = Cluster::shaped(Shape {
         nodes: 1,
@@ -39,8 +40,8 @@ async fn the_public_suites_pass() {
             "[gateway]\nnotebooks = {notebooks:?}\nallow_hidden = true\ntrash = false\n[cluster]\nreplicas = 1\n"
         ),
         ..Shape::default()
-    });
-    let (allowing, ()) = tokio::join!(allowing, cluster.up());
+    })
+    .await;
     // jupyter_client's tests ask for a kernelspec of this name.
     let installed = cluster
         .nbos(&["kernelspec", "install", "--name", "echo", "--prefix", "clients"])

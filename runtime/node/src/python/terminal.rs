@@ -16,8 +16,8 @@ const START: &str = "import sys; sys.path[0] = sys.argv[1]; \
 pub(crate) fn wrapper(python: &PythonEnv, kernels: &nbos_python::Options) -> Option<ShellWrapper> {
     let environments = kernels.environments.clone().filter(|_| !kernels.is_isolated())?;
     let (interpreter, shim) = (python.interpreter.clone(), python.shim_path.clone());
-    Some(Arc::new(move |folder: &Path| {
-        let environment = environments.of(folder, None);
+    Some(Arc::new(move |project: &Path| {
+        let environment = environments.of_project(project, None);
         nbos_python::note_use(&environment, SystemTime::now());
         vec![
             interpreter.clone().into(),
