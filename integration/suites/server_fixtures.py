@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -23,12 +22,9 @@ def _request(base: str, *parts: str, headers: Any = None, params: Any = None, **
 
 
 @pytest.fixture
-def jp_fetch(jp_asyncio_loop: Any, jp_serverapp: Any) -> Callable[..., Any]:
+def jp_fetch(jp_asyncio_loop: Any) -> Callable[..., Any]:
     def fetch(*parts: str, raise_error: bool = True, **options: Any) -> Any:
-        url = URL
-        if jp_serverapp.contents_manager.allow_hidden:
-            url, options["headers"] = os.environ["SUITES_HIDDEN_URL"], {"Authorization": f"token {os.environ['SUITES_HIDDEN_TOKEN']}"}
-        return AsyncHTTPClient().fetch(_request(url, *parts, **options), raise_error=raise_error)
+        return AsyncHTTPClient().fetch(_request(URL, *parts, **options), raise_error=raise_error)
 
     return fetch
 
@@ -41,8 +37,7 @@ def jp_ws_fetch() -> Callable[..., Any]:
 @pytest.fixture
 def jp_serverapp() -> Any:
     """What the tests read of the server's configuration."""
-    kernels = SimpleNamespace(default_kernel_name="python3", get_kernel=lambda _: None)
-    return SimpleNamespace(root_dir=str(NOTEBOOKS), kernel_manager=kernels, contents_manager=SimpleNamespace(allow_hidden=False))
+    return SimpleNamespace(root_dir=str(NOTEBOOKS), kernel_manager=SimpleNamespace(default_kernel_name="python3", get_kernel=lambda _: None))
 
 
 @pytest.fixture

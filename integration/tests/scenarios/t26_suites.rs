@@ -33,15 +33,6 @@ async fn the_public_suites_pass() {
         ("XDG_CACHE_HOME", cache.expect("a home directory")),
     ];
     cluster.up().await;
-    // One test allows hidden files while it runs, and its requests then go to this cluster.
-    let allowing = Cluster::shaped(Shape {
-        nodes: 1,
-        extra: format!(
-            "[gateway]\nnotebooks = {notebooks:?}\nallow_hidden = true\ntrash = false\n[cluster]\nreplicas = 1\n"
-        ),
-        ..Shape::default()
-    })
-    .await;
     // jupyter_client's tests ask for a kernelspec of this name.
     let installed = cluster
         .nbos(&["kernelspec", "install", "--name", "echo", "--prefix", "clients"])
@@ -60,8 +51,6 @@ async fn the_public_suites_pass() {
             .arg(suite)
             .env("NBOS_URL", cluster.node("h1").gateway())
             .env("NBOS_TOKEN", cluster.connection().token)
-            .env("SUITES_HIDDEN_URL", allowing.node("h1").gateway())
-            .env("SUITES_HIDDEN_TOKEN", allowing.connection().token)
             .env("SUITES_NOTEBOOKS", &notebooks)
             .env("JUPYTER_PATH", cluster.path(kernelspecs))
             .env("HOME", cluster.path("clients"))
