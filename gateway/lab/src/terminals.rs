@@ -34,7 +34,13 @@ pub(crate) async fn list(lab: web::Data<Lab>, caller: Caller) -> HttpResponse {
 }
 
 /// `POST /api/terminals`
-pub(crate) async fn create(lab: web::Data<Lab>, renames: web::Data<dyn RenameListener>, caller: Caller, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
+pub(crate) async fn create(
+    lab: web::Data<Lab>,
+    renames: web::Data<dyn RenameListener>,
+    caller: Caller,
+    disk: Disk,
+    body: Body,
+) -> Result<HttpResponse, Error> {
     let terminals = lab.terminals_for(&caller)?;
     let CreateBody { name, cwd } = body.json().await?;
     let is_word =
@@ -48,8 +54,15 @@ pub(crate) async fn create(lab: web::Data<Lab>, renames: web::Data<dyn RenameLis
         .contents
         .working_directory(&ApiPath::parse(&cwd.unwrap_or_default())?);
     let dir = dir.as_deref().unwrap_or_else(|| disk.root());
-    let project = renames.project_of(caller.name(), dir).await.or_else(|| dir.canonicalize().ok());
-    let wrapper = lab.options.shell_wrapper.as_ref().map(|wrapper| wrapper(project.as_deref().unwrap_or(dir)));
+    let project = renames
+        .project_of(caller.name(), dir)
+        .await
+        .or_else(|| dir.canonicalize().ok());
+    let wrapper = lab
+        .options
+        .shell_wrapper
+        .as_ref()
+        .map(|wrapper| wrapper(project.as_deref().unwrap_or(dir)));
     let terminal = terminals.open(name, dir, wrapper.unwrap_or_default())?;
     Ok(HttpResponse::Ok().json(model(&terminal)))
 }
