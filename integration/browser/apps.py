@@ -113,7 +113,8 @@ def every_app(page: Page, address: str, token: str) -> None:
     gradio(page)
     dask(page)
     # The first TensorBoard is killed with its kernel, and leaves its note.
-    page.locator("jp-button[data-command='kernelmenu:restart']").click()
+    page.get_by_role("menuitem", name="Kernel").click()
+    page.locator(".lm-Menu-itemLabel", has_text="Restart Kernel…").click()
     with page.expect_response(re.compile("/restart")):
         page.locator(".jp-Dialog .jp-mod-accept").click()
     tensorboard(page)
