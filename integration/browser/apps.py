@@ -105,6 +105,14 @@ def no_login(page: Page, address: str) -> None:
     assert made == ["Untitled Folder"], f"only JupyterLab's own page may make a folder: {made}"
 
 
+def restart(page: Page) -> None:
+    """A TensorBoard is killed with its kernel, and leaves its note."""
+    page.get_by_role("menuitem", name="Kernel").click()
+    page.locator(".lm-Menu-itemLabel", has_text="Restart Kernel…").click()
+    with page.expect_response(re.compile("/restart")):
+        page.locator(".jp-Dialog .jp-mod-accept").click()
+
+
 def every_app(page: Page, address: str, token: str) -> None:
     page.goto(f"{address}/lab?token={token}")
     page.locator(".jp-LauncherCard[data-category=Notebook]").first.click()
@@ -112,11 +120,7 @@ def every_app(page: Page, address: str, token: str) -> None:
     tensorboard(page)
     gradio(page)
     dask(page)
-    # The first TensorBoard is killed with its kernel, and leaves its note.
-    page.get_by_role("menuitem", name="Kernel").click()
-    page.locator(".lm-Menu-itemLabel", has_text="Restart Kernel…").click()
-    with page.expect_response(re.compile("/restart")):
-        page.locator(".jp-Dialog .jp-mod-accept").click()
+    restart(page)
     tensorboard(page)
 
 
