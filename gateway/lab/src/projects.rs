@@ -25,8 +25,6 @@ use crate::Lab;
 use crate::files::{OWN, UNTIL_CHANGED};
 use crate::installed::{Extension, Installed, Schema};
 
-/// The page of a user without extensions waits no longer for a host. If that was too short, the page offers a reload later.
-const GLANCE: Duration = Duration::from_millis(150);
 const LIST_WITHIN: Duration = Duration::from_secs(3);
 const READ_WITHIN: Duration = Duration::from_secs(20);
 
@@ -49,7 +47,7 @@ struct Found {
 
 /// `POST /lab/api/extensions`: the extensions that a new page would get from the caller's projects.
 pub(crate) async fn look(lab: web::Data<Lab>, caller: Caller) -> Result<HttpResponse, Error> {
-    let found = lab.look(caller.name(), "", LIST_WITHIN).await?;
+    let found = lab.look(caller.name(), "").await?;
     let entries: Vec<&Value> = found.iter().map(|it| &it.entry).collect();
     Ok(HttpResponse::Ok().json(entries))
 }
@@ -57,15 +55,17 @@ pub(crate) async fn look(lab: web::Data<Lab>, caller: Caller) -> Result<HttpResp
 impl Lab {
     /// The extensions for a new page of the user, which shows this notebook.
     pub(crate) async fn of_projects(&self, user: &str, notebook: &str) -> Vec<Extension> {
-        let has_none = places(&self.state(), user).is_empty();
-        let within = if has_none { GLANCE } else { LIST_WITHIN };
-        self.look(user, notebook, within).await.unwrap_or_default()
+        // The page of a user without extensions waits for no host. It asks by itself later, and after an installation.
+        if places(&self.state(), user).is_empty() {
+            return Vec::new();
+        }
+        self.look(user, notebook).await.unwrap_or_default()
     }
 
     /// The schemas of their settings.
     pub(crate) async fn schemas_of_projects(&self, installed: &Installed, user: &str) -> BTreeMap<String, Schema> {
         let known = places(&self.state(), user);
-        let (found, _) = self.find(installed, &[], None, &known, LIST_WITHIN).await;
+        let (found, _) = self.find(installed, &[], None, &known).await;
         let mut schemas = BTreeMap::new();
         for it in found {
             for (plugin, text) in &it.schemas {
@@ -84,14 +84,14 @@ impl Lab {
     }
 
     /// Asks the hosts, and keeps the places that they name.
-    async fn look(&self, user: &str, notebook: &str, within: Duration) -> Result<Vec<Extension>, Error> {
+    async fn look(&self, user: &str, notebook: &str) -> Result<Vec<Extension>, Error> {
         let state = self.state();
         let kernels: Vec<_> = state.kernels.values().filter(|it| it.spec.owner() == user).collect();
         let mut sessions = state.sessions.values().filter(|it| it.path == notebook);
         let shown = sessions.find_map(|it| kernels.iter().find(|kernel| kernel.id == it.kernel));
         let known = places(&state, user);
         let (found, heard) = self
-            .find(self.installed()?, &kernels, shown.map(|it| it.id), &known, within)
+            .find(self.installed()?, &kernels, shown.map(|it| it.id), &known)
             .await;
         let mut now = known.clone();
         now.retain(|_, place| !place.hosts.iter().any(|host| heard.contains(host)));
@@ -115,7 +115,6 @@ impl Lab {
         kernels: &[&KernelRecord],
         shown: Option<KernelId>,
         known: &Places,
-        within: Duration,
     ) -> (Vec<Found>, BTreeSet<NodeName>) {
         let of_kernels = kernels.iter().flat_map(|it| it.placements()).map(|it| &it.host);
         let hosts: BTreeSet<_> = of_kernels.chain(known.values().flat_map(|it| &it.hosts)).collect();
@@ -127,7 +126,7 @@ impl Lab {
             not_below: has_no_home.then(|| self.options.homes.clone()),
         };
         let ask = async |host: &NodeName| {
-            let answer = self.mesh.ask(host, EXTENSIONS_PATH, &request, within).await;
+            let answer = self.mesh.ask(host, EXTENSIONS_PATH, &request, LIST_WITHIN).await;
             answer.ok().map(|all: Vec<ProjectExtension>| (host.clone(), all))
         };
         let answers = join_all(hosts.into_iter().filter(|host| self.is_up(host)).map(ask)).await;

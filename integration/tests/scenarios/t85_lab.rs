@@ -60,6 +60,12 @@ async fn loaded(address: &str, token: &str, page: &str) -> Vec<String> {
     all.filter_map(script).collect()
 }
 
+/// A page asks so when it has a kernel, and after an installation.
+async fn look(http: &Http) {
+    let answers = async || (http.send("POST", "/lab/api/extensions", b"{}").await.status == 200).then_some(());
+    eventually("the gateway has JupyterLab", LONG, answers).await;
+}
+
 async fn stderr(cells: &mut Cells, code: &str) -> String {
     cells.run(&nbos::client::Execute::new(code)).await.stderr()
 }
@@ -90,6 +96,7 @@ async fn the_extensions_of_a_project_are_in_its_owners_pages_only() {
     assert!(said.contains("NB0570") && said.contains("@test/dial"), "{said}");
     assert_eq!(stderr(&mut cells, "pass").await, "");
 
+    look(&ada.http).await;
     assert_eq!(loaded(&at, &ada.token, "/lab").await, ["dial/static/entry.1.js"]);
     let disabled = config(&at, &ada.token, "/lab").await["disabledExtensions"].to_string();
     assert!(disabled.contains("@jupyterlab/toc-extension"), "{disabled}");
@@ -109,6 +116,7 @@ async fn the_extensions_of_a_project_are_in_its_owners_pages_only() {
         201
     );
     for (token, http) in [(&bob.token, &bob.http), (&admin, &of_admin)] {
+        look(http).await;
         assert!(loaded(&at, token, "/lab/tree/users/ada/b.ipynb").await.is_empty());
         for path in [SCRIPT, SETTINGS] {
             assert_eq!(http.send("GET", path, b"").await.status, 404, "{path}");
@@ -154,6 +162,7 @@ async fn heavy_a_page_follows_the_projects_of_its_user() {
     one.ok(&format!("{WHEEL}\ninstall('dial'); os.mkdir('other')")).await;
     let said = stderr(&mut one, "install('served', discovery={'server': {}})").await;
     assert!(said.contains("NB0571") && !said.contains("NB0570"), "{said}");
+    look(&ada.http).await;
     assert_eq!(loaded(&at, &ada.token, "/lab").await, ["dial/static/entry.1.js"]);
 
     let (_, mut other) = ada.opens("other/b.ipynb").await;
