@@ -34,7 +34,7 @@ def choose_gpus(page: Page, label: str) -> None:
 def see_lease(page: Page, gpus: str) -> str:
     """Waits until the status bar shows that the running cell holds these GPUs, such as "2 GPUs". Gives the host."""
     expect(page.locator("#nbos-status .nbos-held")).to_have_text(gpus)
-    return page.locator("#nbos-status span").first.inner_text()
+    return str(page.locator("#nbos-status span").first.inner_text())
 
 
 def install(page: Page, packages: str) -> Notebook:
