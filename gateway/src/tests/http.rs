@@ -55,6 +55,10 @@ pub(super) fn filled(path: &str) -> String {
         .replace("{name}", "python3")
         .replace("{port:[0-9]+}", "6006")
         .replace("{path:(/.*)?}", "/")
+        .replace("{slash:/?}", "")
+        .replace("{page:terminals}", "terminals")
+        .replace("{page:tree}", "tree")
+        .replace("{page:tree|notebooks|edit|consoles}", "tree")
         .replace("{file}", "logo.png")
         .replace("{path:.*}", "a.txt");
     while let Some((before, rest)) = path.split_once('{') {
@@ -67,10 +71,11 @@ pub(super) fn filled(path: &str) -> String {
 fn every_route_and_every_unknown_path_wants_the_token() {
     run(|fixture| async {
         let unknown = [(Method::GET, "/".to_owned()), (Method::POST, "/api/nothing".to_owned())];
-        // An answer to HEAD has no body, and the login page is open.
+        // An answer to HEAD has no body, and the probes and the way to a login are open.
+        let open = ["/healthz", "/readyz", "/login", "/login/provider", "/login/callback"];
         let table = routes()
             .into_iter()
-            .filter(|route| route.method != Method::HEAD && route.path != "/login")
+            .filter(|route| route.method != Method::HEAD && !open.contains(&route.path))
             .filter(|route| !route.path.starts_with("/proxied/"));
         let table = table.map(|route| (route.method, filled(route.path)));
         for (method, path) in table.chain(unknown) {

@@ -150,7 +150,7 @@ fn files_are_sent_compressed_and_none_from_elsewhere() {
         let own = with_token(fixture, "GET", "/lab/extensions/nbos/running_cells.js", "").await;
         assert!(own.text.contains("_JUPYTERLAB.nbos"));
         let history = with_token(fixture, "GET", "/lab/extensions/nbos-history/history.js", "").await;
-        assert!(history.text.contains("_JUPYTERLAB['nbos-history']"));
+        assert!(history.text.contains("_JUPYTERLAB[extension]") && history.text.contains("offer('nbos-history'"));
         let widgets = "/lab/extensions/@some/widgets/static/entry.js";
         assert_eq!(with_token(fixture, "GET", widgets, "").await.text, "widgets");
         for nowhere in [

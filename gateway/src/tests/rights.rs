@@ -52,7 +52,8 @@ fn expected(method: &Method, path: &str) -> [u16; 7] {
         // A login does not take the place of a ticket.
         _ if path.starts_with("/proxied/") => return [404; 7],
         _ if path.starts_with("/proxy/{id}") => [404, 403, IN, IN],
-        _ if path.starts_with("/proxy/") => [404; 4],
+        // This address leads to the caller's own kernels alone, also for admins.
+        _ if path.starts_with("/proxy/") => return [401, 404, 404, 404, 404, 404, 404],
         _ if path == "/api/terminals" && method == Method::GET => [IN; 4],
         // A backup has the files of all users, which other admins do not see.
         _ if path.contains("/terminals") || path.starts_with("/api/cluster/backup/") => {
