@@ -39,10 +39,10 @@ class ZMQInteractiveShell(zmqshell.ZMQInteractiveShell):
             return True
         return await super().run_ast_nodes(nodelist, cell_name, *args, **kwargs)
 
-    def find_magic(self, magic_name: str, magic_kind: str = "line") -> Any:
-        if magic_name == "tensorboard":
+    def transform_cell(self, raw_cell: str) -> Any:
+        if "%tensorboard" in raw_cell:
             boards.forget_ended()
-        return super().find_magic(magic_name, magic_kind)
+        return super().transform_cell(raw_cell)
 
     def init_magics(self) -> None:
         super().init_magics()
