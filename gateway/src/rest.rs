@@ -18,6 +18,7 @@ mod middleware;
 pub(crate) mod notebook;
 mod operation;
 mod owner;
+mod paths;
 mod permission;
 mod proxy;
 mod recover;
@@ -33,6 +34,7 @@ mod usage;
 
 pub(crate) use backup::folders;
 pub(crate) use middleware::{app, authenticate, unreadable};
+pub(crate) use notebook::SESSION_NAME;
 pub use routes::Endpoint;
 pub(crate) use routes::configure;
 #[cfg(test)]

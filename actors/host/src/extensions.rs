@@ -85,7 +85,9 @@ fn environment_of(host: &Arguments, kernel: KernelId, not_below: Option<&Path>) 
     let cwd = options.directory_of(kernel, spec, Path::is_dir);
     let mut environments = options.environments_of(&Owner::of(spec, cwd.as_deref()))?;
     let project = cwd.or_else(|| std::env::current_dir().ok())?.canonicalize().ok()?;
-    if not_below.is_some_and(|dir| project.starts_with(dir.canonicalize().as_deref().unwrap_or(dir))) {
+    // A folder that was moved out of there has brought its packages along.
+    let is_below = |dir: &Path| project.starts_with(dir) || spec.project().is_some_and(|it| it.starts_with(dir));
+    if not_below.is_some_and(|dir| is_below(dir.canonicalize().as_deref().unwrap_or(dir))) {
         return None;
     }
     if !options.is_isolated() {
@@ -93,7 +95,7 @@ fn environment_of(host: &Arguments, kernel: KernelId, not_below: Option<&Path>) 
         environments.below = environments.below.canonicalize().ok()?;
     }
     let python = host.services.pythons.has(&spec.name).then_some(spec.name.as_str());
-    Some(environments.of(&project, python))
+    Some(environments.of_kernel(spec, &project, python))
 }
 
 fn list(kernel: Option<KernelId>, environment: &Path, room: &mut u64) -> Vec<ProjectExtension> {

@@ -17,6 +17,8 @@ pub struct Options {
     /// Without places, no pages are served.
     pub files: LabFiles,
     pub terminals: bool,
+    /// The file browser offers to show files whose names begin with a dot.
+    pub allow_hidden: bool,
     pub shell_wrapper: Option<crate::ShellWrapper>,
     /// The text in front of every path in a browser.
     pub prefix: String,

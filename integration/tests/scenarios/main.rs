@@ -92,6 +92,8 @@ mod t83_proxy;
 mod t84_servers;
 mod t85_lab;
 mod t86_papermill;
+mod t87_files;
+mod t87_renaming;
 mod t88_health;
 mod t89_platforms;
 mod t90_issue_02;

@@ -21,9 +21,17 @@ async fn the_public_suites_pass() {
     let notebooks = cluster.path("notebooks");
     std::fs::create_dir(&notebooks).expect("a directory");
     cluster.configure(&Shape {
-        extra: format!("[gateway]\nnotebooks = \"{}\"\ntrash = false\n", notebooks.display()),
+        extra: format!("[gateway]\nnotebooks = \"{}\"\n", notebooks.display()),
         ..Shape::default()
     });
+    // The tests of `~` make the served directory the server's home. The trash and the cache lie outside it.
+    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
+    let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    cluster.variables = vec![
+        ("HOME", notebooks.clone()),
+        ("XDG_DATA_HOME", cluster.path("data")),
+        ("XDG_CACHE_HOME", cache.expect("a home directory")),
+    ];
     cluster.up().await;
     // jupyter_client's tests ask for a kernelspec of this name.
     let installed = cluster
