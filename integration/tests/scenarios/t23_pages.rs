@@ -101,6 +101,8 @@ async fn heavy_a_day_of_work_in_one_page() {
     };
     let shape = Shape {
         pages: true,
+        // A cluster with real GPUs has this default.
+        extra: "[kernel]\ngpus = 1\n".to_owned(),
         interpreter: Some(kernels),
         ..Shape::default()
     };
