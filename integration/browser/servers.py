@@ -32,6 +32,8 @@ def commit(page: Page, name: str, message: str) -> None:
     panel.get_by_placeholder(re.compile("^Commit message")).fill(message)
     with page.expect_response(re.compile("/git/.*commit")) as committed:
         panel.get_by_role("button", name="Commit", exact=True).click()
+        if name.endswith(".ipynb"):
+            page.get_by_role("button", name="Keep Outputs & Commit").click()
     assert committed.value.ok, committed.value.text()
     expect(row).to_have_count(0)
     page.locator(".jp-SideBar [data-id=filebrowser]").click()
