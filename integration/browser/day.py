@@ -63,7 +63,9 @@ def day(page: Page, address: str, token: str) -> None:
     expect(page.locator("#nbos-status")).to_contain_text("h2")
     kill("h2")
     code = "import os; print(f'{model.weight.item():.1f}', counter.count, anywidget.__version__, os.path.basename(os.getcwd()))"
-    notebook.says(code, f"3.0 1 0.9.18 {folder} done")
+    # TensorBoard has ended with its host, and the cell says so.
+    outputs = notebook.run(code).locator(".jp-OutputArea-output")
+    expect(outputs).to_contain_text(["NB0421", f"3.0 1 0.9.18 {folder} done"])
     button.click()
     notebook.says("print('clicks', counter.count)", "clicks 2")
     save(page)
@@ -71,6 +73,8 @@ def day(page: Page, address: str, token: str) -> None:
     assert "weight 3.0" in exported and "clicks 2" in exported
     page.screenshot(path="day.png")
 
+    # The next run's page must not have the widget from this project.
+    notebook.run("%pip uninstall -q -y anywidget")
     headers = {"Authorization": f"token {token}"}
     (session,) = page.request.get(f"{address}/api/sessions", headers=headers).json()
     assert session["path"] == f"{folder} done/train.ipynb" and not Path(folder).exists()
