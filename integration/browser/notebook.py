@@ -1,7 +1,7 @@
 """JupyterLab in a real browser, used as people do: `notebook.py STEP ADDRESS TOKEN DIRECTORY`.
 
-`first` logs in and fills a new notebook; `again` finds it as it was, with its living session; `loses` loses what is behind the page; `simple`
-opens it in Jupyter Notebook; `terminal` keeps a shell through a change of language; `history` undoes cells and forks a notebook.
+`first` logs in and fills a new notebook; `again` finds it as it was, with its living session; `loses` loses what is behind the page;
+`simple` opens it in Jupyter Notebook; `terminal` keeps a shell through a change of language; `history` undoes cells and forks a notebook.
 Pictures of the page, and what the browser complained about, are left in the directory.
 """
 
