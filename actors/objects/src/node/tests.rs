@@ -325,17 +325,27 @@ async fn a_peer_killed_in_the_middle_goes_on_where_it_was() {
     for bytes in &contents[..6] {
         ids.push(ingest(&a, bytes, &peers).await);
     }
-    until("some arrived", || b.node.stats().blobs >= 2).await;
+    // A break that is left over would meet the connection after the restart, and what it cuts is rightly sent again.
+    let has_met_all = || net.breaks.lock().is_empty();
+    until("some arrived", || b.node.stats().blobs >= 2 && has_met_all()).await;
+    // It stays away until both counts are read.
+    net.away.lock().insert(b.name.clone());
     let (name, dir) = b.kill(&net);
     for bytes in &contents[6..] {
         ids.push(ingest(&a, bytes, &peers).await);
     }
     let late = a.node.settle(&ids, &peers, 1, Duration::from_millis(100), None).await;
     assert_eq!(late.expect_err("it is gone").code(), Code::ChunkCopiesMissing);
+    let failure = || a.node.pushes.peer(&name).failure.lock().clone();
+    until("the old connection ends", || {
+        failure().is_some_and(|why| why.contains("away"))
+    })
+    .await;
     let b = host_in(&net, name.as_str(), dir, &Options::default()).await;
     let had = b.node.stats().blobs;
     assert!(had >= 2);
     let before = a.node.stats().pushed_bytes;
+    net.away.lock().clear();
     a.node.settle(&ids, &peers, 1, SOON, None).await.expect("settles");
     let sent = (a.node.stats().pushed_bytes - before) >> 20;
     assert_eq!(sent, 12 - had, "only what it lacked");
