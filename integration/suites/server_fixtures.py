@@ -36,8 +36,13 @@ def jp_ws_fetch() -> Callable[..., Any]:
 
 @pytest.fixture
 def jp_serverapp() -> Any:
-    """What the tests read of the server's configuration."""
-    return SimpleNamespace(root_dir=str(NOTEBOOKS), kernel_manager=SimpleNamespace(default_kernel_name="python3", get_kernel=lambda _: None))
+    """What the tests read of the server's configuration. A gateway answers before a kernel has started, as with pending kernels."""
+
+    async def get_session(session_id: str) -> Any:
+        return ask("GET", f"/api/sessions/{session_id}")
+
+    kernels = SimpleNamespace(default_kernel_name="python3", use_pending_kernels=True, get_kernel=lambda _: None)
+    return SimpleNamespace(root_dir=str(NOTEBOOKS), kernel_manager=kernels, session_manager=SimpleNamespace(get_session=get_session))
 
 
 @pytest.fixture

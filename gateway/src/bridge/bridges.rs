@@ -1,8 +1,8 @@
 //! The bridges of this gateway, by kernel.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use nbos_protocol::time::now_us;
@@ -42,6 +42,8 @@ pub(crate) struct Bridges {
     supervisor: SupervisorHandle,
     starting: tokio::sync::Mutex<()>,
     ids: AtomicU64,
+    /// Each open socket of a kernel holds a clone. The executor counts those of all gateways, but learns of a new one later than its client.
+    sockets: Mutex<BTreeMap<KernelId, Weak<()>>>,
 }
 
 impl Registry {
@@ -75,11 +77,26 @@ impl Bridges {
             supervisor,
             starting: tokio::sync::Mutex::default(),
             ids,
+            sockets: Mutex::default(),
         }
     }
 
     pub(crate) fn registry(&self) -> &Arc<Registry> {
         &self.context.registry
+    }
+
+    /// A socket counts until it drops this value.
+    pub(crate) fn count_socket(&self, kernel: KernelId) -> Arc<()> {
+        let mut sockets = self.sockets.lock();
+        sockets.retain(|_, open| open.strong_count() > 0);
+        let open = sockets.get(&kernel).and_then(Weak::upgrade).unwrap_or_default();
+        sockets.insert(kernel, Arc::downgrade(&open));
+        open
+    }
+
+    /// The open sockets of a kernel at this gateway.
+    pub(crate) fn sockets(&self, kernel: KernelId) -> u64 {
+        self.sockets.lock().get(&kernel).map_or(0, Weak::strong_count) as u64
     }
 
     /// Connects a new socket with the bridge of its kernel, which is started if need be.

@@ -166,8 +166,12 @@ pub(super) async fn start(
 
 pub(super) async fn get(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let record = app.cluster.kernel(&path).await?;
-    let infos = app.cluster.infos_of(&record).await?;
-    Ok(HttpResponse::Ok().json(model::kernel(&record, &infos)))
+    let mut model = model::kernel(&record, &app.cluster.infos_of(&record).await?);
+    let here = app.bridges.sockets(record.id);
+    if model["connections"].as_u64() < Some(here) {
+        model["connections"] = here.into();
+    }
+    Ok(HttpResponse::Ok().json(model))
 }
 
 pub(super) async fn delete(path: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {

@@ -94,6 +94,7 @@ pub(crate) async fn channels(
     let writer = write(session.clone(), reader, Arc::clone(&queue), socket);
     let connection = Connection {
         kernel: record.id,
+        _counted: app.bridges.count_socket(record.id),
         caller,
         access,
         app,
@@ -120,6 +121,7 @@ pub(crate) async fn channels(
 
 struct Connection {
     kernel: KernelId,
+    _counted: Arc<()>,
     caller: Caller,
     access: Access,
     app: web::Data<App>,

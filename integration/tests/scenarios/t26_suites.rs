@@ -24,11 +24,12 @@ async fn the_public_suites_pass() {
         extra: format!("[gateway]\nnotebooks = \"{}\"\n", notebooks.display()),
         ..Shape::default()
     });
-    // The tests of `~` make the served directory the server's home. The trash and the cache lie outside it.
+    // The tests of `~` make the served directory the server's home. IPython's profile, the trash and the cache lie outside it.
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache")));
     cluster.variables = vec![
         ("HOME", notebooks.clone()),
+        ("IPYTHONDIR", cluster.path("ipython")),
         ("XDG_DATA_HOME", cluster.path("data")),
         ("XDG_CACHE_HOME", cache.expect("a home directory")),
     ];

@@ -247,5 +247,10 @@ async fn heavy_a_cell_that_leaves_its_gpu_unused_is_told_once_and_the_accounts_s
             .in_use_seconds
     };
     assert!(in_use(&idle) < 20.0 && in_use(&busy) > 70.0, "{rows:#?}");
-    assert!(cluster.nbos(&["usage"]).await.stdout.contains("GPU TIME  IN USE"));
+    let table = cluster.nbos(&["usage"]).await.stdout;
+    let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(
+        words.contains("GPU TIME IN USE") && words.contains(" 2 2 min "),
+        "{table}"
+    );
 }

@@ -63,6 +63,7 @@ pub(crate) struct GroupLog {
     /// All entries from this index on are held in memory.
     cached_from: u64,
     cached_bytes: usize,
+    pub(crate) is_released: bool,
 }
 
 impl GroupLog {
@@ -285,6 +286,7 @@ impl GroupLog {
 
     /// Returns every place that the log still holds, before the log is dropped as a whole.
     pub(crate) fn release(&mut self) -> Vec<Location> {
+        self.is_released = true;
         let mut released = self.truncate_after(None);
         released.extend(self.vote.take().and_then(|value| value.place));
         released.extend(self.purged.take().and_then(|value| value.place));

@@ -31,7 +31,14 @@ impl Store {
     }
 
     fn read(&self, start: Bound<u64>, end: Bound<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
-        let found = self.cell.log.lock().range(start, end, max_bytes);
+        let found = {
+            let log = self.cell.log.lock();
+            // openraft's task that applies entries outlives its shutdown, and would take no entries for all of them.
+            if log.is_released {
+                return Err(io::Error::other("the replica has been deleted"));
+            }
+            log.range(start, end, max_bytes)
+        };
         found
             .into_iter()
             .map(|found| match found {

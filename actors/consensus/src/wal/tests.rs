@@ -81,8 +81,10 @@ async fn what_was_acknowledged_is_there_after_reopening() {
         store.truncate_after(Some(log_id(3, 7))).await.unwrap();
         store.purge(log_id(3, 2)).await.unwrap();
         store.save_committed(Some(log_id(3, 5))).await.unwrap();
-        log.store(&owner(2)).save_vote(&vote(8)).await.unwrap();
+        let mut forgotten = log.store(&owner(2));
+        forgotten.save_vote(&vote(8)).await.unwrap();
         log.forget(&owner(2)).await.unwrap();
+        assert!(forgotten.try_get_log_entries(0..1).await.is_err());
     }
     let log = open(dir.path()).unwrap();
     assert_eq!(log.known(), [owner(1)]);
