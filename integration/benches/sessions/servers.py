@@ -148,14 +148,16 @@ class Kernel:
         self.server.ask("DELETE", f"kernels/{self.id}")
 
 
-def cluster(nbos: Path, python: Path, folder: Path, settings: str = "") -> Server:
-    """Three nodes. `settings` are added to their cluster.toml."""
+def cluster(nbos: Path, python: Path | None, folder: Path, settings: str = "", lab: bool = False) -> Server:
+    """Three nodes. `settings` are added to their cluster.toml. Without `python`, kernels have the private environment."""
     ports = free_ports(2 * len(HOSTS))
     nodes = [NODE.format(name=name, gateway=ports[2 * at], mesh=ports[2 * at + 1]) for at, name in enumerate(HOSTS)]
     folder.mkdir()
     # The client answers a ping only while it waits for a cell.
-    (folder / "cluster.toml").write_text("".join(nodes) + f"[gateway]\nlab = false\npong_timeout_seconds = 3600\n{settings}")
-    return Server([str(nbos), "up", "--state-dir", "state", "--python", str(python)], ports[0], folder, {"NBOS_TOKEN": TOKEN})
+    gateway = f"[gateway]\nlab = {json.dumps(lab)}\npong_timeout_seconds = 3600\n"
+    (folder / "cluster.toml").write_text("".join(nodes) + gateway + settings)
+    own = ["--python", str(python)] if python else []
+    return Server([str(nbos), "up", "--state-dir", "state", *own], ports[0], folder, {"NBOS_TOKEN": TOKEN})
 
 
 def jupyter(python: Path, folder: Path) -> Server:

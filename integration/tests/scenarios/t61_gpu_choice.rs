@@ -250,7 +250,7 @@ async fn heavy_a_cell_that_leaves_its_gpu_unused_is_told_once_and_the_accounts_s
     let table = cluster.nbos(&["usage"]).await.stdout;
     let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(
-        words.contains("GPU TIME IN USE") && words.contains(" 2 2 min "),
+        words.contains("GPU TIME IN USE") && words.contains("admin 4 2 min "),
         "{table}"
     );
 }
