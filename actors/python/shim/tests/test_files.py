@@ -11,6 +11,9 @@ from pathlib import Path
 import pytest
 from replica import Child, Result
 
+from nbos_kernel.project.directory import Project
+from nbos_kernel.project.disks import DISKS
+
 APART = {"NBOS_SEPARATE_HOSTS": "1"}
 
 
@@ -147,10 +150,31 @@ def test_what_came_from_another_host_is_not_the_work_of_the_next_cell(host: Host
 
 def test_many_files_are_said_once(host: Host) -> None:
     many = "import os\nfor d in range(11):\n    os.makedirs(f'deep/{d}')\n    for n in range(1000): open(f'deep/{d}/{n}', 'w').close()\nopen('top', 'w').write('x')"
-    assert "top" in host.run(many) and host.result.stderr.count("NB0914") == 1
-    assert host.run("os.remove('deep/0/1')\nopen('top', 'w').write('y')") >= {"top", "deep/0/1"}
+    told = host.run(many)
+    assert "top" in told and host.result.stderr.count("NB0914") == 1
+    # The order of the directory decides which files stay behind.
+    folders = os.listdir(host.dir / "deep")
+    assert told.issuperset(f"deep/{d}/{n}" for d in folders[:9] for n in range(1000))
+    sent = f"deep/{folders[0]}/1"
+    assert host.run(f"os.remove({sent!r})\nopen('top', 'w').write('y')") >= {"top", sent}
     assert "NB0914" not in host.result.stderr
     assert host.run("for d in range(11): os.mknod(f'deep/{d}/new')").issuperset(f"deep/{d}/new" for d in os.listdir(host.dir / "deep")[:10])
+
+
+def test_what_a_first_cell_writes_at_once_is_new_beside_too_many_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NBOS_SEPARATE_HOSTS", "1")
+    monkeypatch.setattr("nbos_kernel.project.tree.MAX_FILES", 3)
+    monkeypatch.setattr(DISKS, "carries", DISKS.carries)
+    # A file has the time of the clock's last tick, and most rounds are shorter than a tick.
+    for folder in (tmp_path / str(number) for number in range(20)):
+        folder.mkdir()
+        project = Project()
+        project.open(str(folder))
+        project.before()
+        for name in "abcd":
+            (folder / name).touch()
+        project.changed()
+        assert len(project.saved) == 3
 
 
 def test_a_home_directory_is_not_swept_up(tmp_path: Path) -> None:

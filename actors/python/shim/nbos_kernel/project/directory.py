@@ -142,6 +142,8 @@ class Project:
                 self._made.update(map(os.fsdecode, self.ask({"for": "folders"}).texts))
             self._since, self._complete = time.clock_gettime_ns(_FILE_CLOCK), True
             self._begun = self._seen = self._look(root, _go_on)
+            # A file that the cell wrote within the same tick would look old.
+            _let_tick(self._since)
 
     def changed(self, check: Check | None = None, choose: Choose | None = None) -> list[str]:
         """Publish what has changed since the last look. Returns what the user is to be told. With `check`, each file is looked at, also
