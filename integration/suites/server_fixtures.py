@@ -36,7 +36,7 @@ def jp_ws_fetch() -> Callable[..., Any]:
 
 @pytest.fixture
 def jp_serverapp() -> Any:
-    """What the tests read of the server's configuration. A gateway answers before a kernel has started, as with pending kernels."""
+    """The tests read these settings of a server. Its kernels are pending, because a gateway answers before a kernel has started."""
 
     async def get_session(session_id: str) -> Any:
         return ask("GET", f"/api/sessions/{session_id}")

@@ -328,7 +328,7 @@ async fn a_peer_killed_in_the_middle_goes_on_where_it_was() {
     // A break that is left over would meet the connection after the restart, and what it cuts is rightly sent again.
     let has_met_all = || net.breaks.lock().is_empty();
     until("some arrived", || b.node.stats().blobs >= 2 && has_met_all()).await;
-    // It stays away until both counts are read.
+    // The peer stays away until the test has read both counts, so that no chunk arrives between them.
     net.away.lock().insert(b.name.clone());
     let (name, dir) = b.kill(&net);
     for bytes in &contents[6..] {
