@@ -456,8 +456,11 @@ pub(crate) fn marked_dir() -> (TempDir, String) {
     (dir, mark)
 }
 
-/// The `nbos` program of this build.
+/// The `nbos` program of this build. `NBOS_PROGRAM` names another one, to see that a new scenario fails on a release.
 pub fn program() -> PathBuf {
+    if let Some(other) = std::env::var_os("NBOS_PROGRAM") {
+        return other.into();
+    }
     let own = std::env::current_exe().expect("the path of this program");
     // target/PROFILE/deps/THIS
     let program = own.ancestors().nth(2).expect("a target directory").join("nbos");

@@ -18,11 +18,13 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Commands set the cluster's [`Rules`](crate::rules::Rules), and sessions gain replicas.
     pub const RULES: Self = Self(2);
+    /// A session's state records what it lacks.
+    pub const GAPS: Self = Self(3);
 
     /// The lowest level at which this program can work with others.
     pub const OLDEST: Self = Self::FIRST;
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self::RULES;
+    pub const NEWEST: Self = Self::GAPS;
 
     pub const fn new(number: u16) -> Self {
         Self(number)
