@@ -19,6 +19,7 @@ mod migrate;
 mod moves;
 mod operating;
 mod operation;
+mod patient_drain;
 mod people;
 mod relocation;
 mod roster;
@@ -49,3 +50,9 @@ pub use scheduling::{GpuModel, HostLoad, JournalRequest, Policy, Provider, Remai
 pub use sessions::SessionChange;
 pub use state::{Command, ControlState, Duty, HostRecord, KernelRecord, Outcome, Placement, SessionRecord};
 pub use view::Extent;
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::patient_drain::LongCells;
+}

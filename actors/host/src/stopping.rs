@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_control::internal::LongCells;
 use nbos_control::{ControlHandle, Duty, LiveRules};
 use nbos_kernel::{PlannedStop, ReplicaHandle};
 use nbos_mesh::NodeName;
@@ -87,7 +88,8 @@ impl PlannedStops {
             let before = std::mem::take(&mut told);
             let serves = |host: &NodeName| !is_drained(host) && !state.is_paused(host) && !witnesses.contains(host);
             // A removal waits for running cells, however long they take.
-            let is_leaving = is_drained(&self.host) && state.is_leaving(&self.host);
+            let waits = state.is_leaving(&self.host) || LongCells::on(&self.host, &state) == LongCells::Awaited;
+            let is_leaving = is_drained(&self.host) && waits;
             let is_cut = is_drained(&self.host) && !is_leaving && !state.scaled.hosts.contains_key(&self.host);
             let is_witness = witnesses.contains(&self.host);
             if is_cut || is_leaving || is_witness || state.is_paused(&self.host) {

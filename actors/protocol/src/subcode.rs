@@ -54,6 +54,8 @@ subcodes! {
     KernelExited = "NB0175" of BadRequest,
     /// `nbos run` cannot give an environment variable to the notebook
     VariableNotPassed = "NB0176" of BadRequest,
+    /// An embedded node cannot tell from which file its configuration comes.
+    KeysIgnored = "NB0177" of ConfigUnknownKey,
     /// a backup is damaged
     BackupDamaged = "NB0180" of FileFailed,
     /// a backup was made by a newer version

@@ -158,6 +158,12 @@ impl Guard {
         self.order(Order::Armed(pid, true)).await;
     }
 
+    /// As [`Guard::arm`], but the process is killed instead of stopped, until it is disarmed.
+    pub async fn arm_to_kill(&self, pid: u32) {
+        self.arm(pid).await;
+        self.order(Order::Line(format!("fatal {pid}\n"))).await;
+    }
+
     pub async fn disarm(&self, pid: u32) {
         self.order(Order::Armed(pid, false)).await;
     }

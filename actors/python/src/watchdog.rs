@@ -67,6 +67,8 @@ struct Charge {
     helper: Option<Helper>,
     until: Option<Duration>,
     is_stopped: bool,
+    /// The end of its time kills the process.
+    is_fatal: bool,
 }
 
 impl Charges {
@@ -88,8 +90,14 @@ impl Charges {
             "until" | "free" => {
                 if let Some(charge) = self.all.get_mut(&pid) {
                     charge.until = rest.parse().ok().map(Duration::from_millis);
+                    charge.is_fatal &= charge.until.is_some();
                 }
             }
+            "fatal" => self
+                .all
+                .get_mut(&pid)
+                .into_iter()
+                .for_each(|charge| charge.is_fatal = true),
             _ => {}
         }
     }
@@ -122,6 +130,11 @@ impl Charge {
     fn signal(&self, pid: u32) {
         let group = Pid::from_raw(pid.cast_signed());
         match (&self.helper, self.is_stopped) {
+            (Some(helper), true) if self.is_fatal => drop(helper.kill(pid)),
+            (None, true) if self.is_fatal => {
+                kill_group(group.as_raw());
+                lineage::kill(&[pid]);
+            }
             (Some(helper), true) => drop(helper.pause(pid)),
             (Some(helper), false) => drop(helper.resume(pid)),
             (None, true) => {

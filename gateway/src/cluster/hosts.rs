@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use nbos_control::internal::LongCells;
 use nbos_control::{Duty, HostPhase, JournalPage, JournalRequest, RemainingReplica};
 use nbos_mesh::PeerState;
 use nbos_protocol::{
@@ -25,6 +26,10 @@ impl Cluster {
             Code::HostUnknown => Error::NoSuchHost(host.to_owned()),
             _ => error.into(),
         })
+    }
+
+    pub(crate) async fn treat_long_cells(&self, host: &str, cells: LongCells) -> Result<(), Error> {
+        Ok(cells.choose(&host.into(), &self.control, CONTROL_WITHIN).await?)
     }
 
     /// `GET /api/cluster/hosts`

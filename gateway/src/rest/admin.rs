@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actix_web::{HttpResponse, web};
 use futures_util::stream;
+use nbos_control::internal::LongCells;
 use nbos_control::{ControlState, Duty, JournalRequest};
 use nbos_mesh::NodeName;
 use nbos_protocol::admin::Host;
@@ -52,6 +53,8 @@ struct Migrate {
 struct Drain {
     /// `true` lets the host take replicas again.
     undo: bool,
+    /// `true` waits for running cells, however long they take. The newest request for a host counts.
+    no_interrupt: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -159,9 +162,17 @@ pub(super) async fn migrate(path: web::Path<String>, app: web::Data<App>, body: 
 }
 
 pub(super) async fn drain(path: web::Path<String>, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
-    let Drain { undo } = body.json().await?;
+    let Drain { undo, no_interrupt } = body.json().await?;
     let duty = if undo { Duty::Serving } else { Duty::Draining };
+    // The mark that protects the cells comes before the drain, and goes after it.
+    let waits = no_interrupt && !undo;
+    if waits {
+        app.cluster.treat_long_cells(&path, LongCells::Awaited).await?;
+    }
     let left = app.cluster.drain(&path, duty).await?;
+    if !waits {
+        app.cluster.treat_long_cells(&path, LongCells::Interrupted).await?;
+    }
     Ok(HttpResponse::Ok().json(model::drained(&path, duty, &left)))
 }
 

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use actix_web::{HttpResponse, web};
 use nbos_protocol::health::{KernelRow, Vitals};
 use nbos_protocol::histogram;
+use nbos_protocol::users::METRICS_READER;
+use nbos_web::Caller;
 use serde::Deserialize;
 
 use super::usage;
@@ -19,27 +21,50 @@ const KERNEL_STATES: [&str; 7] = ["busy", "waiting", "idle", "asleep", "starting
 
 #[derive(Deserialize)]
 pub(super) struct Scope {
-    /// `true` has this gateway describe the whole cluster, also if another one does.
-    #[serde(default)]
-    cluster: bool,
+    /// `true` has this gateway describe the whole cluster, also if another one does. With `false`, it says nothing of
+    /// the cluster then. Without the parameter, it gives admins the basic series.
+    cluster: Option<bool>,
 }
 
-pub(super) async fn get(scope: web::Query<Scope>, app: web::Data<App>) -> HttpResponse {
+pub(super) async fn get(scope: web::Query<Scope>, app: web::Data<App>, caller: Caller) -> HttpResponse {
     let mut text = Exposition::of(&app.metrics);
     text.single(metrics::BRIDGES, app.bridges.registry().all().len());
-    if scope.cluster || app.cluster.speaks_for_all() {
+    if scope.cluster == Some(true) || app.cluster.speaks_for_all() {
         let (picture, ()) = tokio::join!(app.observer.picture(&app), usage::expose(&app, &mut text));
+        basics(&app, &mut text);
         of_cluster(&app, &picture, &mut text);
         of_kernels(&picture, &mut text);
         of_nodes(&picture, &mut text);
+    } else if scope.cluster.is_none() && !caller.name().starts_with(METRICS_READER) {
+        // Scrapers that are older than the role `metrics` have an admin's token, and expect these series of any gateway. Those with
+        // the role add up all gateways, and must get each series once.
+        usage::expose(&app, &mut text).await;
+        basics(&app, &mut text);
     }
     HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
         .body(text.finish())
 }
 
+/// The series for which a gateway need not ask the other nodes.
+fn basics(app: &App, text: &mut Exposition) {
+    let (view, nodes) = (app.cluster.view(), app.cluster.nodes());
+    text.single(metrics::KERNELS, view.kernels.len());
+    text.single(metrics::HOSTS, view.hosts.len());
+    let is_up = |node| u8::from(app.cluster.is_up(node));
+    text.series(
+        metrics::NODE_UP,
+        nodes.iter().map(|node| ([node.as_str()], is_up(node))),
+    );
+    let replicas = view.replicas_by_host().into_iter();
+    text.series(
+        metrics::REPLICAS,
+        replicas.map(|(host, count)| ([host.as_str()], count)),
+    );
+}
+
 fn of_cluster(app: &App, picture: &Picture, text: &mut Exposition) {
-    let (summary, view, nodes) = (&picture.overview.summary, app.cluster.view(), app.cluster.nodes());
+    let (summary, nodes) = (&picture.overview.summary, app.cluster.nodes());
     text.series(
         metrics::PROBLEM,
         summary.problems.iter().map(|it| ([&it.kind, &it.node], 1)),
@@ -47,13 +72,6 @@ fn of_cluster(app: &App, picture: &Picture, text: &mut Exposition) {
     text.single(metrics::MAJORITY, u8::from(summary.voters_up > summary.voters / 2));
     let leads = |node| u8::from(summary.leader.as_ref() == Some(node));
     text.series(metrics::LEADER, nodes.iter().map(|node| ([node.as_str()], leads(node))));
-    text.series(
-        metrics::NODE_UP,
-        nodes
-            .iter()
-            .map(|node| ([node.as_str()], u8::from(app.cluster.is_up(node)))),
-    );
-    text.single(metrics::HOSTS, view.hosts.len());
     text.series(
         metrics::HOST_STATES,
         HOST_STATES.map(|state| ([state], summary.hosts.get(state).unwrap_or(&0))),
@@ -73,16 +91,10 @@ fn of_cluster(app: &App, picture: &Picture, text: &mut Exposition) {
             GPU_STATES.map(|state| ([host.name.as_str(), state], count(state)))
         });
     text.series(metrics::GPUS, gpus);
-    let replicas = view.replicas_by_host().into_iter();
-    text.series(
-        metrics::REPLICAS,
-        replicas.map(|(host, count)| ([host.as_str()], count)),
-    );
 }
 
 fn of_kernels(picture: &Picture, text: &mut Exposition) {
     let (kernels, states) = (&picture.overview.kernels, &picture.overview.summary.kernels);
-    text.single(metrics::KERNELS, kernels.len());
     text.series(
         metrics::KERNEL_STATES,
         KERNEL_STATES.map(|state| ([state], states.get(state).unwrap_or(&0))),

@@ -117,12 +117,7 @@ async fn a_run_has_the_callers_variables_and_records_its_parameters() {
         assert!(prepared.contains(code), "{prepared}");
     }
     for (words, part) in [
-        (
-            "a.ipynb -o {m}.ipynb -p n 1",
-            "NB0143: the parameters cannot be used: {m}.ipynb: no parameter `m`",
-        ),
         ("a.ipynb -o {n:d}.ipynb -p n x", "in the format `d`"),
-        ("a.ipynb -o {n.ipynb", "has no partner"),
         ("a.ipynb -p n.iter 1", "a Python variable"),
         ("b.ipynb -y {\"d\":{}}", "bash has no dictionaries"),
         ("j.ipynb -p n 1", "not in `julia`"),

@@ -54,6 +54,16 @@ pub(super) struct Opened {
     deadline: BoxFuture<'static, Error>,
 }
 
+/// The client of a node that knows no gateway's address. Each of its requests fails, and says that.
+pub fn client_without_gateways() -> Client {
+    Client {
+        endpoints: Arc::new([]),
+        token: "".into(),
+        pool: Arc::default(),
+        preferred: Arc::default(),
+    }
+}
+
 impl Client {
     /// A client of several gateways (`http://HOST:PORT`), of which the first is tried first.
     pub fn new<'a>(urls: impl IntoIterator<Item = &'a str>, token: &str) -> Result<Self, Error> {
@@ -142,7 +152,10 @@ impl Client {
                 }
             }
         }
-        Err(failure.expect("invariant: a client has at least one endpoint"))
+        Err(failure.unwrap_or_else(|| Error::BadUrl {
+            url: String::new(),
+            why: "this node's configuration names no gateway",
+        }))
     }
 
     /// Makes the next request go to another gateway, because this one accepts connections but does not answer.

@@ -58,3 +58,9 @@ pub use nbos_protocol::Health;
 pub use nbos_protocol::history::{Change, History, Point, PointCell, Report, Variable, VariablesQuery};
 pub use nbos_protocol::usage::{LimitInUse, MeasuredRow, MeasuredUsage, NamedToken, Usage, UsageRecord, UsageRow};
 pub use nbos_protocol::users::{Access, Resource, UserRole};
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::http::client_without_gateways;
+}

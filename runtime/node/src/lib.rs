@@ -19,3 +19,9 @@ pub mod stop;
 pub mod up;
 
 use nbos_client as client;
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::operation::reported_version;
+}

@@ -49,8 +49,11 @@ impl NodePaths {
 }
 
 /// Runs until `paths.stop` fires, or until something failed that only a new process can mend.
+///
+/// A `config` that this process has loaded from a file keeps the [`Settings`] of that file.
 pub async fn run(config: Arc<ClusterConfig>, name: &str, paths: NodePaths, secrets: Secrets) -> anyhow::Result<()> {
-    run_with(config, &Settings::default(), name, paths, secrets).await
+    let settings = crate::config::recall(&config);
+    run_with(config, &settings, name, paths, secrets).await
 }
 
 /// As [`run`], with the keys that [`Loaded::settings`](crate::config::Loaded::settings) gives.

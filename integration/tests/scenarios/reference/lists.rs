@@ -26,7 +26,7 @@ pub(crate) fn metrics() -> String {
     page.verbatim("```sh\ncurl -H \"Authorization: Bearer $NBOS_TOKEN\" http://127.0.0.1:8888/metrics\n```");
     page.paragraph(
         "Metrics that begin with `nbos_gateway_` describe the gateway that serves them, and start again from 0 with it. Only \
-         one gateway at a time serves the others. [Monitoring](../admin/monitoring.md#prometheus-and-grafana) shows how to scrape them.",
+         one gateway at a time serves all the others. [Monitoring](../admin/monitoring.md#prometheus-and-grafana) shows how to scrape them.",
     );
     for metric in nbos_gateway::Metric::ALL {
         let label: String = metric.labels.iter().map(|it| format!(", label `{it}`")).collect();

@@ -21,20 +21,24 @@ pub(super) struct Check {
     /// The file is for `nbos up`, which finds ports that the file does not name
     #[arg(long)]
     up: bool,
+    /// The file is for `nbos node`, so a missing address is a mistake
+    #[arg(long, conflicts_with = "up")]
+    node: bool,
 }
 
 impl Check {
     pub(super) fn run(self) -> anyhow::Result<ExitCode> {
-        let loaded = self.load(&self.file)?;
+        let (loaded, remark) = self.load(&self.file)?;
         let (config, settings) = (&loaded.config, loaded.settings());
         if settings.newest_level() < Level::OLDEST {
             let why = format!("`[upgrade] hold_level` must be at least {}", Level::OLDEST);
             return Err(Subcode::LevelUnsupported.refusal(why).into());
         }
         let mut lines = warnings(config, &settings);
+        lines.extend(remark);
         lines.push(format!("{} is valid", self.file.display()));
         if let Some(running) = &self.against {
-            let running = self.load(running)?;
+            let (running, _) = self.load(running)?;
             let running = Parts::of(&running.config, &running.settings());
             lines.push(match running.need_restart(&Parts::of(config, &settings)) {
                 parts if parts.is_empty() => "no change needs a restart".to_owned(),
@@ -44,11 +48,23 @@ impl Check {
         show::print(&(lines.join("\n") + "\n"))
     }
 
-    fn load(&self, file: &Path) -> Result<Loaded, crate::config::Error> {
+    /// A file that only `nbos up` takes is valid, and comes with a remark.
+    fn load(&self, file: &Path) -> Result<(Loaded, Option<String>), crate::config::Error> {
         let source = Source::File(file.to_owned());
-        match self.up {
-            true => load_here(&source, &environment(), Ports::AsWritten, &mut FoundPorts::default()),
-            false => load(&source, &environment(), Ports::AsWritten),
+        let for_up = || load_here(&source, &environment(), Ports::AsWritten, &mut FoundPorts::default());
+        if self.up {
+            return Ok((for_up()?, None));
+        }
+        match load(&source, &environment(), Ports::AsWritten) {
+            Ok(loaded) => Ok((loaded, None)),
+            Err(error) if self.node => Err(error),
+            Err(error) => {
+                let remark = format!(
+                    "warning {}: this file is only for `nbos up`, not for `nbos node`: {error}",
+                    error.code()
+                );
+                Ok((for_up()?, Some(remark)))
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use nbos_protocol::Subcode;
+use nbos_protocol::{Level, Subcode};
 use serde_json::{Value, json};
 
 use super::departure::Departure;
@@ -13,6 +13,9 @@ use crate::show::{MoveProgress, Output, understood};
 
 /// Between two looks at what is left.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
+
+/// The longest wait for one answer, as for the other requests of the client.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Looks in a row at which nothing could move before that is taken for an answer: three seconds hide a restart of a host.
 const PATIENCE: u32 = 10;
@@ -35,6 +38,12 @@ pub(super) struct Drain {
     /// For a restart: move only the cells away, interrupt none, and take cells again when the node has restarted
     #[arg(long, conflicts_with = "undo")]
     pause: bool,
+    /// Wait for running cells however long they take, instead of interrupting them after `[cells] drain_grace`
+    #[arg(long, conflicts_with_all = ["undo", "pause"])]
+    no_interrupt: bool,
+    /// End with exit code 1 if any replica stays, also a standby for which there is no spare host
+    #[arg(long, conflicts_with_all = ["undo", "pause"])]
+    require_empty: bool,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -62,22 +71,36 @@ impl Drain {
             };
             return self.output.print(answer, done);
         }
-        let (answer, drained) = emptied(&client, &self.host).await?;
+        // An older gateway would overlook the wish, and have the cells interrupted.
+        if self.no_interrupt && client.versions().await?.level < Level::GAPS {
+            let why = format!(
+                "--no-interrupt needs level {}; until the upgrade is over, use --pause",
+                Level::GAPS
+            );
+            return Err(Subcode::LevelTooLow.refusal(why).into());
+        }
+        let (answer, drained) = emptied(&client, &self.host, &json!({"no_interrupt": self.no_interrupt})).await?;
         let is_done = drained.left.iter().all(is_standby);
         if is_done && !drained.left.is_empty() {
             cells_have_left(&client, &self.host).await?;
         }
         self.output.print(answer, |drained: &Drained| describe(drained))?;
-        Ok(if is_done { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        let is_enough = is_done && (drained.left.is_empty() || !self.require_empty);
+        Ok(if is_enough {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        })
     }
 }
 
 /// The last answer: the host is empty, or what is left stays.
-async fn emptied(client: &Client, host: &str) -> anyhow::Result<(Value, Drained)> {
+async fn emptied(client: &Client, host: &str, request: &Value) -> anyhow::Result<(Value, Drained)> {
+    let path = format!("/api/cluster/hosts/{host}/drain");
     let mut progress = MoveProgress::new();
     let (mut stuck, mut failures) = (0, 0);
     loop {
-        match client.drain(host).await {
+        match client.post(&path, request, ANSWER_WITHIN).await {
             Ok(answer) => {
                 failures = 0;
                 let drained: Drained = understood(answer.clone())?;

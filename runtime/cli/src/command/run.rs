@@ -60,6 +60,12 @@ pub(super) struct Run {
     /// Replace the notebook by the executed one
     #[arg(long, conflicts_with = "output")]
     inplace: bool,
+    /// Take the names of the notebooks as they are, and put no parameters into them
+    #[arg(long)]
+    literal_names: bool,
+    /// Do not add the two cells that lead to the error of a failed run
+    #[arg(long)]
+    no_error_cells: bool,
     #[command(flatten)]
     given: ParameterOptions,
     /// List the notebook's parameters with their defaults, and run nothing
@@ -191,12 +197,23 @@ impl Run {
 
     /// Puts the parameters into the notebook's name, and returns the name of the result.
     fn fill_names(&mut self, template: &Template<'_>) -> Result<PathBuf, Error> {
+        let fill = |name: &Path| {
+            if self.literal_names {
+                return Ok(name.to_owned());
+            }
+            let mut unknown = Vec::new();
+            let filled = template.fill(name, &mut unknown);
+            for field in unknown {
+                eprintln!("no parameter is given for `{{{field}}}`, so it stays in the name");
+            }
+            filled
+        };
         // The name of a file that exists may have braces of its own.
         if !self.notebook.exists() {
-            self.notebook = template.fill(&self.notebook)?;
+            self.notebook = fill(&self.notebook)?;
         }
         match self.output.as_ref().or(self.second.as_ref()) {
-            Some(output) => template.fill(output),
+            Some(output) => fill(output),
             None if self.inplace || self.notebook.as_os_str() == "-" => Ok(self.notebook.clone()),
             None => Ok(beside(&self.notebook)),
         }
@@ -340,7 +357,7 @@ impl Run {
             Ok(Ended::Finished { .. }) => Status::Completed,
             _ => Status::Failed,
         });
-        if matches!(ended, Ok(Ended::Failed { .. })) {
+        if matches!(ended, Ok(Ended::Failed { .. })) && !self.no_error_cells {
             notebook.mark_error();
         }
         notebook.write(&output)?;

@@ -41,6 +41,10 @@ impl Target {
     pub(super) fn connection(&self) -> anyhow::Result<(StateDir, Connection)> {
         let state = self.running().map_or_else(|| existing(&self.state_dir), Ok)?;
         let mut connection = Connection::find(&state)?.ok_or_else(|| no_cluster(&self.state_dir))?;
+        if connection.urls.is_empty() {
+            let why = "the node on this machine is no gateway and knows none; name one with --url, and set NBOS_TOKEN";
+            return Err(Refusal::new(Code::NoClusterRuns, why).into());
+        }
         // A host has no token among its secrets.
         let own = Some(connection.token).filter(|own| self.token.is_none() && !own.is_empty());
         connection.token = own.or_else(|| token(self.token.as_ref())).unwrap_or_default();

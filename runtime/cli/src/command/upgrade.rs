@@ -3,6 +3,7 @@
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
+use nbos_node::internal::reported_version;
 use nbos_protocol::{Level, NodeName, NodeReport, Subcode, Versions};
 use serde_json::json;
 
@@ -163,7 +164,7 @@ impl Upgrade {
     }
 
     fn is_new(&self, report: &NodeReport) -> bool {
-        report.version == NodeReport::VERSION && report.level.0 >= self.level
+        report.version == reported_version(report.level) && report.level.0 >= self.level
     }
 
     fn restart(&self, node: &NodeName) -> anyhow::Result<()> {

@@ -29,6 +29,9 @@ pub(super) struct Usage {
     /// Print each lease as a line of CSV, which `nbos sim --trace` reads
     #[arg(long, conflicts_with = "by")]
     records: bool,
+    /// Show times as plain numbers of hours, and no column IN USE
+    #[arg(long, conflicts_with = "records")]
+    hours: bool,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -43,6 +46,7 @@ impl Usage {
             until: self.until,
             user: self.user,
         };
+        let table = if self.hours { show::usage_in_hours } else { show::usage };
         match self.records {
             true => self
                 .output
@@ -51,7 +55,7 @@ impl Usage {
                 }),
             false => self
                 .output
-                .print(json!(client.measured_usage(&self.by, &query).await?), show::usage),
+                .print(json!(client.measured_usage(&self.by, &query).await?), table),
         }
     }
 }

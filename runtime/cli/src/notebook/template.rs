@@ -25,33 +25,38 @@ impl<'a> Template<'a> {
         }
     }
 
-    pub(crate) fn fill(&self, path: &Path) -> Result<PathBuf, Error> {
+    /// Braces that name no parameter stay in the name. `unknown` gets the text between them.
+    pub(crate) fn fill(&self, path: &Path, unknown: &mut Vec<String>) -> Result<PathBuf, Error> {
         let Some(text) = path.to_str() else {
             return Ok(path.to_owned());
         };
         let refuse = |why| Error::Parameters(format!("{text}: {why}; for a brace itself, write it twice"));
-        self.filled(text).map(PathBuf::from).map_err(refuse)
+        self.filled(text, unknown).map(PathBuf::from).map_err(refuse)
     }
 
-    fn filled(&self, mut rest: &str) -> Result<String, String> {
+    fn filled(&self, mut rest: &str, unknown: &mut Vec<String>) -> Result<String, String> {
         let mut name = String::new();
         while let Some(at) = rest.find(['{', '}']) {
             let (brace, after) = rest[at..].split_at(1);
             name.push_str(&rest[..at]);
-            if let Some(after) = after.strip_prefix(brace) {
-                name.push_str(brace);
+            if let Some((field, after)) = after
+                .split_once('}')
+                .filter(|_| brace == "{" && !after.starts_with('{'))
+            {
+                name += &self.field(field)?.unwrap_or_else(|| {
+                    unknown.push(field.to_owned());
+                    format!("{{{field}}}")
+                });
                 rest = after;
             } else {
-                let field = after.split_once('}').filter(|_| brace == "{");
-                let (field, after) = field.ok_or_else(|| format!("a `{brace}` has no partner"))?;
-                name.push_str(&self.field(field)?);
-                rest = after;
+                name.push_str(brace);
+                rest = after.strip_prefix(brace).unwrap_or(after);
             }
         }
         Ok(name + rest)
     }
 
-    fn field(&self, field: &str) -> Result<String, String> {
+    fn field(&self, field: &str) -> Result<Option<String>, String> {
         let (place, format) = field.split_once(':').unwrap_or((field, ""));
         let mut keys = place.split('[').map(|key| key.trim_end_matches(']'));
         let first = keys.next().and_then(|name| self.parameters.get(name));
@@ -61,9 +66,10 @@ impl<'a> Template<'a> {
             (None, "pm[run_uuid]") => formatted(&Literal::Text(self.run_uuid.clone()), format),
             (None, "pm[current_datetime_local]") => self.time(&[], format, ""),
             (None, "pm[current_datetime_utc]") => self.time(&["-u"], format, "+00:00"),
-            (None, _) => return Err(format!("no parameter `{place}` is given")),
+            (None, _) => return Ok(None),
         };
-        text.ok_or_else(|| format!("`{place}` cannot be written in the format `{format}`"))
+        text.map(Some)
+            .ok_or_else(|| format!("`{place}` cannot be written in the format `{format}`"))
     }
 
     /// The program `date` knows the time zone and all of `strftime`, except Python's `%f`.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use nbos_protocol::users::METRICS_READER;
 
 use super::table::table;
-use crate::client::{Access, LimitInUse, MeasuredUsage, NamedToken, UsageRecord};
+use crate::client::{Access, LimitInUse, MeasuredUsage, NamedToken, Resource, UsageRecord};
 
 pub(crate) fn tokens(tokens: &[NamedToken]) -> String {
     let rows = tokens.iter().map(|token| {
@@ -49,6 +49,24 @@ pub(crate) fn usage(usage: &MeasuredUsage) -> String {
         ],
         rows,
     )
+}
+
+/// Each time is one word, so scripts can cut the table into columns.
+pub(crate) fn usage_in_hours(usage: &MeasuredUsage) -> String {
+    let hours = |seconds: f64| Resource::GpuSeconds.amount(seconds.round() as u64);
+    let rows = usage.rows.iter().map(|measured| {
+        let row = &measured.held;
+        let cost = format!("{:.2} {}", row.cost, usage.currency);
+        [
+            row.name.clone(),
+            row.leases.to_string(),
+            hours(row.gpu_seconds),
+            hours(row.waited_seconds),
+            cost,
+        ]
+    });
+    let header = [&usage.by.to_uppercase(), "LEASES", "GPU-HOURS", "WAITED", "COST"];
+    table_or("no GPU was lent in this time", header, rows)
 }
 
 /// `21 s`, `4 min 10 s`, `2 h 05 min`

@@ -131,7 +131,7 @@ fn load_with(
         }
         Source::BuiltIn => ("the built-in cluster.toml".to_owned(), BUILT_IN.to_owned()),
     };
-    load_text(origin, &text, environment, set_ports)
+    load_text(origin, &text, environment, set_ports).inspect(super::recall::remember)
 }
 
 fn load_text(

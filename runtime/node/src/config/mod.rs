@@ -9,6 +9,7 @@ mod error;
 mod load;
 mod parts;
 mod ports;
+mod recall;
 mod settings;
 mod table;
 mod users;
@@ -19,6 +20,7 @@ pub use self::load::ONE_MACHINE;
 pub use self::load::{BUILT_IN, Loaded, Source, load, load_here};
 pub use self::parts::Parts;
 pub use self::ports::{FoundPorts, Ports};
+pub(crate) use self::recall::recall;
 pub(crate) use self::settings::Platform;
 pub use self::settings::{
     CellSettings, ClusterSettings, Durability, GatewaySettings, KernelSettings, KubernetesSettings, NodeSettings,

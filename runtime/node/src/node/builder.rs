@@ -33,7 +33,8 @@ pub struct Configuration(Result<(ClusterConfig, Settings), config::Error>);
 
 impl From<ClusterConfig> for Configuration {
     fn from(config: ClusterConfig) -> Self {
-        (config, Settings::default()).into()
+        let settings = config::recall(&config);
+        (config, settings).into()
     }
 }
 
@@ -213,11 +214,12 @@ impl Drop for OnlyNode {
 
 /// The secrets of the node `name`. Only a node that is a whole new cluster makes its secrets: no other node has them yet.
 pub fn secrets_of(state: &StateDir, config: &ClusterConfig, name: &str) -> Result<Secrets, state_dir::Error> {
-    let is_alone = config.nodes.len() == 1;
+    let serves = config.node(name).is_some_and(|node| node.has(Role::Gateway));
+    // A host that has joined is alone in its file too. It would hand a token of its own making to gateways that join there.
+    let is_alone = config.nodes.len() == 1 && serves;
     if is_alone && !state.has_log_of(name) {
         return Secrets::open(state, None);
     }
-    let serves = config.node(name).is_some_and(|node| node.has(Role::Gateway));
     Secrets::shared(state, if serves { Clients::Served } else { Clients::None })
 }
 

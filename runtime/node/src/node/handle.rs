@@ -103,7 +103,11 @@ impl Context {
         let mut nodes = Connection::of(boot.config, boot.secrets).nodes;
         nodes.sort_by_key(|node| node.name != boot.table.name);
         let urls = nodes.iter().filter_map(|node| node.gateway.as_deref());
-        let mut client = Client::new(urls, boot.secrets.token.expose())?;
+        let mut client = match urls.clone().next() {
+            Some(_) => Client::new(urls, boot.secrets.token.expose())?,
+            // The configuration of a node that has joined lists no other node.
+            None => client::internal::client_without_gateways(),
+        };
         // A node without a gateway may not have the certificate's file.
         if let Some(Ok(certificate)) = boot.config.gateway.tls.as_ref().map(nbos_gateway::Tls::certificate) {
             client = client.trusting(&certificate);

@@ -95,3 +95,15 @@ fn unsupported(level: Level, newest: Level) -> Refusal {
     let why = format!("the cluster is at level {level}, and this node works up to level {newest}: {cure}");
     Subcode::LevelUnsupported.refusal(why)
 }
+
+/// The version in the report of a node of this program that works up to `level`.
+///
+/// Releases share their number, so a held node adds the level of its program. Otherwise it would look like the release before. A field of
+/// its own would not do, because the gateways of that release drop it.
+pub fn reported_version(level: Level) -> String {
+    let number = nbos_protocol::NodeReport::VERSION;
+    match level < Level::NEWEST {
+        true => format!("{number}+{}", Level::NEWEST),
+        false => number.to_owned(),
+    }
+}

@@ -23,6 +23,7 @@ use nbos_supervision::{ChildSpec, SupervisorHandle};
 use tokio::sync::watch;
 
 pub(crate) use self::level::outgrown;
+pub use self::level::reported_version;
 pub(crate) use self::monitor::Monitor;
 pub(crate) use self::readiness::{drain_at_sigusr1, keep_readiness};
 pub use self::reload::Reload;
@@ -83,7 +84,9 @@ impl Operation {
         root: &SupervisorHandle,
     ) -> anyhow::Result<()> {
         let digests = self.parts.borrow().digests(&[]);
-        let report = watch::Sender::new(NodeReport::new(self.levels.newest, mesh.incarnation().0, digests));
+        let mut report = NodeReport::new(self.levels.newest, mesh.incarnation().0, digests);
+        report.version = reported_version(report.level);
+        let report = watch::Sender::new(report);
         root.add(nbos_host::reporter(mesh.clone(), report.subscribe())).await?;
         let supervisor = root.nest("operation", nbos_supervision::Options::one_for_one()).await?;
         let node = (self.clone(), mesh.clone(), control.clone());
