@@ -8,7 +8,7 @@ use std::process::Command;
 use nbos::config::{Ports, Source, load};
 use nbos_integration::{Cluster, Shape};
 
-const VERSIONS: [&str; 2] = ["0b50b90", "74f5774"];
+pub(crate) const VERSIONS: [&str; 3] = ["0b50b90", "74f5774", "867f14a"];
 
 /// A file that describes a released version.
 pub(crate) fn released(version: &str, name: &str) -> PathBuf {
@@ -18,21 +18,21 @@ pub(crate) fn released(version: &str, name: &str) -> PathBuf {
         .join(name)
 }
 
-/// A list of every released version, one after the other.
-pub(crate) fn lines(name: &str) -> Vec<String> {
+/// A list of these released versions, one after the other.
+pub(crate) fn lines(versions: &[&str], name: &str) -> Vec<String> {
     let of = |version| {
         let text = fs::read_to_string(released(version, name)).expect("the list is there");
         assert!(text.lines().count() > 10, "{name} of {version} is cut off");
         text.lines().map(str::to_owned).collect::<Vec<_>>()
     };
-    VERSIONS.into_iter().flat_map(of).collect()
+    versions.iter().copied().flat_map(of).collect()
 }
 
 #[tokio::test]
 async fn every_command_and_flag_is_there() {
     let anywhere = Cluster::prepared(&Shape::default());
     let (mut asked, mut help) = (Vec::new(), String::new());
-    for line in lines("commands.txt") {
+    for line in lines(&VERSIONS, "commands.txt") {
         let words: Vec<&str> = line.split(' ').skip(1).collect();
         let (command, part): (Vec<&str>, Vec<&str>) = words.iter().partition(|word| !word.starts_with(['-', '<']));
         if help.is_empty() || asked != command {
@@ -55,9 +55,41 @@ fn the_configuration_is_still_read() {
 }
 
 #[test]
+fn every_route_is_in_the_table() {
+    // The name and the expression of a parameter may change, unless they spell a page's name.
+    let plain = |path: &str| {
+        let is_parameter = |part: &str| part.starts_with('{') && !part.starts_with("{page:");
+        Vec::from_iter(path.split('/').map(|part| if is_parameter(part) { "{}" } else { part })).join("/")
+    };
+    let routes = nbos_gateway::Endpoint::all().into_iter();
+    let routes: Vec<_> = routes
+        .map(|it| plain(&format!("{} {}", it.method, it.pattern)))
+        .collect();
+    for line in lines(&VERSIONS, "routes.txt") {
+        assert!(routes.contains(&plain(&line)), "`{line}` is gone");
+    }
+}
+
+/// The reference is made from the code, and has the keys that the shipped file leaves out.
+#[test]
+fn every_key_is_in_the_reference() {
+    let page = fs::read_to_string(crate::t00_tidy::root().join("docs/reference/configuration.md")).expect("the page");
+    for line in lines(&VERSIONS[2..], "keys.txt") {
+        let (table, key) = line.split_once(' ').expect("a table and a key");
+        let section = page
+            .split("\n#")
+            .find(|it| it.trim_start_matches(['#', ' ']).starts_with(&format!("`{table}`")));
+        assert!(
+            section.is_some_and(|it| it.contains(&format!("**`{key}`**"))),
+            "`{line}` is gone"
+        );
+    }
+}
+
+#[test]
 fn every_error_code_still_has_its_page() {
     let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/errors");
-    for code in lines("codes.txt") {
+    for code in lines(&VERSIONS, "codes.txt") {
         assert!(pages.join(format!("{code}.md")).exists(), "{code} is gone");
     }
 }

@@ -1,4 +1,4 @@
-//! The promise to programs. `released/74f5774/types.txt` is compiled here, not run: it imports every public name of that release, builds
+//! The promise to programs. Each `released/*/types.txt` is compiled here, not run: it imports every public name of its release, builds
 //! each struct by a literal and matches each enum in full. One more field or variant would break a program, and breaks this file.
 
 #![allow(dead_code, unused_imports)]
@@ -33,11 +33,45 @@ macro_rules! variants {
     };
 }
 
+/// The fields of a struct that may grow.
+macro_rules! some_fields {
+    ($type:ty { $($field:tt)+ }) => {
+        const _: () = {
+            fn read(value: &$type) {
+                $(let _ = &value.$field;)+
+            }
+        };
+    };
+}
+
+/// The variants of an enum that may grow.
+macro_rules! some_variants {
+    ($type:ty { $($variant:ident)+ }) => {
+        const _: () = {
+            type Released = $type;
+            fn is_released(value: &Released) -> bool {
+                matches!(value, $(Released::$variant { .. })|+)
+            }
+        };
+    };
+}
+
+macro_rules! methods {
+    ($type:ty { $($name:ident)+ }) => {
+        const _: () = {
+            fn name() {
+                $(let _ = <$type>::$name;)+
+            }
+        };
+    };
+}
+
 fn any<T>() -> T {
     unreachable!("this file is not run")
 }
 
 include!("../../released/74f5774/types.txt");
+include!("../../released/867f14a/types.txt");
 
 /// A program's own state machine has these methods and no others.
 struct Machine;

@@ -194,7 +194,7 @@ fn is_up(line: &str) -> bool {
 }
 
 /// Whether the parts of `pattern` between its `...` occur in the line, in their order.
-fn fits(pattern: &str, line: &str) -> bool {
+pub(crate) fn fits(pattern: &str, line: &str) -> bool {
     let mut parts = pattern.split("...");
     parts
         .try_fold(line, |rest, part| Some(rest.split_once(part)?.1))

@@ -7,14 +7,14 @@ use nbos::client::{Access, Client, Framing, UsageQuery};
 use nbos_integration::{Cells, Cluster, Http, Kernel, LONG, Shape};
 use serde_json::json;
 
-use super::t01_released::{lines, released};
+use super::t01_released::{VERSIONS, lines, released};
 use super::t70_corpus::python;
 
 /// The two sessions of 0b50b90.
 const ANALYSIS: &str = "1f5ab3cf-4234-4676-b6eb-ff6de0516707";
 const TRAINING: &str = "22d56a77-358c-4840-bb87-9c26a2650f27";
 
-/// What `analysis.ipynb` has in both versions.
+/// What `analysis.ipynb` has in all versions.
 const OF_ANALYSIS: [&str; 5] = [
     "numbers == [1, 2, 3, 4] and numbers is same",
     "big[0, 0] == -1 and big[399, 499] == 199_999 and np.shares_memory(big, view)",
@@ -23,30 +23,46 @@ const OF_ANALYSIS: [&str; 5] = [
     "os.environ['STAGE'] == 'released' and 'gone' not in globals()",
 ];
 
+/// The last state of `history.ipynb` of 867f14a, and the one at its mark `prepared`.
+const SPOILED: [&str; 2] = [
+    "len(rows) == 60_001 and first is rows[0]",
+    "done == [0, 1, 2] and stage == 'spoiled'",
+];
+const PREPARED: [&str; 1] = ["len(rows) == 60_000 and first is rows[0] and stage == 'raw'"];
+
+/// The backup of 867f14a can only be restored with its notebooks below this directory.
+const OF_BACKUP: &str = "/tmp/nbos-released";
+
 /// A cluster on a copy of a version's directory. `extra` is more of `cluster.toml`.
 async fn restarted(version: &str, extra: &str) -> Option<Cluster> {
+    let mut cluster = beside(version, "state", extra)?;
+    cluster.up().await;
+    assert_eq!(cluster.connection().token, "released");
+    Some(cluster)
+}
+
+/// A cluster that does not run yet, with a copy of a version's directory under this name.
+fn beside(version: &str, name: &str, extra: &str) -> Option<Cluster> {
     let Some(python) = python() else {
         eprintln!("skipped: the sessions use numpy and scikit-learn; .ci/python makes the environment");
         return None;
     };
-    let mut cluster = Cluster::prepared(&Shape {
+    let cluster = Cluster::prepared(&Shape {
         interpreter: Some(python),
         extra: extra.to_owned(),
         ..Shape::default()
     });
-    fs::create_dir(cluster.state_dir()).expect("a state directory");
+    fs::create_dir(cluster.path(name)).expect("a state directory");
     let packed = fs::File::open(released(version, "state.tar.zst")).expect("the released state");
     let mut tar = Command::new("tar")
         .args(["-x", "-C"])
-        .arg(cluster.state_dir())
+        .arg(cluster.path(name))
         .stdin(Stdio::piped())
         .spawn()
         .expect("tar runs");
     zstd::stream::copy_decode(packed, tar.stdin.take().expect("invariant: its input is a pipe"))
         .expect("it is unpacked");
     assert!(tar.wait().expect("tar ends").success());
-    cluster.up().await;
-    assert_eq!(cluster.connection().token, "released");
     Some(cluster)
 }
 
@@ -119,24 +135,100 @@ async fn sleepers_people_accounts_and_packages_of_a_released_version_go_on() {
     let Some(cluster) = restarted("74f5774", "[kernel]\ntake_files = true").await else {
         return;
     };
+    let usage = cluster.client().measured_usage("user", &UsageQuery::default()).await;
+    let rows = usage.expect("the accounts").rows;
+    assert!(
+        rows.iter().all(|row| row.in_use_seconds == row.held.gpu_seconds),
+        "{rows:?}"
+    );
+    for notebook in ["analysis.ipynb", "training.ipynb"] {
+        has_no_history(&kernel_of(&cluster.client(), notebook).await).await;
+    }
+    has_sleepers_and_people(&cluster, "state", &["h1", "h2", "h3"]).await;
+}
+
+#[tokio::test]
+async fn the_history_the_fork_and_the_export_of_a_released_version_go_on() {
+    let Some(cluster) = restarted("867f14a", "[kernel]\ntake_files = true").await else {
+        return;
+    };
+    let source = kernel_of(&cluster.client(), "history.ipynb").await;
+    let early = begun(&cluster, &["fork", &source.id, "--at", "prepared"]).await;
+    holds(&mut early.visit().await, &PREPARED).await;
+    let mut cells = source.visit().await;
+    holds(&mut cells, &SPOILED).await;
+    cells.ok("%mark spoiled").await;
+    for (host, mark, facts) in [
+        ("h1", "prepared", &PREPARED[..]),
+        ("h2", "spoiled", &SPOILED),
+        ("h3", "prepared", &PREPARED),
+    ] {
+        source.handover(Some(host)).await;
+        cells.ok(&format!("%checkout {mark}")).await;
+        holds(&mut cells, facts).await;
+    }
+    source.delete().await;
+    let fork = kernel_of(&cluster.client(), "fork.ipynb").await;
+    holds(&mut fork.visit().await, &SPOILED).await;
+    let imported = begun(&cluster, &["import", "--trust", "state/samples/history.nbos"]).await;
+    holds(&mut imported.visit().await, &SPOILED).await;
+}
+
+#[tokio::test]
+async fn heavy_sleepers_and_people_of_the_third_release_go_on() {
+    if let Some(cluster) = restarted("867f14a", "[kernel]\ntake_files = true").await {
+        has_sleepers_and_people(&cluster, "state", &["h1", "h2", "h3"]).await;
+    }
+}
+
+#[tokio::test]
+async fn heavy_the_backup_of_a_released_version_is_restored() {
+    let notebooks = format!("{OF_BACKUP}/notebooks");
+    let extra = format!("[kernel]\ntake_files = true\n[gateway]\nnotebooks = {notebooks:?}");
+    let Some(mut cluster) = beside("867f14a", "old", &extra) else {
+        return;
+    };
+    let is_ours = fs::create_dir(OF_BACKUP).is_ok();
+    fs::create_dir_all(notebooks).expect("a directory");
+    let verified = cluster.nbos(&["backup", "old/samples/backup", "--verify"]).await;
+    assert_eq!(verified.code, Some(0), "{verified:?}");
+    cluster.up().await;
+    // The new backup shares the directory, and so the chunks, with the old one.
+    for command in ["restore", "backup"] {
+        let ended = cluster.nbos(&[command, "old/samples/backup"]).await;
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    }
+    for notebook in ["history.ipynb", "fork.ipynb"] {
+        let kernel = kernel_of(&cluster.client(), notebook).await;
+        holds(&mut kernel.visit().await, &SPOILED).await;
+    }
+    has_sleepers_and_people(&cluster, "old", &["h2"]).await;
+    drop(cluster);
+    if is_ours {
+        fs::remove_dir_all(OF_BACKUP).expect("the directory is removed");
+    }
+}
+
+/// The kernel whose id a command prints.
+async fn begun(cluster: &Cluster, command: &[&str]) -> Kernel {
+    let ended = cluster.nbos(command).await;
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    Kernel::new(cluster.client(), ended.stdout.trim().to_owned())
+}
+
+/// Checks all that the samples have from 74f5774 on. `sample` names the copy of the version's directory.
+async fn has_sleepers_and_people(cluster: &Cluster, sample: &str, hosts: &[&str]) {
     let admin = cluster.client();
     let usage = admin
         .measured_usage("user", &UsageQuery::default())
         .await
         .expect("the accounts");
     assert_eq!(usage.rows.iter().map(|row| row.held.leases).sum::<u64>(), 2);
-    assert!(
-        usage.rows.iter().all(|row| row.in_use_seconds == row.held.gpu_seconds),
-        "{usage:?}"
-    );
     let (analysis, training) = (
         kernel_of(&admin, "analysis.ipynb").await,
         kernel_of(&admin, "training.ipynb").await,
     );
-    for kernel in [&analysis, &training] {
-        has_no_history(kernel).await;
-    }
-    for host in ["h1", "h2", "h3"] {
+    for host in hosts {
         for kernel in [&analysis, &training] {
             kernel.handover(Some(host)).await;
         }
@@ -150,7 +242,7 @@ async fn sleepers_people_accounts_and_packages_of_a_released_version_go_on() {
         holds(&mut training.open(Framing::V1).await, &["count == 600"]).await;
     }
 
-    let token = fs::read_to_string(cluster.state_dir().join("secrets/ada")).expect("her token");
+    let token = fs::read_to_string(cluster.path(sample).join("secrets/ada")).expect("her token");
     let ada = Client::at(&cluster.node("h1").gateway(), token.trim()).expect("a client");
     let hers = kernel_of(&ada, "hers.ipynb").await;
     holds(&mut hers.open(Framing::V1).await, &["secret == 'of ada'"]).await;
@@ -164,7 +256,8 @@ async fn sleepers_people_accounts_and_packages_of_a_released_version_go_on() {
 /// Wrong ids and bodies do no harm, and are told from a route that is gone.
 async fn every_route_is_there(cluster: &Cluster) {
     let http = Http::new(cluster.node("h1").gateway_address(), "released");
-    for line in lines("routes.txt") {
+    // Later lists have the pages too, which this cluster does not serve.
+    for line in lines(&VERSIONS[..2], "routes.txt") {
         let (method, path) = line.split_once(' ').expect("a method and a path");
         if path == "/api/cluster/events" {
             // It never ends.

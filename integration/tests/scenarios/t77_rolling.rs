@@ -1,9 +1,11 @@
 //! Machines change one after the other while cells run: their version, their secret, their files and their number.
 //!
-//! A node that is held at level 1 stands for the version before: it can read neither the request nor the log entry of `nbos settings`.
-//! `integration/next-version/build` makes a second program, which stands for the version after.
+//! A node that is held at level 1 stands for an old version: it can read neither the request nor the log entry of `nbos settings`.
+//! `integration/next-version/build` makes a second program, which stands for the version after. `integration/released/build` makes the
+//! program of the last release.
 
 use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -126,7 +128,7 @@ async fn heavy_an_upgrade_waits_for_a_long_cell_and_fails_no_cell() {
     says(&fleet, "settings price 2", 1, "held back or down: h2, h3").await;
     restarts(&mut fleet, "h2").await;
     restarts(&mut fleet, "h3").await;
-    ends(command, 0, "the cluster is at level 2").await;
+    ends(command, 0, "the cluster is at level 3").await;
     says(&fleet, "settings price 2", 0, "command").await;
     for worker in workers {
         worker.has_failed_no_cell().await;
@@ -193,6 +195,132 @@ async fn heavy_an_upgrade_to_another_build_fails_no_cell() {
     fleet.program = this;
     fleet.boot("h3");
     fleet.ends_with("h3", "NB0241").await;
+}
+
+/// The program of the last release. Its absence is said.
+pub(crate) fn released_program() -> Option<PathBuf> {
+    let program = nbos_integration::program().with_file_name("nbos-867f14a");
+    if !program.exists() {
+        eprintln!("skipped: integration/released/build makes the released program, from the git history");
+    }
+    program.exists().then_some(program)
+}
+
+#[tokio::test]
+async fn heavy_a_cluster_of_the_last_release_is_upgraded_and_fails_no_cell() {
+    let Some(old) = released_program() else { return };
+    let mut fleet = Fleet::empty();
+    let new = std::mem::replace(&mut fleet.program, old.clone());
+    fs::create_dir(fleet.path("notebooks")).expect("a directory");
+    let tables = format!(
+        "{NEW}[kernel]\ntake_files = true\n[gateway]\nnotebooks = {:?}\n",
+        fleet.path("notebooks")
+    );
+    configure(&fleet, &tables);
+    NAMES.iter().for_each(|name| fleet.boot(name));
+    fleet.hosts_are_up(3).await;
+    let later = fleet.kernel().await;
+    later.visit().await.ok("%nbos durable later").await;
+    let workers = [fleet.kernel().await, later].map(|kernel| Worker::start(&fleet, &kernel));
+    let kernel = fleet.kernel().await;
+    kernel
+        .visit()
+        .await
+        .ok("import pathlib; n = 0; big = bytearray(2 << 20); log = pathlib.Path('log'); log.touch()")
+        .await;
+    kernel.visit().await.ok("%mark first").await;
+
+    // The gateway and the executor are of either version. The node that restarts next is paused, and so runs no cells.
+    uses_every_feature(&fleet, &kernel, 1, ("h1", "h1")).await;
+    fleet.program = new.clone();
+    let (command, mut round) = (upgrade(&fleet), 1);
+    for (name, ways) in [
+        ("h1", &[("h2", "h2")][..]),
+        ("h2", &[("h3", "h1"), ("h1", "h3")]),
+        ("h3", &[("h1", "h2")]),
+    ] {
+        assert_eq!(asked(&fleet).await, name);
+        for way in ways {
+            round += 1;
+            uses_every_feature(&fleet, &kernel, round, *way).await;
+        }
+        says(&fleet, "drain h1 --no-interrupt", 1, "NB0240").await;
+        // A scheduled backup may still have the old program.
+        fleet.program = old.clone();
+        says(
+            &fleet,
+            &format!("backup {}", fleet.path("backups").display()),
+            0,
+            "3 sessions",
+        )
+        .await;
+        fleet.program = new.clone();
+        fleet.terminate(name).await;
+        boot(&mut fleet, name, &tables).await;
+    }
+    ends(command, 0, "the cluster is at level 3").await;
+    uses_every_feature(&fleet, &kernel, round + 1, ("h2", "h3")).await;
+    let mut cells = kernel.visit().await;
+    cells.ok("%checkout first").await;
+    assert_eq!(cells.value("[n, sum(big)]").await, json!([0, 0]));
+    for worker in workers {
+        worker.has_failed_no_cell().await;
+    }
+
+    fleet.terminate("h3").await;
+    fleet.program = old;
+    fleet.boot("h3");
+    fleet.ends_with("h3", "NB0241").await;
+}
+
+/// One round of `durable later`, undo, files, fork, export, backup and restore. Each round adds one to the kernel's counts.
+async fn uses_every_feature(fleet: &Fleet, kernel: &Kernel, round: usize, (gateway, executor): (&str, &str)) {
+    eprintln!("round {round}: through {gateway} on {executor}");
+    let client = fleet.client_of(gateway);
+    let nbos = async |line: String| {
+        let line = format!("{line} --url http://{}", fleet.gateway(gateway));
+        let ended = fleet.nbos(&line.split(' ').collect::<Vec<_>>()).await;
+        assert_eq!(ended.code, Some(0), "{line}: {ended:?}");
+        ended.stdout.trim().to_owned()
+    };
+    assert_eq!(kernel.handover(Some(executor)).await, executor);
+    let mut notebook = kernel.notebook(client.clone());
+    let step = "n += 1; big[n] = 1; log.write_text(log.read_text() + 'x')";
+    for code in [
+        "%nbos durable later",
+        step,
+        "%nbos durable now",
+        "n = big = None",
+        "%undo",
+    ] {
+        notebook.ok(code).await;
+    }
+    assert_eq!(
+        notebook.value("[n, sum(big), len(log.read_text())]").await,
+        json!([round, round, round])
+    );
+
+    let name = format!("{round}.txt");
+    for (piece, number) in [("b25l", 1), ("dHdv", -1)] {
+        client.upload("new.txt", piece, Some(number)).await.expect("an upload");
+    }
+    client.rename_file("new.txt", &name).await.expect("a new name");
+    let uploaded = format!("open({:?}).read()", fleet.path("notebooks").join(name));
+    assert_eq!(notebook.value(&uploaded).await, json!("onetwo"));
+
+    let [backups, export] = ["backups", &format!("{round}.nbos")].map(|name| fleet.path(name).display().to_string());
+    let has_the_state = async |id: &str| {
+        let copy = Kernel::new(client.clone(), id.to_owned());
+        assert_eq!(copy.visit().await.value("[n, sum(big)]").await, json!([round, round]));
+        copy.delete().await;
+    };
+    let fork = nbos(format!("fork {}", kernel.id)).await;
+    nbos(format!("backup {backups}")).await;
+    has_the_state(&fork).await;
+    nbos(format!("restore {backups} --kernel {fork}")).await;
+    has_the_state(&fork).await;
+    nbos(format!("export {} {export}", kernel.id)).await;
+    has_the_state(&nbos(format!("import --trust {export}")).await).await;
 }
 
 #[tokio::test]
@@ -264,7 +392,7 @@ async fn heavy_an_upgrade_is_repeated_after_kill_9_at_each_step() {
     NAMES.iter().for_each(|name| fleet.kill_9(name));
     NAMES.iter().for_each(|name| fleet.boot(name));
     fleet.hosts_are_up(3).await;
-    ends(upgrade(&fleet), 0, "the cluster is at level 2").await;
+    ends(upgrade(&fleet), 0, "the cluster is at level 3").await;
     says(&fleet, "settings price 2", 0, "command").await;
     assert_eq!(kernel.visit().await.value("before").await, json!(7));
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The whole answer to a request that comes in two pieces.
-async fn get(address: &str, path: &str, token: &str) -> String {
+pub(crate) async fn get(address: &str, path: &str, token: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("the port is open");
     let rest = format!("T {path} HTTP/1.1\r\nhost: x\r\nauthorization: token {token}\r\nconnection: close\r\n\r\n");
     for piece in ["GE", &rest] {
