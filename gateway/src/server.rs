@@ -230,6 +230,11 @@ impl Gateway {
             metrics: Arc::clone(&metrics),
             started_us: now_us(),
         });
+        let collect = nbos_contents::internal::collect(Arc::clone(&app.homes));
+        let uploads = app
+            .files
+            .clone()
+            .map(|files| nbos_files::internal::collector(files, collect));
         let threads = Threads::default();
         let http = HttpArguments {
             address,
@@ -238,7 +243,7 @@ impl Gateway {
             app,
             threads: threads.clone(),
         };
-        for child in children(mesh, http) {
+        for child in uploads.into_iter().chain(children(mesh, http)) {
             if let Err(error) = supervisor.add(child).await {
                 let _ = parent.remove(NAME).await;
                 return Err(supervision(&error));

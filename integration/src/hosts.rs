@@ -16,6 +16,7 @@ use crate::disk::with_small_disks;
 use crate::network::Network;
 use crate::oracle::whole;
 use crate::process::{MARK, is_alive_inside, kill_9, marked, signal};
+use crate::raw::Http;
 use crate::wait::{LONG, SHORT, eventually, holds, within};
 
 const NAMES: [&str; 3] = ["h1", "h2", "h3"];
@@ -89,7 +90,9 @@ impl Hosts {
         let mut configuration = format!("{extra}\n[python]\npackages = []\n");
         if disk.is_some() {
             let served = hosts.project();
-            configuration.push_str(&format!("[gateway]\nnotebooks = {served:?}\ntrash = false\n"));
+            configuration.push_str(&format!(
+                "[gateway]\nnotebooks = {served:?}\ntrash = false\nplain_http = true\n"
+            ));
         }
         for name in NAMES {
             let address = hosts.network.address(name);
@@ -215,6 +218,11 @@ impl Hosts {
             .map(|name| format!("http://{}:8888", self.network.address(name)))
             .collect();
         Client::new(urls.iter().map(String::as_str), TOKEN).expect("gateways of cluster.toml")
+    }
+
+    /// Plain requests to one gateway, with a user's token or the cluster's.
+    pub fn http(&self, name: &str, token: Option<&str>) -> Http {
+        Http::new(format!("{}:8888", self.network.address(name)), token.unwrap_or(TOKEN))
     }
 
     /// Where kernels work on machines with disks of their own.

@@ -9,12 +9,12 @@ use nbos_objects::BlobId;
 
 use crate::entry::{Entry, Kind};
 use crate::files::{Files, blocking};
-use crate::index::{Change, Put};
+use crate::index::Change;
 use crate::machine::FORMAT;
-use crate::mark::Mark;
 use crate::name::Name;
+use crate::staying::last_copy;
 
-/// The time for one chunk to travel, or for this node's index to catch up.
+/// The time for one chunk to travel.
 const WITHIN: Duration = Duration::from_secs(20);
 
 /// Files in one entry of the index's log.
@@ -33,9 +33,20 @@ impl Files {
         let files = self.clone();
         Ok(blocking(move || {
             let index = files.0.index.mirror.read();
-            let all = index.since(0).map(|(name, known)| (name, &known.entry));
-            let there = all.filter(|(_, entry)| !matches!(entry.kind, Kind::Gone | Kind::Stays(_)));
-            let copy = stored::encode(FORMAT, &there.collect::<Vec<_>>());
+            let mut there = Vec::new();
+            for (name, known) in index.since(0) {
+                match known.entry.kind {
+                    Kind::Gone => {}
+                    // Both versions are restored in their order, so that the last copy is not taken for the newest.
+                    Kind::Stays(_) => there.extend(
+                        last_copy(&index, name)
+                            .into_iter()
+                            .flat_map(|copy| [(name, copy), (name, &known.entry)]),
+                    ),
+                    _ => there.push((name, &known.entry)),
+                }
+            }
+            let copy = stored::encode(FORMAT, &there);
             (copy, index.chunks().collect())
         })
         .await)
@@ -92,19 +103,5 @@ impl Files {
         let ((done, outcome), work) = (tokio::sync::oneshot::channel(), work(self.clone()));
         self.spawn(async move { drop(done.send(work.await)) });
         outcome.await.expect("invariant: work on chunks does not panic")
-    }
-
-    /// Returns when this node knows all that the index had at the call. An empty change is answered with the index's version.
-    async fn catch_up(&self) -> Result<(), String> {
-        let nothing = Put {
-            id: uuid::Uuid::new_v4().as_u64_pair().0,
-            mark: Mark::default(),
-            changes: Vec::new(),
-        };
-        let version = self.0.index.put(nothing).await?.version;
-        match self.0.index.mirror.reach(version, WITHIN).await {
-            true => Ok(()),
-            false => Err("this node does not hear of changes of files".to_owned()),
-        }
     }
 }

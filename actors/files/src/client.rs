@@ -9,6 +9,7 @@ use nbos_supervision::{ChildSpec, ScopedTask, spawn_scoped};
 use tokio::time::Instant;
 
 use crate::index::{Put, Taken};
+use crate::mark::Mark;
 use crate::mirror::Mirror;
 use crate::service::{Arguments, FilesRequest};
 
@@ -47,6 +48,23 @@ impl IndexClient {
     pub(crate) async fn put(&self, put: Put) -> Result<Taken, String> {
         let deadline = Instant::now() + PUT_WITHIN;
         self.client.ask_until(&FilesRequest::Put(put), deadline).await
+    }
+
+    /// A version that has all changes that were acknowledged before the call.
+    pub(crate) async fn version(&self) -> Result<u64, String> {
+        self.client
+            .ask_until(&FilesRequest::Version, Instant::now() + PUT_WITHIN)
+            .await
+    }
+
+    /// The same from control nodes of any release, which answer an empty change with their version.
+    pub(crate) async fn version_by_writing(&self) -> Result<u64, String> {
+        let nothing = Put {
+            id: uuid::Uuid::new_v4().as_u64_pair().0,
+            mark: Mark::default(),
+            changes: Vec::new(),
+        };
+        Ok(self.put(nothing).await?.version)
     }
 
     async fn follow(self) {

@@ -36,7 +36,7 @@ pub(crate) enum Kind {
 }
 
 /// Tells versions of a file apart. Every host gives a file the time that it had where it was written.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Stamp {
     pub(crate) size: u64,
     /// Unix time of the last change, nanoseconds.

@@ -26,11 +26,12 @@ use crate::mark::{Mark, Marks, Sight};
 use crate::name::{Name, Names};
 use crate::probe::Shared;
 use crate::publish::shown;
+use crate::staying::with_last_copies;
 use crate::workers::Workers;
 use crate::write_files::{Placed, Placer};
 
 /// Largest directories come over a slow link in this time.
-const FETCH_WITHIN: Duration = Duration::from_secs(600);
+pub(crate) const FETCH_WITHIN: Duration = Duration::from_secs(600);
 
 /// A host that lags behind the others' index for longer goes on with what it has.
 const REACH_WITHIN: Duration = Duration::from_secs(10);
@@ -38,17 +39,8 @@ const REACH_WITHIN: Duration = Duration::from_secs(10);
 /// Objects live ten minutes at least.
 const TIDY_EVERY: Duration = Duration::from_secs(600);
 
-/// Hosts that keep the content of a file, besides those that have used it.
-const COPIES: usize = 3;
-
-/// Chunks fetched in one go, 64 MiB.
-const CHUNKS_AT_ONCE: usize = 16;
-
 /// Files that are named to the user of a directory which lacks many.
-const MOST_NAMED: usize = 5;
-
-/// Files of one directory that a session lists because they are on one host alone.
-const MOST_STAYING: usize = 100;
+pub(crate) const MOST_NAMED: usize = 5;
 
 /// Pause before a file that could not be put here is tried again.
 const RETRY: Duration = Duration::from_secs(5);
@@ -69,7 +61,11 @@ pub(crate) struct Inner {
     folders: Mutex<BTreeMap<PathBuf, Arc<Folder>>>,
     shared: Shared,
     /// All hosts of the cluster.
-    hosts: Hosts,
+    pub(crate) hosts: Hosts,
+    /// The newest version that this node has written.
+    written: AtomicU64,
+    /// The time at which a request waited for the control nodes in vain, unless they have answered since.
+    pub(crate) cut_off: Mutex<Option<Instant>>,
     /// The node's own: connections between object stores outlive a gateway's threads.
     runtime: Handle,
 }
@@ -82,6 +78,8 @@ pub type Hosts = Arc<dyn Fn() -> Vec<NodeName> + Send + Sync>;
 struct Folder {
     /// Held by the task that changes it.
     turn: tokio::sync::Mutex<()>,
+    /// Held from the first write of a file until all are noted.
+    placing: Mutex<()>,
     /// All changes up to this version of the index are in it, but for what it lacks.
     upto: AtomicU64,
     /// The newest change that concerned it.
@@ -117,6 +115,8 @@ impl Files {
             folders: Mutex::default(),
             shared: Shared::default(),
             hosts,
+            written: AtomicU64::default(),
+            cut_off: Mutex::default(),
             runtime: Handle::current(),
         }))
     }
@@ -163,6 +163,11 @@ impl Files {
         let (version, wanted) = self.wanted(folder, &here);
         let (files, at) = (self.clone(), folder.to_owned());
         let (wanted, missing) = blocking(move || files.sort_out(&at, wanted)).await;
+        // A node that has just started may have the index before it knows the hosts.
+        let deadline = Instant::now() + REACH_WITHIN;
+        while !missing.is_empty() && (self.0.hosts)().is_empty() && Instant::now() < deadline {
+            tokio::time::sleep(REACH_WITHIN / 200).await;
+        }
         if !missing.is_empty()
             && let Err(error) = self
                 .0
@@ -197,7 +202,7 @@ impl Files {
 
     /// What the user of a directory is to be told: what is not as it should be, and which files were changed in two places after `since`.
     pub fn news(&self, folder: &Path, since: u64) -> Vec<String> {
-        let here = self.folder(folder);
+        let (here, away) = (self.folder(folder), self.news_of_staying(folder));
         let lacks = here.lacks.lock();
         let lacking = lacks.files.iter().filter_map(|(name, why)| Some((name, why.as_ref()?)));
         let more = lacking.clone().count().saturating_sub(MOST_NAMED);
@@ -210,28 +215,10 @@ impl Files {
         let name = self.name(folder);
         let below = name.below();
         let index = self.0.index.mirror.read();
-        let away = index
-            .staying(&name)
-            .into_iter()
-            .filter(|(_, host)| *host != self.0.mesh.local().as_str());
-        let away = away.take(MOST_NAMED).map(|(name, host)| {
-            let path = shown(&self.0.names.path(name), folder);
-            format!(
-                "NB0915: '{path}' is on host {host} alone: a cell whose code names it runs there, if the session can"
-            )
-        });
         let clashes = index.clashes().filter(|clash| clash.version > since);
         let clashes = clashes.filter(|clash| below.contains(&clash.name));
         let clashes = clashes.map(|clash| self.tell(clash, folder));
         lacking.chain(more).chain(away).chain(clashes).collect()
-    }
-
-    /// The files below a directory that are on one host alone, by their paths from there, with that host.
-    pub fn staying(&self, folder: &Path) -> Vec<(String, String)> {
-        let index = self.0.index.mirror.read();
-        let staying = index.staying(&self.name(folder)).into_iter();
-        let staying = staying.map(|(name, host)| (shown(&self.0.names.path(name), folder), host.to_owned()));
-        staying.take(MOST_STAYING).collect()
     }
 
     /// Forgets the files of a deleted session that worked in a directory of its own: no other session can find them.
@@ -245,42 +232,11 @@ impl Files {
                 entry: Entry::default(),
                 had: u64::MAX,
             };
-            files.map(change).collect()
+            with_last_copies(&index, files.map(change).collect())
         };
         if let Err(why) = self.change(changes).await {
             tracing::warn!(why, session, "files of a deleted session are kept");
         }
-    }
-
-    /// Brings here what this host is to keep: every chunk is on three hosts, whichever hosts come and go.
-    pub async fn keep(&self) {
-        self.clear_shelves().await;
-        self.keep_among((self.0.hosts)()).await;
-    }
-
-    /// Brings here what this host is to keep when another one has left. True when it has all of that.
-    pub async fn keep_without(&self, leaving: &NodeName) -> bool {
-        let mut hosts = (self.0.hosts)();
-        hosts.retain(|host| host != leaving);
-        self.keep_among(hosts).await
-    }
-
-    async fn keep_among(&self, hosts: Vec<NodeName>) -> bool {
-        let (files, mut has_all) = (self.clone(), true);
-        let missing = blocking(move || {
-            let local = files.0.mesh.local();
-            let kept = files.chunks().into_iter().filter(|chunk| keeps(local, &hosts, chunk));
-            files.0.objects.missing(&kept.collect::<BTreeSet<_>>())
-        });
-        for chunks in missing.await.chunks(CHUNKS_AT_ONCE) {
-            let peers = self.peers();
-            let fetched = self.0.objects.fetch(chunks, &peers, FETCH_WITHIN, |_| ());
-            if let Err(error) = fetched.await {
-                tracing::info!(%error, "content of files is not kept here yet");
-                has_all = false;
-            }
-        }
-        has_all
     }
 
     /// Which version of the index this host knows.
@@ -359,29 +315,84 @@ impl Files {
         )
     }
 
-    /// Bytes of the files below a directory, these left out.
-    pub(crate) fn bytes_besides(&self, folder: &Path, names: BTreeSet<&Name>) -> u64 {
-        let index = self.0.index.mirror.read();
-        let files = index
-            .below(&self.name(folder))
-            .filter(|(name, _)| !names.contains(name));
-        files
-            .filter(|(_, known)| matches!(known.entry.kind, Kind::File(_)))
-            .map(|(_, known)| known.entry.stamp.size)
-            .sum()
+    /// The files at or below a path that could not be put into a directory, and why.
+    pub(crate) fn lacking_at(&self, folder: &Path, path: &Path) -> Vec<(Name, String)> {
+        let (here, name) = (self.folder(folder), self.name(path));
+        let lacks = here.lacks.lock();
+        let lacking = lacks
+            .files
+            .get_key_value(&name)
+            .into_iter()
+            .chain(lacks.files.range(name.below()));
+        lacking
+            .filter_map(|(name, why)| Some((name.clone(), why.clone()?)))
+            .collect()
+    }
+
+    /// Waits until the files that are being written into a directory at this moment are noted.
+    pub(crate) fn wait_for_placing(&self, folder: &Path) {
+        let overlaps = |(path, _): &(&PathBuf, _)| path.starts_with(folder) || folder.starts_with(path);
+        let busy: Vec<_> = self
+            .0
+            .folders
+            .lock()
+            .iter()
+            .filter(overlaps)
+            .map(|(_, it)| Arc::clone(it))
+            .collect();
+        for here in busy {
+            drop(here.placing.try_lock_for(REACH_WITHIN));
+        }
+    }
+
+    /// Waits until this node's copy of the index has the node's own changes.
+    pub(crate) async fn hear_own_changes(&self) {
+        self.0
+            .index
+            .mirror
+            .reach(self.0.written.load(Ordering::Acquire), REACH_WITHIN)
+            .await;
+    }
+
+    /// This version has come onto the disk.
+    fn arrive(&self, name: Name, version: u64, entry: &Entry) {
+        let path = self.path(&name);
+        self.0.had.note(name, version, entry);
+        if !matches!(entry.kind, Kind::Gone | Kind::Stays(_)) {
+            self.0.workers.arrive(&path);
+        }
     }
 
     /// Has the control nodes take changes in. Returns what the user is to be told.
     pub(crate) async fn put(&self, folder: &Path, put: Put) -> Result<Vec<String>, String> {
-        let taken = self.0.index.put(put.clone()).await?;
+        let changes = with_last_copies(&self.0.index.mirror.read(), put.changes.clone());
+        let taken = self
+            .0
+            .index
+            .put(Put {
+                id: put.id,
+                mark: put.mark.clone(),
+                changes,
+            })
+            .await?;
+        self.0.written.fetch_max(taken.version, Ordering::AcqRel);
         for change in put.changes {
-            self.0.had.note(change.name, taken.version, &change.entry);
+            self.arrive(change.name, taken.version, &change.entry);
         }
         let here = self.folder(folder);
         here.newest.fetch_max(taken.version, Ordering::AcqRel);
         // Where nothing else has come between, there is nothing to bring.
         let before = taken.version.saturating_sub(1);
-        if taken.clashes.is_empty() {
+        // A command that changed nothing is answered with the version of another one.
+        let is_own = self
+            .0
+            .index
+            .mirror
+            .read()
+            .since(before)
+            .next()
+            .is_some_and(|(_, known)| known.version == taken.version && known.mark == put.mark);
+        if is_own && taken.clashes.is_empty() {
             let _ = here
                 .upto
                 .compare_exchange(before, taken.version, Ordering::AcqRel, Ordering::Acquire);
@@ -430,9 +441,10 @@ impl Files {
 
     /// What is not in the directory yet, and the chunks that this host lacks for it.
     fn sort_out(&self, folder: &Path, mut wanted: Vec<(Name, Known)>) -> (Vec<(Name, Known)>, Vec<BlobId>) {
-        wanted.retain(|(name, known)| {
+        wanted.retain_mut(|(name, known)| {
+            self.fall_back(name, known);
             let is_here = self.0.marks.see(&known.mark, &self.0.names) == Sight::Same
-                || matches!(&known.entry.kind, Kind::Stays(host) if *host == self.host())
+                || matches!(known.entry.kind, Kind::Stays(_))
                 || Entry::at(&self.0.names.path(name)).is_ok_and(|found| {
                     found.is_some_and(|found| found.is(&known.entry) && !known.is_ambiguous(found.stamp))
                 });
@@ -452,7 +464,9 @@ impl Files {
 
     /// Returns what the directory lacks then, and why.
     fn place(&self, folder: &Path, wanted: Vec<(Name, Known)>) -> BTreeMap<Name, Option<String>> {
-        let (copied, wanted): (Vec<_>, Vec<_>) = wanted
+        let here = self.folder(folder);
+        let _placing = here.placing.lock();
+        let (copied, mut wanted): (Vec<_>, Vec<_>) = wanted
             .into_iter()
             .partition(|(_, known)| self.0.marks.see(&known.mark, &self.0.names) == Sight::Copied);
         let why = "this directory has the mark of another host's, a file '.nbos-…'; if it is a copy, delete that file";
@@ -460,6 +474,8 @@ impl Files {
             .into_iter()
             .map(|(name, _)| (name, Some(why.to_owned())))
             .collect();
+        let deleted = wanted.extract_if(.., |(name, known)| self.may_be_deleted(name, known));
+        lacking.extend(deleted.map(|(name, _)| (name, None)));
         let folders = {
             let index = self.0.index.mirror.read();
             let below = index.below(&self.name(folder));
@@ -483,7 +499,7 @@ impl Files {
                 continue;
             };
             match placed {
-                Placed::Here => self.0.had.note(name.clone(), known.version, &known.entry),
+                Placed::Here => self.arrive(name.clone(), known.version, &known.entry),
                 Placed::Changing => {
                     lacking.insert(name.clone(), None);
                 }
@@ -527,13 +543,6 @@ impl Files {
     }
 }
 
-/// Whether a chunk is this host's to keep, of all that there are. Another host that comes or goes changes that for few chunks.
-fn keeps(host: &NodeName, hosts: &[NodeName], chunk: &BlobId) -> bool {
-    let weight = |host: &NodeName| BlobId::of(format!("{host} {chunk}").as_bytes());
-    let own = weight(host);
-    hosts.iter().filter(|other| weight(other) > own).count() < COPIES
-}
-
 impl fmt::Debug for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Files")
@@ -552,24 +561,4 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     tokio::task::spawn_blocking(work)
         .await
         .expect("invariant: work on files does not panic")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn three_hosts_keep_a_chunk_and_few_chunks_move_with_a_host() {
-        let all: Vec<NodeName> = ["h1", "h2", "h3", "h4", "h5"].map(NodeName::from).into();
-        let keepers = |hosts: &[NodeName], chunk: &BlobId| -> Vec<NodeName> {
-            let keepers = hosts.iter().filter(|host| keeps(host, hosts, chunk));
-            keepers.cloned().collect()
-        };
-        for number in 0..100_u8 {
-            let chunk = BlobId::of(&[number]);
-            let (before, after) = (keepers(&all, &chunk), keepers(&all[..4], &chunk));
-            assert_eq!((before.len(), after.len()), (3, 3));
-            assert!(before.iter().all(|host| *host == all[4] || after.contains(host)));
-        }
-    }
 }

@@ -5,13 +5,16 @@
 //! directory of this host, and [`Files::bring`] makes the directory what the index says, before anything here needs it (`write_files`).
 //! The `service` answers for the index on control nodes; every node has a copy (`mirror`).
 
+mod arrivals;
 mod backup;
 mod client;
+mod current;
 mod entry;
 mod files;
 mod folders;
 mod had;
 mod index;
+mod keep;
 mod leftovers;
 mod listing;
 mod machine;
@@ -20,10 +23,13 @@ mod mirror;
 mod name;
 mod probe;
 mod publish;
+mod room;
 mod service;
 mod share;
 mod shelf;
 mod sqlite;
+mod staying;
+mod uploads;
 mod workers;
 mod write_files;
 #[cfg(test)]
@@ -38,3 +44,12 @@ pub use probe::{SharedDirectoryProbe, SharedDirectoryProbe as Lookout};
 pub use publish::{Published, Waits};
 pub use service::{Arguments, IndexService, IndexService as Registrar};
 pub use shelf::Shelf;
+
+/// The parts that only the other crates of nbos use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::arrivals::publish_after_cell;
+    pub use crate::current::{Difference, catch_up, difference};
+    pub use crate::share::share;
+    pub use crate::uploads::{Collect, Forwarded, Reply, Route, collector};
+}

@@ -104,8 +104,12 @@ impl Marks {
     }
 }
 
-#[cfg(test)]
 impl Mark {
+    pub(crate) fn folder(&self) -> &Name {
+        &self.folder
+    }
+
+    #[cfg(test)]
     pub(crate) fn named(name: &str) -> Self {
         Self {
             folder: Name::default(),

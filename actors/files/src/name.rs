@@ -19,6 +19,16 @@ impl Name {
         Self([stem, b"/"].concat())..Self([stem, b"0"].concat())
     }
 
+    /// The name as a path, for its parts. It need not lead to the file.
+    pub(crate) fn as_path(&self) -> &Path {
+        Path::new(OsStr::from_bytes(&self.0))
+    }
+
+    /// The name under which the index keeps the last copy of a file that stays. No path has a zero byte.
+    pub(crate) fn of_last_copy(&self) -> Self {
+        Self([b"\0copies/", self.0.as_slice()].concat())
+    }
+
     /// The name with something behind it.
     pub(crate) fn with(&self, ending: &str) -> Self {
         Self([self.0.as_slice(), ending.as_bytes()].concat())
@@ -40,7 +50,7 @@ impl Names {
 
     pub(crate) fn path(&self, name: &Name) -> PathBuf {
         // A path from the root replaces the directory.
-        self.projects.join(OsStr::from_bytes(&name.0))
+        self.projects.join(name.as_path())
     }
 }
 

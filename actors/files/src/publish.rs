@@ -10,11 +10,13 @@ use nbos_isolation::Links;
 use nbos_objects::{BlobId, CHUNK_BYTES, Chunks};
 use nbos_protocol::Refusal;
 
+use crate::arrivals::is_gone;
 use crate::entry::{Entry, Kind, Piece, is_missing};
 use crate::files::{Files, blocking};
 use crate::index::{Change, Put};
 use crate::mark::Mark;
 use crate::name::Name;
+use crate::room::{Demand, MAX_BYTES};
 use crate::sqlite;
 use crate::write_files::open_plain;
 
@@ -23,9 +25,6 @@ const SMALL: u64 = 256 << 10;
 
 /// Chunks read and stored at once.
 const AT_ONCE: usize = 4;
-
-/// What the files below one directory may take. Each host of the project has them twice, in the directory and in chunks.
-const MAX_BYTES: u64 = 1 << 30;
 
 /// Hears what stands in the way while it is tried again.
 pub type Waits = Arc<dyn Fn(Refusal) + Send + Sync>;
@@ -41,9 +40,11 @@ pub struct Published {
 
 /// The writer of the files.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Writer {
+pub(crate) enum Writer {
     Done,
     Runs,
+    /// The directory is a whole home.
+    Gateway,
 }
 
 /// A file that has to be read.
@@ -88,7 +89,7 @@ impl Files {
         published
     }
 
-    async fn publish_for(
+    pub(crate) async fn publish_for(
         &self,
         writer: Writer,
         folder: &Path,
@@ -97,6 +98,7 @@ impl Files {
         waits: &Waits,
     ) -> Published {
         let mut published = Published::default();
+        self.hear_own_changes().await;
         let (here, at) = (self.clone(), folder.to_owned());
         let (mut looked, staying) = blocking(move || {
             let (paths, staying) = here.in_units(&at, paths);
@@ -116,7 +118,7 @@ impl Files {
                 looked = blocking(move || here.look(&at, here.with_contents(&at, std::slice::from_ref(&at)))).await;
             }
         }
-        let (mark, mut changes, unread) = match looked {
+        let (mark, mut changes, mut unread) = match looked {
             Ok(found) => found,
             Err(error) => {
                 let why = format!(
@@ -126,11 +128,8 @@ impl Files {
                 return published;
             }
         };
-        // A new checkpoint gets the room of the one that is deleted with it.
-        let replaced = unread.iter().map(|file| &file.name);
-        let replaced = replaced.chain(changes.iter().map(|change| &change.name));
-        let room = MAX_BYTES.saturating_sub(self.bytes_besides(folder, replaced.collect()));
-        let read = match self.read(writer, room, unread, chunks, waits).await {
+        self.refuse_large(writer, folder, &changes, &mut unread);
+        let read = match self.read(writer, unread, chunks, waits).await {
             Ok(read) => read,
             Err(failure) => return not_yet(published, &failure.to_string()),
         };
@@ -217,7 +216,10 @@ impl Files {
                 continue;
             };
             // An older version that no writer on this host has touched must not take the place of the newest.
-            let is_old = |known| entry.is(&known) || self.0.had.is_untouched(&name, &entry);
+            let is_old = |known: Entry| {
+                let is_last_copy = matches!(known.kind, Kind::Stays(_)) && self.has_older(&name);
+                is_last_copy || entry.is(&known) || self.0.had.is_untouched(&name, &entry)
+            };
             if known.map_or(entry.kind == Kind::Gone, is_old) {
                 continue;
             }
@@ -236,30 +238,43 @@ impl Files {
         Ok((mark, changes, unread))
     }
 
-    /// Reads files and stores their content, as far as it fits into so many bytes.
+    /// Gives a reason to each file for which its project has no room.
+    fn refuse_large(&self, writer: Writer, folder: &Path, changes: &[Change], files: &mut [Unread]) {
+        // People upload into a folder of their home before it has a notebook.
+        let top = |file: &Unread| {
+            let top = file.path.parent()?.strip_prefix(folder).ok()?.iter().next()?;
+            (writer == Writer::Gateway).then(|| self.name(&folder.join(top)))
+        };
+        let demand = Demand {
+            folder: &self.name(folder),
+            projects: &files.iter().filter_map(top).collect::<Vec<_>>(),
+            files: files.iter().map(|file| (&file.name, file.entry.stamp)).collect(),
+            freed: changes.iter().map(|change| &change.name).collect(),
+        };
+        let beyond = demand.beyond(&self.0.index.mirror.read());
+        for position in beyond {
+            files[position].failure = Some(format!(
+                "the files of its project would take more than {} GiB",
+                MAX_BYTES >> 30
+            ));
+        }
+    }
+
+    /// Reads files and stores their content.
     async fn read(
         &self,
         writer: Writer,
-        mut room: u64,
         mut files: Vec<Unread>,
         chunks: &Chunks,
         waits: &Waits,
     ) -> Result<Vec<Unread>, Refusal> {
-        let all_room = room;
-        for file in &mut files {
-            match room.checked_sub(file.entry.stamp.size) {
-                Some(left) => room = left,
-                None => {
-                    file.failure = Some(format!(
-                        "the files of this directory would take more than {} GiB",
-                        MAX_BYTES >> 30
-                    ));
-                }
-            }
-        }
+        let sizes = files
+            .iter()
+            .filter(|file| file.failure.is_none())
+            .map(|file| file.entry.stamp.size);
         let chunks = &match writer {
-            Writer::Done => chunks.clone(),
-            Writer::Runs => chunks.for_running_cell(all_room - room),
+            Writer::Done | Writer::Gateway => chunks.clone(),
+            Writer::Runs => chunks.for_running_cell(sizes.sum()),
         };
         let jobs = jobs(&files).into_iter().map(|parts| {
             let (chunks, waits, links) = (chunks.clone(), Arc::clone(waits), self.0.links);
@@ -297,6 +312,11 @@ impl Files {
                 found.is_ok_and(|found| found.is_some_and(|found| found.is(&file.entry)))
             };
             files = blocking(move || files.into_iter().filter(is_as_read).collect()).await;
+        }
+        if files.iter().any(|file| file.failure.is_some()) {
+            // A file that was deleted before it could be read does not stay anywhere.
+            let is_there = |file: &Unread| file.failure.is_none() || !is_gone(&file.path);
+            files = blocking(move || files.into_iter().filter(is_there).collect()).await;
         }
         if !ids.is_empty() {
             chunks.settle(&ids, bytes, &**waits).await?;

@@ -17,6 +17,8 @@ pub(crate) enum FilesRequest {
     Put(Put),
     /// Answered with `News` as soon as there are changes after this version, or when there were none for a while.
     Watch { version: u64 },
+    /// Answered with a version that has all acknowledged changes. From `Level::GAPS` on.
+    Version,
 }
 
 /// The service of the index.
@@ -42,6 +44,10 @@ impl Handler for Arguments {
         Box::pin(async move {
             match read(request)? {
                 FilesRequest::Put(put) => Ok(self.group.propose(stored::encode(FORMAT, &put), AGREE_WITHIN).await?),
+                FilesRequest::Version => {
+                    self.group.linearize(AGREE_WITHIN).await?;
+                    Ok(to_bytes(&self.register.mirror.read().version()))
+                }
                 FilesRequest::Watch { version } => {
                     let mirror = &self.register.mirror;
                     mirror.reach(version + 1, WATCH_PATIENCE).await;

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use nbos_objects::{Chunks, FetchPriority, Peers};
 use nbos_protocol::Refusal;
+use tokio::sync::oneshot;
 
-use crate::files::{Files, blocking};
-use crate::publish::Waits;
+use crate::arrivals::is_gone;
+use crate::files::{Files, MOST_NAMED, blocking};
+use crate::publish::{Waits, Writer};
 
 /// Other hosts that get the content at once.
 const COPIES: usize = 2;
@@ -28,35 +30,60 @@ const MOST_FOUND: usize = 200_000;
 
 /// Made again by each host's tools.
 const LEFT_OUT: [&str; 2] = ["__pycache__", "node_modules"];
-const CHECKPOINTS: &str = ".ipynb_checkpoints";
+pub(crate) const CHECKPOINTS: &str = ".ipynb_checkpoints";
+
+/// As [`Files::share`]. Gives the notices for the user, if a file is on this node alone.
+pub async fn share(files: &Files, folder: &Path, paths: Vec<PathBuf>) -> Vec<String> {
+    let (here, folder, (done, news)) = (files.clone(), folder.to_owned(), oneshot::channel());
+    files.spawn(async move { drop(done.send(here.share_now(&folder, paths).await)) });
+    match tokio::time::timeout(ANSWER_WITHIN, news).await {
+        Ok(Ok(news)) => news,
+        Ok(Err(_)) | Err(_) => vec![format!(
+            "NB0914: this change is only on {} so far, and is still being copied",
+            files.host()
+        )],
+    }
+}
 
 impl Files {
     /// Makes these files of a directory known, directories with all that is in them.
     pub async fn share(&self, folder: &Path, paths: Vec<PathBuf>) {
-        let (files, folder) = (self.clone(), folder.to_owned());
-        let sharing = self.spawn(async move {
+        share(self, folder, paths).await;
+    }
+
+    async fn share_now(&self, folder: &Path, mut paths: Vec<PathBuf>) -> Vec<String> {
+        let waits: Waits = Arc::new(|failure: Refusal| tracing::info!(%failure, "a file is on this host only for now"));
+        let mut news = Vec::new();
+        for attempt in 1..=ATTEMPTS {
             let peers = Peers {
-                quorums: vec![files.peers().into_iter().take(COPIES).collect()],
+                quorums: vec![self.peers().into_iter().take(COPIES).collect()],
                 priority: FetchPriority::Background,
             };
             // Each user has a directory of their own.
-            let chunks = Chunks::new(files.0.objects.clone(), peers, STORE_WITHIN).of_user(&folder.to_string_lossy());
-            let waits: Waits =
-                Arc::new(|failure: Refusal| tracing::info!(%failure, "a file is on this host only for now"));
-            for _ in 0..ATTEMPTS {
-                let (here, at, given) = (files.clone(), folder.clone(), paths.clone());
-                let all = blocking(move || here.with_contents(&at, &given)).await;
-                let published = files.publish(&folder, all, &chunks, &waits).await;
-                for news in &published.news {
-                    tracing::warn!(news, "a file is not on every host");
-                }
-                if !published.again {
-                    return;
-                }
+            let chunks = Chunks::new(self.0.objects.clone(), peers, STORE_WITHIN).of_user(&folder.to_string_lossy());
+            let (here, at, given) = (self.clone(), folder.to_owned(), paths.clone());
+            let (gone, there): (Vec<_>, Vec<_>) = blocking(move || {
+                here.with_contents(&at, &given)
+                    .into_iter()
+                    .partition(|path| is_gone(path))
+            })
+            .await;
+            let all = [gone, there.clone()].concat();
+            let published = self.publish_for(Writer::Gateway, folder, all, &chunks, &waits).await;
+            for news in &published.news {
+                tracing::warn!(news, "a file is not on every host");
             }
-        });
-        // What takes longer goes on.
-        let _ = tokio::time::timeout(ANSWER_WITHIN, sharing).await;
+            if published.again && attempt < ATTEMPTS {
+                continue;
+            }
+            news.extend(published.news.into_iter().take(MOST_NAMED));
+            // A cell on this host may have deleted a file before the index had it.
+            paths = blocking(move || there.into_iter().filter(|path| is_gone(path)).collect()).await;
+            if paths.is_empty() {
+                break;
+            }
+        }
+        news
     }
 
     /// These paths, what is in those that are directories, and what the index has there.

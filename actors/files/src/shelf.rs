@@ -16,6 +16,7 @@ use crate::index::{Change, Index, Put};
 use crate::mark::Mark;
 use crate::name::Name;
 use crate::publish::Waits;
+use crate::uploads;
 
 /// No path has a zero byte.
 const SHELVES: &str = "\0packages";
@@ -49,9 +50,10 @@ impl Files {
         }
     }
 
-    /// Forgets the packages of projects that have run no cell for long.
+    /// Forgets the packages of projects that have run no cell for long, and abandoned uploads.
     pub(crate) async fn clear_shelves(&self) {
-        let changes = expired(&self.0.index.mirror.read(), today());
+        let mut changes = expired(&self.0.index.mirror.read(), today());
+        changes.extend(uploads::expired(&self.0.index.mirror.read(), today()));
         if let Err(why) = self.change(changes).await {
             tracing::info!(why, "packages of old projects are kept");
         }
@@ -211,7 +213,7 @@ fn used(shelf: &Name, today: i64) -> Change {
 }
 
 /// Replaces what is there without keeping a copy.
-fn change(name: Name, kind: Kind, stamp: Stamp) -> Change {
+pub(crate) fn change(name: Name, kind: Kind, stamp: Stamp) -> Change {
     Change {
         name,
         entry: Entry { kind, mode: 0, stamp },
@@ -219,7 +221,7 @@ fn change(name: Name, kind: Kind, stamp: Stamp) -> Change {
     }
 }
 
-fn label(entry: &Entry) -> Option<&[u8]> {
+pub(crate) fn label(entry: &Entry) -> Option<&[u8]> {
     match &entry.kind {
         Kind::Link(label) => Some(label),
         _ => None,
@@ -227,7 +229,7 @@ fn label(entry: &Entry) -> Option<&[u8]> {
 }
 
 /// Days since 1970.
-fn today() -> i64 {
+pub(crate) fn today() -> i64 {
     (nbos_protocol::time::now().as_secs() / 86_400).cast_signed()
 }
 

@@ -17,6 +17,8 @@ struct Worker {
     pid: u32,
     /// While a cell runs: since when, Unix time in nanoseconds.
     writes_since: Option<i64>,
+    /// The paths that have come into its directory during its cell.
+    arrived: BTreeSet<PathBuf>,
 }
 
 impl Workers {
@@ -25,6 +27,7 @@ impl Workers {
             folder: folder.to_owned(),
             pid,
             writes_since: None,
+            arrived: BTreeSet::new(),
         };
         self.0.lock().insert(session.to_owned(), worker);
     }
@@ -38,6 +41,23 @@ impl Workers {
         if let Some(worker) = self.0.lock().get_mut(session) {
             worker.writes_since = since;
         }
+    }
+
+    /// A file of the index is on this disk from now on.
+    pub(crate) fn arrive(&self, path: &Path) {
+        for worker in self.0.lock().values_mut() {
+            if worker.writes_since.is_some() && path.starts_with(&worker.folder) {
+                worker.arrived.insert(path.to_owned());
+            }
+        }
+    }
+
+    pub(crate) fn take_arrived(&self, session: &str) -> BTreeSet<PathBuf> {
+        let mut workers = self.0.lock();
+        workers
+            .get_mut(session)
+            .map(|worker| std::mem::take(&mut worker.arrived))
+            .unwrap_or_default()
     }
 
     pub(crate) fn is_writing(&self, session: &str) -> bool {

@@ -75,7 +75,7 @@ impl<'a> Placer<'a> {
         wanted.sort_by(|(one, _), (other, _)| one.cmp(other));
         let (mut gone, rest): (Vec<_>, Vec<_>) = wanted
             .into_iter()
-            .partition(|(_, known)| matches!(known.entry.kind, Kind::Gone | Kind::Stays(_)));
+            .partition(|(_, known)| known.entry.kind == Kind::Gone);
         gone.reverse();
         let (folders, files): (Vec<_>, Vec<_>) = rest
             .into_iter()
@@ -112,15 +112,17 @@ impl<'a> Placer<'a> {
         }
         match put {
             Ok(placed) => placed,
-            Err(error) if matches!(known.entry.kind, Kind::Gone | Kind::Stays(_)) && is_missing(&error) => Placed::Here,
+            Err(error) if known.entry.kind == Kind::Gone && is_missing(&error) => Placed::Here,
             Err(error) => Placed::Lacking(error.to_string()),
         }
     }
 
     fn try_to_put(&self, path: &Path, known: &Known) -> io::Result<Placed> {
         let entry = &known.entry;
-        if matches!(entry.kind, Kind::Gone | Kind::Stays(_)) {
-            return self.remove(path, known).map(|()| Placed::Here);
+        match entry.kind {
+            Kind::Gone => return self.remove(path, known).map(|()| Placed::Here),
+            Kind::Stays(_) => return Ok(Placed::Here),
+            Kind::Folder | Kind::Link(_) | Kind::File(_) => {}
         }
         self.make_parents(path)?;
         let at = self.links.entry(path)?;

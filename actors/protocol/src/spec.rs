@@ -45,6 +45,8 @@ impl KernelSpec {
     pub const PROJECT: &str = "NBOS_PROJECT";
     /// The old and the new path of the folder above the kernel's directory that was renamed last.
     pub const RENAMED: [&str; 2] = ["NBOS_RENAMED_FROM", "NBOS_RENAMED_TO"];
+    /// The latest such renames, as a JSON list of `[number, old path, new path]`. Stored objects find their files by it.
+    pub const RENAMES: &str = "NBOS_RENAMES";
 
     /// The directory that the kernel is to work in, if it has asked for one.
     pub fn directory(&self) -> Option<&Path> {

@@ -172,6 +172,14 @@ subcodes! {
     ServerPartInProject = "NB0571" of PythonLacksPackages,
     /// the notebook's folder is gone
     FolderGone = "NB0574" of NoSuchFile,
+    /// the gateway has an older version of a file
+    GatewayHasOlderFile = "NB0575" of FileExists,
+    /// the gateway does not have the newest files yet
+    GatewayLacksFiles = "NB0576" of NoNotebooks,
+    /// a piece does not belong to the upload
+    UploadBroken = "NB0577" of BadRequest,
+    /// a piece does not reach the gateway that collects the upload
+    UploadStuck = "NB0578" of NoNotebooks,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded
@@ -190,6 +198,8 @@ subcodes! {
     Resumed = "NB0936" of ExecutorLost,
     /// a Python library lacks a name that nbos relies on
     LibraryLacksName = "NB0937" of PythonLacksPackages,
+    /// the cell's host has an older version of a file
+    CellHasOlderFile = "NB0938" of FileExists,
 }
 
 impl Subcode {

@@ -7,14 +7,13 @@ use actix_web::http::header::{
     X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_files::internal::Forwarded;
 use nbos_web::{Body, Caller, Error};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::model::{Format, Kind, Model};
 use crate::read::{ReadOptions, media_type};
-use crate::save::{Saved, Upload};
 use crate::{ApiPath, Contents, Disk, Homes, OutputSource, RenameListener};
 
 /// A page among the files gets an origin of its own: its scripts cannot ask this gateway for anything in its reader's name.
@@ -56,6 +55,8 @@ pub(crate) struct RenameBody {
 pub(crate) struct DownloadQuery {
     /// Any value makes browsers save the file instead of showing it.
     download: Option<String>,
+    /// `1` accepts an older version, if the newest has stayed on another node.
+    older: Option<String>,
 }
 
 pub(crate) async fn get(
@@ -97,7 +98,15 @@ pub(crate) async fn show(
     };
     let _memory = homes.memory.take(size).await?;
     let shown = path.clone();
-    let model = disk.run(move |contents| json(&contents.get(&path, asked)?)).await?;
+    let (older, doubt) = (disk.older(&path).await?, disk.doubt().await);
+    let model = disk.run(move |contents| {
+        if let Some(older) = older.as_ref().filter(|_| asked.content && contents.is_file(&path)) {
+            return Err(Error::Refused(older.clone()));
+        }
+        let notices = older.into_iter().chain(doubt).map(|notice| notice.message);
+        json(&contents.get(&path, asked)?.with_notices(notices))
+    });
+    let model = model.await?;
     if asked.content && shown.is_notebook() {
         disk.share_first(shown);
     }
@@ -111,6 +120,9 @@ pub(crate) async fn create(request: HttpRequest, disk: Disk, body: Body) -> Resu
 
 pub(crate) async fn create_in(path: ApiPath, disk: Disk, body: Body) -> Result<HttpResponse, Error> {
     let wanted: CreateBody = body.json().await?;
+    if let Some(from) = wanted.copy_from.as_deref().filter(|from| !from.is_empty()) {
+        disk.refuse_older(&ApiPath::parse(from)?).await?;
+    }
     let made = disk.run(move |contents| {
         if contents.is_file(&path) {
             return Err(Error::BadRequest("Cannot POST to files, use PUT instead.".to_owned()));
@@ -124,14 +136,14 @@ pub(crate) async fn create_in(path: ApiPath, disk: Disk, body: Body) -> Result<H
             }
         }
     });
-    let made = made.await?;
-    disk.share(&[&made.path]).await;
+    let made = disk.shared(made.await?, None).await;
     described(StatusCode::CREATED, &made)
 }
 
 pub(crate) async fn put(
     request: HttpRequest,
     homes: web::Data<Homes>,
+    caller: Caller,
     disk: Disk,
     body: Body,
 ) -> Result<HttpResponse, Error> {
@@ -141,25 +153,12 @@ pub(crate) async fn put(
         .get(CONTENT_LENGTH)
         .and_then(|length| length.to_str().ok()?.parse().ok());
     let _memory = homes.memory.take(length.unwrap_or(u64::MAX)).await?;
-    let body = body.bytes(homes.options.max_bytes).await?;
-    let saved = disk.run(move |contents| {
-        let body = match body.trim_ascii() {
-            b"" => Value::Null,
-            // As Python reads it: notebooks have numbers that are none.
-            text => nbos_notebook::parse(text).map_err(|error| Error::BadRequest(format!("not JSON: {error}")))?,
-        };
-        match upload(contents, body)? {
-            Some(upload) => contents.put(&path, upload),
-            None => Ok((contents.new_untitled(&path, Kind::File, "")?, Saved::New)),
-        }
-    });
-    let (model, saved) = saved.await?;
-    disk.share(&[&model.path]).await;
-    let status = match saved {
-        Saved::New => StatusCode::CREATED,
-        Saved::Changed => StatusCode::OK,
-    };
-    described(status, &model)
+    let mut saving = Forwarded::default();
+    (saving.user, saving.path) = (caller.name().to_owned(), path.as_str().to_owned());
+    saving.body = body.bytes(homes.options.max_bytes).await?;
+    let (path, (status, body)) = Box::pin(disk.put(path, saving)).await?;
+    let status = StatusCode::from_u16(status).map_err(|error| Error::Server(error.to_string()))?;
+    Ok(answer(status, &path, body))
 }
 
 /// Renames.
@@ -176,13 +175,14 @@ pub(crate) async fn patch(
         Some(to) => ApiPath::parse(&to)?,
         None => path.clone(),
     };
+    disk.refuse_older(&path).await?;
     let before = path.clone();
     let model = disk.run(move |contents| contents.rename(&path, &to)).await?;
     // Hosts with kernels in a folder rename their copies of it, before they hear that its files have gone.
     if before != model.path {
         listener.renamed(caller.name(), &before, &model.path).await;
     }
-    disk.share(&[&before, &model.path]).await;
+    let model = disk.shared(model, Some(&before)).await;
     described(StatusCode::OK, &model)
 }
 
@@ -202,6 +202,9 @@ pub(crate) async fn download(
     let path = path_of(&request)?;
     if path.is_notebook() {
         outputs.update(caller.name(), &path).await;
+    }
+    if !flag("Older", query.older.as_deref(), false)? {
+        disk.refuse_older(&path).await?;
     }
     let known = media_type(&path).map(|kind| kind.parse().expect("invariant: a media type"));
     let file = disk.run(move |contents| {
@@ -260,46 +263,21 @@ fn flag(name: &str, value: Option<&str>, otherwise: bool) -> Result<bool, Error>
     }
 }
 
-/// What a `PUT` brings; `None` for an empty body.
-fn upload(contents: &Contents, body: Value) -> Result<Option<Upload>, Error> {
-    let mut body = match body {
-        Value::Null => return Ok(None),
-        Value::Object(body) if body.is_empty() => return Ok(None),
-        Value::Object(body) => body,
-        _ => return Err(Error::BadRequest("the body must be a JSON object".to_owned())),
-    };
-    let text = |value: Option<&Value>| {
-        value
-            .and_then(Value::as_str)
-            .filter(|text| !text.is_empty())
-            .map(str::to_owned)
-    };
-    if text(body.get("copy_from")).is_some() {
-        return Err(Error::BadRequest("Cannot copy with PUT, only POST".to_owned()));
-    }
-    if let Some(path) = text(body.get("path")) {
-        contents.refuse_hidden("create", &ApiPath::parse(&path)?)?;
-    }
-    Ok(Some(Upload {
-        kind: text(body.get("type")).as_deref().map(Kind::named),
-        format: text(body.get("format")),
-        chunk: body.get("chunk").and_then(Value::as_i64),
-        content: body.remove("content").filter(|content| !content.is_null()),
-    }))
-}
-
 pub(crate) fn location(path: &ApiPath) -> String {
     format!("/api/contents/{}", path.quoted())
 }
 
-fn json(model: &Model) -> Result<Vec<u8>, Error> {
+pub(crate) fn json(model: &Model) -> Result<Vec<u8>, Error> {
     serde_json::to_vec(model).map_err(|error| Error::Server(error.to_string()))
 }
 
 fn described(status: StatusCode, model: &Model) -> Result<HttpResponse, Error> {
-    let answer = HttpResponse::build(status)
-        .insert_header((LOCATION, location(&model.path)))
+    Ok(answer(status, &model.path, json(model)?.into()))
+}
+
+fn answer(status: StatusCode, path: &ApiPath, body: web::Bytes) -> HttpResponse {
+    HttpResponse::build(status)
+        .insert_header((LOCATION, location(path)))
         .content_type("application/json")
-        .body(json(model)?);
-    Ok(answer)
+        .body(body)
 }

@@ -80,6 +80,8 @@ impl Homes {
         Disk {
             contents: self.contents(user),
             files: self.options.files.clone(),
+            caught_up: Arc::default(),
+            is_late: Arc::default(),
         }
     }
 

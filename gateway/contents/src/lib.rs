@@ -16,6 +16,7 @@ mod names;
 mod outputs;
 mod outside;
 mod path;
+mod pieces;
 mod read;
 mod reserve;
 mod resolve;
@@ -23,6 +24,7 @@ mod save;
 mod tags;
 mod trash;
 mod trust;
+mod upload;
 
 pub use disk::Disk;
 pub use homes::{Homes, Options};
@@ -43,4 +45,10 @@ nbos_web::routes! {
     delete_checkpoint = checkpoint_handlers::delete_checkpoint,
     trust = checkpoint_handlers::trust,
     download = handlers::download,
+}
+
+/// The parts that only the other crates of nbos use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::upload::collect;
 }

@@ -27,7 +27,7 @@ pub(crate) struct Model {
     pub(crate) content: Content,
     pub(crate) hash: Option<String>,
     pub(crate) hash_algorithm: Option<&'static str>,
-    /// What is wrong with a notebook that can be read all the same.
+    /// What is wrong with a notebook that can be read all the same, and notices about the copies on other nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) message: Option<String>,
 }
@@ -88,6 +88,15 @@ impl Format {
 }
 
 impl Model {
+    /// Adds lines to the message.
+    pub(crate) fn with_notices(self, notices: impl IntoIterator<Item = String>) -> Self {
+        let lines = self.message.into_iter().chain(notices);
+        Self {
+            message: lines.reduce(|all, line| format!("{all}\n{line}")),
+            ..self
+        }
+    }
+
     /// What is known without looking into it.
     pub(crate) fn new(path: &ApiPath, place: &Path, known: &Metadata, kind: Kind) -> Self {
         let modified = known.modified().unwrap_or(UNIX_EPOCH);

@@ -3,17 +3,15 @@
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use nbos_web::Error;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use crate::model::{Kind, Model, is_writable};
-use crate::read::{ReadOptions, hex, invalid};
+use crate::read::{ReadOptions, invalid};
 use crate::resolve::failed;
 use crate::{ApiPath, Contents, names};
 
@@ -25,15 +23,6 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Chunks of a large file are collected in a hidden one beside it.
-const PARTIAL: &str = ".~nbos-upload-";
-
-/// With which the names of all files begin that are being written.
-const UNFINISHED: &str = ".~nbos-";
-
-/// What has not grown for so long was given up, or its gateway was killed.
-const ABANDONED: Duration = Duration::from_secs(24 * 60 * 60);
-
 /// The body of `PUT`.
 #[derive(Debug, Default)]
 pub(crate) struct Upload {
@@ -42,6 +31,8 @@ pub(crate) struct Upload {
     pub(crate) content: Option<Value>,
     /// Place of a piece in a large file, from 1 on; the last is -1.
     pub(crate) chunk: Option<i64>,
+    /// The user, with the name that the client may have given to its upload.
+    pub(crate) sender: String,
 }
 
 /// Whether a file was there before.
@@ -93,10 +84,7 @@ impl Contents {
         }
         self.existing_directory(&path.parent())?;
         match (upload.chunk, kind) {
-            (Some(chunk), Kind::File) => {
-                let content = bytes(path, &upload)?;
-                return Ok((self.put_chunk(path, &place, chunk, &content)?, saved));
-            }
+            (Some(number), Kind::File) => return Ok((self.put_piece(path, &place, number, &upload)?, saved)),
             (Some(_), other) => {
                 let why = format!(
                     "File type \"{}\" is not supported for large file transfer",
@@ -181,54 +169,9 @@ impl Contents {
         }
         Ok(invalid(&notebook))
     }
-
-    /// Collects a large file; it takes its place with the last chunk.
-    fn put_chunk(&self, path: &ApiPath, place: &Path, chunk: i64, content: &[u8]) -> Result<Model, Error> {
-        let target = fs::canonicalize(place).unwrap_or_else(|_| place.to_path_buf());
-        let partial = target.with_file_name(format!("{PARTIAL}{}", digest(path.name())));
-        if chunk == 1 {
-            remove_abandoned(&target);
-            self.replace(path, &partial, content)?;
-        } else {
-            let file = fs::File::options().append(true).open(&partial);
-            let mut file = file.map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound => Error::BadRequest(format!("no upload of {path} has begun with chunk 1")),
-                _ => failed(path)(error),
-            })?;
-            let size = file.metadata().map_err(failed(path))?.len() + content.len() as u64;
-            let written = self.claim_space(path, &partial, size).and_then(|()| {
-                let appended = io::Write::write_all(&mut file, content).and_then(|()| file.sync_data());
-                appended.map_err(failed(path))
-            });
-            // A full disk is not to stay full.
-            written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
-        }
-        if chunk != -1 {
-            return Ok(Model::new(
-                path,
-                &partial,
-                &fs::metadata(&partial).map_err(failed(path))?,
-                Kind::File,
-            ));
-        }
-        nbos_notebook::take_place(&partial, &target).map_err(failed(path))?;
-        self.get(path, of_kind(Kind::File))
-    }
 }
 
-/// Removes what was left beside a file by uploads and gateways that ended in the middle.
-fn remove_abandoned(target: &Path) {
-    let beside = target.parent().map(fs::read_dir).and_then(Result::ok);
-    for entry in beside.into_iter().flatten().flatten() {
-        let age = entry.metadata().and_then(|known| known.modified()).ok();
-        let age = age.and_then(|changed| changed.elapsed().ok()).unwrap_or_default();
-        if age > ABANDONED && entry.file_name().as_encoded_bytes().starts_with(UNFINISHED.as_bytes()) {
-            let _ = fs::remove_file(entry.path());
-        }
-    }
-}
-
-fn of_kind(kind: Kind) -> ReadOptions {
+pub(crate) fn of_kind(kind: Kind) -> ReadOptions {
     ReadOptions {
         kind: Some(kind),
         ..ReadOptions::default()
@@ -236,7 +179,7 @@ fn of_kind(kind: Kind) -> ReadOptions {
 }
 
 /// The content of a file that is no notebook.
-fn bytes(path: &ApiPath, upload: &Upload) -> Result<Vec<u8>, Error> {
+pub(crate) fn bytes(path: &ApiPath, upload: &Upload) -> Result<Vec<u8>, Error> {
     let refuse = |why: &str| Error::BadRequest(why.to_owned());
     let Some(content) = &upload.content else {
         return match upload.chunk {
@@ -256,12 +199,6 @@ fn bytes(path: &ApiPath, upload: &Upload) -> Result<Vec<u8>, Error> {
         }
         _ => Err(refuse("Must specify format of file contents as 'text' or 'base64'")),
     }
-}
-
-/// A short form of a name that may be as long as the file system allows; the same at every gateway.
-fn digest(name: &str) -> String {
-    let digest = Sha256::digest(name.as_bytes());
-    hex(&digest[..16])
 }
 
 fn new_notebook() -> Value {

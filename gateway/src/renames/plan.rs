@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use nbos_contents::{ApiPath, Homes};
 use nbos_control::{Command, ControlState, Relocation, SessionChange, SessionRecord};
 use nbos_protocol::KernelSpec;
+use serde_json::json;
 
 use super::projects::moved;
 use crate::rest::SESSION_NAME;
@@ -13,6 +14,9 @@ use crate::rest::SESSION_NAME;
 const LEFT_BEHIND: &str = "NBOS_LEFT_BEHIND";
 
 const WORKING_DIR: &str = "KERNEL_WORKING_DIR";
+
+/// The bytes of a kernel's list of renames, which every node has in memory: about a hundred renames.
+const MAX_RENAMES: usize = 12 << 10;
 
 /// The old and the new place of a file or folder.
 pub(super) struct Rename {
@@ -64,11 +68,25 @@ impl Rename {
             let renamed = [from, to].map(|path| path.display().to_string());
             spec.env
                 .extend(KernelSpec::RENAMED.map(str::to_owned).into_iter().zip(renamed));
+            self.record(&mut spec);
         }
         if let Some(notebook) = notebook(before).and_then(follow) {
             set_notebook(&mut spec, before, notebook);
         }
         (spec != *before).then_some(spec)
+    }
+
+    /// Adds this rename to those of a kernel, in both spellings.
+    fn record(&self, spec: &mut KernelSpec) {
+        let text = spec.env.entry(KernelSpec::RENAMES.to_owned()).or_default();
+        let mut all: Vec<(u64, String, String)> = serde_json::from_str(text).unwrap_or_default();
+        let number = all.last().map_or(1, |(number, ..)| number.saturating_add(1));
+        all.extend(
+            [&self.real, &self.served].map(|[from, to]| (number, from.display().to_string(), to.display().to_string())),
+        );
+        all.dedup();
+        let mut shorter = (0..all.len()).map(|first| json!(all[first..]).to_string());
+        *text = shorter.find(|text| text.len() <= MAX_RENAMES).unwrap_or_default();
     }
 
     fn moved(&self, place: &Path) -> Option<PathBuf> {

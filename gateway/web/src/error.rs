@@ -195,6 +195,7 @@ fn status_of_code(code: Code) -> StatusCode {
         | Code::EnvironmentTaken
         | Code::EnvironmentInUse
         | Code::NotReplicated
+        | Code::FileExists
         | Code::GpuNotSimulated => StatusCode::CONFLICT,
         Code::BadRequest => StatusCode::BAD_REQUEST,
         Code::LimitReached => StatusCode::FORBIDDEN,

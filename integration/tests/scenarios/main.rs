@@ -100,3 +100,4 @@ mod t89_platforms;
 mod t90_issue_02;
 mod t94_admin;
 mod t94_admin_pages;
+mod t92_copies;

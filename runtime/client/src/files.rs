@@ -47,6 +47,15 @@ pub struct Download {
     body: Incoming,
 }
 
+/// A file that is sent piece by piece.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Upload {
+    client: Client,
+    path: String,
+    id: String,
+}
+
 impl FileModel {
     pub fn is_directory(&self) -> bool {
         self.kind == "directory"
@@ -89,6 +98,15 @@ impl Client {
             .json()
     }
 
+    /// Begins to save a file. Unlike with [`Self::upload`], the gateway can tell its pieces from those of another upload to this path.
+    pub fn begin_upload(&self, path: &str) -> Upload {
+        Upload {
+            client: self.clone(),
+            path: contents(path),
+            id: uuid::Uuid::new_v4().to_string(),
+        }
+    }
+
     pub async fn rename_file(&self, from: &str, to: &str) -> Result<FileModel, Error> {
         let body = json!({"path": to});
         self.request(Method::PATCH, &contents(from), Some(&body), DISK_WITHIN)
@@ -98,6 +116,19 @@ impl Client {
 
     pub async fn delete_file(&self, path: &str) -> Result<(), Error> {
         self.delete(&contents(path), DISK_WITHIN).await
+    }
+}
+
+impl Upload {
+    /// Sends a piece, as [`Client::upload`] does. Gives the gateway's notice, for example that the file stays on one node.
+    pub async fn send(&self, base64: &str, chunk: Option<i64>) -> Result<Option<String>, Error> {
+        let body = json!({"type": "file", "format": "base64", "content": base64, "chunk": chunk, "upload": self.id});
+        let model: Value = self
+            .client
+            .request(Method::PUT, &self.path, Some(&body), DISK_WITHIN)
+            .await?
+            .json()?;
+        Ok(model["message"].as_str().map(str::to_owned))
     }
 }
 

@@ -45,7 +45,7 @@ pub use self::connection::{Framing, KernelConnection};
 pub use self::error::Error;
 pub use self::events::{Event, Events, ExecutorChange, GpuChange, HostChange, KernelChange, PeerChange, ReplicaChange};
 pub use self::execute::{CellError, Execute, ExecuteOutcome, Silent};
-pub use self::files::{Download, FileModel};
+pub use self::files::{Download, FileModel, Upload};
 pub use self::forks::{Begun, ExportOptions, ForkOptions, HeldSession, ImportOptions};
 pub use self::history::Checkout;
 pub use self::http::Client;

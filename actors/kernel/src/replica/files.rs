@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nbos_files::internal::publish_after_cell;
 use nbos_files::{CellNotes, Files, Shelf, Waits};
 use nbos_protocol::{Channel, JupyterMessage, Pinned, RequestMeta};
 use nbos_python::{
@@ -180,11 +181,12 @@ impl State {
         };
         let paths = paths.iter().map(|path| folder.join(path)).collect();
         let (chunks, waits) = (self.chunks.clone(), self.waits(number));
+        let session = self.identity.kernel.to_string();
         // The task outlives the replica: a publication that is cut would leave the index and the directory at odds.
         nbos_supervision::spawn(async move {
             let published = match id >= OF_RUNNING_CELL {
                 true => files.publish_meanwhile(&folder, paths, &chunks).await,
-                false => files.publish(&folder, paths, &chunks, &waits).await,
+                false => publish_after_cell(&files, &session, &folder, paths, &chunks, &waits).await,
             };
             // A closed channel means that the process is gone.
             let _ = orders.send(answer(published.news, published.again)).await;

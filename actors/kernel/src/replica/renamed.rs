@@ -46,7 +46,9 @@ impl State {
     /// Gives the paths for the process. They go with every cell and change, because the process drops cells that follow an error.
     pub(super) fn follow_rename(&mut self) -> Option<Value> {
         let Renamed { directory, notebook } = self.renamed.as_ref()?;
-        let told = json!({"directory": directory.as_ref().and_then(|it| it.to_str()), "notebook": notebook});
+        let renames = self.identity.spec.env.get(KernelSpec::RENAMES);
+        let path = directory.as_ref().and_then(|it| it.to_str());
+        let told = json!({"directory": path, "notebook": notebook, "renames": renames});
         if let Some(directory) = directory.clone() {
             self.change_folder(directory);
         }

@@ -158,7 +158,7 @@ impl Put {
             nbos_protocol::Subcode::BadCommandLine.refusal(format!("{} has no file name in UTF-8", self.file.display()))
         })?;
         let client = self.target.client()?;
-        let to = inside(&client, &self.to, name).await?;
+        let upload = client.begin_upload(&inside(&client, &self.to, name).await?);
         let next = || {
             let mut piece = Vec::new();
             let read = (&file).take(PIECE as u64).read_to_end(&mut piece);
@@ -173,7 +173,9 @@ impl Put {
                 (_, true) => Some(-1),
                 (_, false) => Some(chunk),
             };
-            client.upload(&to, &BASE64_STANDARD.encode(&piece), number).await?;
+            if let Some(notice) = upload.send(&BASE64_STANDARD.encode(&piece), number).await? {
+                eprintln!("{notice}");
+            }
             if is_last {
                 return Ok(());
             }

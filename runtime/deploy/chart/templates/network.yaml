@@ -18,6 +18,8 @@ metadata:
   labels: {{- include "nbos.labels" . | nindent 4 }}
 spec:
   type: {{ .Values.service.type }}
+  # Terminals, the Git panel and files beyond the limits are at one gateway, so a client stays with it.
+  sessionAffinity: ClientIP
   selector:
     {{- include "nbos.labels" . | nindent 4 }}
     app.kubernetes.io/component: control
@@ -31,7 +33,9 @@ kind: Ingress
 metadata:
   name: {{ $.Release.Name }}
   labels: {{- include "nbos.labels" $ | nindent 4 }}
-  annotations: {{ toJson .annotations }}
+  {{- $affinity := dict "nginx.ingress.kubernetes.io/affinity" "cookie" "nginx.ingress.kubernetes.io/affinity-mode" "persistent" }}
+  # ingress-nginx goes round the Service, and needs an affinity of its own.
+  annotations: {{ toJson (mergeOverwrite $affinity (default (dict) .annotations)) }}
 spec:
   {{- with .className }}
   ingressClassName: {{ . }}

@@ -15,6 +15,7 @@ from nbos_kernel.kinds.paths import path_of
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.rebuild import Context, bare, set_state
+from nbos_kernel.project import renames
 from nbos_kernel.project.disks import DISKS
 from nbos_kernel.stored import stored
 
@@ -66,6 +67,7 @@ class OpenFile(Kind):
         except (OSError, ValueError) as error:
             return pickler.pin(file, str(error))
         attributes = {name: value for name, value in file.__dict__.items() if name != "mode"}
+        path = renames.to_store(path)
         return opened, (pickler.name, type(file), path, name, mode, position, options), attributes or None, None, None, set_state
 
     def digest(self, file: Any) -> Found:
@@ -218,6 +220,7 @@ def _buffered(file: Any) -> Any:
 @stored("files.opened")
 def opened(variable: str, cls: type, path: str, name: str, mode: str, position: int, options: dict[str, Any]) -> Any:
     """A file at its position; never truncated, whatever its mode was when it was opened first."""
+    path = renames.to_open(path)
     if Context.unopened is not None and "a" not in mode and set(mode) & set("wx+"):
         why = f"{path} was open for writing, and its old position would overwrite newer data; open it again"
         Context.unopened.append(why)

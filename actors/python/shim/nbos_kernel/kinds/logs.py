@@ -17,6 +17,7 @@ from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import Placeholder
+from nbos_kernel.project import renames
 from nbos_kernel.settings.modules import TRACKED, is_made_here
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting
@@ -162,7 +163,7 @@ def file_handler(cls: Any) -> Any:
 def set_file_handler(handler: Any, state: dict[str, Any]) -> None:
     opened = state.pop("stream")
     set_handler(handler, state)
-    handler.stream = None
+    handler.stream, handler.baseFilename = None, renames.to_open(handler.baseFilename)
     if opened is not None:
         try:
             handler.stream = open(  # noqa: SIM115
@@ -184,7 +185,7 @@ class FileHandler(Kind):
         if handler.stream is not None:
             handler.flush()
             state["stream"] = handler.stream.tell()  # changes with each record: the others must not write over it
-        state["baseFilename"] = os.path.abspath(handler.baseFilename)
+        state["baseFilename"] = renames.to_store(renames.present(os.path.abspath(handler.baseFilename)))
         return file_handler, (type(handler),), state, None, None, set_file_handler
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.pins import absent
+from nbos_kernel.project import renames
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -88,7 +89,7 @@ def _empty_logs(connection: Any, databases: list[Any]) -> None:
     and its file would differ from that of other hosts. A reader that is in the way is not waited for: the log travels too."""
     for _, name, file in databases:
         with contextlib.suppress(OSError, sqlite3.Error):
-            if file and os.path.getsize(f"{file}-wal"):
+            if file and os.path.getsize(f"{renames.present(file)}-wal"):
                 [(patience,)] = _plain(connection, "PRAGMA busy_timeout")
                 _plain(connection, "PRAGMA busy_timeout = 0")
                 try:
@@ -100,7 +101,7 @@ def _empty_logs(connection: Any, databases: list[Any]) -> None:
 def _stored(connection: Any, name: str, file: str | None) -> tuple[str, str, bytes | None]:
     """A real file has an absolute path; a database that was loaded from bytes shows some name."""
     if file and os.path.isabs(file):
-        return name, file, None
+        return name, renames.to_store(renames.present(file)), None
     is_empty = _plain(connection, f"PRAGMA {_quoted(name)}.page_count") == [(0,)]  # the library serializes no empty one
     return name, "", b"" if is_empty else connection.serialize(name=name)
 
@@ -223,13 +224,15 @@ def _quoted(name: str) -> str:
 
 @stored("databases.open_again")
 def open_again(name: str, path: str, content: bytes | None, settings: dict[str, Any]) -> Any:
-    for file in (path, *(file for _, file, _ in settings["attached"])):
+    path = renames.to_open(path)
+    attached = [(schema, renames.to_open(file), bytes_of) for schema, file, bytes_of in settings["attached"]]
+    for file in (path, *(file for _, file, _ in attached)):
         if file and not os.path.isfile(file):
             return absent(name, "Connection", f"{file}: no such file")
     made: Any = sqlite3.connect(path or ":memory:", detect_types=settings["types"], isolation_level=None)
     if content:
         made.deserialize(content)
-    for schema, file, bytes_of in settings["attached"]:
+    for schema, file, bytes_of in attached:
         made.execute(f"ATTACH ? AS {_quoted(schema)}", (file or ":memory:",))
         if bytes_of:
             made.deserialize(bytes_of, name=schema)

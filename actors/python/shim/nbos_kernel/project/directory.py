@@ -27,6 +27,9 @@ FEW = 10
 _FILE_CLOCK = 5
 # Longest tick of that clock (s); a server's clock may differ by more, and is not waited for.
 _TICK = 0.02
+_SECOND = 10**9
+# The notice of an outdated file comes with every cell, because any cell may read that file.
+_OUTDATED = "NB0938"
 # One cell is told of so many entries that stay on this host.
 _MOST_NAMED = 5
 
@@ -57,6 +60,8 @@ class Project:
         self._watchable = True
         # Files that have changed and were not sent yet; None when it may be any.
         self._unsent: set[str] | None = set()
+        # The time at which the cell began (ns), and whether a file may have come and gone since then. The replica knows which.
+        self._began, self._stirred = 0, False
         # For the cell's stderr, each once.
         self._news: list[str] = []
         self._told: set[str] = set()
@@ -135,6 +140,7 @@ class Project:
         if (root := self._held()) is None:
             return
         self.saved, self.unsaved = {}, []
+        self._began, self._stirred = time.clock_gettime_ns(_FILE_CLOCK), False
         if self._seen is not None:
             self._begun = self._now(root, self._seen)
         else:
@@ -166,7 +172,8 @@ class Project:
                     changed.append(path)
         self._unsent = set(changed)
         chosen = changed if choose is None else choose(changed, now)
-        if chosen:
+        self._stirred = self._stirred or bool(changed) or (now is not seen and self._has_changed_folder(root, now))
+        if chosen or (self._stirred and choose is None):
             news, again = self.publish(chosen)
             for text in news:
                 self._tell(text)
@@ -179,6 +186,15 @@ class Project:
             self._begun = seen
         news, self._news = self._news, []
         return news
+
+    def _has_changed_folder(self, root: int, now: Tree) -> bool:
+        folders = (".", *(path for path, found in now.items() if stat.S_ISDIR(found[0])))
+        try:
+            times = [os.lstat(folder, dir_fd=root).st_ctime_ns for folder in folders]
+        except OSError:
+            return True
+        # Some file systems keep whole seconds.
+        return any(changed >= self._began - (0 if changed % _SECOND else 2 * _SECOND) for changed in times)
 
     def _written(self, root: int, seen: Tree, now: Tree) -> list[str]:
         """The new and changed entries that other hosts are to hear of. The user is told of those that stay."""
@@ -296,7 +312,7 @@ class Project:
 
     def fresh(self, news: list[str]) -> list[str]:
         """Those of the replica's news about files that the user was not told yet."""
-        fresh = [text for text in news if text not in self._told]
+        fresh = [text for text in news if text not in self._told or text.startswith(_OUTDATED)]
         self._told.update(fresh)
         return fresh
 

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from nbos_kernel.graph.session import Session
+from nbos_kernel.project import renames
 from nbos_kernel.settings.paths import Directory, SearchPath
 from nbos_kernel.wire.streams import Body
 
@@ -28,6 +29,8 @@ class Renames:
         if not isinstance(told, dict) or told == self._followed:
             return
         self._followed = told
+        if (listed := told.get("renames")) is not None:
+            os.environ[renames.VARIABLE] = listed
         if (notebook := told.get("notebook")) is not None:
             os.environ[_NOTEBOOK] = self._session.shell.user_ns["__session__"] = notebook
         if (directory := told.get("directory")) is not None and os.path.isdir(directory):

@@ -7,6 +7,7 @@ import time
 from typing import Any
 
 from nbos_kernel.packages.environment import current
+from nbos_kernel.project import renames
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting, Value
 from nbos_kernel.settings.visible import NAME, VISIBLE
@@ -14,8 +15,8 @@ from nbos_kernel.settings.visible import NAME, VISIBLE
 
 class Environment(Setting):
     key = "@environ"
-    # A shell sets the first to the command that it starts, and the replica the second to the notebook's present path.
-    _IGNORED = frozenset({"_", "JPY_SESSION_NAME"})
+    # A shell sets the first to the command that it starts, and the replica the others after a rename.
+    _IGNORED = frozenset({"_", "JPY_SESSION_NAME", renames.VARIABLE})
 
     def __init__(self) -> None:
         self._seen = _variables()

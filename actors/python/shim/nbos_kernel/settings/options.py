@@ -11,6 +11,7 @@ from traitlets import HasTraits
 
 from nbos_kernel.compat.traitlets import values_of
 from nbos_kernel.objects.classify import is_a
+from nbos_kernel.project import renames
 from nbos_kernel.settings.database import Database
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting
@@ -197,7 +198,8 @@ def _extra(shell: Any) -> dict[str, Accessor]:
         if it.logfile.mode != "a":  # its position is this process's own: what others write would be overwritten
             it.logfile.close()
             it.logfile = open(it.logfile.name, "a", encoding="utf-8")  # noqa: SIM115
-        return os.path.abspath(it.logfname), it.logfname, it.logmode, it.log_output, it.log_raw_input, it.timestamp, it.log_active
+        path = renames.to_store(renames.present(os.path.abspath(it.logfname)))
+        return path, it.logfname, it.logmode, it.log_output, it.log_raw_input, it.timestamp, it.log_active
 
     def set_log(state: tuple[Any, ...] | None) -> None:
         it = shell.logger
@@ -205,7 +207,7 @@ def _extra(shell: Any) -> dict[str, Accessor]:
             it.logstop()
         if state is not None:
             path, it.logfname, it.logmode, it.log_output, it.log_raw_input, it.timestamp, it.log_active = state
-            it.logfile = open(path, "a", encoding="utf-8")  # noqa: SIM115
+            it.logfile = open(renames.to_open(path), "a", encoding="utf-8")  # noqa: SIM115
 
     return {
         "logstart": (log, set_log),

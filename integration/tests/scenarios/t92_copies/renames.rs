@@ -1,0 +1,87 @@
+//! Objects that nbos opens again by a path follow a renamed folder.
+
+use std::fs;
+
+use nbos::client::ForkOptions;
+use nbos_integration::{Hosts, Kernel, LONG};
+
+use super::{Gateway, is_done, project};
+use crate::t87_renaming::{notebook, open, serving, write};
+
+const OPENS: &str = "import gzip, logging, sqlite3
+log = open('log.txt', 'a')
+db = sqlite3.connect('a.db', isolation_level=None); db.execute('create table t(a)')
+with gzip.open('z.gz', 'wb') as f: f.write(b'zzzzzz')
+packed = gzip.open('z.gz')
+handler = logging.FileHandler('handler.txt')";
+
+/// Uses each object once, and prints how often that has happened to the files in the working directory.
+const USES: &str = "log.write('x'); log.flush(); db.execute('insert into t values (1)'); assert packed.read(1) == b'z'
+handler.emit(logging.makeLogRecord({}))
+print(len(open('log.txt').read()), len(open('handler.txt').read()), *sqlite3.connect('a.db').execute('select count(*) from t').fetchone())";
+
+const FORGETS: &str = "del log, db, packed, handler";
+
+#[tokio::test]
+async fn open_files_follow_renames_into_checkouts_and_forks() {
+    let (cluster, root, _) = serving(3, "").await;
+    write(&root.join("p/n.ipynb"), &notebook(5, &[""]));
+    let client = cluster.client();
+    let kernel = open(&client, "p/n.ipynb").await;
+    let mut cells = kernel.visit().await;
+    for code in [OPENS, "%mark m", FORGETS] {
+        cells.ok(code).await;
+    }
+    client.rename_file("p", "q").await.expect("a rename");
+    cells.ok("%checkout m").await;
+    assert_eq!(cells.ok(USES).await, "1 1 1\n");
+
+    // A new folder with the old name has other files.
+    client.rename_file("q", "r").await.expect("a rename");
+    write(&root.join("p/log.txt"), "new ");
+    let mut options = ForkOptions::default();
+    options.at = Some("m".to_owned());
+    let fork = client.fork(&kernel.id, &options).await.expect("a fork");
+    let fork = Kernel::new(client.clone(), fork.id);
+    assert_eq!(fork.visit().await.ok(USES).await, "2 2 2\n");
+    cells.ok("other = open('../p/log.txt', 'a')").await;
+    kernel.handover(None).await;
+    cells.ok("other.write('folder'); other.flush()").await;
+    assert_eq!(
+        fs::read_to_string(root.join("p/log.txt")).expect("the file"),
+        "new folder"
+    );
+}
+
+#[tokio::test]
+async fn heavy_open_files_follow_renames_before_and_during_sleep() {
+    let (cluster, root, _) = serving(3, "[idle]\nsleep_after = 3\n").await;
+    write(&root.join("top/p/n.ipynb"), &notebook(5, &[""]));
+    let client = cluster.client();
+    let kernel = open(&client, "top/p/n.ipynb").await;
+    kernel.visit().await.ok(OPENS).await;
+    client.rename_file("top/p", "top/q").await.expect("a rename");
+    kernel.visit().await.ok("all = [log, db, packed, handler]").await;
+    cluster.all_asleep(LONG).await;
+    for (from, to) in [("top/q", "top/p"), ("top", "other")] {
+        client.rename_file(from, to).await.expect("a rename");
+    }
+    assert_eq!(kernel.visit().await.ok(USES).await, "1 1 1\n");
+}
+
+#[tokio::test]
+async fn heavy_open_files_follow_a_rename_on_other_disks() {
+    if is_done("renames::heavy_open_files_follow_a_rename_on_other_disks") {
+        return;
+    }
+    let mut hosts = Hosts::with_disks(50).await;
+    let ([_, b, _], (_, mut cells)) = (Gateway::all(&hosts), project(&hosts, "p").await);
+    for code in [OPENS, "%mark m", FORGETS] {
+        cells.ok(code).await;
+    }
+    b.ok("PATCH", "p", serde_json::json!({"path": "q"})).await;
+    hosts.kill_9("h1");
+    cells.ok("%checkout m").await;
+    assert_eq!(cells.ok(USES).await, "1 1 1\n");
+    hosts.end().await;
+}
