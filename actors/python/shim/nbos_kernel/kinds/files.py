@@ -67,8 +67,8 @@ class OpenFile(Kind):
         except (OSError, ValueError) as error:
             return pickler.pin(file, str(error))
         attributes = {name: value for name, value in file.__dict__.items() if name != "mode"}
-        path = renames.to_store(path)
-        return opened, (pickler.name, type(file), path, name, mode, position, options), attributes or None, None, None, set_state
+        made = (pickler.name, type(file), renames.to_store(path), name, mode, position, options)
+        return opened, made, attributes or None, None, None, set_state
 
     def digest(self, file: Any) -> Found:
         position = None if file.closed else file.tell()
