@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_control::internal::LongCells;
-use nbos_control::{ControlHandle, Duty, LiveRules};
+use nbos_control::{ControlHandle, ControlState, Duty, LiveRules};
 use nbos_kernel::{PlannedStop, ReplicaHandle};
 use nbos_mesh::NodeName;
 use nbos_protocol::KernelId;
@@ -107,7 +107,14 @@ impl PlannedStops {
             }
             before.difference(&told).for_each(|kernel| self.tell(*kernel, None));
             if !told.is_empty() {
-                tokio::time::sleep(DRAIN_EVERY).await;
+                // The replicas must hear of a drain's end at once, or they take the next drain for the one that they have obeyed.
+                let duty =
+                    |it: &ControlState| (it.hosts.get(&self.host).map(|host| host.duty), it.is_paused(&self.host));
+                let mut states = self.control.watch();
+                tokio::select! {
+                    true = async { states.wait_for(|next| duty(next) != duty(&state)).await.is_ok() } => {}
+                    () = tokio::time::sleep(DRAIN_EVERY) => {}
+                }
             } else {
                 rules.changed().await;
             }

@@ -225,10 +225,7 @@ async fn heavy_options_keep_the_cells_of_a_failed_notebook_and_give_usage_in_hou
     .await;
     let table: Vec<_> = table.split_whitespace().collect();
     assert_eq!(table[..6], words("USER LEASES GPU-HOURS WAITED COST admin"));
-    assert!(
-        table[6..10].iter().all(|number| number.parse::<f64>().is_ok()),
-        "{table:?}"
-    );
+    assert!(table[7..9].iter().all(|time| time.starts_with("0:00:")), "{table:?}");
     said(&cluster.nbos(&["usage"]).await, 0, "IN USE");
 }
 

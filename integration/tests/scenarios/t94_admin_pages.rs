@@ -33,6 +33,7 @@ async fn found(site: &Site) {
 
 async fn session(site: &Site) -> Kernel {
     let client = site.client();
+    client.upload("train.ipynb", "e30=", None).await.expect("a notebook");
     let session = client
         .post("/api/sessions", &json!({"path": "train.ipynb"}), LONG)
         .await
@@ -126,9 +127,7 @@ async fn heavy_hosts_are_drained_and_repaired() {
         page.block("--undo"),
         page.block("--pause"),
     ] {
-        // The host hears of the end of a drain a moment after the command.
-        site.until(&format!("nbos handover {} --to h2 && echo done", kernel.id), "done")
-            .await;
+        assert_eq!(kernel.handover(Some("h2")).await, "h2");
         site.run("h1", &lines).await;
         assert_ne!(kernel.executor().await, "h2");
     }

@@ -29,7 +29,7 @@ pub(super) struct Usage {
     /// Print each lease as a line of CSV, which `nbos sim --trace` reads
     #[arg(long, conflicts_with = "by")]
     records: bool,
-    /// Show times as plain numbers of hours, and no column IN USE
+    /// Show times as H:MM:SS, and no column IN USE
     #[arg(long, conflicts_with = "records")]
     hours: bool,
     #[command(flatten)]
