@@ -232,7 +232,7 @@ async fn heavy_a_cluster_of_the_last_release_is_upgraded_and_fails_no_cell() {
 
     // The gateway and the executor are of either version. The node that restarts next is paused, and so runs no cells.
     uses_every_feature(&fleet, &kernel, 1, ("h1", "h1")).await;
-    fleet.program = new.clone();
+    fleet.program = new;
     let (command, mut round) = (upgrade(&fleet), 1);
     for (name, ways) in [
         ("h1", &[("h2", "h2")][..]),
@@ -245,16 +245,6 @@ async fn heavy_a_cluster_of_the_last_release_is_upgraded_and_fails_no_cell() {
             uses_every_feature(&fleet, &kernel, round, *way).await;
         }
         says(&fleet, "drain h1 --no-interrupt", 1, "NB0240").await;
-        // A scheduled backup may still have the old program.
-        fleet.program = old.clone();
-        says(
-            &fleet,
-            &format!("backup {}", fleet.path("backups").display()),
-            0,
-            "3 sessions",
-        )
-        .await;
-        fleet.program = new.clone();
         fleet.terminate(name).await;
         boot(&mut fleet, name, &tables).await;
     }
@@ -271,6 +261,30 @@ async fn heavy_a_cluster_of_the_last_release_is_upgraded_and_fails_no_cell() {
     fleet.program = old;
     fleet.boot("h3");
     fleet.ends_with("h3", "NB0241").await;
+}
+
+#[tokio::test]
+async fn heavy_the_last_release_takes_and_restores_backups_until_the_level_rises() {
+    let Some(old) = released_program() else { return };
+    let mut fleet = Fleet::found(&["h1"], "cluster.replicas = 1\nupgrade.hold_level = 2").await;
+    let (kernel, backups) = (fleet.kernel().await, fleet.path("backups").display().to_string());
+    kernel.visit().await.ok("x = 7").await;
+    says(&fleet, &format!("backup {backups}"), 0, "1 session").await;
+    // A scheduled backup still has the old program.
+    fleet.program = old;
+    says(&fleet, &format!("backup {backups}"), 0, "1 session").await;
+    kernel.delete().await;
+    fleet.terminate("h1").await;
+    fleet.boot("h1");
+    fleet.hosts_are_up(1).await;
+    says(
+        &fleet,
+        &format!("restore {backups} --kernel {}", kernel.id),
+        0,
+        "restored",
+    )
+    .await;
+    assert_eq!(kernel.visit().await.value("x").await, json!(7));
 }
 
 /// One round of `durable later`, undo, files, fork, export, backup and restore. Each round adds one to the kernel's counts.
