@@ -7,6 +7,7 @@ mod hub;
 mod logins;
 mod named_tokens;
 mod provider;
+mod revocation;
 mod ticket;
 
 use std::fmt;
@@ -23,7 +24,7 @@ use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 
 pub use self::authenticator::{Authentication, Authenticator, Credentials, Identity};
-pub(crate) use self::browser::{Entrance, LOGIN, cookies, local};
+pub(crate) use self::browser::{Entrance, HOST_ONLY, LOGIN, Source, check_page, cookies, from_own_form, local};
 pub(crate) use self::chain::Authenticators;
 pub(crate) use self::logins::Attempt;
 pub(crate) use self::named_tokens::new_token;

@@ -11,7 +11,9 @@ mod history;
 mod imports;
 mod kernels;
 mod kernelspecs;
+mod lapsing;
 mod login;
+mod login_page;
 mod members;
 mod metrics;
 mod middleware;
@@ -31,6 +33,7 @@ mod status;
 mod timeline;
 mod tokens;
 mod usage;
+mod users;
 
 pub(crate) use backup::folders;
 pub(crate) use middleware::{app, authenticate, unreadable};

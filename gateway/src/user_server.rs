@@ -1,7 +1,7 @@
 //! A jupyter_server for each user who exports a notebook or uses an extension with a server part.
 //!
 //! A server starts at the first request and ends when it is idle. It holds no kernel, so the next request can simply start another one.
-//! `process` runs one server, and `launcher.py` is its program.
+//! `process` runs one server, `launcher.py` is its program, and `landlock.py` keeps it from the node's secrets.
 
 mod process;
 
@@ -42,6 +42,8 @@ pub struct UserServerOptions {
     kernels: nbos_python::Options,
     sockets: PathBuf,
     guard: Guard,
+    /// The paths that a server without isolation must not reach. None if it may reach all that the node may.
+    closed: Option<Vec<PathBuf>>,
 }
 
 impl UserServerOptions {
@@ -59,7 +61,15 @@ impl UserServerOptions {
             kernels,
             sockets,
             guard,
+            closed: None,
         }
+    }
+
+    /// Lets servers without isolation use only their user's home and the installed programs, and never these paths.
+    #[must_use]
+    pub fn confined(mut self, closed: Vec<PathBuf>) -> Self {
+        self.closed = Some(closed);
+        self
     }
 }
 
@@ -78,6 +88,8 @@ struct Server {
     /// The named tokens that have used it. Their connections must end when they are removed.
     tokens: Mutex<BTreeSet<TokenHash>>,
     stop: Notify,
+    /// The server's own token. Without isolation, other users' servers can connect to its socket.
+    secret: String,
 }
 
 impl UserServers {
@@ -117,8 +129,10 @@ impl UserServers {
         let socket = started.ok_or_else(|| unusable("it was stopped"))?.map_err(unusable)?;
         let stream = process::connect(options, &socket).await.map_err(unusable)?;
         let stream = InspectReader::new(stream, move |_: &[u8]| *last_used.lock() = Instant::now());
+        let authorization = format!("token {}", server.secret);
         // The gateway has checked the origin, and the server does not know the gateway's address.
-        let answer = nbos_web::forward(request, payload, request.path(), &[("origin", "")], stream);
+        let added = [("origin", ""), ("authorization", authorization.as_str())];
+        let answer = nbos_web::forward(request, payload, request.path(), &added, stream);
         let answer = tokio::time::timeout(ANSWER_WITHIN, answer).await;
         let mut answer = answer.map_err(|_| unusable("it does not answer"))?.map_err(unusable)?;
         answer
@@ -148,6 +162,7 @@ impl UserServers {
             last_used: Arc::new(Mutex::new(Instant::now())),
             tokens: Mutex::default(),
             stop: Notify::new(),
+            secret: crate::auth::new_token()?.0,
         });
         all.insert(owner.owner().to_owned(), Arc::clone(&server));
         let life = process::Life {

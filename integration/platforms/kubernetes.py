@@ -81,6 +81,7 @@ def scenario():
     with browser() as new_page:
         page = new_page()
         page.goto(f"{url}/lab?token={token}")
+        page.get_by_role("button", name="Log in as admin").click()
         page.locator(".jp-LauncherCard[data-category=Notebook]").first.click()
         notebook = Notebook(page)
         notebook.says("import os; kept, count = 42, 0; print(os.listdir('/data/state/secrets'))", "['mesh']")
@@ -111,6 +112,7 @@ def scenario():
         assert acknowledged == [str(number + 1) for number in range(len(acknowledged))], acknowledged
         page = new_page()
         page.goto(f"{url}/lab/tree/Untitled.ipynb?token={token}")
+        page.get_by_role("button", name="Log in as admin").click()
         Notebook(page).says("print(kept, count)", f"43 {len(acknowledged)}")
         say(f"an upgrade replaced all six pods during {len(acknowledged)} cells")
 

@@ -161,6 +161,7 @@ with browser() as new_page:
 
     own = new_page(color_scheme="dark")
     own.goto(f"{nodes.url}/cluster?token={tokens['bob']}")
+    own.get_by_role("button", name="Log in as bob").click()
     expect(own.locator("#kernels")).to_contain_text("finetune.ipynb")
     expect(own.locator("#legend")).to_have_text("bob")
     seen = json.dumps([http("GET", f"{nodes.url}/api/cluster/{it}", token=tokens["bob"]) for it in ("overview", "timeline")])

@@ -26,6 +26,7 @@ mod roster;
 mod scaled;
 mod scheduling;
 mod sessions;
+mod standing;
 mod state;
 mod survivors;
 mod view;
@@ -55,4 +56,6 @@ pub use view::Extent;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::patient_drain::LongCells;
+    pub use crate::roster::open_tokens::{JoinRole, OpenToken, open_tokens, restrict_token, withdraw_token};
+    pub use crate::standing::{Registrar, Standing, Subject};
 }

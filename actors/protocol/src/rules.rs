@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::users::{LimitTable, NAME_RULE, Users, is_user_name};
+use crate::users::{GROUP_RULE, LimitTable, NAME_RULE, Users, is_group_name, is_user_name};
 use crate::{NodeName, Refusal, Subcode};
 
 /// The `[prices]` table of `cluster.toml`.
@@ -143,7 +143,7 @@ impl Overrides {
                 next.users = Some(now.users);
             }
             Change::Group { name, members } => {
-                check_names(members.iter().chain([&name]))?;
+                check_names(members.iter(), Some(&name))?;
                 let groups = &mut Arc::make_mut(&mut now.users).groups;
                 groups.insert(name, members);
                 groups.retain(|_, members| !members.is_empty());
@@ -186,7 +186,7 @@ impl Overrides {
 fn set_limits(tables: &mut Vec<LimitTable>, keys: Map<String, Value>) -> Result<(), String> {
     let read = |table| serde_json::from_value::<LimitTable>(table).map_err(|error| format!("not a limit: {error}"));
     let asked = read(keys.clone().into())?;
-    check_names(asked.user.iter().chain(&asked.group))?;
+    check_names(asked.user.iter(), asked.group.as_deref())?;
     check_amount("`gpu_hours`", asked.gpu_hours)?;
     if asked.user.is_some() && asked.group.is_some() {
         return Err("a limit is for a user or for a group, not for both".to_owned());
@@ -209,7 +209,10 @@ fn set_limits(tables: &mut Vec<LimitTable>, keys: Map<String, Value>) -> Result<
     Ok(())
 }
 
-fn check_names<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), String> {
+fn check_names<'a>(mut names: impl Iterator<Item = &'a String>, group: Option<&str>) -> Result<(), String> {
+    if let Some(group) = group.filter(|group| !is_group_name(group)) {
+        return Err(format!("{group:?} is not a name: {GROUP_RULE}"));
+    }
     let bad = names.find(|name| !is_user_name(name));
     bad.map_or(Ok(()), |name| Err(format!("{name:?} is not a name: {NAME_RULE}")))
 }

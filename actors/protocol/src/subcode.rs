@@ -86,6 +86,8 @@ subcodes! {
     JoinFailed = "NB0228" of MeshConnectionFailed,
     /// the cluster has no such member
     MemberUnknown = "NB0229" of UnknownNode,
+    /// the join token is not for this role
+    JoinRoleRefused = "NB0230" of MembersNotChanged,
     /// the cluster's level is too low for this change
     LevelTooLow = "NB0240" of MeshVersionMismatch,
     /// a node cannot work at the level of its cluster
@@ -154,6 +156,12 @@ subcodes! {
     AuthenticatorSilent = "NB0555" of HubSilent,
     /// a login at the provider has failed
     LoginFailed = "NB0556" of Unauthorized,
+    /// this page belongs to another login
+    LoginChanged = "NB0557" of Forbidden,
+    /// an admin has blocked this user
+    UserBlocked = "NB0558" of Forbidden,
+    /// this name belongs to another account of the provider
+    NameTaken = "NB0559" of Forbidden,
     /// no web app listens on this port
     NoApp = "NB0560" of NoSuchPage,
     /// a web app does not answer
@@ -180,6 +188,10 @@ subcodes! {
     UploadBroken = "NB0577" of BadRequest,
     /// a piece does not reach the gateway that collects the upload
     UploadStuck = "NB0578" of NoNotebooks,
+    /// every account of the provider may log in
+    LoginOpen = "NB0580" of ConfigBadValue,
+    /// some groups of a user are not known
+    GroupsMissing = "NB0581" of Forbidden,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded

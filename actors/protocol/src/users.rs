@@ -17,12 +17,22 @@ pub const NAME_RULE: &str = "use at most 64 letters, digits and `._@+-`, beginni
 /// The beginning of the stored name of a token that can only read metrics. [`UserRole`] cannot gain a variant, and no user's name has a colon.
 pub const METRICS_READER: &str = "metrics:";
 
-/// Whether a user or a group may be called so. Mail addresses pass, since many logins are those.
+/// Whether a user may be called so. Mail addresses pass, since many logins are those.
 pub fn is_user_name(name: &str) -> bool {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._@+-".contains(letter);
     name.len() <= NAME_MAX
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.chars().all(is_allowed)
+}
+
+/// The rule of [`is_group_name`], for messages.
+pub const GROUP_RULE: &str =
+    "use at most 255 bytes of letters, digits, spaces and `._@+-/:#&()`, beginning with a letter or digit";
+
+/// Whether a group may be called so. Providers write groups as paths, URNs and plain words. A kernel's record has commas between them.
+pub fn is_group_name(name: &str) -> bool {
+    let is_allowed = |letter: char| letter.is_alphanumeric() || " ._@+-/:#&()".contains(letter);
+    name.len() <= 255 && name.starts_with(char::is_alphanumeric) && name.chars().all(is_allowed)
 }
 
 /// What a token allows.

@@ -5,7 +5,7 @@ use std::path::Path;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_contents::Disk;
-use nbos_web::{Caller, Error};
+use nbos_web::{Caller, Error, Proof};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
@@ -62,6 +62,7 @@ pub(crate) async fn document(
                 &asked,
                 &lab.options,
                 disk.root(),
+                &caller,
                 lab.terminals_for(&caller).is_ok(),
             )?,
         ),
@@ -110,11 +111,15 @@ fn write(
     asked: &PageAddress,
     options: &crate::Options,
     home: &Path,
+    caller: &Caller,
     has_terminals: bool,
 ) -> Result<String, Error> {
     let prefix = options.prefix.as_str();
     let mut config = config(lab, of_projects, asked);
     crate::server_parts::add_root(&mut config, home);
+    config["nbosUser"] = json!(caller.name());
+    // A proxy logs its users in again with their next request.
+    config["nbosCanLogOut"] = json!(!matches!(caller.proof, Proof::Proxy(_)));
     config["terminalsAvailable"] = json!(has_terminals);
     config["allow_hidden_files"] = json!(options.allow_hidden);
     let (name, script, marks) = match (asked.notebook_page, &lab.notebook_script) {
@@ -146,7 +151,8 @@ fn write(
     let document = DOCUMENT
         .replace("{name}", name)
         .replace("{script}", &format!("{prefix}{script}"))
-        .replace("{marks}", &marks);
+        .replace("{marks}", &marks)
+        .replace("{owner}", include_str!("owner.js"));
     Ok(document.replace("{config}", &config))
 }
 

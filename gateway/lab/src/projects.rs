@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::http::header::{CACHE_CONTROL, ETAG, IF_NONE_MATCH};
+use actix_web::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, ETAG, IF_NONE_MATCH};
 use actix_web::{HttpRequest, HttpResponse, web};
 use futures_util::future::join_all;
 use futures_util::stream;
@@ -207,6 +207,11 @@ pub(crate) async fn send(
         response
             .insert_header((CACHE_CONTROL, UNTIL_CHANGED))
             .insert_header((ETAG, tag));
+        // A link with its owner's token opens this file in any browser, where it must not get that browser's login. A script is only
+        // shown then, and would not start as a worker under this policy.
+        if !["js", "mjs"].contains(&ending) {
+            response.insert_header((CONTENT_SECURITY_POLICY, "frame-ancestors 'self'; sandbox allow-scripts"));
+        }
         let pieces = stream::try_unfold(0, move |at| {
             let (lab, host, place, path, first) =
                 (lab.clone(), host.clone(), place.clone(), path.clone(), first.clone());

@@ -94,6 +94,8 @@ pub struct Identity {
     pub recheck_after: Duration,
     /// `None` for an embedder's.
     pub(super) proof: Option<Proof>,
+    /// The generation of the user's logins to which a login at a provider belongs.
+    pub(super) generation: Option<String>,
 }
 
 impl Identity {
@@ -106,6 +108,7 @@ impl Identity {
             any_origin: false,
             recheck_after: Duration::from_secs(60),
             proof: None,
+            generation: None,
         }
     }
 

@@ -3,12 +3,13 @@
 //! A browser sends the cookie along with requests that pages of other sites cause, too. So a request that has only the cookie must come from a
 //! page of the gateway itself. Pages of other ports of the same host count as the same site to `SameSite`, but not here.
 
-use actix_web::http::header::{ACCEPT, COOKIE, HOST, HeaderMap, ORIGIN, UPGRADE};
+use actix_web::http::header::{ACCEPT, COOKIE, HOST, HeaderMap, ORIGIN, REFERER, UPGRADE};
 use actix_web::http::{Method, Uri};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use nbos_protocol::Subcode;
 use nbos_web::Error;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use subtle::ConstantTimeEq;
 
 use super::{Token, query_token};
@@ -18,6 +19,9 @@ pub(crate) const LOGIN: &str = "/login";
 /// Begins the names of login cookies. The port follows: browsers send cookies to all ports of a host, where several clusters may be.
 const COOKIE_PREFIX: &str = "nbos-";
 
+/// Browsers let no other host of the domain set a cookie whose name begins so. Such a cookie needs HTTPS and the path `/`.
+pub(crate) const HOST_ONLY: &str = "__Host-";
+
 /// How long a browser keeps the cookie, in seconds.
 const KEPT_FOR: u32 = 30 * 24 * 3600;
 
@@ -26,7 +30,7 @@ const KEPT_FOR: u32 = 30 * 24 * 3600;
 pub(crate) enum Entrance {
     /// As every other request.
     Usual,
-    /// The address has the token: it gives a cookie, and leads to the same page without it.
+    /// The address has the token: it leads to the same page without it, after a question if the login would be a new one.
     Token { token: String, then: String },
     /// The login page, and afterwards the page that was asked for.
     LogIn { at: String },
@@ -34,24 +38,53 @@ pub(crate) enum Entrance {
     Again,
 }
 
+/// The place from which a browser says that it comes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// An address that was typed in, or a program.
+    Direct,
+    /// A page of this site, which may show another person's notebook.
+    ThisSite,
+    /// A page of another site. The browser has left its cookie out.
+    OtherSite,
+    /// Browsers do not say it to another machine without TLS, so this one may have left its cookie out.
+    Unknown,
+}
+
+impl Source {
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let referrer = text(headers, REFERER.as_str()).split('/').nth(2);
+        match text(headers, "sec-fetch-site") {
+            "cross-site" => Self::OtherSite,
+            "" if referrer == Some(text(headers, HOST.as_str())) => Self::ThisSite,
+            // Every browser sends this header when it opens a page.
+            "" if referrer.is_some() || headers.contains_key("upgrade-insecure-requests") => Self::Unknown,
+            "" | "none" => Self::Direct,
+            _ => Self::ThisSite,
+        }
+    }
+}
+
 impl Entrance {
     /// `proven` is what the authenticators have said of the request.
     pub(crate) fn of<T>(proven: &Result<T, Error>, method: &Method, uri: &Uri, headers: &HeaderMap) -> Self {
-        if method != Method::GET || !is_page(uri.path()) || !text(headers, ACCEPT.as_str()).contains("text/html") {
+        // The router reads escaped letters as letters.
+        let path = percent_decode_str(uri.path()).decode_utf8_lossy();
+        if method != Method::GET || !is_page(&path) || !text(headers, ACCEPT.as_str()).contains("text/html") {
             return Entrance::Usual;
         }
         if let Some(token) = query_token(uri) {
             let then = without_token(uri);
-            return if proven.is_ok() {
-                Entrance::Token { token, then }
-            } else {
-                Entrance::LogIn { at: login(&then) }
+            return match proven {
+                Ok(_) if Source::of(headers) == Source::OtherSite => Entrance::Again,
+                Ok(_) => Entrance::Token { token, then },
+                Err(_) => Entrance::LogIn { at: login(&then) },
             };
         }
         let at = uri.path_and_query().map_or("/", |at| at.as_str());
         match proven {
             Ok(_) | Err(Error::Forbidden(_) | Error::PlainHttp(_)) => Entrance::Usual,
-            Err(_) if text(headers, "sec-fetch-site") == "cross-site" => Entrance::Again,
+            Err(_) if Source::of(headers) == Source::OtherSite => Entrance::Again,
             Err(_) => Entrance::LogIn { at: login(at) },
         }
     }
@@ -64,12 +97,20 @@ impl Token {
             true => self.cookie_value(),
             false => self.cookie_mark() + &URL_SAFE_NO_PAD.encode(shown),
         };
-        cookie(headers, &value, KEPT_FOR)
+        format!(
+            "{COOKIE_PREFIX}{}={value}; HttpOnly; SameSite=Strict; Max-Age={KEPT_FOR}",
+            port(headers)
+        )
     }
 
-    /// `Set-Cookie` that ends a login.
-    pub(crate) fn no_cookie(headers: &HeaderMap) -> String {
-        cookie(headers, "", 0)
+    /// Each `Set-Cookie` that ends a login. The cookie of another gateway on this host would take the place of this one's.
+    pub(crate) fn no_cookies(&self, headers: &HeaderMap) -> Vec<String> {
+        let own = format!("{COOKIE_PREFIX}{}", port(headers));
+        let others = self.logins(headers).map(|(name, _)| name).filter(|name| *name != own);
+        let names = std::iter::once(own.as_str()).chain(others);
+        names
+            .map(|name| format!("{name}=; HttpOnly; SameSite=Strict; Max-Age=0"))
+            .collect()
     }
 
     /// Says nothing about the token, and is worth nothing with another one.
@@ -85,27 +126,40 @@ impl Token {
     }
 
     /// The token that a browser's user has shown. All gateways of a cluster take the cookies of each other, their own first.
-    pub(super) fn of_browser(&self, headers: &HeaderMap) -> Option<String> {
-        let mut cookies: Vec<(&str, &str)> = cookies(headers)
-            .filter_map(|(name, value)| Some((name.strip_prefix(COOKIE_PREFIX)?, value)))
-            .collect();
-        cookies.sort_by_key(|(of, _)| *of != port(headers));
+    pub(crate) fn of_browser(&self, headers: &HeaderMap) -> Option<String> {
+        let own = format!("{COOKIE_PREFIX}{}", port(headers));
+        let best = self
+            .logins(headers)
+            .min_by_key(|(name, _)| (!name.starts_with(HOST_ONLY), !name.ends_with(&own)));
+        best.map(|(_, token)| token)
+    }
+
+    /// Whether a browser has a login, but only in cookies that another host of the domain could have set.
+    pub(crate) fn may_be_planted(&self, headers: &HeaderMap) -> bool {
+        self.logins(headers).map(|(name, _)| name.starts_with(HOST_ONLY)).max() == Some(false)
+    }
+
+    /// The names of this cluster's cookies, with their tokens.
+    fn logins<'a>(&'a self, headers: &'a HeaderMap) -> impl Iterator<Item = (&'a str, String)> {
         let (admin, mark) = (self.cookie_value(), self.cookie_mark());
-        let token = cookies
-            .into_iter()
-            .find_map(|(_, value)| match value.strip_prefix(&mark) {
+        let ours = cookies(headers).filter(|(name, _)| name.trim_start_matches(HOST_ONLY).starts_with(COOKIE_PREFIX));
+        ours.filter_map(move |(name, value)| {
+            let token = match value.strip_prefix(&mark) {
                 Some(token) => String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok(),
                 None => bool::from(value.as_bytes().ct_eq(admin.as_bytes())).then(|| self.secret().to_string()),
-            });
-        token.filter(|token| !token.is_empty())
+            };
+            Some((name, token.filter(|token| !token.is_empty())?))
+        })
     }
 }
 
-/// The names and values of a request's cookies.
+/// The names and values of a request's cookies. Other sites of the domain set some, with any bytes.
 pub(crate) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
-    let lines = headers.get_all(COOKIE).filter_map(|line| line.to_str().ok());
-    let cookies = lines.flat_map(|line| line.split(';'));
-    cookies.filter_map(|cookie| cookie.trim().split_once('='))
+    let cookies = headers
+        .get_all(COOKIE)
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let cookies = cookies.filter_map(|cookie| std::str::from_utf8(cookie).ok());
+    cookies.filter_map(|cookie| cookie.trim_ascii().split_once('='))
 }
 
 fn port(headers: &HeaderMap) -> &str {
@@ -118,9 +172,25 @@ fn port(headers: &HeaderMap) -> &str {
     }
 }
 
-fn cookie(headers: &HeaderMap, value: &str, kept_for: u32) -> String {
-    let port = port(headers);
-    format!("{COOKIE_PREFIX}{port}={value}; HttpOnly; SameSite=Strict; Max-Age={kept_for}")
+/// Refuses a request of a page that was loaded for another user. Its notebook would be saved among this user's files.
+pub(crate) fn check_page(user: &str, uri: &Uri, headers: &HeaderMap) -> Result<(), Error> {
+    // A page cannot give a header to a WebSocket.
+    let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    let of_socket = query.find_map(|(name, value)| (name == "nbos_user").then_some(value));
+    let owner = of_socket.unwrap_or_else(|| text(headers, "x-nbos-user").into());
+    if owner.is_empty() || owner == user {
+        return Ok(());
+    }
+    Err(Error::Forbidden(format!(
+        "{}: this page was opened as {owner}, but the browser is now logged in as {user}; log in as {owner} in another tab, and try again",
+        Subcode::LoginChanged
+    )))
+}
+
+/// Whether a form comes from a page of the gateway, or from a program.
+pub(crate) fn from_own_form(headers: &HeaderMap) -> bool {
+    let is_browser = headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site");
+    !is_browser || from_own_page(&Method::POST, headers).is_ok()
 }
 
 /// Whether a request that has only the cookie may do what it asks for.
@@ -174,6 +244,7 @@ fn is_page(path: &str) -> bool {
         "/notebooks",
         "/edit",
         "/consoles",
+        "/terminals",
         "/proxy",
     ];
     path == "/" || pages.into_iter().any(below) || below("/lab") && !below("/lab/api") && !below("/lab/extensions")
@@ -186,7 +257,7 @@ fn login(next: &str) -> String {
 fn without_token(uri: &Uri) -> String {
     let query = uri.query().unwrap_or_default().split('&');
     let rest: Vec<&str> = query
-        .filter(|part| !part.is_empty() && part.split('=').next() != Some("token"))
+        .filter(|part| form_urlencoded::parse(part.as_bytes()).any(|(name, _)| name != "token"))
         .collect();
     let question = if rest.is_empty() { "" } else { "?" };
     local(&format!("{}{question}{}", uri.path(), rest.join("&"))).to_owned()

@@ -1,17 +1,19 @@
 //! Asks a gateway's authenticators in turn, and applies the rules that hold for all their answers.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use actix_web::HttpRequest;
 use actix_web::http::header::ORIGIN;
-use nbos_protocol::users::{NAME_RULE, Person, Users, is_user_name};
+use nbos_protocol::users::{NAME_RULE, Person, Users, is_group_name, is_user_name};
 use nbos_protocol::{KernelSpec, Subcode};
 use nbos_web::{Caller, Error, Proof};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::hub::{self, Audience, Hub};
+use super::hub::{Audience, Hub};
 use super::logins::Logins;
 use super::named_tokens::NamedTokens;
 use super::{Authenticator, Credentials, Identity, LoginOptions, Token, browser};
@@ -21,15 +23,16 @@ use crate::options::Options;
 /// Our own authenticators give up earlier, with reasons of their own.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// The shortest pause between two questions about one open connection.
-const RECHECK_PAUSE: Duration = Duration::from_secs(1);
-
 pub(crate) struct Authenticators {
     pub(crate) token: Token,
     pub(crate) logins: Option<Arc<Logins>>,
     chain: Vec<Arc<dyn Authenticator>>,
     pub(crate) users: watch::Sender<Arc<Users>>,
-    cluster: Arc<Cluster>,
+    pub(super) cluster: Arc<Cluster>,
+    /// The Hub of `[users] hub`.
+    pub(super) hub: Option<Arc<Hub>>,
+    /// The ids of the logins about which the Hub is asked for their tickets' sake, each with the time of its last ticket.
+    pub(super) followed: Arc<Mutex<BTreeMap<String, Instant>>>,
     /// There is TLS, or the operator has said that none is needed.
     is_protected: bool,
 }
@@ -49,15 +52,16 @@ impl Authenticators {
             cluster: Arc::clone(&cluster),
         };
         let mut chain: Vec<Arc<dyn Authenticator>> = vec![Arc::new(token.clone()), Arc::new(named)];
-        let logins = login.map(|login| Logins::new(login, token.clone(), users.subscribe()).map(Arc::new));
+        let logins = login.map(|login| Logins::new(login, token.clone()).map(Arc::new));
         let logins = logins.transpose()?;
         chain.extend(logins.clone().map(|logins| logins as Arc<dyn Authenticator>));
         chain.extend(plugins);
         // The Hub is last, so that it does not get the tokens of the others.
-        if let Some(api) = hub {
-            chain.push(Arc::new(Hub::new(api, Audience::Server)));
-        }
+        let hub = hub.map(|api| Arc::new(Hub::new(api, Audience::Server)));
+        chain.extend(hub.clone().map(|hub| hub as Arc<dyn Authenticator>));
         Ok(Self {
+            hub,
+            followed: Arc::default(),
             token,
             logins,
             chain,
@@ -86,40 +90,18 @@ impl Authenticators {
         };
         for authenticator in &self.chain {
             let answer = tokio::time::timeout(ANSWER_WITHIN, authenticator.authenticate(credentials)).await;
-            if let Some(identity) = answer.map_err(|_| silent())?? {
-                return self.admit(identity, credentials, request).map(Some);
+            if let (Ok(Err(Error::Unauthorized)), Some(token)) = (&answer, token) {
+                // Other gateways must know the Hub's refusal too when the Hub is away.
+                Box::pin(self.end_login(token)).await;
+            }
+            if let Some(mut identity) = answer.map_err(|_| silent())?? {
+                let generation = identity.generation.take();
+                let caller = self.admit(identity, credentials, request)?;
+                self.check_standing(&caller, generation.zip(token)).await?;
+                return Ok(Some(caller));
             }
         }
         Ok(None)
-    }
-
-    /// Returns when the proof with which a connection was opened is withdrawn or cannot be checked any more. The removal of a named token
-    /// shows in the control state instead.
-    pub(crate) async fn lapsed(&self, caller: &Caller, request: &HttpRequest) -> Error {
-        match caller.proof {
-            Proof::Named(_) | Proof::Proxy(_) => self.cluster.cut_off().await,
-            Proof::Cluster => {
-                self.token.replaced().await;
-                Error::Forbidden("the cluster's token has changed".to_owned())
-            }
-            Proof::Plugin(pause) => loop {
-                tokio::time::sleep(pause.max(RECHECK_PAUSE)).await;
-                match self.caller(request).await {
-                    Ok(now) if now.name() == caller.name() && now.is_admin == caller.is_admin => {}
-                    // A close frame has no room for an authenticator's own words.
-                    Err(Error::Refused(_)) => break silent(),
-                    Ok(_) | Err(_) => break Error::Forbidden("your login has ended".to_owned()),
-                }
-            },
-            // Sessions outlive a restart of the Hub, so only its "no" ends a connection.
-            Proof::Hub => loop {
-                tokio::time::sleep(hub::KEPT_FOR).await;
-                if let Err(Error::Unauthorized | Error::ForeignOrigin(_)) = self.caller(request).await {
-                    break Error::Forbidden("JupyterHub has withdrawn your token".to_owned());
-                }
-            },
-            _ => std::future::pending().await,
-        }
     }
 
     fn admit(&self, identity: Identity, credentials: Credentials<'_>, request: &HttpRequest) -> Result<Caller, Error> {
@@ -142,7 +124,7 @@ impl Authenticators {
         // The names and roles of the cluster's own tokens were checked when these were made.
         if !matches!(proof, Proof::Cluster | Proof::Named(_)) {
             is_admin |= self.users.borrow().admins.contains(&name);
-            groups.retain(|group| is_user_name(group));
+            groups.retain(|group| is_group_name(group));
             if !is_user_name(&name) {
                 return Err(Error::Forbidden(format!(
                     "{name:?} cannot be a user's name here: {NAME_RULE}"
@@ -169,6 +151,6 @@ fn forwarded_for(request: Credentials<'_>) -> Option<IpAddr> {
     chain.rsplit(',').next()?.trim().parse().ok()
 }
 
-fn silent() -> Error {
+pub(super) fn silent() -> Error {
     Error::Refused(Subcode::AuthenticatorSilent.refusal("an authenticator did not say who you are; try again"))
 }

@@ -1,6 +1,8 @@
 //! Asks JupyterHub whose a token is, and keeps the answer for a while.
 
 use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nbos_client::Client;
@@ -18,7 +20,7 @@ pub(super) const KEPT_FOR: Duration = Duration::from_secs(60);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Answers that are kept, and questions at once: a client that tries tokens fills neither this node nor the Hub.
-const MAX_KEPT: usize = 8_192;
+pub(super) const MAX_KEPT: usize = 8_192;
 const AT_ONCE: usize = 8;
 
 pub(super) struct Hub {
@@ -27,6 +29,10 @@ pub(super) struct Hub {
     /// Without an identity where the Hub has said no.
     answers: Mutex<HashMap<TokenHash, (Instant, Option<Identity>)>>,
     turns: Semaphore,
+    /// The last question has failed.
+    is_away: AtomicBool,
+    /// Lets one question at a time find out whether the Hub is back.
+    probe: Arc<Semaphore>,
 }
 
 /// The use for which a token must have been given. One that a user gave to another service must not run code in their name.
@@ -50,7 +56,28 @@ impl Hub {
             audience,
             answers: Mutex::default(),
             turns: Semaphore::new(AT_ONCE),
+            is_away: AtomicBool::new(false),
+            probe: Arc::new(Semaphore::new(1)),
         }
+    }
+
+    /// As [`Self::identity`], but gives the last answer while the Hub is away, and does not wait for the Hub then.
+    pub(super) async fn last_answer(self: &Arc<Self>, token: &str) -> Result<Option<Identity>, Error> {
+        if !self.is_away.load(Ordering::Relaxed) {
+            if let Ok(answer) = self.identity(token).await {
+                return Ok(answer);
+            }
+        } else if let Ok(turn) = Arc::clone(&self.probe).try_acquire_owned() {
+            let (hub, token) = (Arc::clone(self), token.to_owned());
+            actix_web::rt::spawn(async move {
+                if hub.identity(&token).await.is_err() {
+                    tokio::time::sleep(ANSWER_WITHIN).await;
+                }
+                drop(turn);
+            });
+        }
+        let kept = self.answers.lock().get(&hash(token)).cloned();
+        kept.map(|(_, identity)| identity).ok_or(Error::HubSilent)
     }
 
     pub(super) async fn identity(&self, token: &str) -> Result<Option<Identity>, Error> {
@@ -63,6 +90,7 @@ impl Hub {
             return Ok(identity);
         }
         let asked = tokio::time::timeout(ANSWER_WITHIN, self.ask(token)).await;
+        self.is_away.store(!matches!(asked, Ok(Ok(_))), Ordering::Relaxed);
         let identity = asked.unwrap_or_else(|late| Err(late.to_string())).map_err(|why| {
             tracing::warn!(why, "the hub does not say whose a token is");
             Error::HubSilent

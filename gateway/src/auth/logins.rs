@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use nbos_control::ControlState;
+use nbos_control::internal::{Standing, Subject};
+use nbos_protocol::Subcode;
 use nbos_protocol::time::now_us;
-use nbos_protocol::users::{Users, is_user_name};
+use nbos_protocol::users::{Users, is_group_name};
 use nbos_web::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
-use tokio::sync::watch;
 
 use super::hub::{Audience, Hub};
 use super::provider::{Granted, LoginOptions};
@@ -24,11 +26,10 @@ const PREFIX: &str = "nbos-login.";
 const MAX_GROUP_BYTES: usize = 1_500;
 
 pub(crate) struct Logins {
-    options: LoginOptions,
+    pub(crate) options: LoginOptions,
     /// The key of the signatures comes from it, so a new token of the cluster ends all logins.
     token: Token,
-    users: watch::Receiver<Arc<Users>>,
-    hub: Option<Hub>,
+    pub(super) hub: Option<Arc<Hub>>,
 }
 
 /// One browser's way to the provider and back. Only that browser has the verifier, in a cookie.
@@ -37,13 +38,19 @@ pub(crate) struct Attempt {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Login {
-    name: String,
+pub(super) struct Login {
+    pub(super) name: String,
     groups: Vec<String>,
     /// Unix seconds.
     until: u64,
     /// The token by which the Hub is asked whether the login still counts.
-    hub_token: Option<String>,
+    pub(super) hub_token: Option<String>,
+    /// See [`Standing::generation`].
+    #[serde(default)]
+    generation: String,
+    /// Unix microseconds. They tell apart the logins of one second, of which one may end.
+    #[serde(default)]
+    began_us: u64,
 }
 
 impl Attempt {
@@ -72,14 +79,19 @@ impl Attempt {
 }
 
 impl Logins {
-    pub(super) fn new(options: LoginOptions, token: Token, users: watch::Receiver<Arc<Users>>) -> Result<Self, Error> {
+    pub(super) fn new(options: LoginOptions, token: Token) -> Result<Self, Error> {
         options.check().map_err(Error::BadRequest)?;
+        if options.issuer.is_some() && options.allow_all.is_none() && options.allows_all() {
+            tracing::warn!(code = %Subcode::LoginOpen, "every account of the provider may run code; set [login] allowed_groups, allowed_users or allow_all");
+        }
         let service = options.client_id().trim_start_matches("service-").to_owned();
         Ok(Self {
-            hub: options.hub.clone().map(|api| Hub::new(api, Audience::Service(service))),
+            hub: options
+                .hub
+                .clone()
+                .map(|api| Arc::new(Hub::new(api, Audience::Service(service)))),
             options,
             token,
-            users,
         })
     }
 
@@ -95,8 +107,15 @@ impl Logins {
         self.options.authorization_url(attempt, redirect).await
     }
 
-    /// The token of the login for which a provider has given this code.
-    pub(crate) async fn finish(&self, code: &str, attempt: &Attempt, redirect: &str) -> Result<String, String> {
+    /// The token of the login for which a provider has given this code, and the account that must own its name.
+    pub(crate) async fn finish(
+        &self,
+        code: &str,
+        attempt: &Attempt,
+        redirect: &str,
+        state: &ControlState,
+        users: &Users,
+    ) -> Result<(String, Option<Subject>), String> {
         let Granted { access_token, claims } = self.options.redeem(code, attempt, redirect).await?;
         let (name, groups) = match &self.hub {
             Some(hub) => {
@@ -106,14 +125,35 @@ impl Logins {
             }
             None => self.person(&claims)?,
         };
+        let subject = self.options.subject(claims["sub"].as_str().unwrap_or_default())?;
+        // A person whom the provider has renamed keeps their name here, and with it their files.
+        let known = subject
+            .as_ref()
+            .and_then(|subject| Standing::all(state).find(|it| it.subjects().contains(subject)));
+        let name = known.map_or(name, |known| known.user.to_owned());
+        // Entra ID sends one of these claims in place of more than 200 groups.
+        if groups.is_empty()
+            && (claims["_claim_names"].get(&self.options.groups_claim).is_some() || claims["hasgroups"] == true)
+        {
+            let (code, why) = (
+                Subcode::GroupsMissing,
+                "the provider has sent no groups, because the user has too many",
+            );
+            tracing::warn!(%code, user = name, "{why}");
+            if !self.allows(&name, &groups) {
+                return Err(format!("{code}: {why}"));
+            }
+        }
         let login = Login {
+            generation: Standing::of(state, &name).generation().to_owned(),
+            began_us: now_us(),
+            groups: self.fitting(&name, groups, users),
             name,
-            groups: self.fitting(groups),
             until: now_us() / 1_000_000 + u64::from(self.options.hours) * 3_600,
             hub_token: self.hub.is_some().then_some(access_token),
         };
         let text = URL_SAFE_NO_PAD.encode(serde_json::json!(login).to_string());
-        Ok(format!("{PREFIX}{text}.{}", self.signature(&text)))
+        Ok((format!("{PREFIX}{text}.{}", self.signature(&text)), subject))
     }
 
     fn person(&self, claims: &Value) -> Result<(String, Vec<String>), String> {
@@ -121,7 +161,10 @@ impl Logins {
         let name = claims[claim]
             .as_str()
             .ok_or_else(|| format!("the provider has not sent the claim `{claim}`"))?;
-        if claim == "email" && claims["email_verified"] == false {
+        // Some providers send this claim as a text, and Entra ID does not send it.
+        let verified = &claims["email_verified"];
+        let is_true = *verified == true || verified.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"));
+        if claim == "email" && !is_true && !verified.is_null() {
             return Err("the provider has not verified this mail address".to_owned());
         }
         let groups = match &claims[&self.options.groups_claim] {
@@ -136,8 +179,7 @@ impl Logins {
     }
 
     /// The groups that fit into a cookie. People of large organisations have hundreds, so those that the configuration names come first.
-    fn fitting(&self, mut groups: Vec<String>) -> Vec<String> {
-        let users = self.users.borrow();
+    fn fitting(&self, user: &str, mut groups: Vec<String>, users: &Users) -> Vec<String> {
         let is_named = |group: &String| {
             let listed = self.options.allowed_groups.iter().chain(&self.options.admin_groups);
             let limited = users.limits.iter().filter_map(|table| table.group.as_ref());
@@ -145,14 +187,27 @@ impl Logins {
                 .chain(limited)
                 .any(|named| named.trim_start_matches('/') == group)
         };
-        groups.retain(|group| is_named(group) || is_user_name(group));
+        let sent = groups.len();
+        groups.retain(|group| is_named(group) || is_group_name(group));
         groups.sort_by_key(|group| !is_named(group));
         let mut bytes = 0;
         groups.retain(|group| {
             bytes += group.len() + 3;
             bytes <= MAX_GROUP_BYTES
         });
+        if groups.len() < sent {
+            tracing::warn!(code = %Subcode::GroupsMissing, user, sent, kept = groups.len(), "a login does not keep all groups");
+        }
         groups
+    }
+
+    fn allows(&self, name: &str, groups: &[String]) -> bool {
+        let options = &self.options;
+        let is_listed = options.allowed_users.iter().any(|user| user == name);
+        options.allows_all()
+            || is_listed
+            || is_in(&options.allowed_groups, groups)
+            || is_in(&options.admin_groups, groups)
     }
 
     fn signature(&self, text: &str) -> blake3::Hash {
@@ -160,7 +215,7 @@ impl Logins {
         blake3::keyed_hash(&key, text.as_bytes())
     }
 
-    fn open(&self, token: &str) -> Option<Login> {
+    pub(super) fn open(&self, token: &str) -> Option<Login> {
         let (text, signature) = token.strip_prefix(PREFIX)?.split_once('.')?;
         // Hashes are compared in constant time.
         blake3::Hash::from_hex(signature)
@@ -172,20 +227,16 @@ impl Logins {
 
     async fn identity(&self, token: &str) -> Result<Identity, Error> {
         let mut login = self.open(token).ok_or(Error::Unauthorized)?;
+        let mut is_confirmed = true;
         if let Some((hub, token)) = self.hub.as_ref().zip(login.hub_token) {
-            match hub.identity(&token).await {
+            match hub.last_answer(&token).await {
                 Ok(user) => login.groups = user.ok_or(Error::Unauthorized)?.groups,
-                // People go on working while the Hub is away.
-                Err(error) => tracing::debug!(%error, "a login is not checked"),
+                // People go on working while the Hub is away, but a cookie's old groups make nobody an admin.
+                Err(_) => is_confirmed = false,
             }
         }
-        let is_in = |listed: &[String]| {
-            listed
-                .iter()
-                .any(|it| login.groups.iter().any(|group| it.trim_start_matches('/') == group))
-        };
-        let (allowed, is_admin) = (&self.options.allowed_groups, is_in(&self.options.admin_groups));
-        if !(allowed.is_empty() || is_in(allowed) || is_admin) {
+        let is_admin = is_confirmed && is_in(&self.options.admin_groups, &login.groups);
+        if !self.allows(&login.name, &login.groups) {
             return Err(Error::Forbidden(format!(
                 "{} is in none of the groups that may use this cluster",
                 login.name
@@ -193,8 +244,15 @@ impl Logins {
         }
         let mut identity = Identity::new(login.name);
         (identity.groups, identity.is_admin) = (login.groups, is_admin);
+        identity.generation = Some(login.generation);
         Ok(identity)
     }
+}
+
+fn is_in(listed: &[String], groups: &[String]) -> bool {
+    listed
+        .iter()
+        .any(|it| groups.iter().any(|group| it.trim_start_matches('/') == group))
 }
 
 impl Authenticator for Logins {
@@ -220,7 +278,7 @@ mod tests {
             admin_groups: vec!["/Lab Staff".to_owned()],
             ..LoginOptions::default()
         };
-        let logins = Logins::new(options, Token::new("one"), watch::channel(Arc::default()).1).unwrap();
+        let logins = Logins::new(options, Token::new("one")).unwrap();
         let text = |name: &str, until: u64| {
             URL_SAFE_NO_PAD.encode(serde_json::json!({"name": name, "groups": [], "until": until}).to_string())
         };
@@ -233,7 +291,7 @@ mod tests {
         assert!(logins.open(&good).is_none());
 
         let many = (0..900).map(|number| format!("group-{number}"));
-        let kept = logins.fitting(many.chain(["Lab Staff".to_owned()]).collect());
+        let kept = logins.fitting("ada", many.chain(["Lab Staff".to_owned()]).collect(), &Users::default());
         assert!(kept[0] == "Lab Staff" && kept.len() < 200, "{kept:?}");
     }
 }

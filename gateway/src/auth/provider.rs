@@ -7,6 +7,7 @@ use actix_web::http::Uri;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use nbos_client::web::Request;
+use nbos_control::internal::Subject;
 use nbos_protocol::time::now_us;
 use serde::Deserialize;
 use serde_json::Value;
@@ -32,12 +33,22 @@ pub struct LoginOptions {
     pub user_claim: String,
     /// The claim with the user's groups. Default: `"groups"`.
     pub groups_claim: String,
-    /// The groups whose members may log in, besides `admin_groups`. If it is empty, all whom the provider knows may.
+    /// The groups whose members may log in, besides `admin_groups`.
     pub allowed_groups: Vec<String>,
     /// The groups whose members are admins.
     pub admin_groups: Vec<String>,
     /// The hours for which a login lasts. Default: `24`.
     pub hours: u32,
+    /// The users who may log in, whatever their groups are.
+    pub allowed_users: Vec<String>,
+    /// Whether all whom the provider knows may log in. Default: they may if `allowed_groups` and `allowed_users` are
+    /// empty, and with `issuer` the gateway then warns.
+    pub allow_all: Option<bool>,
+    /// Whether a name belongs to the account of an OpenID provider that has first logged in with it. Turn it off only if
+    /// the claim `sub` of your provider changes. Default: `true`.
+    pub bind_names: bool,
+    /// Whether *Log Out* leads to the provider's page for logging out. Default: `true`.
+    pub end_session: bool,
 }
 
 /// A provider's answer to a login.
@@ -60,6 +71,10 @@ impl Default for LoginOptions {
             allowed_groups: Vec::new(),
             admin_groups: Vec::new(),
             hours: 24,
+            allowed_users: Vec::new(),
+            allow_all: None,
+            bind_names: true,
+            end_session: true,
         }
     }
 }
@@ -77,6 +92,39 @@ impl LoginOptions {
                 .map_err(|error| error.to_string()),
             _ => Err("give either `issuer` or `hub`".to_owned()),
         }
+    }
+
+    pub(super) fn allows_all(&self) -> bool {
+        let has_no_list = self.allowed_groups.is_empty() && self.allowed_users.is_empty();
+        self.allow_all.unwrap_or(has_no_list)
+    }
+
+    /// The account with this claim `sub`. None where names are not bound to accounts.
+    pub(crate) fn subject(&self, subject: &str) -> Result<Option<Subject>, String> {
+        let Some(issuer) = self.issuer.as_ref().filter(|_| self.bind_names) else {
+            return Ok(None);
+        };
+        if !(1..=255).contains(&subject.len()) || subject.contains(char::is_control) {
+            return Err("the claim `sub` must be a text of 1 to 255 bytes".to_owned());
+        }
+        Ok(Some(Subject {
+            issuer: issuer.trim_end_matches('/').to_owned(),
+            subject: subject.to_owned(),
+        }))
+    }
+
+    /// The provider's page that ends its own session. Without that, the next person at the computer is let in without a password.
+    pub(crate) async fn logout_url(&self) -> Option<String> {
+        if !self.end_session {
+            return None;
+        }
+        if let Some(api) = &self.hub {
+            return Some(format!("{}/logout", api.trim_end_matches('/').strip_suffix("/api")?));
+        }
+        let endpoint = text(&self.discover().await.ok()?, "end_session_endpoint").ok()?;
+        let mark = if endpoint.contains('?') { '&' } else { '?' };
+        let client = String::from_iter(form_urlencoded::byte_serialize(self.client_id().as_bytes()));
+        Some(format!("{endpoint}{mark}client_id={client}"))
     }
 
     /// The provider's page to which a browser goes first.

@@ -2,20 +2,25 @@
 //!
 //! The pages of a web app have no login, so the ticket is part of their address. It is signed, so every gateway takes it and none stores it.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use nbos_control::{ControlState, KernelRecord};
+use nbos_mesh::codec::{decode, to_bytes};
 use nbos_protocol::KernelId;
 use nbos_protocol::users::Access;
 use nbos_web::{Caller, Proof, token_id};
 use serde::{Deserialize, Serialize};
 
 use super::Token;
+use super::revocation::Tie;
 
 const HOUR: u64 = 3_600;
 
 /// A dashboard stays open through a night of training.
 const VALID_HOURS: u64 = 24;
+pub(super) const LONGEST: Duration = Duration::from_secs((VALID_HOURS + 1) * HOUR);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ticket {
@@ -27,6 +32,9 @@ pub(crate) struct Ticket {
     token: Option<String>,
     /// Unix seconds.
     until: u64,
+    /// The tie follows the other fields, from level 3 on. Older gateways cannot read it.
+    #[serde(skip)]
+    pub(crate) tie: Option<Tie>,
 }
 
 impl Ticket {
@@ -43,11 +51,15 @@ impl Ticket {
             is_admin: caller.is_admin,
             token,
             until: (now / HOUR + 1 + VALID_HOURS) * HOUR,
+            tie: None,
         }
     }
 
     pub(crate) fn seal(&self, token: &Token) -> String {
-        let body = nbos_mesh::codec::to_bytes(self);
+        let body = match &self.tie {
+            Some(tie) => to_bytes(&(self, tie)),
+            None => to_bytes(self),
+        };
         URL_SAFE_NO_PAD.encode([&signature(token, &body).as_bytes()[..], &body[..]].concat())
     }
 
@@ -59,9 +71,11 @@ impl Ticket {
         if token.secret().is_empty() || signature(token, body) != *shown {
             return None;
         }
-        nbos_mesh::codec::decode::<Self>(body)
-            .ok()
-            .filter(|ticket| ticket.until > now)
+        let tied = decode::<(Self, Tie)>(body).map(|(ticket, tie)| Self {
+            tie: Some(tie),
+            ..ticket
+        });
+        tied.or_else(|_| decode(body)).ok().filter(|ticket| ticket.until > now)
     }
 
     /// The kernel, as long as the user may run cells in it.
@@ -69,7 +83,9 @@ impl Ticket {
         let kernel = state.kernels.get(&self.kernel)?;
         let exists = |id: &String| state.people.tokens.keys().any(|hash| token_id(hash) == *id);
         let may_run = self.is_admin || state.access(kernel, &self.user) >= Some(Access::Run);
-        (may_run && self.token.as_ref().is_none_or(exists)).then_some(kernel)
+        let holds = |tie: &Tie| tie.holds(state, &self.user);
+        let is_in = self.tie.as_ref().map_or_else(|| holds(&Tie::default()), holds);
+        (is_in && may_run && self.token.as_ref().is_none_or(exists)).then_some(kernel)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use nbos_control::internal::Registrar;
 use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
 use nbos_protocol::Subcode;
 use nbos_protocol::users::METRICS_READER;
@@ -42,6 +43,13 @@ impl Cluster {
             tokio::time::sleep(left).await;
         }
         not_checkable()
+    }
+
+    pub(crate) fn registrar<'a>(&'a self, user: &'a str) -> Registrar<'a> {
+        Registrar {
+            control: &self.control,
+            user,
+        }
     }
 
     pub(crate) async fn change_people(&self, command: PeopleCommand) -> Result<(), Error> {

@@ -151,9 +151,11 @@
   };
 
   const ask = async path => {
-    const answer = await fetch(`api/cluster/${path}`, { signal: AbortSignal.timeout(ANSWER_WITHIN) });
+    const headers = { 'X-Nbos-User': document.getElementById('user').textContent };
+    const answer = await fetch(`api/cluster/${path}`, { headers, signal: AbortSignal.timeout(ANSWER_WITHIN) });
     if (answer.status === 401) location.reload();
     const body = await answer.json();
+    if (body.code === 'NB0557') location.reload();
     if (!answer.ok) throw new Error(body.message);
     return body;
   };

@@ -57,12 +57,12 @@ pub(super) async fn overview(app: web::Data<App>, caller: Caller) -> HttpRespons
     }
 }
 
-pub(super) async fn page() -> HttpResponse {
+pub(super) async fn page(caller: Caller) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("text/html; charset=utf-8")
         .insert_header((CACHE_CONTROL, "no-store"))
         .insert_header((CONTENT_SECURITY_POLICY, POLICY))
-        .body(PAGE.replace("{script}", SCRIPT))
+        .body(PAGE.replace("{user}", caller.name()).replace("{script}", SCRIPT))
 }
 
 pub(super) async fn logs(query: web::Query<LogQuery>, app: web::Data<App>) -> Result<HttpResponse, Error> {

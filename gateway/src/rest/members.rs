@@ -2,11 +2,12 @@
 
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpRequest, HttpResponse, web};
+use nbos_control::internal::{JoinRole, open_tokens, restrict_token, withdraw_token};
 use nbos_control::{Duty, JoinKey, Member, MemberChange, Roster};
 use nbos_protocol::admin::{ClusterMember, JoinToken, Members, Removal};
 use nbos_protocol::time::{iso8601, now_us};
-use nbos_protocol::{Code, NodeName, Refusal};
-use nbos_web::{Body, CONTROL_WITHIN, Error};
+use nbos_protocol::{Code, Level, NodeName, Refusal};
+use nbos_web::{Body, CONTROL_WITHIN, Caller, Error};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -24,6 +25,9 @@ struct WantedToken {
     seconds: u64,
     /// The number of machines that can join with it.
     uses: u32,
+    /// The roles that these machines may take. The default is all, but `gateway` only with the cluster's own token.
+    #[serde(default)]
+    roles: Option<Vec<JoinRole>>,
 }
 
 #[derive(Deserialize)]
@@ -76,17 +80,56 @@ pub(super) async fn remove(name: web::Path<String>, app: web::Data<App>) -> Resu
     Ok(HttpResponse::Ok().json(removal))
 }
 
-pub(super) async fn add_token(request: HttpRequest, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
-    let WantedToken { seconds, uses } = body.json().await?;
-    if !(1..=LONGEST_LIFE).contains(&seconds) || uses == 0 {
-        let why = "a join token lasts between a second and a year, and is for at least one machine";
+pub(super) async fn list_tokens(app: web::Data<App>) -> Result<HttpResponse, Error> {
+    let state = app.cluster.control.newest().await?;
+    Ok(HttpResponse::Ok().json(open_tokens(&state, now_us())))
+}
+
+pub(super) async fn remove_token(id: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
+    let state = app.cluster.control.newest().await?;
+    if open_tokens(&state, 0).iter().all(|token| token.id != *id) {
+        return Err(Error::Refused(Refusal::new(
+            Code::TokenUnknown,
+            "no join token has this id",
+        )));
+    }
+    withdraw_token(&app.cluster.control, id.into_inner(), CONTROL_WITHIN).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+pub(super) async fn add_token(
+    request: HttpRequest,
+    app: web::Data<App>,
+    caller: Caller,
+    body: Body,
+) -> Result<HttpResponse, Error> {
+    let WantedToken {
+        seconds,
+        uses,
+        mut roles,
+    } = body.json().await?;
+    if !caller.has_cluster_token() {
+        if roles.iter().flatten().any(|role| *role == JoinRole::Gateway) {
+            let why = "a gateway gets the cluster's own token, so only the holder of that token lets one join";
+            return Err(Error::Forbidden(why.to_owned()));
+        }
+        // Older control nodes know no roles, and machines must be able to join during an upgrade.
+        if roles.is_none() && app.cluster.view().level() >= Level::GAPS {
+            roles = Some(vec![JoinRole::Control, JoinRole::Host]);
+        }
+    }
+    if !(1..=LONGEST_LIFE).contains(&seconds) || uses == 0 || roles.as_ref().is_some_and(Vec::is_empty) {
+        let why = "a join token lasts between a second and a year, and is for at least one machine and one role";
         return Err(Error::BadRequest(why.to_owned()));
     }
     let mut made = JoinToken::default();
     let expires_us = now_us() + seconds * 1_000_000;
     (made.token, made.expires) = (new_token()?.0, iso8601(expires_us));
-    audit::detail(&request, json!({"expires": made.expires, "uses": uses}));
+    audit::detail(&request, json!({"expires": made.expires, "uses": uses, "roles": roles}));
     let key = JoinKey::of(&made.token);
+    if let Some(roles) = &roles {
+        restrict_token(&app.cluster.control, &key, roles, CONTROL_WITHIN).await?;
+    }
     let roster = change(&app, MemberChange::AddToken { key, expires_us, uses }).await?;
     // Only a gateway has the token that a joining gateway needs.
     let mut members = roster.members.iter();

@@ -16,8 +16,9 @@ use super::login::enter;
 use super::permission::Permission;
 use super::proxy::PROXIED;
 use super::routes::is_public;
-use super::sandbox;
+use super::{lapsing, sandbox};
 use crate::app::App;
+use crate::auth::check_page;
 
 /// jupyter_server's policy for answers of the API: a browser that shows one loads and runs nothing.
 const API_POLICY: &str = "frame-ancestors 'self'; report-uri /api/security/csp-report; default-src 'none'";
@@ -68,15 +69,15 @@ async fn admit(
     }
     if !is_public(request.path()) {
         let proven = app.authenticators.caller(request.request()).await;
-        if let Some(response) = enter(request.request(), &proven, app) {
+        if let Some(response) = enter(request.request(), &proven, app).await {
             return Ok(request.into_response(response));
         }
-        match proven {
+        match proven.and_then(|caller| check_page(caller.name(), request.uri(), request.headers()).map(|()| caller)) {
             Ok(caller) => request.extensions_mut().insert(caller),
             Err(error) => return Ok(request.into_response(error.error_response())),
         };
     }
-    Ok(next.call(request).await?.map_into_boxed_body())
+    Ok(lapsing::guard(next.call(request).await?.map_into_boxed_body()))
 }
 
 /// Stands before one route's handler.

@@ -47,9 +47,9 @@ async fn check(app: &App, change: &Change) -> Result<(), Error> {
         false => Err(Error::NoSuchHost(host.to_owned())),
     };
     let most = view.hosts.len().min(MAX_REPLICAS);
-    // Only JupyterHub's groups are unknown here.
-    let is_group =
-        |name: &str| app.rules.get().users.groups.contains_key(name) || app.authenticators.users.borrow().hub.is_some();
+    // Only the groups of JupyterHub and of a provider are unknown here.
+    let has_others = app.authenticators.logins.is_some() || app.authenticators.users.borrow().hub.is_some();
+    let is_group = |name: &str| has_others || app.rules.get().users.groups.contains_key(name);
     match change {
         Change::Replicas(replicas) if !(1..=most).contains(replicas) => Err(Error::BadRequest(format!(
             "each replica needs a host of its own, so this cluster can have 1 to {most} replicas"

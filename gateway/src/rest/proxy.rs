@@ -10,8 +10,8 @@ use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
 use futures_util::future::join_all;
 use nbos_control::KernelRecord;
 use nbos_mesh::Duplex;
-use nbos_protocol::Subcode;
 use nbos_protocol::time::now_us;
+use nbos_protocol::{KernelId, Level, Subcode};
 use nbos_web::{Caller, Error, forward, is_upgrade, query_without_token};
 use tokio::io::{DuplexStream, copy, sink, split};
 
@@ -42,7 +42,7 @@ pub(super) async fn of_kernel(
     let kernel = app.cluster.kernel(request.match_info().query("id")).await?;
     let port = port(&request)?;
     let tunnel = app.cluster.connect(&kernel, port).await?;
-    let ticket = Ticket::new(&caller, kernel.id, port, now());
+    let ticket = issue(&request, &app, &caller, kernel.id, port);
     enter(&request, payload, app, ticket, below(&request, 3), tunnel).await
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn of_caller(
     let none = || Error::Refused(Subcode::NoApp.refusal(format!("none of your kernels listens on port {port}")));
     let (kernel, tunnel) = found.pop().ok_or_else(none)?;
     audit::concerns(&request, kernel);
-    let ticket = Ticket::new(&caller, kernel, port, now());
+    let ticket = issue(&request, &app, &caller, kernel, port);
     enter(&request, payload, app, ticket, below(&request, 2), tunnel).await
 }
 
@@ -97,6 +97,15 @@ pub(super) async fn with_ticket(request: HttpRequest, app: web::Data<App>, paylo
         sandbox::enclose(response.headers_mut());
         response
     })
+}
+
+fn issue(request: &HttpRequest, app: &App, caller: &Caller, kernel: KernelId, port: u16) -> Ticket {
+    let mut ticket = Ticket::new(caller, kernel, port, now());
+    if app.cluster.view().level() >= Level::GAPS {
+        ticket.tie = Some(app.authenticators.tie(caller, request));
+        app.authenticators.follow(caller, request);
+    }
+    ticket
 }
 
 /// Leads to the address with the ticket. A WebSocket cannot be led elsewhere, and is passed on at once.

@@ -13,7 +13,7 @@ use super::{
     admin, environments, exports, forks, history, imports, kernels, kernelspecs, login, members, middleware, operation,
     sessions, shares, status, tokens, usage,
 };
-use super::{backup, extensions, health, metrics, proxy, recover, resource_usage, timeline};
+use super::{backup, extensions, health, metrics, proxy, recover, resource_usage, timeline, users};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -118,6 +118,8 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Admin,        Method::PUT,    "/api/cluster/members/{name}",          web::to(members::add)),
         row(Admin,        Method::DELETE, "/api/cluster/members/{name}",          web::to(members::remove)),
         row(Admin,        Method::POST,   "/api/cluster/join-tokens",             web::to(members::add_token)),
+        row(Admin,        Method::GET,    "/api/cluster/join-tokens",             web::to(members::list_tokens)),
+        row(Admin,        Method::DELETE, "/api/cluster/join-tokens/{name}",      web::to(members::remove_token)),
         row(Admin,        Method::POST,   "/api/cluster/restart",                 web::to(admin::restart)),
         row(Admin,        Method::GET,    "/api/cluster/backup/{part}",           web::to(backup::read)),
         row(Admin,        Method::PUT,    "/api/cluster/backup/{part}",           web::to(backup::write)),
@@ -141,6 +143,11 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Admin,        Method::GET,    "/api/cluster/tokens",                  web::to(tokens::list)),
         row(Admin,        Method::POST,   "/api/cluster/tokens",                  web::to(tokens::add)),
         row(Admin,        Method::DELETE, "/api/cluster/tokens/{name}",           web::to(tokens::remove)),
+        row(Admin,        Method::GET,    "/api/cluster/users",                   web::to(users::list)),
+        row(Admin,        Method::PUT,    "/api/cluster/users/{name}/block",      web::to(users::block)),
+        row(Admin,        Method::DELETE, "/api/cluster/users/{name}/block",      web::to(users::unblock)),
+        row(Admin,        Method::PUT,    "/api/cluster/users/{name}/subject",    web::to(users::bind)),
+        row(Admin,        Method::DELETE, "/api/cluster/users/{name}/subject",    web::to(users::unbind)),
         row(User,         Method::GET,    "/api/cluster/usage",                   web::to(usage::sums)),
         row(User,         Method::GET,    "/api/cluster/usage/records",           web::to(usage::records)),
         row(User,         Method::GET,    "/api/cluster/limits",                  web::to(usage::limits)),
@@ -167,6 +174,7 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Public,       Method::GET,    "/login/provider",                      web::to(login::to_provider)),
         row(Public,       Method::GET,    "/login/callback",                      web::to(login::from_provider)),
         row(User,         Method::GET,    "/logout",                              web::to(login::log_out)),
+        row(User,         Method::POST,   "/logout",                              web::to(login::log_out)),
         row(User,         Method::GET,    "/{page:lab|doc}{slash:/?}",           nbos_lab::document()),
         row(User,         Method::GET,    "/{page:lab|doc}/tree{path:.*}",        nbos_lab::document()),
         row(User,         Method::GET,    "/{page:lab|doc}/workspaces/{workspace}", nbos_lab::document()),

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_control::internal::Standing;
 use nbos_protocol::{KernelSpec, Subcode};
 use nbos_python::{Enclosure, Owner, Process, ProcessDir, Program};
 use nbos_web::ControlView;
@@ -17,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::{Server, UserServerOptions};
 
 const LAUNCHER: &str = include_str!("launcher.py");
+const LANDLOCK: &str = include_str!("landlock.py");
 const SOCKET: &str = "server";
 
 /// A server's imports take seconds, and much longer from a cold file server.
@@ -77,17 +79,30 @@ impl Life {
         let dir = ProcessDir::create(&options.sockets, enclosure.as_ref()).map_err(|error| error.to_string())?;
         let socket = dir.path(SOCKET);
         let text = |path: &Path| path.to_string_lossy().into_owned();
+        let texts = |paths: &[PathBuf]| -> Vec<String> {
+            paths
+                .iter()
+                .filter_map(|it| Some(text(&std::path::absolute(it).ok()?)))
+                .collect()
+        };
+        let closed = options.closed.as_deref().filter(|_| enclosure.is_none()).map(texts);
         let settings = json!({
+            "landlock": LANDLOCK, "closed": closed, "visible": texts(&options.kernels.visible), "is_admin": self.owner.home().is_none(),
             "socket": text(&socket), "root": text(&home), "extensions": self.modules, "packages": packages.as_deref().map(text),
         });
         let arguments = ["-c".to_owned(), LAUNCHER.to_owned(), settings.to_string()].map(OsString::from);
         let variables = options.kernels.env.iter();
+        let token = (OsString::from("JUPYTER_TOKEN"), OsString::from(&self.server.secret));
         let program = Program {
             argv: std::iter::once(OsString::from(&options.interpreter))
                 .chain(arguments)
                 .collect(),
-            env: variables.map(|(name, value)| (name.into(), value.into())).collect(),
-            cwd: Some(home),
+            env: variables
+                .map(|(name, value)| (name.into(), value.into()))
+                .chain([token])
+                .collect(),
+            // Python, Jupyter and nbconvert take modules, settings and templates from the working directory.
+            cwd: socket.parent().map(Path::to_owned),
             store_has_credentials: options.kernels.store_has_credentials,
         };
         let mut process = Process::start(program, &dir, enclosure.as_ref()).await?;
@@ -128,6 +143,9 @@ impl Life {
                 return "it is idle";
             }
             let (state, used) = (self.control.view(), self.server.tokens.lock());
+            if Standing::of(&state, self.owner.owner()).is_blocked() {
+                return "its user is blocked";
+            }
             if used.iter().any(|hash| !state.people.tokens.contains_key(hash)) {
                 return "a token that used it was removed";
             }

@@ -99,7 +99,7 @@ async fn port_of(cells: &mut Cells, code: &str) -> u16 {
     cells.ok(code).await.trim().parse().expect("a port")
 }
 
-async fn serve(cells: &mut Cells, port: u16) -> u16 {
+pub(crate) async fn serve(cells: &mut Cells, port: u16) -> u16 {
     port_of(cells, &format!("{APP}print(serve({port}))")).await
 }
 

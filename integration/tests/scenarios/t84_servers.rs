@@ -19,7 +19,7 @@ use super::t23_pages::{browse, has_chromium, python};
 /// The first export fetches jupyter_server and nbconvert.
 const FIRST_EXPORT: Duration = Duration::from_secs(300);
 
-fn alone(extra: &str) -> Shape {
+pub(crate) fn alone(extra: &str) -> Shape {
     Shape {
         nodes: 1,
         extra: format!("[cluster]\nreplicas = 1\n{extra}"),
@@ -27,7 +27,7 @@ fn alone(extra: &str) -> Shape {
     }
 }
 
-fn notebook(code: &str, metadata: &Value) -> Value {
+pub(crate) fn notebook(code: &str, metadata: &Value) -> Value {
     let cell =
         json!({"cell_type": "code", "id": "a", "metadata": {}, "source": code, "outputs": [], "execution_count": null});
     let content = json!({"cells": [cell], "metadata": metadata, "nbformat": 4, "nbformat_minor": 5});
@@ -68,14 +68,14 @@ fn servers(processes: Vec<Process>) -> Vec<u32> {
         .collect()
 }
 
-fn with_extensions() -> Option<PathBuf> {
+pub(crate) fn with_extensions() -> Option<PathBuf> {
     python("python-extensions").or_else(|| {
         println!("skipped: it needs the environment with extensions that `.ci/python --all` makes");
         None
     })
 }
 
-fn git(dir: &Path, arguments: &[&str]) {
+pub(crate) fn git(dir: &Path, arguments: &[&str]) {
     let mut git = Command::new("git");
     let ended = git
         .args(["-c", "user.name=Ada", "-c", "user.email=ada@example.org"])

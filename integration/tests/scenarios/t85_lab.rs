@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::t23_pages::{browse, python, with_pages};
+use crate::visitors::Browser;
 
 /// `install(NAME, …)` installs a wheel with an extension. Its script is JSON, and longer than one piece of a host's answer.
 const WHEEL: &str = r#"
@@ -102,6 +103,12 @@ async fn the_extensions_of_a_project_are_in_its_owners_pages_only() {
     assert!(disabled.contains("@jupyterlab/toc-extension"), "{disabled}");
     assert!(loaded(&at, &ada.token, "/lab?extensions=cluster").await.is_empty());
     assert!(has_script(&ada.http).await);
+    // A link to one of her files must not run in the gateway's origin.
+    let link = format!("/lab/extensions/@test/dial/package.json?token={}", ada.token);
+    Browser::at(at.clone())
+        .open(&link)
+        .await
+        .is(200, "sandbox allow-scripts");
     assert_eq!(
         ada.http.send("GET", SETTINGS, b"").await.body["schema"]["title"],
         "dial"

@@ -23,6 +23,12 @@ impl Client {
             .json()
     }
 
+    /// Withdraws the join token with this id.
+    pub async fn remove_join_token(&self, id: &str) -> Result<(), Error> {
+        self.delete(&format!("/api/cluster/join-tokens/{}", quoted(id)), ANSWER_WITHIN)
+            .await
+    }
+
     /// Adds a node that has the cluster's secrets. For a member, it changes the address if one is given, and stops a removal.
     pub async fn add_member(&self, name: &str, mesh: Option<&str>) -> Result<(), Error> {
         self.put(&member(name), &json!({"mesh": mesh}), ANSWER_WITHIN).await

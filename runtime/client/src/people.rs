@@ -38,6 +38,24 @@ impl Client {
             .await
     }
 
+    /// Shuts a user out at all gateways. Their kernels and files stay.
+    pub async fn block_user(&self, user: &str) -> Result<(), Error> {
+        self.put(&of_user(user, "block"), &json!({}), ANSWER_WITHIN).await
+    }
+
+    pub async fn unblock_user(&self, user: &str) -> Result<(), Error> {
+        self.delete(&of_user(user, "block"), ANSWER_WITHIN).await
+    }
+
+    /// Gives a user's name to the provider's account with this subject; without one, to the next account that logs in with the name.
+    pub async fn bind_user(&self, user: &str, subject: Option<&str>) -> Result<(), Error> {
+        let path = of_user(user, "subject");
+        match subject {
+            Some(subject) => self.put(&path, &json!({"subject": subject}), ANSWER_WITHIN).await,
+            None => self.delete(&path, ANSWER_WITHIN).await,
+        }
+    }
+
     /// Lets another user read or run a kernel; without an access, no longer.
     pub async fn share(&self, kernel: &str, user: &str, access: Option<Access>) -> Result<(), Error> {
         let path = format!("/api/cluster/kernels/{kernel}/shares/{}", quoted(user));
@@ -94,6 +112,10 @@ impl UsageQuery {
             .filter_map(|(name, value)| Some(format!("&{name}={}", quoted(value.as_ref()?))))
             .collect()
     }
+}
+
+fn of_user(user: &str, part: &str) -> String {
+    format!("/api/cluster/users/{}/{part}", quoted(user))
 }
 
 pub(super) fn quoted(text: &str) -> PercentEncode<'_> {

@@ -4,6 +4,7 @@
 //! on a control node, and `steward` changes the groups on their leader.
 
 mod change;
+pub(crate) mod open_tokens;
 mod plan;
 mod service;
 mod steward;

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::change::Circumstances;
+use super::open_tokens::check_roles;
 use super::{MemberChange, Roster};
 use crate::documents::MAX_DOCUMENT;
 use crate::error::Error;
@@ -89,6 +90,17 @@ impl MemberService {
             hosts: state.hosts.keys().cloned().collect(),
             replicas: replicas.fold(state.replicas_by_command().unwrap_or(self.replicas), usize::max),
         };
+        if let MemberChange::Admit {
+            applicant,
+            proof,
+            session,
+        } = &change
+            && let Err(refusal) = old
+                .key_for(proof, session)
+                .and_then(|key| check_roles(&state, &key, applicant))
+        {
+            return Ok(Err(refusal));
+        }
         let stays = match &change {
             MemberChange::Add { name, .. } => old.members.get(name).filter(|it| it.is_leaving).map(|_| name.clone()),
             _ => None,

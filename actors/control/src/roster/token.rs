@@ -44,6 +44,11 @@ impl JoinKey {
         self.prove(b"cluster", session)
     }
 
+    /// The name by which admins know the token.
+    pub(super) fn id(&self) -> String {
+        blake3::keyed_hash(&self.0, b"id").to_hex()[..12].to_owned()
+    }
+
     fn prove(&self, side: &[u8], session: &[u8]) -> JoinProof {
         JoinProof(blake3::keyed_hash(&self.0, &[side, session].concat()).into())
     }

@@ -45,6 +45,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
             "member",
             "join-token",
             "token",
+            "user",
             "settings",
             "environment",
             "next-secret",

@@ -52,6 +52,7 @@ mod tree;
 mod up;
 mod upgrade;
 mod usage;
+mod user;
 
 use std::process::ExitCode;
 
@@ -114,6 +115,7 @@ enum Command {
     Files(files::Files),
     Kernelspec(kernelspec::Kernelspec),
     Token(token::Token),
+    User(user::User),
     Share(share::Share),
     Usage(usage::Usage),
     Limits(limits::Limits),
@@ -218,6 +220,7 @@ impl Command {
             Self::Restore(restore) => Box::pin(restore.run()).await,
             Self::Files(files) => Box::pin(files.run()).await,
             Self::Kernelspec(kernelspec) => Box::pin(kernelspec.run()).await,
+            Self::User(user) => Box::pin(user.run()).await,
             Self::Token(token) => Box::pin(token.run()).await,
             Self::Share(share) => Box::pin(share.run()).await,
             Self::Usage(usage) => Box::pin(usage.run()).await,

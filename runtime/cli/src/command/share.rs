@@ -18,7 +18,7 @@ pub(super) struct Share {
     id: String,
     /// The other user
     user: Option<String>,
-    /// Also let the user run cells. These can do everything that your own cells can
+    /// Also let the user run cells. This trusts them with your whole account, also after `--undo`
     #[arg(long, requires = "user")]
     run: bool,
     /// Stop sharing the kernel with this user
@@ -37,6 +37,11 @@ impl Share {
         if let Some(user) = &self.user {
             let access = if self.run { Access::Run } else { Access::Read };
             client.share(&id, user, (!self.undo).then_some(access)).await?;
+            if self.run {
+                eprintln!(
+                    "This trusts {user} with your whole account. Their cells can change your files, and install code that your pages run with your login. `--undo` does not take such changes back."
+                );
+            }
         }
         self.output.print(json!(client.shares(&id).await?), show::shares)
     }

@@ -32,7 +32,7 @@ pub(crate) use self::move_progress::MoveProgress;
 pub(crate) use self::notebooks::{NamedKernel, still_running};
 pub(crate) use self::operation::{settings, versions};
 pub(crate) use self::output::{Output, print, understood};
-pub(crate) use self::people::{limits, records, shares, time, tokens, usage, usage_in_hours};
+pub(crate) use self::people::{join_tokens, limits, records, shares, time, tokens, usage, usage_in_hours, users};
 pub(crate) use self::python_progress::PythonProgress;
 pub(crate) use self::sim::{replayed, runs, simulation};
 pub(crate) use self::status::{hosts, kernel, kernels};

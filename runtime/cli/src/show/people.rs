@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use nbos_protocol::users::METRICS_READER;
+use serde_json::Value;
 
 use super::table::table;
 use crate::client::{Access, LimitInUse, MeasuredUsage, NamedToken, Resource, UsageRecord};
@@ -15,6 +16,29 @@ pub(crate) fn tokens(tokens: &[NamedToken]) -> String {
         [&token.id, user, role, day].map(str::to_owned)
     });
     table_or("no named tokens", ["ID", "USER", "ROLE", "CREATED"], rows)
+}
+
+pub(crate) fn users(users: &[Value]) -> String {
+    let rows = users
+        .iter()
+        .map(|user| ["name", "blocked", "subjects"].map(|key| plain(&user[key])));
+    table_or("no users", ["USER", "BLOCKED", "SUBJECT"], rows)
+}
+
+pub(crate) fn join_tokens(tokens: &[Value]) -> String {
+    let rows = tokens
+        .iter()
+        .map(|token| ["id", "roles", "uses_left", "expires"].map(|key| plain(&token[key])));
+    table_or("no join tokens", ["ID", "ROLES", "USES LEFT", "EXPIRES"], rows)
+}
+
+fn plain(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Bool(holds) => if *holds { "yes" } else { "no" }.to_owned(),
+        Value::Array(all) => all.iter().map(plain).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
 }
 
 pub(crate) fn shares(shares: &BTreeMap<String, Access>) -> String {

@@ -169,7 +169,7 @@ spec:
         secretName: {{ $.Values.existingSecret | default $.Release.Name }}
         defaultMode: 0440
         {{- if not $isControl }}
-        # The admin's token stays out of the cells' reach.
+        # Cells can read this pod's secrets, so it gets only the one that it needs.
         items: [{ key: mesh, path: mesh }]
         {{- end }}
     {{- if eq $role "added" }}

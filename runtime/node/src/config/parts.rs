@@ -35,6 +35,10 @@ impl Parts {
         use Kind::{Common, Live, Own, Rule};
         let users = &config.users;
         let environments: Vec<_> = config.environments.keys().collect();
+        // Older nodes lack these keys, and must get the same digest for the same file.
+        let unset = ", allowed_users: [], allow_all: None, bind_names: true, end_session: true";
+        let login = format!("{:?}", settings.login).replace(unset, "");
+        let login = format_args!("{login}");
         let parts: [(_, _, &dyn Debug); 24] = [
             ("[cluster] replicas", Rule("replicas"), &config.cluster.replicas),
             ("[cluster] witnesses", Rule("witnesses"), &settings.cluster.witnesses),
@@ -53,8 +57,12 @@ impl Parts {
                 Common,
                 &(settings.platform, &settings.slurm, &settings.kubernetes),
             ),
-            ("[login]", Common, &settings.login),
-            ("[gateway] base_url and allow_hidden", Own, &settings.gateway),
+            ("[login]", Common, &login),
+            (
+                "[gateway] base_url, allow_hidden and confine_servers",
+                Own,
+                &settings.gateway,
+            ),
             ("[idle]", Common, &config.idle),
             ("[cells]", Common, &settings.cells),
             ("[python] packages", Common, &config.python.packages),

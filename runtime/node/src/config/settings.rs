@@ -73,6 +73,9 @@ pub struct GatewaySettings {
     pub base_url: Option<String>,
     /// Whether clients can see and change files whose names begin with a dot. Default: `false`.
     pub allow_hidden: bool,
+    /// Whether the users' servers for exports and extensions can open only their user's home and the installed programs,
+    /// where kernels are not isolated. Default: `true` on a node that is no host, because no cell runs beside its secrets.
+    pub confine_servers: Option<bool>,
 }
 
 /// A system that runs added hosts.
@@ -277,6 +280,7 @@ pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::E
         ("cluster", "witnesses"),
         ("gateway", "base_url"),
         ("gateway", "allow_hidden"),
+        ("gateway", "confine_servers"),
     ] {
         if let Some(DeValue::Table(table)) = document.get_mut().get_mut(table).map(Spanned::get_mut) {
             table.remove(key);

@@ -1,7 +1,7 @@
 //! What serde cannot see in `[users]` and `[prices]`.
 
 use nbos_protocol::Code;
-use nbos_protocol::users::{NAME_RULE, Users, is_user_name};
+use nbos_protocol::users::{GROUP_RULE, NAME_RULE, Users, is_group_name, is_user_name};
 
 use super::error::Problem;
 use super::settings::Settings;
@@ -46,21 +46,25 @@ pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem>
     {
         bad("[prices]", "a price must be a number of at least 0".to_owned());
     }
-    let limited = users
-        .limits
-        .iter()
-        .flat_map(|table| table.user.iter().chain(&table.group));
+    let limited = users.limits.iter().flat_map(|table| &table.user);
     let names = users
         .admins
         .iter()
-        .chain(users.groups.keys())
         .chain(users.groups.values().flatten())
         .chain(limited);
-    for name in names.filter(|name| !is_user_name(name)) {
+    let groups = users
+        .groups
+        .keys()
+        .chain(users.limits.iter().flat_map(|table| &table.group));
+    let names = names.filter(|name| !is_user_name(name)).map(|name| (name, NAME_RULE));
+    let groups = groups
+        .filter(|name| !is_group_name(name))
+        .map(|name| (name, GROUP_RULE));
+    for (name, rule) in names.chain(groups) {
         problems.push(Problem::new(
             Code::ConfigBadName,
             "[users]",
-            format!("`{name}` is not a name: {NAME_RULE}"),
+            format!("`{name}` is not a name: {rule}"),
         ));
     }
     // Released configurations have no `[users]` and have to keep working; their gateways warn, and take the cluster's own token alone.

@@ -11,6 +11,7 @@ use nbos_mesh::Mesh;
 use nbos_python::Guard;
 
 use super::{Boot, NodePaths};
+use crate::config::Role;
 use crate::state_dir::StateDir;
 
 impl Boot<'_> {
@@ -31,13 +32,32 @@ impl Boot<'_> {
         let python = self.paths.python.clone();
         let interpreter = python.interpreter.clone();
         let packages = move || crate::python::server::fetch(&python).map_err(|error| error.to_string());
-        UserServerOptions::new(
+        let options = UserServerOptions::new(
             interpreter,
             Arc::new(packages),
             self.kernels(),
             self.sockets.to_owned(),
             guard,
-        )
+        );
+        if !self
+            .settings
+            .gateway
+            .confine_servers
+            .unwrap_or_else(|| !self.table.has(Role::Host))
+        {
+            return options;
+        }
+        let mut closed = state_of(self.paths);
+        closed.push(self.sockets.to_owned());
+        closed.extend(self.config.gateway.tls.iter().map(|tls| tls.key.clone()));
+        closed.extend(self.config.mesh.tls.iter().map(|tls| tls.key.clone()));
+        closed.extend(
+            self.settings
+                .login
+                .iter()
+                .filter_map(|login| login.client_secret_file.clone()),
+        );
+        options.confined(closed)
     }
 
     pub(super) async fn gateway(

@@ -1,0 +1,108 @@
+//! The join tokens that can still be used: their list, their roles and their withdrawal.
+//!
+//! Older nodes read the roster, so it cannot gain a field. A token's roles are a document of their own, and without one it has all roles.
+
+use std::time::Duration;
+
+use nbos_protocol::time::{iso8601, now_us};
+use nbos_protocol::{Level, Refusal, Subcode};
+use serde::{Deserialize, Serialize};
+
+use super::{Applicant, JoinKey, MemberChange};
+use crate::error::Error;
+use crate::handle::ControlHandle;
+use crate::state::ControlState;
+
+const SHELF: &str = "join-roles";
+
+/// A full shelf would forget the roles of its oldest token, which it does at about twice this number.
+const MAX_KEPT: usize = 800;
+
+/// Roles are written before their token. Those that have no token after this many microseconds are dropped.
+const ORPHAN_AFTER_US: u64 = 3_600_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum JoinRole {
+    Control,
+    Host,
+    Gateway,
+}
+
+/// A join token without its secret.
+#[derive(Debug, Serialize)]
+pub struct OpenToken {
+    pub id: String,
+    roles: Vec<JoinRole>,
+    uses_left: u32,
+    expires: String,
+}
+
+pub fn open_tokens(state: &ControlState, now_us: u64) -> Vec<OpenToken> {
+    let all = state.roster().into_iter().flat_map(|roster| roster.tokens);
+    let open = all.filter(|token| now_us < token.expires_us).map(|token| OpenToken {
+        id: token.key.id(),
+        roles: roles_of(state, &token.key),
+        uses_left: token.uses_left,
+        expires: iso8601(token.expires_us),
+    });
+    open.collect()
+}
+
+/// Sets the roles of a token that is about to be added.
+pub async fn restrict_token(
+    control: &ControlHandle,
+    key: &JoinKey,
+    roles: &[JoinRole],
+    within: Duration,
+) -> Result<(), Error> {
+    control.reach(Level::GAPS, within).await?;
+    let (state, now) = (control.newest().await?, now_us());
+    let open = open_tokens(&state, now.saturating_sub(ORPHAN_AFTER_US));
+    for (id, kept) in state.documents.shelf(SHELF) {
+        if kept.created_us + ORPHAN_AFTER_US < now && open.iter().all(|token| token.id != id) {
+            control.delete_document(document(id), within).await?;
+        }
+    }
+    if control.view().documents.shelf(SHELF).count() >= MAX_KEPT {
+        let why = "too many join tokens were made in the last hour; make one for several machines";
+        return Err(Error::Refused(Subcode::MemberNotAdded.refusal(why)));
+    }
+    let text = serde_json::to_string(roles).expect("invariant: names are JSON");
+    control.put_document(document(&key.id()), text.into(), within).await
+}
+
+pub async fn withdraw_token(control: &ControlHandle, id: String, within: Duration) -> Result<(), Error> {
+    control.reach(Level::GAPS, within).await?;
+    control
+        .change_members(MemberChange::RemoveToken { id }, within)
+        .await
+        .map(drop)
+}
+
+/// Refuses an applicant who wants a role that the token does not give. Pure.
+pub(super) fn check_roles(state: &ControlState, key: &JoinKey, applicant: &Applicant) -> Result<(), Refusal> {
+    let given = roles_of(state, key);
+    for (is_wanted, role, name) in [
+        (applicant.is_control, JoinRole::Control, "control"),
+        (applicant.is_host, JoinRole::Host, "host"),
+        (applicant.is_gateway, JoinRole::Gateway, "gateway"),
+    ] {
+        if is_wanted && !given.contains(&role) {
+            let why = format!("the join token is not for the role `{name}`; make one with `nbos join-token --roles`");
+            return Err(Subcode::JoinRoleRefused.refusal(why));
+        }
+    }
+    Ok(())
+}
+
+fn roles_of(state: &ControlState, key: &JoinKey) -> Vec<JoinRole> {
+    match state.documents.get(&document(&key.id())) {
+        Some(kept) => serde_json::from_str(&kept.text).unwrap_or_default(),
+        None => vec![JoinRole::Control, JoinRole::Host, JoinRole::Gateway],
+    }
+}
+
+fn document(id: &str) -> String {
+    format!("{SHELF}/{id}")
+}
