@@ -31,6 +31,10 @@ pub(super) enum Fault {
     LoseDisk,
     /// The sessions are left alone until one of them hibernates.
     Sleep,
+    /// Nothing fails, so nothing may be refused or lost.
+    Calm,
+    /// A member is removed, and an empty machine joins in its place.
+    ReplaceMember,
     FillDisk,
     StallDisk,
     CutHost,
@@ -38,7 +42,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 15] = [
+    pub(super) const ALL: [Self; 17] = [
         Self::KillNode,
         Self::KillMachine,
         Self::KillPython,
@@ -50,6 +54,8 @@ impl Fault {
         Self::DamageSnapshot,
         Self::LoseDisk,
         Self::Sleep,
+        Self::Calm,
+        Self::ReplaceMember,
         Self::FillDisk,
         Self::StallDisk,
         Self::CutHost,
@@ -62,8 +68,11 @@ impl Fault {
 
     /// Whether the node that it strikes ends.
     pub(super) fn ends_node(self) -> bool {
-        use Fault::{DamageSnapshot, KillMachine, KillNode, LoseDisk, StopNode};
-        matches!(self, KillNode | KillMachine | StopNode | DamageSnapshot | LoseDisk)
+        use Fault::{DamageSnapshot, KillMachine, KillNode, LoseDisk, ReplaceMember, StopNode};
+        matches!(
+            self,
+            KillNode | KillMachine | StopNode | DamageSnapshot | LoseDisk | ReplaceMember
+        )
     }
 
     pub(super) fn ends_all(self) -> bool {
@@ -73,7 +82,7 @@ impl Fault {
     /// Returns when the fault is over. Nodes that it has ended are started again.
     pub(super) async fn strike(self, machines: &mut Machines, host: &str, mut seed: Seed) {
         let lasts = Duration::from_millis(*seed.one_of(&LASTS));
-        sleep(seed.up_to(Duration::from_millis(1_200))).await;
+        sleep(seed.up_to(Duration::from_millis(3_000))).await;
         println!("{} {self:?} at {host} for {lasts:?}", super::now());
         match self {
             Self::KillNode => machines.end(&[host], Signal::SIGKILL).await,
@@ -96,7 +105,8 @@ impl Fault {
                 machines.crash(host).await;
                 machines.wipe(host);
             }
-            Self::Sleep => {}
+            Self::Sleep | Self::Calm => {}
+            Self::ReplaceMember => return machines.replace(host).await,
             Self::FillDisk => {
                 // Chunks leave the last 256 MiB to the log. Cells write their own files, so some room stays for them.
                 let filler = machines.fill(host, 100);

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import os
 import random
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -21,6 +24,27 @@ class Box:
         self.numbers = [number]
 
 
+class Heavy(Box):
+    """A box that travels in chunks. Its capture takes a while, as that of a long list does, but needs no processor."""
+
+    def __init__(self, number: int) -> None:
+        super().__init__(number)
+        self.ballast = content(number).hex()
+        self.shortage = (0, 0.0)
+
+    def append_without_memory(self, number: int) -> None:
+        """No capture of the new value finds memory in the next two seconds."""
+        self.shortage = (number, time.time() + 2)
+        self.numbers.append(number)
+
+    def __getstate__(self) -> dict[str, Any]:
+        number, until = self.shortage
+        if number == self.numbers[-1] and time.time() < until:
+            raise MemoryError
+        time.sleep(0.05)
+        return self.__dict__
+
+
 def counter(number: int) -> Iterator[int]:
     """A generator pins its owner to one process."""
     while True:
@@ -33,6 +57,9 @@ def content(number: int, size: int = BLOCK) -> bytes:
 
 
 def number_of(data: bytes) -> int:
+    digits = base64.b64encode(data[:9])[:11]
+    if digits.isdigit() and data == b"".join(base64.b64decode(b"%b%d" % (digits, at)) * 5000 for at in range(3)):
+        return int(digits)  # The file has all pieces of one upload.
     number, size = (int.from_bytes(data[at : at + 8], "little") for at in (0, 8))
     return number if size == len(data) >= 16 and data == content(number, size) else GARBLED
 
@@ -69,10 +96,16 @@ def numbers(value: Any) -> list[int]:
     return list(getattr(value, "numbers", value))
 
 
-def view(names: list[str], **variables: Any) -> dict[str, Any]:
-    """Gives the variables, each with the first name of its object, and the files."""
+def view(**named: Any) -> str:
+    """Gives the variables, each with the first name of its object, and the files. `False` stands for an unbound name."""
+    variables = {name: value for name, value in named.items() if value is not False}
     first = {id(variables[name]): name for name in sorted(variables, reverse=True)}
-    found: dict[str, Any] = {name: None for name in names if name[0] == "v" and name[1:].isdigit()}
-    found |= {name: [first[id(value)], numbers(value)] for name, value in variables.items()}
-    files = [path for path in Path().rglob("*") if path.is_file() and not path.name.startswith(".nbos")]
-    return {"variables": found, "files": {str(path): number_of(path.read_bytes()) for path in files}}
+    found: dict[str, Any] = {}
+    for name, value in variables.items():
+        try:
+            found[name] = [first[id(value)], numbers(value)]
+        except Exception as error:  # noqa: BLE001
+            found[name] = f"a placeholder ({error})"
+    paths = [path for path in Path().rglob("*") if not any(it.startswith((".nbos", ".~nbos")) for it in path.parts)]
+    files = {str(path): number_of(path.read_bytes()) for path in paths if path.is_file()}
+    return json.dumps({"variables": found, "files": files, "folder": Path.cwd().name})

@@ -14,14 +14,16 @@ use tempfile::TempDir;
 
 use super::PATIENCE;
 use super::model::SLOW_MODULES;
-use crate::cluster::{free_ports, marked_dir, program, tail};
+use crate::cluster::{Ended, free_ports, marked_dir, program, run, tail};
 use crate::fault::threads;
 use crate::network::Network;
 use crate::process::{MARK, kill_9, marked, signal};
+use crate::seed::Seed;
 use crate::wait::{eventually, holds};
 
 /// The last one is no control node.
 pub(super) const NAMES: [&str; 4] = ["h1", "h2", "h3", "h4"];
+const ROLES: &[&str] = &["control", "host", "gateway"];
 const TOKEN: &str = "a token of a campaign";
 
 /// Sessions sleep between rounds now and then, and a connection that is closed does not keep them from hibernating.
@@ -31,33 +33,88 @@ const SETTINGS: &str = "[python]\npackages = []\n[idle]\nsleep_after = 4\n[gatew
 pub(super) struct Machines {
     dir: TempDir,
     mark: String,
-    gateways: Vec<String>,
+    pub site: Site,
+    places: BTreeMap<&'static str, Place>,
     running: BTreeMap<&'static str, Child>,
     /// Without it the nodes share this machine's network, disk and project.
     pub network: Option<Network>,
+}
+
+/// The cluster as its users reach it.
+#[derive(Clone, Debug)]
+pub(super) struct Site {
+    dir: PathBuf,
+    gateways: Vec<String>,
+}
+
+/// A machine's part in the cluster.
+#[derive(Debug)]
+struct Place {
+    roles: &'static [&'static str],
+    mesh: String,
+    gateway: String,
+}
+
+impl Site {
+    pub(super) fn client_first_at(&self, first: usize) -> Client {
+        let urls = self.gateways.iter().cycle().skip(first).take(NAMES.len());
+        Client::new(urls.map(String::as_str), TOKEN).expect("gateways of cluster.toml")
+    }
+
+    pub(super) fn any_client(&self, seed: &mut Seed) -> Client {
+        self.client_first_at(seed.between(0, NAMES.len() as u64 - 1) as usize)
+    }
+
+    /// Runs a command against all gateways.
+    pub(super) fn nbos(&self, arguments: &[&str]) -> impl Future<Output = Ended> + use<> {
+        let (mut command, what) = (Command::new(program()), arguments.join(" "));
+        command.args(arguments).env("NBOS_TOKEN", TOKEN);
+        command.args(self.gateways.iter().flat_map(|url| ["--url", url]));
+        async move { run(command, &what).await }
+    }
+
+    /// The directory below which sessions work.
+    pub(super) fn project(&self) -> PathBuf {
+        self.path("project")
+    }
+
+    /// The directory of the modules that cells import.
+    pub(super) fn library(&self) -> PathBuf {
+        self.path("site-packages")
+    }
+
+    /// A path that every machine sees.
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
+    }
 }
 
 impl Machines {
     pub(super) fn start(network: Option<Network>) -> Self {
         let (dir, mark) = marked_dir();
         let mut machines = Self {
+            site: Site {
+                dir: dir.path().to_owned(),
+                gateways: Vec::new(),
+            },
             dir,
             mark,
-            gateways: Vec::new(),
+            places: BTreeMap::new(),
             running: BTreeMap::new(),
             network,
         };
-        let mut configuration = SETTINGS.to_owned();
+        let mut configuration = format!("{SETTINGS}notebooks = {:?}\n", machines.site.project());
         for (name, ports) in NAMES.into_iter().zip(free_ports(NAMES.len() * 2).chunks(2)) {
             let network = machines.network.as_ref();
             let address = network.map_or_else(|| "127.0.0.1".to_owned(), |network| network.address(name));
-            let control = if name == "h4" { "" } else { "\"control\", " };
+            let roles = if name == "h4" { &ROLES[1..] } else { ROLES };
+            let [mesh, gateway] = [ports[0], ports[1]].map(|port| format!("{address}:{port}"));
             configuration += &format!(
-                "[[node]]\nname = \"{name}\"\nroles = [{control}\"host\", \"gateway\"]\n\
-                 mesh = \"{address}:{}\"\ngateway = \"{address}:{}\"\ngpus = {{ simulated = 4 }}\n",
-                ports[0], ports[1]
+                "[[node]]\nname = {name:?}\nroles = {roles:?}\nmesh = {mesh:?}\ngateway = {gateway:?}\n\
+                 gpus = {{ simulated = 4 }}\n"
             );
-            machines.gateways.push(format!("http://{address}:{}", ports[1]));
+            machines.site.gateways.push(format!("http://{gateway}"));
+            machines.places.insert(name, Place { roles, mesh, gateway });
             machines.install(name);
         }
         fs::write(machines.path("cluster.toml"), configuration).expect("cluster.toml is written");
@@ -70,10 +127,38 @@ impl Machines {
     pub(super) fn boot(&mut self) {
         for name in NAMES {
             if !self.running.contains_key(name) {
-                let node = self.node(name).spawn().expect("the node starts");
-                self.running.insert(name, node);
+                let mut node = self.node(name);
+                // A node that has joined has a configuration of its own.
+                if !self.node_dir(name).join("cluster.toml").exists() {
+                    node.args(["--config", "cluster.toml"]);
+                }
+                self.running.insert(name, node.spawn().expect("the node starts"));
             }
         }
+    }
+
+    /// Removes a member, and lets an empty machine join under its name.
+    pub(super) async fn replace(&mut self, name: &str) {
+        let client = self.client();
+        holds("the member is removed", PATIENCE, async || {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            let _ = client.remove_member(name).await;
+            let node = self.running.get_mut(name).expect("it runs");
+            node.try_wait().is_ok_and(|ended| ended.is_some())
+        })
+        .await;
+        let (name, _) = self.running.remove_entry(name).expect("it ran");
+        self.crash(name).await;
+        self.wipe(name);
+        fs::remove_dir_all(self.disk(name).join("state")).expect("the secrets are deleted");
+        let token = async || client.add_join_token(PATIENCE, 1).await.ok();
+        let token = eventually("a join token is made", PATIENCE, token).await.token;
+        let (mut node, place) = (self.node(name), &self.places[name]);
+        let other = &self.places[self.running.keys().next().expect("three nodes run")];
+        node.args(["--join", &other.mesh, "--roles", &place.roles.join(","), "--gpus", "4"])
+            .args(["--mesh", &place.mesh, "--gateway", &place.gateway])
+            .env("NBOS_JOIN_TOKEN", token);
+        self.running.insert(name, node.spawn().expect("the node starts"));
     }
 
     /// No node may end by itself.
@@ -161,41 +246,25 @@ impl Machines {
 
     /// A client of all gateways.
     pub(super) fn client(&self) -> Client {
-        self.client_first_at(0)
-    }
-
-    pub(super) fn client_first_at(&self, first: usize) -> Client {
-        let urls = self.gateways.iter().cycle().skip(first).take(NAMES.len());
-        Client::new(urls.map(String::as_str), TOKEN).expect("gateways of cluster.toml")
+        self.site.client_first_at(0)
     }
 
     /// A client of each gateway alone.
     pub(super) fn clients(&self) -> impl Iterator<Item = Client> {
         let client = |url: &String| Client::at(url, TOKEN).expect("a gateway of cluster.toml");
-        self.gateways.iter().map(client)
+        self.site.gateways.iter().map(client)
     }
 
     pub(super) fn node_dir(&self, name: &str) -> PathBuf {
         self.disk(name).join("state/nodes").join(name)
     }
 
-    /// The directory below which sessions work.
-    pub(super) fn project(&self) -> PathBuf {
-        self.path("project")
-    }
-
-    /// The directory of the modules that cells import.
-    pub(super) fn library(&self) -> PathBuf {
-        self.path("site-packages")
-    }
-
     pub(super) fn log(&self, name: &str) -> String {
         fs::read_to_string(self.path(&format!("{name}.log"))).unwrap_or_default()
     }
 
-    /// A path that every machine sees.
-    pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
+    fn path(&self, name: &str) -> PathBuf {
+        self.site.path(name)
     }
 
     fn disk(&self, name: &str) -> PathBuf {
@@ -208,7 +277,7 @@ impl Machines {
 
     fn install(&self, name: &str) {
         let (disk, image) = (self.disk(name), self.path(&format!("{name}.image")));
-        make_dirs([&disk, &self.project(), &self.path(&format!("tmp-{name}"))]);
+        make_dirs([&disk, &self.site.project(), &self.path(&format!("tmp-{name}"))]);
         if self.network.is_some() {
             // A file system in memory cannot be frozen. The image goes when the disk is unmounted.
             let script = format!(
@@ -231,11 +300,11 @@ impl Machines {
     }
 
     fn write_library(&self) {
-        make_dirs([&self.library()]);
+        make_dirs([&self.site.library()]);
         let slow = "import time, helpers\ntime.sleep(1)\nclass Box(helpers.Box): pass\n";
         let modules = SLOW_MODULES.map(|name| (name, slow));
         for (name, code) in modules.into_iter().chain([("helpers", include_str!("helpers.py"))]) {
-            fs::write(self.library().join(format!("{name}.py")), code).expect("a module is written");
+            fs::write(self.site.library().join(format!("{name}.py")), code).expect("a module is written");
         }
     }
 
@@ -243,7 +312,7 @@ impl Machines {
         let mut node = match &self.network {
             None => Command::new(program()),
             Some(network) => {
-                let (own, project) = (self.disk(name).join("project"), self.project());
+                let (own, project) = (self.disk(name).join("project"), self.site.project());
                 let mount = format!("mount -n --bind {own:?} {project:?} && exec \"$0\" \"$@\"");
                 let mut command = network.command(name, Path::new("unshare"));
                 command.args(["--mount", "sh", "-c", &mount]).arg(program());
@@ -252,7 +321,7 @@ impl Machines {
         };
         let log = self.path(&format!("{name}.log"));
         let log = File::options().create(true).append(true).open(log);
-        node.args(["node", name, "--config", "cluster.toml", "--state-dir"])
+        node.args(["node", name, "--state-dir"])
             .arg(self.disk(name).join("state"))
             .env(MARK, self.mark_of(name))
             .env("TMPDIR", self.path(&format!("tmp-{name}")))

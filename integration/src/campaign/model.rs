@@ -1,48 +1,69 @@
-//! The plain model of a session: its variables and files as numbers, and the random cells that change them.
+//! The plain model of a session's variables as numbers, and the random cells that change them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde_json::{Value, json};
 
+use super::files::{Files, Writes};
 use crate::seed::Seed;
 
-const NAMES: [&str; 6] = ["v0", "v1", "v2", "v3", "v4", "v5"];
-
-/// Files have one of these beginnings, and a generation after it.
-const PLACES: [&str; 6] = ["a", "b", ".env", "data/c", "data/.d", ".hidden/e"];
-
-/// Bytes of a file. Most files have the same size, so that a new one is hard to tell from the old.
-const SIZES: [u64; 5] = [64, 64, 64, 70_000, 1_500_000];
-
-/// The number of a file that holds what no cell has written, as in `helpers.py`.
-const GARBLED: u64 = 0;
+pub(super) const NAMES: [&str; 6] = ["v0", "v1", "v2", "v3", "v4", "v5"];
 
 /// Modules whose import takes a second.
 pub(super) const SLOW_MODULES: [&str; 2] = ["slow_a", "slow_b"];
 
-/// The state that a session must have after the cells that were acknowledged.
-#[derive(Clone, Debug, Default)]
+/// The variables of a session at one moment. The default is a new or restarted session.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Model {
+    pub has_imports: bool,
     /// Several names may stand for one object.
     variables: BTreeMap<&'static str, u64>,
     objects: BTreeMap<u64, Object>,
-    files: BTreeMap<String, u64>,
-    /// A cut cell may leave its files on its host. No later cell uses them, and they may show any of these contents, or be missing (`None`).
-    doubtful: BTreeMap<String, BTreeSet<Option<u64>>>,
-    /// Sessions without pinned objects sleep, and run their cells wherever they are sent.
-    may_pin: bool,
+    /// The user was told that these variables are stale. Each has one of these lists of numbers.
+    pub stale: BTreeMap<&'static str, Vec<Value>>,
+    /// A cell has run on other values than it was drawn for, and its user knows that.
+    pub is_unknown: bool,
 }
 
-/// A cell, and the model that holds once it is acknowledged.
-#[derive(Debug)]
+/// A cell with all that it does.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Cell {
     pub code: String,
-    pub after: Model,
-    /// The contents that each file has while the cell runs.
-    touched: Vec<(String, Option<u64>)>,
+    /// The variables after each statement or iteration. A cell that changes none needs no stage.
+    pub stages: Vec<Model>,
+    pub writes: Writes,
+    pub sort: Sort,
+    /// The number that the cell notes outside the session when it begins.
+    pub note: Option<u64>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Sort {
+    #[default]
+    Plain,
+    /// The cell works on any state, and leaves a known one.
+    Repair,
+    /// The cell fails whole where its generator is lost.
+    UsesPin,
+    /// Each stage may be a save point.
+    Training,
+    Undo(usize),
+    Redo,
+}
+
+/// The objects of a session that are hard to copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Burden {
+    /// Pinned objects keep a session awake, and draw cells to their host. They do not go back with the session.
+    Pins,
+    /// The capture of these objects takes long enough for an interrupt.
+    SlowCaptures,
+    /// Such a capture may also be short of memory.
+    FailingCaptures,
+}
+
+#[derive(Clone, Debug, PartialEq)]
 struct Object {
     kind: Kind,
     numbers: Vec<u64>,
@@ -53,191 +74,193 @@ enum Kind {
     List,
     Array,
     Box,
+    Heavy,
     /// A box with a generator, which has last given this number.
     Pinned(u64),
 }
 
 impl Model {
-    pub(super) fn with_pins() -> Self {
-        Self {
-            may_pin: true,
-            ..Self::default()
-        }
-    }
-
     /// A cell of one to three changes. It writes numbers from `number` to `number + 99`, which no other cell may have.
-    pub(super) fn draw(&self, number: u64, seed: &mut Seed) -> Cell {
-        let mut cell = Cell {
-            code: String::new(),
-            after: self.clone(),
-            touched: Vec::new(),
-        };
+    pub(super) fn draw(&mut self, files: &mut Files, burden: Burden, number: u64, seed: &mut Seed) -> Cell {
         let name = *seed.one_of(&NAMES);
-        if seed.between(0, 1) == 0 && cell.use_pin(name) {
+        if seed.between(0, 1) == 0
+            && let Some(cell) = self.use_pin(name)
+        {
             return cell;
         }
+        let mut cell = Cell::default();
         for change in 0..seed.between(1, 3) {
             let number = number + change * 30;
-            let line = match seed.between(0, 2) {
-                0 => cell.change_file(number, seed),
-                _ => cell.change_variable(number, seed),
-            };
+            if seed.between(0, 2) == 0 {
+                let (line, writes) = files.draw(number, seed);
+                files.write(&writes);
+                cell.writes.extend(writes);
+                cell.code += &line;
+            } else {
+                cell.code += &self.change(burden, number, seed);
+            }
+            cell.stages.push(self.clone());
             // The pause lets faults fall between two changes.
-            cell.code += &format!("{line}; time.sleep({})\n", seed.one_of(&[0.0, 0.0, 0.05, 0.4]));
+            cell.code += *seed.one_of(&["\n", "\n", "\ntime.sleep(0.05)\n", "\ntime.sleep(0.4)\n"]);
         }
         cell
     }
 
-    /// Takes note of a cell that was cut: the variables are as before it.
-    pub(super) fn cut(&mut self, cell: &Cell) {
-        for (path, content) in &cell.touched {
-            let before = self.files.remove(path);
-            let doubtful = self.doubtful.entry(path.clone());
-            doubtful.or_insert_with(|| BTreeSet::from([before])).insert(*content);
-        }
-    }
-
-    /// The cell that prints what [`Model::differences`] reads.
-    pub(super) fn look(&self) -> String {
-        let named: String = self.variables.keys().map(|name| format!(", {name}={name}")).collect();
-        format!("print(json.dumps(helpers.view(dir(){named})))")
-    }
-
-    /// One line for each variable or file that is not as it must be.
-    pub(super) fn differences(&self, view: &Value) -> Vec<String> {
-        let mut found = Vec::new();
-        for name in NAMES {
-            let expected = self.variables.get(name).map(|id| {
-                let first = self.variables.iter().find(|(_, other)| *other == id);
-                json!([first.map(|(name, _)| name), self.objects[id].numbers])
-            });
-            let seen = view["variables"].get(name);
-            if seen != expected.as_ref() {
-                found.push(format!("{name} is {}, not {}", json!(seen), json!(expected)));
-            }
-        }
-        let shown = view["files"].as_object().into_iter().flat_map(|files| files.keys());
-        let paths: BTreeSet<&String> = shown.chain(self.files.keys()).chain(self.doubtful.keys()).collect();
-        for path in paths {
-            let seen = view["files"][path].as_u64();
-            let original = path
-                .split_once(".kept-")
-                .map_or(path.as_str(), |(original, _)| original);
-            let certain = BTreeSet::from([self.files.get(path).copied()]);
-            let allowed = self.doubtful.get(original).unwrap_or(&certain);
-            if !allowed.contains(&seen) {
-                found.push(format!("file {path} is {seen:?}, not one of {allowed:?}"));
-            }
-        }
-        found
-    }
-
-    /// The file of a place that no cut cell has touched.
-    fn path(&self, place: &str) -> String {
-        let mut paths = (0..).map(|generation| format!("{place}{generation}"));
-        let free = paths.find(|path| !self.doubtful.contains_key(path));
-        free.expect("invariant: generations have no end")
-    }
-}
-
-impl Cell {
-    /// Makes this the cell that asks the generator of a pinned object, if the name has one. It fails whole where the generator is lost.
-    fn use_pin(&mut self, name: &str) -> bool {
-        let id = self.after.variables.get(name);
-        let Some(Object {
-            kind: Kind::Pinned(last),
-            numbers,
-        }) = id.and_then(|id| self.after.objects.get_mut(id))
-        else {
-            return false;
+    /// A loop with save points, which lasts long enough for two of them.
+    pub(super) fn train(&mut self, number: u64, seed: &mut Seed) -> Cell {
+        let (name, resume, end) = (*seed.one_of(&NAMES), seed.one_of(&["True", "False"]), number + 6);
+        let stage = |last| {
+            self.bind(name, Kind::List, (number..=last).collect());
+            self.clone()
         };
+        Cell {
+            code: format!(
+                "{name} = [{number}]\nfor step in nbos_kernel.steps(range({number} + 1, {end}), resume={resume}):\n    \
+                 {name}.append(step); time.sleep(0.4)\n"
+            ),
+            stages: (number..end).map(stage).collect(),
+            sort: Sort::Training,
+            ..Cell::default()
+        }
+    }
+
+    /// Whether cells can be drawn for this state.
+    pub(super) fn is_sound(&self) -> bool {
+        self.has_imports && self.stale.is_empty() && !self.is_unknown
+    }
+
+    /// The cell that makes any state sound, by binding every name anew.
+    pub(super) fn repair(library: &Path, number: u64) -> Cell {
+        let mut model = Self {
+            has_imports: true,
+            ..Self::default()
+        };
+        let mut code = format!("import os, sys, time, nbos_kernel; sys.path.append({library:?}); import helpers\n");
+        for (name, number) in NAMES.into_iter().zip(number..) {
+            model.bind(name, Kind::List, vec![number]);
+            code += &format!("{name} = [{number}]; ");
+        }
+        Cell {
+            code,
+            stages: vec![model],
+            sort: Sort::Repair,
+            ..Cell::default()
+        }
+    }
+
+    /// The cell that prints the variables and files behind the word `view`.
+    pub(super) fn look() -> Cell {
+        let named = NAMES
+            .map(|name| format!("{name}={name:?} in dir() and {name}"))
+            .join(", ");
+        Cell::of(&format!(
+            "print('view', helpers.view({named}) if 'helpers' in dir() else '{{}}')"
+        ))
+    }
+
+    /// The numbers of a variable, or null.
+    pub(super) fn numbers(&self, name: &str) -> Value {
+        json!(self.variables.get(name).map(|id| &self.objects[id].numbers))
+    }
+
+    /// One line for each variable that is not as it must be. The view of a session without imports is null.
+    pub(super) fn differences(&self, view: &Value) -> Vec<String> {
+        if self.is_unknown {
+            return Vec::new();
+        }
+        let difference = |name: &str| {
+            let seen = &view[name];
+            if let Some(older) = self.stale.get(name) {
+                // A placeholder has no numbers. It may stand for a variable that was never stored.
+                return (!older.contains(&seen[1])).then(|| format!("stale {name} is {seen}, not of {}", json!(older)));
+            }
+            let expected = json!(self.variables.get(name).map(|id| {
+                let first = self.variables.iter().find(|(_, other)| *other == id);
+                json!([first.map(|(name, _)| name), self.numbers(name)])
+            }));
+            let has_stale_alias = seen[0].as_str().is_some_and(|first| self.stale.contains_key(first));
+            let is_right = *seen == expected || (has_stale_alias && seen[1] == expected[1]);
+            (!is_right).then(|| format!("{name} is {seen}, not {expected}"))
+        };
+        let imports = (view.is_null() == self.has_imports).then(|| format!("imports: not {}", self.has_imports));
+        NAMES.into_iter().filter_map(difference).chain(imports).collect()
+    }
+
+    /// The cell that asks the generator of a pinned object, if the name has one.
+    fn use_pin(&mut self, name: &str) -> Option<Cell> {
+        let Object { kind, numbers } = self.objects.get_mut(self.variables.get(name)?)?;
+        let Kind::Pinned(last) = kind else { return None };
         *last += 1;
         numbers.push(*last);
-        self.code = format!("{name}.numbers.append(next({name}.counter))\n");
-        true
+        Some(Cell {
+            code: format!("{name}.numbers.append(next({name}.counter))\n"),
+            stages: vec![self.clone()],
+            sort: Sort::UsesPin,
+            ..Cell::default()
+        })
     }
 
-    fn change_variable(&mut self, number: u64, seed: &mut Seed) -> String {
+    fn change(&mut self, burden: Burden, number: u64, seed: &mut Seed) -> String {
         let (name, other) = (*seed.one_of(&NAMES), *seed.one_of(&NAMES));
-        let model = &mut self.after;
-        match (seed.between(0, 9), model.variables.get(name).copied()) {
+        let code = match (seed.between(0, 10), self.variables.get(name).copied()) {
             (0, Some(_)) => {
-                model.variables.remove(name);
+                self.variables.remove(name);
                 format!("del {name}")
             }
             (1, Some(id)) => {
-                model.variables.insert(other, id);
+                self.variables.insert(other, id);
                 format!("{other} = {name}")
             }
-            (2..=7, Some(id)) => {
-                let object = model.objects.get_mut(&id).expect("invariant: a name has its object");
-                object.change(name, number, seed)
+            (2..=6, Some(id)) => {
+                let object = self.objects.get_mut(&id).expect("invariant: a name has its object");
+                object.change(name, burden, number, seed)
             }
-            _ => {
-                let (object, code) = Object::make(name, number, model.may_pin, seed);
-                model.variables.insert(name, number);
-                model.objects.insert(number, object);
-                model
-                    .objects
-                    .retain(|id, _| model.variables.values().any(|it| it == id));
-                code
-            }
-        }
-    }
-
-    fn change_file(&mut self, number: u64, seed: &mut Seed) -> String {
-        let [path, other] = [*seed.one_of(&PLACES), *seed.one_of(&PLACES)].map(|place| self.after.path(place));
-        let size = *seed.one_of(&SIZES);
-        match (seed.between(0, 6), self.after.files.get(&path).copied()) {
-            (0, Some(_)) => {
-                self.set(&path, None);
-                format!("os.remove({path:?})")
-            }
-            (1, Some(_)) => {
-                self.set(&path, None);
-                format!("os.system('rm {path}')")
-            }
-            (2, Some(content)) => {
-                self.set(&path, None);
-                self.set(&other, Some(content));
-                format!("helpers.rename({path:?}, {other:?})")
-            }
-            (choice, _) => {
-                self.set(&path, Some(GARBLED));
-                self.set(&path, Some(number));
-                let how = if choice < 5 { "unpack" } else { "write" };
-                format!("helpers.{how}({path:?}, {number}, {size})")
-            }
-        }
-    }
-
-    fn set(&mut self, path: &str, content: Option<u64>) {
-        self.touched.push((path.to_owned(), content));
-        match content {
-            Some(number) => self.after.files.insert(path.to_owned(), number),
-            None => self.after.files.remove(path),
+            _ => self.make(name, burden, number, seed),
         };
+        self.collect_garbage();
+        code
     }
-}
 
-impl Object {
-    fn make(name: &str, number: u64, may_pin: bool, seed: &mut Seed) -> (Self, String) {
+    fn make(&mut self, name: &'static str, burden: Burden, number: u64, seed: &mut Seed) -> String {
         let (blocks, slow) = (seed.between(1, 20), seed.one_of(&SLOW_MODULES));
         let (kind, code) = match seed.between(0, 5) {
             0 | 1 => (Kind::Array, format!("{name} = helpers.array({number}, {blocks})")),
             2 => (Kind::Box, format!("import {slow}; {name} = {slow}.Box({number})")),
-            3 if may_pin => (
+            3 | 4 if burden != Burden::Pins => (Kind::Heavy, format!("{name} = helpers.Heavy({number})")),
+            3 => (
                 Kind::Pinned(number),
                 format!("{name} = helpers.Box({number}); {name}.counter = helpers.counter({number})"),
             ),
             _ => (Kind::List, format!("{name} = [{number}]")),
         };
         let count = if kind == Kind::Array { blocks } else { 1 };
-        let numbers = (number..number + count).collect();
-        (Self { kind, numbers }, code)
+        self.bind(name, kind, (number..number + count).collect());
+        code
     }
 
-    fn change(&mut self, name: &str, number: u64, seed: &mut Seed) -> String {
+    fn bind(&mut self, name: &'static str, kind: Kind, numbers: Vec<u64>) {
+        self.variables.insert(name, numbers[0]);
+        self.objects.insert(numbers[0], Object { kind, numbers });
+        self.collect_garbage();
+    }
+
+    fn collect_garbage(&mut self) {
+        self.objects.retain(|id, _| self.variables.values().any(|it| it == id));
+    }
+}
+
+impl Cell {
+    /// A cell that changes no variable and no file.
+    pub(super) fn of(code: &str) -> Self {
+        Self {
+            code: code.to_owned(),
+            ..Self::default()
+        }
+    }
+}
+
+impl Object {
+    fn change(&mut self, name: &str, burden: Burden, number: u64, seed: &mut Seed) -> String {
         if self.kind == Kind::Array {
             let at = seed.between(0, self.numbers.len() as u64 - 1) as usize;
             self.numbers[at] = number;
@@ -247,8 +270,12 @@ impl Object {
             );
         }
         self.numbers.push(number);
-        let list = if self.kind == Kind::List { "" } else { ".numbers" };
-        format!("{name}{list}.append({number})")
+        let starves = burden == Burden::FailingCaptures && seed.between(0, 2) == 0;
+        match self.kind {
+            Kind::List => format!("{name}.append({number})"),
+            Kind::Heavy if starves => format!("{name}.append_without_memory({number})"),
+            _ => format!("{name}.numbers.append({number})"),
+        }
     }
 }
 
@@ -256,48 +283,28 @@ impl Object {
 mod tests {
     use super::*;
 
-    /// `v0` and `v1` are one list, `a0` is certain, and a cut cell was deleting `b0`.
-    fn model() -> Model {
-        let list = Object {
-            kind: Kind::List,
-            numbers: vec![1, 2],
-        };
+    #[test]
+    fn a_lost_doubled_or_changed_value_is_a_difference() {
         let mut model = Model {
-            variables: BTreeMap::from([("v0", 1), ("v1", 1)]),
-            objects: BTreeMap::from([(1, list)]),
-            files: BTreeMap::from([("a0".to_owned(), 3), ("b0".to_owned(), 4)]),
+            has_imports: true,
+            stale: BTreeMap::from([("v3", vec![json!([7])])]),
             ..Model::default()
         };
-        model.cut(&Cell {
-            code: String::new(),
-            after: Model::default(),
-            touched: vec![("b0".to_owned(), None)],
-        });
-        model
-    }
-
-    #[test]
-    fn a_lost_doubled_or_changed_value_or_file_is_a_difference() {
-        let right = json!({"variables": {"v0": ["v0", [1, 2]], "v1": ["v0", [1, 2]]}, "files": {"a0": 3}});
-        let differences = |part: &str, name: &str, value: Value| {
-            let mut view = right.clone();
-            view[part][name] = value;
-            model().differences(&view).len()
-        };
-        assert_eq!(model().differences(&right), [""; 0]);
-        assert_eq!(differences("files", "b0", json!(4)), 0);
-        for (part, name, value) in [
-            ("variables", "v0", json!(["v0", [1]])),
-            ("variables", "v0", json!(["v0", [1, 2, 2]])),
-            ("variables", "v1", json!(["v1", [1, 2]])),
-            ("variables", "v2", Value::Null),
-            ("files", "a0", Value::Null),
-            ("files", "a0", json!(GARBLED)),
-            ("files", "a0.kept-1", json!(3)),
-            ("files", "b0", json!(5)),
-            ("files", "c0", json!(3)),
+        model.bind("v0", Kind::List, vec![1, 2]);
+        model.variables.insert("v1", 1);
+        let right = json!({"v0": ["v0", [1, 2]], "v1": ["v0", [1, 2]], "v3": ["v3", [7]]});
+        assert_eq!(model.differences(&right), [""; 0]);
+        for (name, value) in [
+            ("v0", json!(["v0", [1]])),
+            ("v0", json!(["v0", [1, 2, 2]])),
+            ("v0", Value::Null),
+            ("v1", json!(["v1", [1, 2]])),
+            ("v2", json!("a placeholder")),
+            ("v3", json!("a placeholder")),
         ] {
-            assert_eq!(differences(part, name, value), 1, "{name}");
+            let mut view = right.clone();
+            view[name] = value;
+            assert_eq!(model.differences(&view).len(), 1, "{name}");
         }
     }
 }
