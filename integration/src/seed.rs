@@ -9,9 +9,13 @@ pub struct Seed(u64);
 impl Seed {
     /// `NBOS_SEED`, else the time.
     pub fn announced() -> Self {
+        Self::announced_or(nbos_protocol::time::now().as_nanos() as u64)
+    }
+
+    /// `NBOS_SEED`, else this seed.
+    pub(crate) fn announced_or(usual: u64) -> Self {
         let given = std::env::var("NBOS_SEED").ok().and_then(|text| text.parse().ok());
-        let now = nbos_protocol::time::now();
-        let seed = given.unwrap_or(now.as_nanos() as u64);
+        let seed = given.unwrap_or(usual);
         println!("seed {seed}; repeat with NBOS_SEED={seed}");
         Self(seed)
     }

@@ -38,6 +38,9 @@ const PATIENCE: Duration = Duration::from_secs(400);
 /// The node whose memory is watched.
 const WATCHED: &str = NAMES[0];
 
+/// A campaign of less than a minute begins with a crash, and draws none of the rounds that can take minutes.
+const SHORT_SEED: u64 = 589;
+
 /// The entries of a session's diary that a finding shows.
 const SHOWN: usize = 40;
 
@@ -72,7 +75,10 @@ impl Campaign {
     /// # Panics
     /// When a value or a file is lost, doubled or changed, when a node panics, and when the cluster does not heal.
     pub async fn run(self) {
-        let mut seed = Seed::announced();
+        let mut seed = match self.lasts < Duration::from_secs(60) {
+            true => Seed::announced_or(SHORT_SEED),
+            false => Seed::announced(),
+        };
         let (minutes, spared) = (self.lasts.as_secs().div_ceil(60), self.spared_rounds);
         let narrowed = [VERBS, FAULTS].map(|name| std::env::var(name).map(|list| format!("{name}={list} ")));
         let narrowed: String = narrowed.into_iter().flatten().collect();
