@@ -14,6 +14,10 @@ use crate::state::{AbortReason, Applied, CellStarted, Command};
 /// A session with something at work beside its cells waits this long for GPUs of its host, before another host may run the cell.
 const STAYS_US: Micros = 5_000_000;
 
+/// A process that the driver has not brought back would wait for ever at its first call of CUDA.
+const STAYS_SUSPENDED: &str = "its code has not begun: the session's process was put aside, and can return only to as many GPUs as it had. \
+    Ask for that number, or delete the pinned variables and end the background work that keep the process";
+
 impl Core {
     /// Moves the cell at hand on, or begins the next one.
     pub(in crate::core) fn advance_cell(&mut self) {
@@ -33,6 +37,10 @@ impl Core {
             Phase::Ready { seq } if self.lost_cells().is_some() => self.cut_cell(seq, AbortReason::NotStored, None),
             Phase::Ready { seq } if self.has_history_cell() => self.advance_history_cell(seq),
             Phase::Ready { .. } if self.child_is_to_go() => {}
+            Phase::Ready { .. } if self.gpus.lease().is_some() && self.residue.is_leaving(&self.process) => {}
+            Phase::Ready { seq } if self.gpus.lease().is_some() && self.residue.gpus_left(&self.process).is_some() => {
+                self.cut_cell(seq, AbortReason::GpusLost, Some(STAYS_SUSPENDED.to_owned()));
+            }
             Phase::Ready { seq } if self.child_is_current_before(seq) && self.has_permit() => {
                 self.run(seq);
             }
