@@ -80,7 +80,9 @@ impl Core {
             meta.write(&mut message);
         }
         let Some(cell) = cell else {
-            if channel == Channel::Shell {
+            if channel == Channel::Shell && self.subshell_cells.runs() {
+                // A pass that was made while a console's cell ran lacks the rest of its changes.
+                self.passes.outdate();
                 self.subshell_cells.hear(&parent.msg_id, &message);
             }
             let channel = if self.subshell_cells.is_diverted(&parent.msg_id) {
