@@ -81,6 +81,7 @@ pub(super) struct Stopping {
     /// The host that is being asked to take over, and those that have refused.
     asking: Option<NodeName>,
     refused: Vec<NodeName>,
+    asked_at: Micros,
     refused_at: Micros,
     /// When a cell was last at hand, and when none was.
     busy_at: Micros,
@@ -118,6 +119,7 @@ impl Core {
                     stage: (Stage::Untold, now),
                     asking: None,
                     refused: Vec::new(),
+                    asked_at: 0,
                     refused_at: 0,
                     busy_at: now,
                     idle_at: now,
@@ -254,9 +256,11 @@ impl Core {
         if !self.is_executor() || self.log.is_proposing() {
             return;
         }
+        let now = self.step.now;
         match (self.next_successor().cloned(), &mut self.stopping) {
-            (Some(host), Some(stopping)) if stopping.asking.is_none() => {
-                stopping.asking = Some(host.clone());
+            // A host that has not yet read that it lost the role agrees at once, and does nothing.
+            (Some(host), Some(stopping)) if stopping.asking.is_none() || now >= stopping.asked_at + ASK_AGAIN_US => {
+                (stopping.asking, stopping.asked_at) = (Some(host.clone()), now);
                 self.step.push(Action::AskHandover { host });
             }
             (None, Some(stopping)) if stopping.plan.successors.is_none() => self.pass_early(),
