@@ -28,6 +28,8 @@ mod event;
 mod flow;
 mod gpus;
 mod history;
+#[cfg(test)]
+mod invariants;
 mod log;
 mod permit;
 mod process;
@@ -246,6 +248,8 @@ impl Core {
             Event::Tick => self.tick(),
         }
         self.advance();
+        #[cfg(test)]
+        self.check_invariants();
         self.step.end()
     }
 

@@ -5,6 +5,7 @@
 //! Disks are full or stand still, and garbage is collected. The executor's role is handed over, and replicas move by the real control state.
 //! Cells change small and large variables, make changes that only a full pass finds, pin a variable or touch it. They
 //! make save points, and go on from them. They are undone, and points are marked, trimmed and forgotten.
+//! The cells of consoles run beside them, processes are suspended for their GPUs, and a host may be a witness.
 //!
 //! After every step the log, each replica and each process that counts as current have the values of a plain dictionary (`world/oracle.rs`).
 //! No code runs twice, in two places at once or without its GPUs. No move ends without its chunks. Once faults stop, every cell gets its

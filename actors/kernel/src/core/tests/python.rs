@@ -20,6 +20,18 @@ pub(super) const SEEN: &str = "seen";
 pub(super) const SETTING: &str = "@environ";
 /// The value of a variable that has yet to arrive.
 pub(super) const ARRIVING: &str = "?";
+/// The id of a console's cell begins with this word and the number of its subshell.
+pub(super) const CONSOLE: &str = "console";
+
+/// Where the driver has the process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Place {
+    #[default]
+    There,
+    Leaving,
+    Off,
+    Returning,
+}
 
 #[derive(Default)]
 pub(super) struct Python {
@@ -50,6 +62,13 @@ pub(super) struct Python {
     pub(super) foreign: bool,
     /// How often it was asked to leave its GPUs since its last cell with some.
     pub(super) asked: u32,
+    pub(super) has_started_cuda: bool,
+    /// The number of GPUs with which CUDA has started, once the replica has heard of it.
+    pub(super) cuda: Option<u32>,
+    pub(super) place: Place,
+    pub(super) subshells: Vec<serde_json::Value>,
+    /// The cells that run in subshells.
+    pub(super) beside: VecDeque<JupyterMessage>,
     pins: Vec<Pinned>,
     pub(super) tasks: VecDeque<ChildCommand>,
     /// A cell that waits for what it needs.
@@ -127,6 +146,14 @@ impl Python {
             | ChildCommand::Touches { .. } => {}
         }
         true
+    }
+
+    /// The oldest cell in a subshell makes its change and ends.
+    pub(super) fn end_console_cell(&mut self) {
+        if let Some(message) = self.beside.pop_front() {
+            self.hidden.push(message.header_fields().expect("a header").msg_id);
+            self.say(&message, Channel::Shell, "execute_reply", &json!({"status": "ok"}));
+        }
     }
 
     /// A full pass while idle: reports only what was missed.
@@ -324,7 +351,13 @@ impl Python {
         }
     }
 
-    fn say(&mut self, parent: &JupyterMessage, channel: Channel, msg_type: &str, content: &serde_json::Value) {
+    pub(super) fn say(
+        &mut self,
+        parent: &JupyterMessage,
+        channel: Channel,
+        msg_type: &str,
+        content: &serde_json::Value,
+    ) {
         let header = json!({"msg_id": "x", "msg_type": msg_type});
         let message = JupyterMessage::build(&header, parent.header.clone(), content);
         self.inbox.push_back(ChildEvent::Message { channel, message });

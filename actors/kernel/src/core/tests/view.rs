@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use nbos_objects::BlobId;
 
-use super::python::{HIDDEN, Python, SEEN, words};
+use super::python::{CONSOLE, HIDDEN, Python, SEEN, words};
 use super::values::{BIG, LIST};
 use crate::core::Core;
 use crate::state::{Behind, KernelState, Record};
@@ -48,7 +48,10 @@ impl View {
             self.hidden
         );
         assert!(
-            after.hidden.iter().all(|id| after.list.contains(id)),
+            after
+                .hidden
+                .iter()
+                .all(|id| after.list.contains(id) || id.starts_with(CONSOLE)),
             "a scrub came before its cell: {after:?}, {context}"
         );
         // A postponed change may have joined what was found before it.

@@ -2,8 +2,10 @@
 
 mod absence;
 mod chance;
+mod consoles;
 mod counts;
 mod disks;
+mod driver;
 mod history;
 mod hosts;
 mod later;
@@ -115,7 +117,8 @@ impl World {
             // Longer than any schedule, so that no cell runs out of patience.
             gpu_wait: 1_000_000_000_000,
             residue: match seed % 3 {
-                0 | 1 => GpuResiduePolicy::OnDemand,
+                0 => GpuResiduePolicy::OnDemand,
+                1 => GpuResiduePolicy::Suspends,
                 _ => GpuResiduePolicy::Ends,
             },
             timing: Timing::default().with_patience(Duration::from_secs([0, 8, 600, 600][(seed / 6 % 4) as usize])),
@@ -170,11 +173,16 @@ impl World {
     fn submit_something(&mut self) {
         let submitted = self.replies.len() + self.pending.len();
         if submitted < CELLS && (self.pending.len() < 2 || self.chance.one_in(3)) {
-            let id = format!("cell-{submitted}");
             let mut words: Vec<&str> = WORDS.into_iter().filter(|_| self.chance.one_in(4)).collect();
             words.extend([None, Some("gpus=0"), Some("gpus=1"), Some("gpus=2")][self.chance.below(4)]);
+            // Only such a cell can run in a suspended process.
+            if self.settings.residue == GpuResiduePolicy::Suspends && self.faults.pressure && submitted % 3 == 2 {
+                words.retain(|word| !word.starts_with("gpu"));
+                words.push("gpu-free");
+            }
             let code = self.choose_durability(submitted) + &words.join(" ");
             let code = self.choose_history(submitted, code);
+            let id = self.name_cell(submitted, &code);
             self.codes.insert(id.clone(), code);
             self.pending.push_back(id.clone());
             self.order.push(id);
@@ -219,7 +227,11 @@ impl World {
             fields,
             message,
         };
-        self.ask(node, request)
+        let reply = self.ask(node, request);
+        if matches!(reply, Some(ReplicaReply::Accepted)) {
+            self.note_accepted(id);
+        }
+        reply
     }
 
     fn ask(&mut self, node: usize, request: ReplicaRequest) -> Option<ReplicaReply> {
@@ -247,6 +259,9 @@ impl World {
     fn serve_gpus(&mut self, node: usize) {
         self.nodes[node].gpus.expire(self.now);
         if let Some((msg_id, result)) = self.nodes[node].gpus.serve(self.now) {
+            if result.is_ok_and(|lease| self.holds_back(node, &msg_id, lease)) {
+                return;
+            }
             let result = result.map_err(|code| Refusal {
                 code,
                 message: "no room".to_owned(),
@@ -343,7 +358,11 @@ impl World {
                     let now = self.now;
                     self.nodes[node].gpus.ask(now, msg_id, wish.count, within, on_condition);
                 }
-                Action::FellAsleep { since, cells } => self.nodes[node].slept = Some((since, cells)),
+                Action::FellAsleep { since, cells } => {
+                    self.nodes[node].slept = Some((since, cells));
+                    self.counts
+                        .note("a witness gave its process up", self.nodes[node].core.is_witness());
+                }
                 Action::Woke => self.nodes[node].slept = None,
                 Action::OfferHibernation => self.check_hibernation(node),
                 Action::LeaveLine => self.nodes[node].gpus.leave_line(),
@@ -391,7 +410,7 @@ impl World {
         let content: serde_json::Value = serde_json::from_slice(&message.content).expect("a reply is JSON");
         let status = status_of(message);
         assert!(
-            status != "ok" || self.oracle.finished.contains(&id),
+            status != "ok" || self.oracle.finished.contains(&id) || self.oracle.beside.contains_key(&id),
             "{id} is acknowledged before the log has it"
         );
         self.counts.note(
@@ -403,6 +422,10 @@ impl World {
             if self.has_begun(&id) {
                 self.undecided.insert(id.clone());
             }
+        }
+        if content["ename"] == "SubshellLost" {
+            self.counts.note("a console's cell was cut", true);
+            self.undecided.insert(id.clone());
         }
         self.note_reply(&id, &content);
         self.pending.retain(|pending| *pending != id);
@@ -416,6 +439,7 @@ impl World {
         let acknowledged: Vec<&String> = self
             .order
             .iter()
+            .filter(|id| !self.oracle.beside.contains_key(*id))
             .filter(|id| !self.undecided.contains(*id) && self.is_kept(id) && self.is_in_effect(id))
             .filter(|id| self.replies.get(*id).is_some_and(|status| status == "ok"))
             .collect();

@@ -201,6 +201,8 @@ impl World {
                 );
             }
             ChildCommand::Interrupt => {}
+            ChildCommand::Suspend => self.suspend(node),
+            ChildCommand::Send { message, .. } => self.send_beside(node, message),
             ChildCommand::StandBy { mut again } => {
                 if again.iter().any(|key| key == HIDDEN) {
                     let session = View::of(self.nodes[node].core.state(), &self.contents);
@@ -249,9 +251,8 @@ impl World {
                     .note("a cell ran without a GPU", held == 0 && !code.contains("gpus="));
                 let child = self.nodes[node].child.as_ref();
                 let ended = child.is_some_and(|python| match self.settings.residue {
-                    GpuResiduePolicy::OnDemand | GpuResiduePolicy::Suspends => {
-                        python.asked > 1 || python.foreign && lease.is_some()
-                    }
+                    GpuResiduePolicy::Suspends => python.foreign && lease.is_some(),
+                    GpuResiduePolicy::OnDemand => python.asked > 1 || python.foreign && lease.is_some(),
                     GpuResiduePolicy::Ends => python.used,
                 });
                 let pinned = self.nodes[node].core.state().pinned();
@@ -261,6 +262,9 @@ impl World {
                     "a cell runs in a process that was to end for what it has on a GPU"
                 );
                 assert!(held >= needs, "a cell runs on {held} GPUs and needs {needs}");
+                self.use_gpus(node, code, held);
+                self.counts
+                    .note("a witness ran a cell", self.nodes[node].core.is_witness());
                 if let Some(python) = self.nodes[node].child.as_mut() {
                     if lease.is_some() {
                         python.asked = 0;

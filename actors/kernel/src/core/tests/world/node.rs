@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
 use nbos_objects::decisions::Age;
@@ -41,6 +42,8 @@ pub(super) struct Node {
     /// The note on its disk, while the session sleeps.
     pub(super) slept: Option<(u64, CellSeq)>,
     pub(super) gpus: Gpus,
+    /// The cell whose lease waits for a suspended process.
+    pub(super) held_back: Option<(String, LeaseId)>,
 }
 
 /// What a replica is started with.
@@ -98,6 +101,7 @@ impl Node {
             transfers: Transfers::default(),
             slept: None,
             gpus: Gpus::default(),
+            held_back: None,
         }
     }
 

@@ -4,11 +4,16 @@ use bytes::Bytes;
 use nbos_protocol::JupyterMessage;
 use serde_json::json;
 
+use crate::core::tests::python::CONSOLE;
+
 /// What the kernel asks for.
 pub(super) const KERNEL_GPUS: u32 = 1;
 
 pub(super) fn request_message(id: &str, code: &str) -> JupyterMessage {
-    let header = json!({"msg_id": id, "msg_type": "execute_request", "session": "s"});
+    let mut header = json!({"msg_id": id, "msg_type": "execute_request", "session": "s"});
+    if let Some(rest) = id.strip_prefix(CONSOLE) {
+        header["subshell_id"] = json!(rest[..1]);
+    }
     let mut message = JupyterMessage::build(
         &header,
         Bytes::from_static(b"{}"),

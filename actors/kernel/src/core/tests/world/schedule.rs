@@ -4,7 +4,7 @@ use super::chance::Chance;
 use super::disks::Disk;
 use super::node::Node;
 use super::{CELLS, Counts, HOSTS, View, World};
-use crate::core::Event;
+use crate::core::{Event, GpuResiduePolicy};
 
 const FAULTY_STEPS: usize = 400;
 /// So many ordinary steps are enough for a take-over and the start of a cell.
@@ -68,8 +68,7 @@ impl World {
     pub(in crate::core::tests) fn run_gently(mut self) -> u64 {
         (self.calm, self.gentle) = (true, true);
         // A process that keeps GPUs from others is replaced when its pass takes too long.
-        self.faults.slowness &=
-            !self.faults.pressure && self.settings.residue == crate::core::GpuResiduePolicy::OnDemand;
+        self.faults.slowness &= !self.faults.pressure && self.settings.residue == GpuResiduePolicy::OnDemand;
         self.finish(|world| match world.chance.below(2_000) {
             _ if world.replies.len() == CELLS => {}
             node @ 0..20 => world.ask_handover(node % HOSTS.len()),
@@ -77,8 +76,14 @@ impl World {
             _ => {}
         });
         let is_missed = |id: &&String| self.codes[*id].contains("miss") && self.replies[*id] == "ok";
-        let missed: Vec<&String> = self.order.iter().filter(is_missed).collect();
-        let hidden = View::of(&self.oracle.session, &self.contents).hidden;
+        let beside = &self.oracle.beside;
+        let in_turn = self.order.iter().filter(|id| !beside.contains_key(*id));
+        let missed: Vec<&String> = in_turn.filter(is_missed).collect();
+        let mut hidden = View::of(&self.oracle.session, &self.contents).hidden;
+        for id in &self.oracle.ended_in_time {
+            assert!(hidden.contains(id), "a hand-over lost the change of {id}");
+        }
+        hidden.retain(|id| !beside.contains_key(id) && !(self.undecided.contains(id) && self.replies[id] != "ok"));
         assert_eq!(hidden.iter().collect::<Vec<_>>(), missed, "a hand-over lost a change");
         missed.len() as u64
     }
@@ -105,6 +110,7 @@ impl World {
         }
         self.settle();
         self.check();
+        (0..HOSTS.len()).for_each(|node| self.check_witness(node));
     }
 
     fn ordinary_step(&mut self) {
@@ -117,17 +123,26 @@ impl World {
         self.rush = self.rush.saturating_sub(1);
         self.pass(time);
         let node = self.chance.below(HOSTS.len());
+        // A process is suspended only at the second request.
+        let suspends = self.settings.residue == GpuResiduePolicy::Suspends;
         match self.chance.below(20) {
             0 => self.submit_something(),
             1 | 2 => drop(self.commit_one()),
             3..=6 => drop(self.apply_one(node)),
             7..=11 => drop(self.child_step(node)),
-            12 => self.tick(node),
+            12 => {
+                self.tell_witness(node);
+                self.tick(node);
+            }
             13 | 14 => drop(self.run_errand()),
             15 => self.scrub(node),
-            16 | 17 => self.serve_gpus(node),
+            16 | 17 => {
+                self.console_step(node);
+                self.driver_step(node);
+                self.serve_gpus(node);
+            }
             18 => self.move_on(),
-            _ if self.faults.pressure && self.chance.one_in(4) => self.want_gpus(node),
+            _ if self.faults.pressure && (suspends || self.chance.one_in(4)) => self.want_gpus(node),
             _ if self.chance.one_in(8) => drop(self.step(node, Event::Unload)),
             _ => self.others_come_and_go(node),
         }
@@ -211,7 +226,8 @@ impl World {
     fn settle_round(&mut self) -> bool {
         let mut has_moved = self.commit_one() | self.run_errand();
         for node in 0..HOSTS.len() {
-            has_moved |= self.apply_one(node) | self.child_step(node);
+            has_moved |=
+                self.apply_one(node) | self.child_step(node) | self.console_step(node) | self.driver_step(node);
             self.scrub(node);
             self.serve_gpus(node);
         }

@@ -21,6 +21,22 @@ impl World {
         self.step(node, Event::Stop(Some(plan)));
     }
 
+    /// Three seeds in thirteen have a witness. Its host says so again and again.
+    pub(super) fn tell_witness(&mut self, node: usize) {
+        if self.seed % 13 == node as u64 && node < 3 {
+            let others = HOSTS.into_iter().filter(|host| *host != HOSTS[node]).map(Into::into);
+            self.step(node, Event::Stop(Some(PlannedStop::witness(others.collect()))));
+        }
+    }
+
+    /// At rest, a witness has a process only for what cannot leave it.
+    pub(super) fn check_witness(&self, node: usize) {
+        let host = &self.nodes[node];
+        if host.runs() && host.core.is_witness() && !host.core.process_is_kept() {
+            assert!(host.child.is_none(), "a witness keeps its process\n{}", self.describe());
+        }
+    }
+
     /// The node ends when its replica allows that.
     pub(super) fn follow_stop(&mut self, node: usize) {
         self.tick(node);
