@@ -143,6 +143,48 @@ impl Cells {
         ended.unwrap_or_else(|error| panic!("no answer to `{}`: {error}", execute.code))
     }
 
+    /// Sends cells at once, as Run All does.
+    pub async fn send_together(&mut self, codes: &[&str]) {
+        for code in codes {
+            self.send_with(code, json!({})).await;
+        }
+    }
+
+    /// Sends a cell with other options, such as `stop_on_error`.
+    pub async fn send_with(&mut self, code: &str, options: Value) {
+        let mut request = Execute::new(code).request(self.connection.session());
+        request.content["stop_on_error"] = json!(true);
+        for (name, value) in options.as_object().expect("an object") {
+            request.content[name] = value.clone();
+        }
+        self.connection.send(&request).await.expect("it is sent");
+    }
+
+    /// The content of the next message of this type.
+    pub async fn next(&mut self, msg_type: &str) -> Value {
+        loop {
+            let message = within(msg_type, LONG, self.connection.recv()).await.expect("a message");
+            if message.msg_type() == msg_type {
+                return message.content;
+            }
+        }
+    }
+
+    /// Reads until a cell has printed this text.
+    pub async fn until_printed(&mut self, text: &str) {
+        while !self.next("stream").await["text"].to_string().contains(text) {}
+    }
+
+    /// The ends of the next cells: `ok`, `aborted`, or the name of an error.
+    pub async fn ends(&mut self, count: usize) -> Vec<String> {
+        let mut ends = Vec::new();
+        for _ in 0..count {
+            let reply = self.next("execute_reply").await;
+            ends.extend(reply["ename"].as_str().or(reply["status"].as_str()).map(str::to_owned));
+        }
+        ends
+    }
+
     /// Runs a cell that must end well; gives what it printed.
     pub async fn ok(&mut self, code: &str) -> String {
         succeeded(self.run(&Execute::new(code)).await, code)

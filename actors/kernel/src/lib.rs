@@ -7,6 +7,7 @@
 mod core;
 pub mod model;
 mod outbox;
+mod packing;
 mod replica;
 mod state;
 mod variables;

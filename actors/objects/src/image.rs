@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use nbos_mesh::codec;
+use nbos_protocol::internal::Gaps;
 use nbos_protocol::{Pinned, Refusal, Subcode};
 use serde::{Deserialize, Serialize};
 
@@ -75,9 +76,7 @@ impl Image {
         let encoded = codec::encode(self).ok().filter(|bytes| bytes.len() <= MAX_IMAGE);
         encoded.ok_or_else(|| {
             let most = MAX_IMAGE >> 20;
-            Subcode::ImageTooLarge.refusal(format!(
-                "the session's small variables have more than {most} MiB together"
-            ))
+            Subcode::ImageTooLarge.refusal(format!("the list of the session's variables has more than {most} MiB"))
         })
     }
 
@@ -95,6 +94,7 @@ impl Image {
         self.leave_cluster();
         self.groups
             .retain(|group| !OF_AUTHOR.contains(&group.key.as_str()) && !begins_with(group, &FILES));
+        self.change_gaps(|gaps| gaps.unfinished.iter_mut().for_each(|cell| cell.can_resume = false));
     }
 
     /// Drops the environment variables and the values of `%store`.
@@ -108,6 +108,7 @@ impl Image {
     /// A name that is no variable, or a variable that would bring one that is not named.
     pub fn keep_only(&mut self, names: &[&str]) -> Result<(), String> {
         let is_named = |name: &String| names.contains(&name.as_str());
+        self.change_gaps(|gaps| gaps.stale.retain(|name, _| is_named(name)));
         self.pinned.retain(|pinned| is_named(&pinned.name));
         self.groups.retain(|group| {
             let is_wanted = variables(group).next().is_none() || variables(group).any(is_named);
@@ -124,6 +125,22 @@ impl Image {
                 "`{name}` shares objects with a variable that you named, and would be in the file too: name it as well"
             )),
             None => Ok(()),
+        }
+    }
+
+    /// The record of all that this state lacks.
+    #[doc(hidden)]
+    pub fn gaps(&self) -> Gaps {
+        let group = self.groups.iter().find(|group| group.key == Gaps::KEY);
+        let read = group.and_then(|group| serde_json::from_slice(&group.inline).ok());
+        read.unwrap_or_default()
+    }
+
+    fn change_gaps(&mut self, change: impl FnOnce(&mut Gaps)) {
+        let mut gaps = self.gaps();
+        change(&mut gaps);
+        if let Some(group) = self.groups.iter_mut().find(|group| group.key == Gaps::KEY) {
+            group.inline = serde_json::json!(gaps).to_string().into();
         }
     }
 }

@@ -18,6 +18,8 @@ mod host;
 mod id;
 mod info;
 mod installed;
+#[doc(hidden)]
+pub mod internal;
 mod level;
 mod membership;
 mod message;

@@ -88,6 +88,10 @@ impl RequestMeta {
         self.original.get("cellId")?.as_str()
     }
 
+    pub(crate) fn field(&self, name: &str) -> Option<&Value> {
+        self.original.get(KEY)?.get(name)
+    }
+
     /// Makes these the request's metadata. If no field has changed, the request stays as it is, byte for byte.
     pub fn write(&self, request: &mut JupyterMessage) {
         let before = self.original.get(KEY).and_then(Value::as_object);
@@ -129,15 +133,17 @@ impl ReplyMeta {
 
     /// Adds `safe_cell` to a reply that comes before its cell's change is on other hosts: the number of the last cell whose change is.
     pub fn name_safe_cell(reply: &mut JupyterMessage, number: u64) {
-        let metadata = metadata_of(reply);
-        let mut ours = metadata
-            .get(KEY)
-            .and_then(Value::as_object)
-            .cloned()
-            .unwrap_or_default();
-        ours.insert("safe_cell".to_owned(), number.into());
-        replace(reply, metadata, ours.into());
+        set_meta(reply, "safe_cell", number.into());
     }
+}
+
+/// Sets one field of a message's `metadata.nbos`.
+pub fn set_meta(message: &mut JupyterMessage, name: &str, value: Value) {
+    let metadata = metadata_of(message);
+    let ours = metadata.get(KEY).and_then(Value::as_object);
+    let mut ours = ours.cloned().unwrap_or_default();
+    ours.insert(name.to_owned(), value);
+    replace(message, metadata, ours.into());
 }
 
 fn metadata_of(message: &JupyterMessage) -> Map<String, Value> {

@@ -150,6 +150,8 @@ subcodes! {
     SessionWentBack = "NB0480" of ExecutorLost,
     /// a `%nbos` line is not understood
     MagicNotUnderstood = "NB0481" of BadRequest,
+    /// a session's state lacks something that has happened in it
+    StateHasGaps = "NB0482" of StateNotStored,
     /// the gateway cannot check named tokens
     TokenNotCheckable = "NB0554" of NoControlNode,
     /// an authenticator does not answer

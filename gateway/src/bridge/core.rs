@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
+use nbos_protocol::internal::is_failure;
 use nbos_protocol::{Channel, Epoch, EventBody, ExecutionState, KernelEvent, ReplicaReply, SUBSCRIPTION_RENEWAL};
 
 use self::silence::Silence;
@@ -220,6 +221,9 @@ impl Core {
         match answer {
             Answer::Reply(ReplicaReply::Accepted) => {
                 self.executor_is(now, &host);
+                if self.subscription.at.as_ref() == Some(&host) {
+                    self.pending.queued_in(seq, self.stream.newest_epoch());
+                }
                 self.pending.accepted(seq, host, now);
                 self.pending.taken_in(seq, self.stream.newest_epoch());
             }
@@ -413,7 +417,10 @@ impl Core {
             if msg_type == "execute_reply" && !self.clients.has_listener() {
                 actions.push(Action::Save);
             }
-            if self.pending.answered(client, &asked).is_some() {
+            if let Some(request) = self.pending.answered(client, &asked) {
+                if !self.pending.is_empty() && is_failure(&message) {
+                    self.pending.stop_behind(&request);
+                }
                 // The kernel works, so the next failure is a new one and begins with short pauses.
                 self.repeats.changed();
             }
@@ -484,6 +491,7 @@ impl Core {
     }
 
     fn fail(&mut self, request: Request, failure: Failure, actions: &mut Vec<Action>) {
+        self.pending.stop_behind(&request);
         if request.kind == Kind::Execute && self.clients.answer(request.client, &request.fields.msg_id) {
             actions.push(Action::Fail {
                 client: request.client,

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use nbos_mesh::NodeName;
+use nbos_protocol::internal::{QueueMeta, stops_on_error};
 use nbos_protocol::{Channel, Epoch, HeaderFields, JupyterMessage};
 use serde_json::Value;
 
@@ -90,6 +91,12 @@ pub(crate) struct Request {
     pub(crate) sent_in: Option<u64>,
     /// It is a subshell's cell, and no executor is suspected yet of having run it.
     may_pass_the_log: bool,
+    /// The subshell of a cell. Each has a queue of its own.
+    subshell: Option<String>,
+    /// A cell that was sent before this one has failed.
+    is_stopped: bool,
+    /// The epoch of the last executor that has taken it.
+    queued_in: Option<Epoch>,
 }
 
 #[derive(Debug)]
@@ -136,10 +143,15 @@ impl Pending {
         } = inbound;
         self.next_seq += 1;
         self.bytes += size;
-        let names_subshell = |header: Value| header["subshell_id"].is_string();
+        let header = (kind == Kind::Execute).then(|| serde_json::from_slice::<Value>(&message.header).ok());
+        let subshell = header
+            .flatten()
+            .and_then(|it| it["subshell_id"].as_str().map(str::to_owned));
         self.list.push_back(Request {
-            may_pass_the_log: kind == Kind::Execute
-                && serde_json::from_slice(&message.header).is_ok_and(names_subshell),
+            may_pass_the_log: subshell.is_some(),
+            subshell,
+            is_stopped: false,
+            queued_in: None,
             seq: self.next_seq,
             client,
             channel,
@@ -166,6 +178,36 @@ impl Pending {
         of(Channel::Control)
             .or_else(|| of(Channel::Stdin))
             .or_else(|| of(Channel::Shell))
+    }
+
+    /// The message of a request. That of a cell says which failures stop it.
+    pub(crate) fn with_place(&self, request: &Request) -> JupyterMessage {
+        let mut message = request.message.clone();
+        if request.kind == Kind::Execute {
+            let mut earlier = self.list.iter().rev().filter(|it| request.is_behind(it));
+            let place = QueueMeta {
+                after: earlier.find(|it| it.stops_queue()).map(|it| it.fields.msg_id.clone()),
+                is_stopped: request.is_stopped,
+                queued_in: request.queued_in,
+            };
+            place.write(&mut message);
+        }
+        message
+    }
+
+    /// A request has failed. The cells behind it still go to the executor, which knows whether they have run.
+    pub(crate) fn stop_behind(&mut self, failed: &Request) {
+        if failed.stops_queue() {
+            let behind = self.list.iter_mut().filter(|it| it.is_behind(failed));
+            behind.for_each(|request| request.is_stopped = true);
+        }
+    }
+
+    /// The executor of this epoch has put the request into its queue.
+    pub(crate) fn queued_in(&mut self, seq: u64, epoch: Epoch) {
+        if let Some(request) = self.list.iter_mut().find(|request| request.seq == seq) {
+            request.queued_in = Some(epoch);
+        }
     }
 
     /// The request is sent in this state of the cluster.
@@ -196,16 +238,20 @@ impl Pending {
         }
     }
 
-    /// Takes out the cells that are to be sent again, though a replica has taken them in another epoch than this.
+    /// Takes out the cells that are to be sent again, though a replica has taken them in another epoch than this, and those that they stop.
     pub(crate) fn lost(&mut self, epoch: Epoch) -> Vec<Request> {
         let is_lost = |request: &Request| {
             let elsewhere = request.taken_in.is_some_and(|taken| taken != epoch);
             request.kind == Kind::Execute && request.is_waiting() && elsewhere
         };
+        let first = self
+            .list
+            .iter()
+            .find(|request| is_lost(request) && request.stops_queue());
         let lost: Vec<u64> = self
             .list
             .iter()
-            .filter(|request| is_lost(request))
+            .filter(|request| is_lost(request) || request.is_waiting() && first.is_some_and(|it| request.is_behind(it)))
             .map(|request| request.seq)
             .collect();
         lost.into_iter().filter_map(|seq| self.remove(seq)).collect()
@@ -356,6 +402,18 @@ impl Pending {
 }
 
 impl Request {
+    fn is_behind(&self, other: &Self) -> bool {
+        self.kind == Kind::Execute && other.seq < self.seq && other.subshell == self.subshell
+    }
+
+    /// A cell that is stopped itself stops no other: their client has sent them after it saw the error.
+    fn stops_queue(&self) -> bool {
+        self.kind == Kind::Execute
+            && !self.is_stopped
+            && self.phase != Phase::Abandoned
+            && stops_on_error(&self.message)
+    }
+
     fn is_waiting(&self) -> bool {
         matches!(self.phase, Phase::Waiting)
     }

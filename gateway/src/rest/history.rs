@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::KernelRecord;
 use nbos_protocol::history::{Report, VariablesQuery};
-use nbos_protocol::{SessionReply, SessionRequest, Subcode};
+use nbos_protocol::{Level, SessionReply, SessionRequest, Subcode};
 use nbos_web::{Body, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -54,6 +54,13 @@ pub(super) struct Forget {
     all: bool,
 }
 
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct At {
+    /// The point or mark. The default is the present state.
+    at: Option<String>,
+}
+
 pub(super) async fn list(id: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     match ask(&app, &id, SessionRequest::History).await? {
         SessionReply::History(history) => Ok(HttpResponse::Ok().json(history)),
@@ -71,6 +78,21 @@ pub(super) async fn variables(
     }
     match ask(&app, &id, SessionRequest::Variables(query.into_inner())).await? {
         SessionReply::Variables(variables) => Ok(HttpResponse::Ok().json(variables)),
+        _ => Err(unexpected_answer()),
+    }
+}
+
+pub(super) async fn gaps(
+    id: web::Path<String>,
+    query: web::Query<At>,
+    app: web::Data<App>,
+) -> Result<HttpResponse, Error> {
+    if app.cluster.view().level() < Level::GAPS {
+        let why = format!("the gaps of a session are known from level {} on", Level::GAPS);
+        return Err(Error::Refused(Subcode::LevelTooLow.refusal(why)));
+    }
+    match ask(&app, &id, SessionRequest::Gaps { at: query.0.at }).await? {
+        SessionReply::Gaps(gaps) => Ok(HttpResponse::Ok().json(gaps)),
         _ => Err(unexpected_answer()),
     }
 }

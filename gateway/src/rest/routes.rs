@@ -104,6 +104,7 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Kernel(Run),  Method::GET,    "/api/cluster/kernels/{id}/history",    web::to(history::list)),
         row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/history",    web::to(history::forget)),
         row(Kernel(Run),  Method::GET,    "/api/cluster/kernels/{id}/variables",  web::to(history::variables)),
+        row(Kernel(Run),  Method::GET,    "/api/cluster/kernels/{id}/gaps",       web::to(history::gaps)),
         row(Kernel(Run),  Method::POST,   "/api/cluster/kernels/{id}/checkout",   web::to(history::checkout)),
         row(Kernel(Own),  Method::PUT,    "/api/cluster/kernels/{id}/marks/{name}", web::to(history::mark)),
         row(Kernel(Own),  Method::DELETE, "/api/cluster/kernels/{id}/marks/{name}", web::to(history::forget_one)),

@@ -62,7 +62,7 @@ fn expected(method: &Method, path: &str) -> [u16; 7] {
         _ if path.contains("/get_usage/") => [404, IN, IN, IN],
         Some("" | "/cells" | "/channels") if method == Method::GET => [404, IN, IN, IN],
         Some("/history") if method == Method::GET => [404, 403, IN, IN],
-        Some("/interrupt" | "/variables" | "/checkout") => [404, 403, IN, IN],
+        Some("/interrupt" | "/variables" | "/gaps" | "/checkout") => [404, 403, IN, IN],
         Some("/migrate" | "/holds") => [403; 4],
         None if path == "/api/cluster/imports" => [IN; 4],
         Some(_) => [404, 403, 403, IN],

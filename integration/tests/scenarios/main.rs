@@ -105,3 +105,5 @@ mod t93_secrets;
 mod t94_admin;
 mod t94_admin_pages;
 mod visitors;
+mod t91_gaps;
+mod t91_run_all;

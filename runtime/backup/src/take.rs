@@ -8,6 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use nbos_client::{Client, Error};
 use nbos_objects::export::Index;
 use nbos_protocol::backup::{KernelName, Overview};
+use nbos_protocol::internal::Gaps;
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{Code, Level, Refusal, Subcode};
 
@@ -100,7 +101,16 @@ async fn sessions(
     while let Some((done, (state, kernel))) = copying.next().await {
         progress(format!("copying sessions: {} of {all}", done + 1));
         match state.map_err(gateway::refusal) {
-            Ok(state) => backup.sessions.push(Session { kernel, state }),
+            Ok((state, gaps)) => {
+                // A backup is complete if it has all that the cluster has.
+                let list = if gaps.is_pending {
+                    &mut backup.gaps
+                } else {
+                    &mut backup.notes
+                };
+                list.extend((!gaps.is_empty()).then(|| format!("{}: {}: {gaps}", kernel.name, Subcode::StateHasGaps)));
+                backup.sessions.push(Session { kernel, state });
+            }
             Err(Ok(error)) if is_shut_down(&error) => {}
             Err(Ok(error)) => backup
                 .gaps
@@ -118,16 +128,12 @@ fn is_shut_down(error: &Error) -> bool {
     error.status() == Some(404) && gateway::reason(error).contains(Code::NoSuchKernel.as_str())
 }
 
-async fn session(client: &Client, writer: &Writer<'_>, kernel: &KernelName) -> anyhow::Result<Part> {
+async fn session(client: &Client, writer: &Writer<'_>, kernel: &KernelName) -> anyhow::Result<(Part, Gaps)> {
     let mut attempt = 1;
     loop {
         let held = patiently(|| client.hold_session(&kernel.id)).await?;
-        let chunks: Vec<Id> = Index::from_json(&held.index)?
-            .image
-            .chunks()
-            .into_iter()
-            .map(Id)
-            .collect();
+        let image = Index::from_json(&held.index)?.image;
+        let chunks: Vec<Id> = image.chunks().into_iter().map(Id).collect();
         let hold = &held.hold;
         let read = |id: Id| async move { client.held_chunk(hold, &id.0.to_string()).await };
         let copied = copy_chunks(writer, &chunks, |id| patiently(move || read(id))).await;
@@ -136,7 +142,7 @@ async fn session(client: &Client, writer: &Writer<'_>, kernel: &KernelName) -> a
         match copied.map_err(gateway::refusal) {
             Ok(()) => {
                 let list = writer.put(held.index).await?;
-                return Ok(Part { list, chunks });
+                return Ok((Part { list, chunks }, image.gaps()));
             }
             Err(Ok(_)) if attempt < ATTEMPTS => attempt += 1,
             Err(error) => return Err(error?.into()),

@@ -49,6 +49,11 @@ pub(crate) enum Action {
     Hold {
         chunks: Vec<BlobId>,
     },
+    /// Answers with an image once this host has its small variables as chunks, and holds all its chunks.
+    Pack {
+        ticket: Ticket,
+        image: nbos_objects::Image,
+    },
     /// Holds the chunks of the kernel's origin, and brings them from these hosts to a majority of its own; answered with `Gathered`.
     Gather {
         chunks: Vec<BlobId>,

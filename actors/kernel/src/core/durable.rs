@@ -6,12 +6,11 @@
 use nbos_protocol::{CellSeq, JupyterMessage, ReplyMeta, Subcode};
 use nbos_python::{Group, RawDelta};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::gpus::{Preference, code_of, nbos_magics};
 use super::turn::{Cell, Finished, Phase};
 use super::{Arrival, Clients, Core};
-use crate::state::{Behind, CellAborted, CellFinished, Command, Delta, Record};
+use crate::state::{Asker, Behind, CellFinished, Command, Delta, Record};
 
 /// The user's choice. It is a group of the session, so it moves with the session and ends with a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +117,10 @@ impl Core {
             return;
         };
         let state = self.log.state();
-        let behind = self.passes.behind(seq, &delta, state);
+        let mut behind = self.passes.behind(seq, &delta, state);
+        if let Some(asker) = Asker::of(cell.message()) {
+            asker.join(&mut behind.authors);
+        }
         ReplyMeta::name_safe_cell(&mut reply, behind.safe);
         let is_choice = |group: &mut Group| [Preference::KEY, Durable::KEY].contains(&group.key.as_str());
         let records = delta.groups.extract_if(.., is_choice).chain([behind.group()]).collect();
@@ -157,36 +159,6 @@ impl Core {
     /// New chunks stay on this host until their change has its turn, because a later cell may replace them before that.
     pub(crate) fn holds_chunks_back(&self) -> bool {
         self.replies_early(&[])
-    }
-
-    /// The cells whose changes the log will never get.
-    pub(super) fn lost_cells(&self) -> Option<Behind> {
-        Behind::of(self.log.state()).filter(|_| !self.passes.have_postponed())
-    }
-
-    /// Ends the cell at hand with an error when the session has lost cells, because it was written for the state after them. The error also
-    /// stops the cells that were sent with it.
-    pub(super) fn refuse_after_loss(&mut self) -> bool {
-        let (Some(lost), Some(cell)) = (self.lost_cells(), self.turn.cell()) else {
-            return false;
-        };
-        let content: Value = serde_json::from_slice(&cell.message().content).unwrap_or_default();
-        // No person sees the reply to a front end's own request.
-        if content["silent"] != true && self.is_executor() {
-            self.propose(Command::LossTold(lost.seq));
-        }
-        self.gpus.cancel(&mut self.step);
-        self.refuse_cell("SessionWentBack", &format!("{}. This cell has not run", lost.loss()));
-        true
-    }
-
-    /// The error of a cut cell may have told of the loss.
-    pub(super) fn note_loss_told(&mut self, aborted: &CellAborted) {
-        let names_it =
-            |_: &Behind| String::from_utf8_lossy(&aborted.reply.content).contains(Subcode::SessionWentBack.as_str());
-        if let Some(lost) = self.lost_cells().filter(|_| self.is_executor()).filter(names_it) {
-            self.propose(Command::LossTold(lost.seq));
-        }
     }
 
     /// The choice in these groups comes before the session's, and that before the admin's.

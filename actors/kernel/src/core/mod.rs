@@ -11,6 +11,7 @@
 //!   answers beside its cells;
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
 //! - [`Turn`]: the cell at hand and the queue behind it; [`SubshellCells`]: the cells of subshell consoles that pass this queue;
+//! - [`Failures`], [`GapWatch`]: the cells that stop those behind them, and who hears what the state lacks;
 //! - [`Saves`], [`Resuming`]: what the running cell commits on its way, and a cut cell that goes on from there;
 //! - [`OwnPermit`], [`Vigil`], [`Stopping`]: how long a cell may run here, how long its executor is waited for, and a planned stop;
 //! - [`Copies`]: the chunks of the session that this host has yet to get; [`Sleep`]: since when the session is idle;
@@ -26,6 +27,7 @@ mod copies;
 mod durable;
 mod event;
 mod flow;
+mod gaps;
 mod gpus;
 mod history;
 #[cfg(test)]
@@ -55,6 +57,7 @@ use nbos_protocol::{Channel, KernelId, KernelSpec, Membership, Refusal};
 use crate::state::{Applied, Command, Executor, KernelState};
 use clients::Clients;
 use copies::Copies;
+use gaps::GapWatch;
 use gpus::Gpus;
 use history::Keeper;
 use log::{Change, Log};
@@ -69,7 +72,7 @@ use sleep::Sleep;
 use step::Step;
 use stopping::Stopping;
 use subshell_cells::SubshellCells;
-use turn::Turn;
+use turn::{Failures, Turn};
 use vigil::Vigil;
 
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
@@ -130,6 +133,8 @@ pub(crate) struct Core {
     subshells: Subshells,
     gpus: Gpus,
     turn: Turn,
+    failures: Failures,
+    gaps: GapWatch,
     permit: OwnPermit,
     vigil: Vigil,
     stopping: Option<Stopping>,
@@ -178,6 +183,8 @@ impl Core {
             residue: Residue::new(settings.residue),
             subshells: Subshells::default(),
             turn: Turn::default(),
+            failures: Failures::default(),
+            gaps: GapWatch::default(),
             permit: OwnPermit::default(),
             vigil: Vigil::default(),
             stopping: None,
@@ -335,6 +342,7 @@ impl Core {
         // Clients hear last that a process is replaced: why it ended comes before.
         self.tell_recovery();
         self.report_sleep();
+        self.show_waking();
     }
 
     fn applied(&mut self, command: &Arc<Command>) {
@@ -381,6 +389,9 @@ impl Core {
             }
         }
         if let (Command::CellAborted(aborted), Applied::Aborted { .. }) = (&**command, applied) {
+            if aborted.epoch != epoch {
+                self.failures.note_cut(epoch, &aborted.reply);
+            }
             self.note_loss_told(aborted);
         }
         let is_news = !matches!(

@@ -1,13 +1,15 @@
 //! Gateways that read the session's image, for a fork, an export or a backup. No cell waits for them, and no process starts.
 
 use nbos_objects::Image;
+use nbos_protocol::internal::Gaps;
 use nbos_protocol::{Refusal, SessionReply};
 
 use super::process::pass_takes_us;
 use super::role::Acting;
 use super::seeding::origin_missing;
 use super::{Action, Arrival, ChildCommand, Core, Micros, Ticket};
-use crate::state::{Behind, Record, SavePoint, Written};
+use crate::packing;
+use crate::state::{Behind, Record, SavePoint, Stale, Unkept, Untold, Written};
 
 /// An order with this bit in its number makes no pass of its own. The process answers it when its idle pass is complete, and that pass
 /// gives way to cells (`OF_READER` in `nbos_kernel/graph/scrub.py`).
@@ -19,8 +21,17 @@ const MAX_READERS: usize = 256;
 /// A gateway waits no longer than this. A change that finds no room on the disks can take longer.
 const GIVE_UP_US: Micros = 120_000_000;
 
-/// These groups describe a process or a cell of the source, which the new kernel does not have.
-const OF_SOURCE: [&str; 3] = ["@work", Behind::KEY, Written::KEY];
+/// These groups describe a process or a cell of the source, which the new kernel does not have. One record of its gaps takes their
+/// place.
+const OF_SOURCE: [&str; 7] = [
+    "@work",
+    Behind::KEY,
+    Written::KEY,
+    Unkept::KEY,
+    Stale::KEY,
+    Untold::KEY,
+    Gaps::KEY,
+];
 
 #[derive(Default)]
 pub(super) struct Readers {
@@ -101,7 +112,11 @@ impl Core {
     }
 
     fn give_image(&mut self, ticket: Ticket, at: Option<&str>) {
-        let reply = self.image(at).and_then(|image| {
+        let image = match self.image(at) {
+            Ok(image) if packing::is_needed(&image) => return self.step.push(Action::Pack { ticket, image }),
+            image => image,
+        };
+        let reply = image.and_then(|image| {
             let encoded = image.encode()?;
             self.step.push(Action::Hold { chunks: image.chunks() });
             Ok(SessionReply::Image(encoded))
@@ -119,6 +134,8 @@ impl Core {
         let groups = contents.groups.into_iter().cloned().collect();
         let mut image = Image::new(groups, contents.pinned.to_vec(), contents.execution_count);
         image.groups.retain(|group| !OF_SOURCE.contains(&group.key.as_str()));
+        let gaps = self.gaps_at(at)?;
+        image.groups.extend((!gaps.is_empty()).then(|| gaps.group()));
         for group in &mut image.groups {
             // The new kernel can `%resume`, but no cell goes on there by itself.
             if let Some(point) = SavePoint::among([&*group]) {

@@ -174,7 +174,12 @@ impl Core {
         let has_resumed = self.turn.cell().is_some_and(Cell::is_resumed) && SavePoint::of(state).is_some();
         let point = (has_resumed || state.running_save_point().is_some()).then_some(SavePoint::KEY);
         let written = state.manifest().get(Written::KEY).map(|_| Written::KEY);
-        point.into_iter().chain(written).map(str::to_owned).collect()
+        point
+            .into_iter()
+            .chain(written)
+            .chain(self.spent_gaps())
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Completes what the process has said of a save point. None when it is refused.

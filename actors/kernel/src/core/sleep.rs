@@ -5,7 +5,9 @@
 
 use nbos_protocol::{CellSeq, SUBSCRIPTION_LEASE};
 
-use super::{Action, Core, Micros, micros};
+use super::turn::Cell;
+use super::{Action, Clients, Core, Micros, micros};
+use crate::state::Asker;
 
 /// A sleeping replica looks so often whether it may hibernate. Its host may lose or decline an offer.
 const LOOK_AGAIN_US: Micros = 2_000_000;
@@ -24,6 +26,10 @@ pub(super) struct Sleep {
     look_at: Micros,
     /// The last request that the host could not have answered from a summary.
     requested_at: Option<Micros>,
+    /// The process that was started after a sleep has yet to load the session.
+    is_waking: bool,
+    /// The `msg_id` and the header of the cell that shows this.
+    shown_in: Option<(String, bytes::Bytes)>,
 }
 
 /// The shell's reasons to keep the actors of a sleeping replica.
@@ -148,8 +154,36 @@ impl Core {
                 let (since, cells) = (self.idle_since().unwrap_or(now), self.log.state().cells());
                 self.step.push(Action::FellAsleep { since, cells });
             }
-            (true, false) => self.step.push(Action::Woke),
+            (true, false) => {
+                self.sleep.is_waking = true;
+                self.step.push(Action::Woke);
+            }
             (true, true) | (false, false) => {}
+        }
+    }
+
+    /// A cell that waits for the session to wake says so, in a line that goes when its code begins.
+    pub(super) fn show_waking(&mut self) {
+        self.sleep.is_waking &= !self.child_is_current();
+        let waits = self.sleep.is_waking && self.acting_here() && !self.has_history_cell();
+        let (waiting, now) = (self.turn.cell().filter(|_| waits), self.step.now);
+        let is_over = |(msg_id, _): &mut (String, _)| waiting.map(Cell::msg_id) != Some(msg_id.as_str());
+        if let Some((msg_id, header)) = self.sleep.shown_in.take_if(is_over) {
+            let message = self
+                .clients
+                .line("update_display_data", &format!("waking-{msg_id}"), header, None, now);
+            Clients::publish(None, message, &mut self.step);
+        }
+        if let Some(cell) = waiting.filter(|cell| self.sleep.shown_in.is_none() && Asker::of(cell.message()).is_some())
+        {
+            let (msg_id, header) = (cell.msg_id().to_owned(), cell.header().clone());
+            self.clients.tell_busy(&msg_id, &header, &mut self.step);
+            let text = Some("nbos: the session is waking, and loads its variables");
+            let message = self
+                .clients
+                .line("display_data", &format!("waking-{msg_id}"), header.clone(), text, now);
+            Clients::publish(None, message, &mut self.step);
+            self.sleep.shown_in = Some((msg_id, header));
         }
     }
 

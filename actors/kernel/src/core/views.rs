@@ -33,6 +33,10 @@ impl Core {
             SessionRequest::Variables(query) => {
                 variables(state, query).map_or_else(SessionReply::Refused, SessionReply::Variables)
             }
+            SessionRequest::Gaps { at } => {
+                let gaps = self.gaps_at(at.as_deref());
+                gaps.map_or_else(SessionReply::Refused, SessionReply::Gaps)
+            }
             _ => SessionReply::History(points(state)),
         }
     }
@@ -43,10 +47,18 @@ impl Core {
         let state = self.log.state();
         Some(query_of(state, &words).and_then(|query| {
             let variables = variables(state, &query)?;
-            Ok(match (variables.is_empty(), words[0].as_str()) {
+            let table = match (variables.is_empty(), words[0].as_str()) {
                 (true, "%vars") => "There are no variables.\n".to_owned(),
                 (true, _) => "No variable has changed.\n".to_owned(),
                 (false, _) => Variable::table(&variables),
+            };
+            let mut gaps = self.gaps_at(query.at.as_deref())?;
+            // A cell that still runs needs no `%resume`.
+            gaps.unfinished
+                .take_if(|_| query.at.is_none() && state.running().is_some());
+            Ok(match gaps.is_empty() {
+                true => table,
+                false => format!("{table}[{}] {gaps}\n", Subcode::StateHasGaps),
             })
         }))
     }

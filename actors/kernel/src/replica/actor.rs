@@ -282,6 +282,7 @@ impl Actor for Replica {
 impl State {
     /// Lets the core decide and performs what it decided.
     pub(super) fn step(&mut self, event: Event) {
+        self.core.set_level(self.services.mesh.levels().oldest);
         let actions = self.core.step(now(), event);
         // The guard knows of a cell before its process does.
         self.update_guard(&actions);

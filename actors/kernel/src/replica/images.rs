@@ -4,12 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nbos_mesh::{NodeName, Responder, codec};
-use nbos_objects::{BlobId, Error, Objects};
-use nbos_protocol::{Code, KernelSpec, Refusal, Subcode};
+use nbos_objects::{BlobId, Chunks, Error, FetchPriority, Image, Objects, Peers};
+use nbos_protocol::{Code, KernelSpec, Refusal, SessionReply, Subcode};
 use nbos_supervision::ScopedTask;
 
 use super::actor::State;
-use crate::core::{Event, Seed};
+use crate::core::{Event, Seed, Ticket};
+use crate::packing;
 
 /// The gateway has the depots hold an image's chunks within this time.
 const DEPOTS_WITHIN: Duration = Duration::from_secs(10);
@@ -34,6 +35,37 @@ impl State {
         nbos_supervision::spawn(async move {
             tokio::time::sleep(DEPOTS_WITHIN).await;
             drop(hold);
+        });
+    }
+
+    /// Like a brief hold, this outlives the actor.
+    pub(super) fn pack(&mut self, ticket: Ticket, mut image: Image) {
+        let Some(caller) = self.tickets.remove(&ticket.0) else {
+            return;
+        };
+        let objects = self.services.objects.clone();
+        let hold = objects.hold_for_reading(&image.chunks());
+        let alone = Peers {
+            quorums: Vec::new(),
+            priority: FetchPriority::Background,
+        };
+        let here = Chunks::new(objects, alone, DEPOTS_WITHIN).of_user(self.identity.spec.owner());
+        nbos_supervision::spawn(async move {
+            let packing = tokio::task::spawn_blocking(move || (packing::pack(&mut image), image.encode()));
+            let Ok((chunks, encoded)) = packing.await else {
+                return caller.answer(&SessionReply::Busy);
+            };
+            let stored = async {
+                let encoded = encoded?;
+                for (id, chunk) in chunks {
+                    here.take_in(id, chunk, |_waits| ()).await?;
+                }
+                Ok(encoded)
+            };
+            let reply = stored.await.map_or_else(SessionReply::Refused, SessionReply::Image);
+            caller.answer(&reply);
+            tokio::time::sleep(DEPOTS_WITHIN).await;
+            drop((hold, here));
         });
     }
 

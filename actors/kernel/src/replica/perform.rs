@@ -24,6 +24,7 @@ impl State {
             }
             Action::Reply { ticket, reply } => self.answer(ticket.0, &reply),
             Action::Hold { chunks } => self.hold_briefly(&chunks),
+            Action::Pack { ticket, image } => self.pack(ticket, image),
             Action::Gather {
                 chunks,
                 from,

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_objects::BlobId;
-use nbos_protocol::{Channel, JupyterMessage};
+use nbos_protocol::internal::{Gaps, set_meta};
+use nbos_protocol::{Channel, JupyterMessage, Level};
 use nbos_python::{
     self as python, Answer, Apply, ChildEvent, ChildHandle, ChildId, Flow, Group, KernelEnv, Order, Owner, Sink, Start,
 };
@@ -18,10 +19,20 @@ use super::files::{self, named_files};
 use super::message::Message;
 use super::renamed;
 use crate::core::{Action, AfterSave, Arrival, ChildCommand, Durable, Event, PREFERENCE_KEY};
-use crate::state::{Behind, Record, SavePoint, Written, checkout_marker};
+use crate::state::{Behind, Record, SavePoint, Stale, Unkept, Untold, Written, checkout_marker};
 
 /// Groups of the session that only replicas read.
-const RECORDS: [&str; 5] = [PREFERENCE_KEY, SavePoint::KEY, Written::KEY, Behind::KEY, Durable::KEY];
+const RECORDS: [&str; 9] = [
+    Gaps::KEY,
+    Stale::KEY,
+    Unkept::KEY,
+    Untold::KEY,
+    PREFERENCE_KEY,
+    SavePoint::KEY,
+    Written::KEY,
+    Behind::KEY,
+    Durable::KEY,
+];
 
 /// The group that lists the keys of restored groups: `RESTORED` in `nbos_kernel/graph/checkout.py`.
 const RESTORED: &str = "@restored";
@@ -152,13 +163,21 @@ impl State {
         }
     }
 
-    pub(super) fn send_to_child(&mut self, channel: Channel, message: JupyterMessage) {
+    pub(super) fn send_to_child(&mut self, channel: Channel, mut message: JupyterMessage) {
         if channel == Channel::Shell && self.directory.holds(&message) {
             return;
         }
         let Some(child) = &self.child else {
             return;
         };
+        let has_older_nodes = self.services.mesh.levels().oldest < Level::GAPS;
+        if has_older_nodes
+            && message
+                .header_fields()
+                .is_some_and(|it| it.msg_type == "execute_request")
+        {
+            set_meta(&mut message, "older_nodes", true.into());
+        }
         if !child.send(channel, message) {
             // A thousand unread messages: the process does not read any more.
             tracing::warn!(

@@ -10,6 +10,7 @@ mod cell_started;
 mod cell_suspended;
 mod delta;
 mod executor_changed;
+mod gaps;
 mod history;
 mod manifest;
 mod outcomes;
@@ -24,16 +25,17 @@ mod work;
 use nbos_protocol::{CellSeq, Epoch, Pinned, Version};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use behind::Behind;
+pub(crate) use behind::{Behind, Unkept};
 pub(crate) use cell_aborted::{AbortReason, CellAborted};
 pub(crate) use cell_finished::CellFinished;
 pub(crate) use cell_started::CellStarted;
 pub(crate) use cell_suspended::CellSuspended;
 pub(crate) use delta::Delta;
 pub(crate) use executor_changed::ExecutorChanged;
+pub(crate) use gaps::{Asker, GapsTold, Losses, Notice, Stale, Untold};
 pub(crate) use history::{
-    CHECKOUT, Cause, CellNote, History, HistoryAct, HistoryTrimmed, NewPoint, Point, Report, Room, Size,
-    checkout_marker,
+    CHECKOUT, Cause, CellNote, History, HistoryAct, HistoryTrimmed, NewPoint, NoTarget, Point, Report, Room, Size,
+    checkout_marker, is_beyond_outputs,
 };
 pub(crate) use manifest::Manifest;
 pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};
@@ -75,6 +77,7 @@ pub(crate) enum Command {
     LossTold(CellSeq),
     HistoryTrimmed(HistoryTrimmed),
     Seeded(Box<Seeded>),
+    GapsTold(GapsTold),
 }
 
 /// What a command did.
@@ -168,6 +171,7 @@ impl KernelState {
             Command::LossTold(seq) => self.loss_told(*seq),
             Command::HistoryTrimmed(command) => self.history_trimmed(command),
             Command::Seeded(command) => self.seeded(command),
+            Command::GapsTold(command) => self.gaps_told(command),
         };
         debug_assert!(self.epoch >= epoch_before, "invariant 6: epochs never fall");
         debug_assert!(

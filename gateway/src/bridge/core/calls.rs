@@ -30,7 +30,7 @@ impl Core {
             connection: request.client.0,
         };
         let (seq, channel) = (request.seq, request.channel);
-        let (fields, message) = (request.fields.clone(), request.message.clone());
+        let (fields, message) = (request.fields.clone(), self.pending.with_place(request));
         self.pending.sent(seq, self.cluster_state);
         let ticket = self.ticket();
         self.submitting = Some(Submitting {

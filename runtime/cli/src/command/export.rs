@@ -45,6 +45,7 @@ impl Export {
         let mut options = ExportOptions::default();
         (options.at, options.only, options.secrets) = (self.at, self.only, self.secrets);
         let download = client.export(&id, &options).await?;
+        super::gaps::tell(&client, &id, options.at.as_deref()).await;
         let cannot = || format!("cannot write {}", self.file.display());
         if self.file == Path::new("-") {
             save(download, &mut io::stdout()).await?;

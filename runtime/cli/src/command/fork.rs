@@ -49,6 +49,7 @@ impl Fork {
         let first = fork(&source, self.at.clone(), 0).await?;
         println!("{}", first.id);
         tell_left_behind(&first);
+        super::gaps::tell(&client, &first.id, None).await;
         // The source may change meanwhile and the first fork does not, so all begin with the same state.
         let others = stream::iter(1..self.count).map(|index| fork(&first.id, None, index));
         let (mut others, mut failure) = (others.buffered(AT_ONCE), None);

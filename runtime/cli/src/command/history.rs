@@ -111,6 +111,7 @@ impl Vars {
         let mut query = VariablesQuery::default();
         (query.at, query.since, query.cell) = (self.at, self.since, self.cell);
         let variables = json!(client.variables(&id, &query).await?);
+        super::gaps::tell(&client, &id, query.at.as_deref()).await;
         self.session
             .output
             .print::<Vec<Variable>>(variables, |all| Variable::table(all))

@@ -59,9 +59,11 @@ impl Import {
         let mut options = ImportOptions::default();
         (options.trust, options.kernelspec, options.gpus, options.path) =
             (self.trust, self.kernel, self.gpus, self.cwd);
-        let kernel = self.target.client()?.import(pieces, &options).await?;
+        let client = self.target.client()?;
+        let kernel = client.import(pieces, &options).await?;
         println!("{}", kernel.id);
         tell_left_behind(&kernel);
+        super::gaps::tell(&client, &kernel.id, None).await;
         if !kernel.packages.is_empty() {
             let names = kernel.packages.join(" ");
             eprintln!(

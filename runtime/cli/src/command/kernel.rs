@@ -22,6 +22,7 @@ impl Kernel {
         let client = self.target.client()?;
         let id = kernel_id::resolve(&client, &self.id).await?;
         let answer = client.admin(&format!("kernels/{id}")).await?;
+        super::gaps::tell(&client, &id, None).await;
         self.output.print(answer, show::kernel)
     }
 }

@@ -10,6 +10,7 @@ mod explain;
 mod export;
 mod files;
 mod fork;
+mod gaps;
 mod guard;
 mod handover;
 mod help;

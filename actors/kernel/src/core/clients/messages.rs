@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use super::Clients;
 use crate::core::Micros;
-use crate::core::turn::Cell;
 
 /// A cell that changed nothing has no number, since the next one gets it. Front ends show an empty prompt for this.
 const NO_NUMBER: u64 = 0;
@@ -46,19 +45,20 @@ impl Clients {
         JupyterMessage::build(&self.header("stream", now), parent, &content)
     }
 
-    /// The line that shows how far the change of a cell has come. Without a text it is empty.
-    pub(in crate::core) fn progress(
+    /// A line with this name that shows what the cell with this header waits for. Without a text it is empty.
+    pub(in crate::core) fn line(
         &mut self,
         kind: &str,
-        cell: &Cell,
+        name: &str,
+        parent: Bytes,
         text: Option<&str>,
         now: Micros,
     ) -> JupyterMessage {
         let data = text.map_or_else(|| json!({}), |text| json!({ "text/plain": text }));
         // `PROGRESS` in `gateway/notebook/src/outputs.rs` has the beginning of this id.
-        let id = format!("nbos-progress-{}", cell.msg_id());
+        let id = format!("nbos-progress-{name}");
         let content = json!({"data": data, "metadata": {}, "transient": {"display_id": id}});
-        JupyterMessage::build(&self.header(kind, now), cell.header().clone(), &content)
+        JupyterMessage::build(&self.header(kind, now), parent, &content)
     }
 
     /// What makes a front end forget the outputs of the cell with this header when the next one comes.

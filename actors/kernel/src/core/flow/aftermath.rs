@@ -1,19 +1,29 @@
 //! The sentences about the session in the error of a cut cell: which variables it has now, how to go on, and which files are safe.
 
-use nbos_protocol::JupyterMessage;
 use nbos_protocol::time::iso8601;
+use nbos_protocol::{HeaderFields, JupyterMessage};
 
 use crate::core::Core;
 use crate::core::resume::MOST_RESUMES;
-use crate::state::{Behind, Paths, SavePoint, Written};
+use crate::state::{Asker, Paths, Record, SavePoint, Stale, Written};
 
 impl Core {
     /// The sentences about the running cell, which is being cut.
     pub(in crate::core) fn aftermath(&self) -> String {
         let point = self.newest_record(|point: &SavePoint| &point.msg_id);
         let written = self.newest_record(|written: &Written| &written.msg_id);
-        let lost = self.lost_cells().filter(|_| point.is_none());
-        lost.map_or_else(|| variables(point.as_ref()), Behind::loss) + &written.as_ref().map(files).unwrap_or_default()
+        let state = self.log.state();
+        let sentence = match (&point, state.running()) {
+            (None, Some(running)) if self.lost_cells().is_some() => {
+                let header: HeaderFields = serde_json::from_slice(&running.header).unwrap_or_default();
+                self.loss_for(Some(&Asker::notebook(&header.session)))
+            }
+            (None, _) if Stale::of(state).is_some() => {
+                "the cell was not run again; some variables are older than it, and the next cell names them".to_owned()
+            }
+            _ => variables(point.as_ref()),
+        };
+        sentence + &written.as_ref().map(files).unwrap_or_default()
     }
 
     /// The log takes the end of a cut cell only if its reply names the cell's newest save point.

@@ -14,7 +14,7 @@ const MOST_NAMED: usize = 5;
 impl Core {
     /// This replica's process has something that would end with it: variables that cannot leave it, or work in the background.
     pub(in crate::core) fn process_is_kept(&self) -> bool {
-        self.pins_here() || self.is_at_work()
+        self.pins_here() || self.is_at_work() || self.holds_stale()
     }
 
     /// This replica's process has something at work beside the cells.

@@ -174,7 +174,8 @@ impl Core {
     }
 
     /// The child reports a change of state.
-    fn captured(&mut self, delta: RawDelta) {
+    fn captured(&mut self, mut delta: RawDelta) {
+        self.note_gaps(&mut delta);
         let arrival = self.passes.next_arrival();
         let Captured::Scrub { order } = delta.of else {
             if self.turn.is_running() && self.turn.arrival().is_none() {
@@ -248,11 +249,13 @@ impl Core {
     /// Finds that are not committed are void with the executor's role; a child that holds one must not go on as if they were the session's.
     pub(in crate::core) fn drop_finds(&mut self) {
         // The successor tells the user that postponed changes are lost, so they must not come back with a process that stays.
-        let has_lost_cells = self.passes.have_postponed();
+        let had_stale = self.holds_stale();
+        let has_lost_cells = self.passes.have_postponed() || had_stale;
+        self.forget_gaps();
         let again = self.passes.drop_finds(&self.process, &mut self.step);
         if self.process_is_kept() && !has_lost_cells {
             self.process.stand_by(again, &mut self.step);
-        } else if !again.is_empty() {
+        } else if had_stale || !again.is_empty() {
             self.kill_child();
         }
     }
@@ -285,6 +288,9 @@ impl Core {
 
     /// Another replica is to become the executor: a full pass first, and no new cell meanwhile.
     pub(in crate::core) fn pass_for(&mut self, ticket: Ticket) {
+        if self.delays_move() {
+            return self.step.answer(ticket, ReplicaReply::Busy);
+        }
         if self.is_executor() && matches!(self.turn.phase(), Some(Phase::Starting | Phase::Ready { .. })) {
             // A pass would come before this cell, and miss what it changes. The other replica asks again.
             self.turn.yield_at_least_until(self.step.now + YIELD_US);
@@ -292,7 +298,7 @@ impl Core {
         }
         // A process that is still loading the session has run nothing since, so it holds nothing that the log does not have.
         let holds_more = self.is_executor() && self.process.holds_newest(&self.log);
-        let passed = self.passes.have_passed_early(self.turn.arrival());
+        let passed = self.passes.have_passed_early(self.turn.arrival()) && !self.holds_stale();
         if holds_more && !passed {
             let deadline = self.passes.wait_for(ticket, &self.log, &mut self.step);
             self.turn.yield_at_least_until(deadline);
@@ -308,6 +314,11 @@ impl Core {
     /// Answers the replicas that wait for a pass.
     pub(in crate::core) fn settle_passes(&mut self) {
         let cell = self.turn.arrival();
+        if self.holds_stale() && self.passes.are_made(cell) {
+            // The session stays, because a move would lose the values that the pass could not capture.
+            self.passes.come_too_early(&mut self.step);
+            self.turn.stop_yielding();
+        }
         if self.passes.settle(cell, &self.log, &mut self.step) {
             self.turn.promise_until(self.step.now + YIELD_US);
         }

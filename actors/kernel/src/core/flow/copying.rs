@@ -43,7 +43,9 @@ impl Core {
         };
         let is_new = cell.wait_mut().shown_at.replace(self.step.now).is_none();
         let kind = if is_new { "display_data" } else { "update_display_data" };
-        let message = self.clients.progress(kind, cell, Some(&text), self.step.now);
+        let message = self
+            .clients
+            .line(kind, cell.msg_id(), cell.header().clone(), Some(&text), self.step.now);
         Clients::publish(None, message, &mut self.step);
     }
 
@@ -54,7 +56,13 @@ impl Core {
         };
         cell.wait_mut().since = None;
         if cell.wait_mut().shown_at.take().is_some() {
-            let message = self.clients.progress("update_display_data", cell, None, self.step.now);
+            let message = self.clients.line(
+                "update_display_data",
+                cell.msg_id(),
+                cell.header().clone(),
+                None,
+                self.step.now,
+            );
             Clients::publish(None, message, &mut self.step);
         }
     }

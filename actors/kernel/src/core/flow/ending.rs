@@ -1,11 +1,11 @@
 //! How a cell ends on its executor: its change is stored and committed, or it is cut, refused or void; then its clients hear.
 
+use nbos_protocol::internal::{is_failure, stops_on_error};
 use nbos_protocol::{CellSeq, Channel, ExecutionState, JupyterMessage, Refusal, Subcode};
 use nbos_python::Group;
-use serde_json::Value;
 
 use crate::core::process::complete_pinned;
-use crate::core::turn::{Cell, Finished, Phase};
+use crate::core::turn::{Cell, Finished, Phase, Queued};
 use crate::core::{Action, Arrival, Clients, Core};
 use crate::state::{AbortReason, CellAborted, CellFinished, Command, Delta, NumberedOutput};
 
@@ -279,15 +279,27 @@ impl Core {
     /// A cell failed: the cells that were sent with it are answered `aborted`, as a local kernel does.
     pub(in crate::core) fn abort_queue(&mut self) {
         for queued in self.turn.take_queue() {
-            let (clients, step) = (&mut self.clients, &mut self.step);
-            let header = queued.message.header;
-            clients.publish_status(ExecutionState::Busy, header.clone(), step);
-            let reply = clients.aborted_reply(header.clone(), step.now);
-            for origin in &queued.origins {
-                Clients::reply(origin, Channel::Shell, reply.clone(), step);
-            }
-            clients.publish_status(ExecutionState::Idle, header, step);
+            self.abort(queued);
         }
+    }
+
+    /// Aborts the next cells if they were sent with one that has failed before they came here.
+    pub(in crate::core) fn abort_stopped(&mut self) {
+        while let Some(queued) = self.turn.next_if(|next| self.failures.stop(next, self.log.state())) {
+            self.abort(queued);
+        }
+    }
+
+    fn abort(&mut self, queued: Queued) {
+        self.failures.note_unstarted(&queued.msg_id);
+        let (clients, step) = (&mut self.clients, &mut self.step);
+        let header = queued.message.header;
+        clients.publish_status(ExecutionState::Busy, header.clone(), step);
+        let reply = clients.aborted_reply(header.clone(), step.now);
+        for origin in &queued.origins {
+            Clients::reply(origin, Channel::Shell, reply.clone(), step);
+        }
+        clients.publish_status(ExecutionState::Idle, header, step);
     }
 
     /// Ends the cell at hand, which never started, with an error.
@@ -302,6 +314,7 @@ impl Core {
     pub(in crate::core) fn refuse(&mut self, cell: &Cell, ename: &str, evalue: &str) {
         let header = cell.header().clone();
         let now = self.step.now;
+        self.failures.note_unstarted(cell.msg_id());
         self.clients.tell_busy_at_end(cell.msg_id(), &header, &mut self.step);
         let [error, reply] = self.clients.failure(&header, ename, evalue, now);
         Clients::publish(None, error, &mut self.step);
@@ -316,11 +329,5 @@ impl Core {
 
 /// A failed cell stops the cells behind it, unless its request said otherwise (`stop_on_error`, true by default).
 fn stops_queue(request: &JupyterMessage, reply: &JupyterMessage) -> bool {
-    let field =
-        |bytes: &[u8], name: &str| -> Option<Value> { serde_json::from_slice::<Value>(bytes).ok()?.get(name).cloned() };
-    let failed = field(&reply.content, "status").is_some_and(|status| status != "ok");
-    failed
-        && field(&request.content, "stop_on_error")
-            .and_then(|stop| stop.as_bool())
-            .unwrap_or(true)
+    is_failure(reply) && stops_on_error(request)
 }

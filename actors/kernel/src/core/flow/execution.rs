@@ -18,6 +18,9 @@ const STAYS_US: Micros = 5_000_000;
 const STAYS_SUSPENDED: &str = "its code has not begun: the session's process was put aside, and can return only to as many GPUs as it had. \
     Ask for that number, or delete the pinned variables and end the background work that keep the process";
 
+/// "Run All" takes a moment to send its cells. The error for a loss waits so long, because it has to stop all of them.
+const LOSS_WAITS_US: Micros = 300_000;
+
 impl Core {
     /// Moves the cell at hand on, or begins the next one.
     pub(in crate::core) fn advance_cell(&mut self) {
@@ -223,6 +226,7 @@ impl Core {
             || self.log.is_proposing()
             || self.turn.yields(self.step.now)
             || self.holds_cells_back()
+            || self.restarts.are_due() && self.members.quorum_is_up()
             || self.keeper.owes_reply()
             || self.awaits_origin()
             || self.child_is_to_go()
@@ -232,9 +236,16 @@ impl Core {
         {
             return;
         }
-        let Some(queued) = self.turn.take_next() else {
+        self.abort_stopped();
+        let is_behind_loss = self.turn.waiting().next().is_some_and(|it| self.is_behind_loss(it));
+        let next = match is_behind_loss {
+            true => self.turn.take_next_before(self.step.now.saturating_sub(LOSS_WAITS_US)),
+            false => self.turn.take_next(),
+        };
+        let Some(queued) = next else {
             return;
         };
+        self.failures.forget(&queued.msg_id);
         if let Some(seq) = self.log.state().outcomes().seq_of(&queued.msg_id) {
             self.replay_to_all(seq, &queued.msg_id, &queued.origins);
             return self.start_next_cell();
@@ -256,7 +267,7 @@ impl Core {
             .map_err(|why| format!("NB0414: {why}"))
         });
         match needs {
-            Ok(needs) if self.lost_cells().is_some() => {
+            Ok(needs) if is_behind_loss => {
                 self.turn.begin(Cell::new(queued, needs, self.step.now));
                 self.refuse_after_loss();
                 self.start_next_cell();
@@ -287,6 +298,9 @@ impl Core {
                 None => "CUDA runs in this session's process, and the cell may use it",
             };
             cell.needs_mut().lease_anyway(gpus, because);
+        }
+        if self.holds_stale() {
+            cell.needs_mut().stay_here();
         }
         if cell.needs().gpus() > 0 {
             cell.enter(Phase::AwaitingGpus, self.step.now);
@@ -325,6 +339,7 @@ impl Core {
             self.log.state().epoch().next()
         };
         let point = self.point_before_cell();
+        self.note_unkept();
         let Some(cell) = self.turn.cell_mut() else {
             return;
         };
@@ -356,6 +371,8 @@ impl Core {
             let message = Subshells::for_main_shell(for_python(cell.message()));
             let mut meta = Box::new(cell.meta().clone());
             meta.ended = self.take_lost_homes();
+            self.show_waking();
+            self.tell_gaps();
             self.tell_work_left();
             self.tell_durability();
             self.step

@@ -13,6 +13,9 @@ use crate::state::{AbortReason, Command, Executor, ExecutorChanged, Restarted};
 /// for ever.
 const RESUME_AFTER_US: Micros = 3_000_000;
 
+/// A restart waits so long for the changes of cells that have their replies, so that its point has them. Its gateway waits for a minute.
+const COPY_WITHIN_US: Micros = 40_000_000;
+
 impl Core {
     pub(in crate::core) fn acting(&self) -> Acting {
         self.members.acting(self.log.state())
@@ -190,7 +193,9 @@ impl Core {
             // Without a majority it might reach the log long after its user was told that it has failed.
             // A standby takes over first, so that the restart cannot pass a cell that runs elsewhere.
             let may_restart = self.is_executor() || self.log.state().executor().is_none();
-            if may_restart && !self.log.is_proposing() && self.members.quorum_is_up() {
+            let is_early = |since| self.step.now < since + COPY_WITHIN_US;
+            let awaits_copy = self.passes.have_postponed() && self.restarts.due_since().is_some_and(is_early);
+            if may_restart && !awaits_copy && !self.log.is_proposing() && self.members.quorum_is_up() {
                 self.propose(Command::Restarted(Restarted {
                     epoch: self.log.state().epoch().next(),
                     executor: self.members.me(),

@@ -41,12 +41,9 @@ impl Plan {
         let unknown = |why: &str| Subcode::PointUnknown.refusal(why);
         let mut redo = state.history().redo();
         let point = match to {
-            Target::Undo(1) => state
-                .undo_target(1)
-                .ok_or_else(|| unknown("the history has no cell left to undo")),
             Target::Undo(cells) => state
                 .undo_target(*cells)
-                .ok_or_else(|| unknown(&format!("the history has fewer than {cells} cells to undo"))),
+                .map_err(|why| unknown(&texts::no_target(state, *cells, why))),
             Target::Redo => redo
                 .pop()
                 .ok_or_else(|| unknown("the history has no undo to take back")),
@@ -70,7 +67,7 @@ impl Plan {
             let mut ends: Vec<String> = alive.map(|it| format!("`{}`", it.name)).collect();
             ends.extend((leave == Leave::MissingForWork).then(|| texts::work(state)));
             if !ends.is_empty() {
-                return Err(Subcode::CheckoutNeedsForce.refusal(texts::needs_force(report, &ends)));
+                return Err(Subcode::CheckoutNeedsForce.refusal(texts::needs_force(state, report, &ends)));
             }
         }
         Ok(Self {

@@ -3,7 +3,7 @@
 use nbos_protocol::Version;
 
 use super::magic::Target;
-use crate::state::{Cause, History, KernelState, Point, Report};
+use crate::state::{Cause, History, KernelState, NoTarget, Point, Record, Report, Stale};
 
 /// More names than these are counted. The reply's metadata have all.
 const MOST_NAMED: usize = 20;
@@ -40,9 +40,26 @@ pub(super) fn checked_out(state: &KernelState, point: Version, to: &Target, repo
     }
 }
 
+pub(super) fn no_target(state: &KernelState, cells: usize, why: NoTarget) -> String {
+    match why {
+        NoTarget::TooFew if cells == 1 => "the history has no cell left to undo".to_owned(),
+        NoTarget::TooFew => format!("the history has fewer than {cells} cells to undo"),
+        NoTarget::Unkept { nearest } => {
+            let (name, described) = (Point::name(nearest), state.history().get(nearest).map(describe));
+            format!(
+                "nbos cannot go back by exactly {}, because a cell began before the change of the one before it was stored. Nothing was \
+                 changed. `%checkout {name}` goes to the nearest point, {}",
+                count(cells, "cell"),
+                described.unwrap_or_default()
+            )
+        }
+    }
+}
+
 /// `ends` names what would end.
-pub(super) fn needs_force(report: &Report, ends: &[String]) -> String {
+pub(super) fn needs_force(state: &KernelState, report: &Report, ends: &[String]) -> String {
     let because = match report.settings.is_empty() {
+        true if Stale::of(state).is_some() => "some variables could not be captured".to_owned(),
         true => "a restart lies between".to_owned(),
         false => format!("settings differ ({})", list(&report.settings)),
     };

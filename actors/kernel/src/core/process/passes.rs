@@ -383,6 +383,12 @@ impl Passes {
         answered.is_some_and(|arrival| self.committed_upto(arrival, cell))
     }
 
+    /// A pass for which another replica waits is made, and all that it has found is in the log.
+    pub(in crate::core) fn are_made(&self, cell: Option<Arrival>) -> bool {
+        let mut answers = self.barriers.iter().filter_map(|barrier| barrier.answered);
+        answers.any(|arrival| self.committed_upto(arrival, cell))
+    }
+
     /// Answers the replicas whose pass is made, or takes too long. True when one was made.
     pub(in crate::core) fn settle(&mut self, cell: Option<Arrival>, log: &Log, step: &mut Step) -> bool {
         let mut has_passed = false;

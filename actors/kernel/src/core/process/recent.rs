@@ -77,6 +77,7 @@ pub(in crate::core) fn delta_of(command: &Command) -> Option<&Delta> {
         | Command::PermitRenewed(_)
         | Command::PermitRevoked(_)
         | Command::LossTold(_)
+        | Command::GapsTold(_)
         | Command::HistoryTrimmed(_)
         | Command::ExecutorChanged(_)
         | Command::Restarted(_) => None,

@@ -385,6 +385,7 @@ impl World {
                 | Action::StopStoring
                 | Action::Reply { .. }
                 | Action::Hold { .. }
+                | Action::Pack { .. }
                 | Action::Gather { .. }
                 | Action::StopGathering
                 | Action::Spill { .. }

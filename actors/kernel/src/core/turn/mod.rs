@@ -1,6 +1,7 @@
 //! Whose turn it is: the cell at hand, and the cells that wait behind it.
 
 mod cell;
+mod failures;
 mod outputs;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use nbos_protocol::{CellSeq, JupyterMessage, Origin, RequestMeta};
 use super::{Arrival, Micros};
 
 pub(super) use cell::{Cell, Finished, Missing, Phase};
+pub(super) use failures::Failures;
 
 /// Cells waiting at one executor. A front end's "run all" sends a few hundred at most.
 const MAX_QUEUED_CELLS: usize = 1_000;
@@ -190,7 +192,7 @@ impl Turn {
         self.next_if(|queued| queued.since <= time)
     }
 
-    fn next_if(&mut self, is_it: impl Fn(&Queued) -> bool) -> Option<Queued> {
+    pub(super) fn next_if(&mut self, is_it: impl Fn(&Queued) -> bool) -> Option<Queued> {
         let queued = self.queue.pop_front_if(|queued| is_it(queued))?;
         self.queue_bytes -= queued.message.size();
         Some(queued)

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use nbos_protocol::internal::{Gaps, Unfinished};
 use nbos_protocol::{Pinned, Version};
 use nbos_python::Group;
 
 use super::Entry;
-use crate::state::KernelState;
+use crate::state::{Behind, KernelState, Record, SavePoint, Stale};
 
 /// How the keys begin of the inputs, and of the data that belong to them or to the process. Functions are compiled again from the inputs.
 const OF_ERA: [&str; 5] = ["@in:", "@ipython.db", "@sources", "@python", "@gpu.askers"];
 
 /// How the keys begin of files, packages, breakpoints, and the records of what processes do now.
-const CARRIED: [&str; 7] = [
+const CARRIED: [&str; 8] = [
     "@file",
     "@package:",
     "@packed:",
@@ -20,6 +21,7 @@ const CARRIED: [&str; 7] = [
     "@work",
     "@written",
     "@durable",
+    "@untold",
 ];
 
 /// The time that a group's value belongs to.
@@ -39,6 +41,7 @@ pub(crate) struct Contents<'a> {
     pub groups: Vec<&'a Group>,
     pub pinned: &'a [Pinned],
     pub execution_count: u64,
+    pub unfinished: Option<Unfinished>,
 }
 
 impl Lifetime {
@@ -55,6 +58,22 @@ impl Lifetime {
 }
 
 impl<'a> Contents<'a> {
+    /// All that the records of this state say that it lacks.
+    pub(crate) fn gaps(&self) -> Gaps {
+        let mut own = Gaps::default();
+        own.cells.extend(self.record::<Behind>().map(|it| it.cells()));
+        own.stale = self.record::<Stale>().unwrap_or_default().variables;
+        own.unfinished.clone_from(&self.unfinished);
+        let mut gaps = self.record::<Gaps>().unwrap_or_default();
+        gaps.is_pending = false;
+        gaps.add(own);
+        gaps
+    }
+
+    pub(super) fn record<R: Record>(&self) -> Option<R> {
+        R::among(self.groups.iter().copied())
+    }
+
     pub(super) fn by_key(&self) -> BTreeMap<&'a str, &'a Group> {
         let groups = self.groups.iter().copied();
         groups.map(|group| (group.key.as_str(), group)).collect()
@@ -78,6 +97,7 @@ impl KernelState {
             return Some(Contents {
                 groups: self.manifest.in_order(),
                 pinned: &self.pinned,
+                unfinished: unfinished(self.manifest.groups.values()),
                 execution_count: self.execution_count,
             });
         };
@@ -94,9 +114,22 @@ impl KernelState {
         let old = old.filter(|entry| entry.changed <= version);
         let of_era = other_era.into_iter().flat_map(|era| &era.entries);
         Some(Contents {
+            unfinished: unfinished(live.clone().chain(old.clone())),
             groups: Entry::in_order(live.chain(old).chain(of_era)),
             pinned: &point.pinned,
             execution_count: other_era.map_or(self.execution_count, |era| era.execution_count),
         })
     }
+}
+
+/// A save point stays in the session until its cell has ended. The state is at that point for as long as no variable has changed since.
+fn unfinished<'a>(mut entries: impl Iterator<Item = &'a Entry> + Clone) -> Option<Unfinished> {
+    // A checkout or an image that brings a save point says in its `Gaps` whether it is there.
+    let save = entries
+        .clone()
+        .find(|it| it.group.key == SavePoint::KEY && !it.is_restored)?;
+    let is_there = entries.all(|entry| entry.group.names.is_empty() || entry.changed <= save.changed);
+    SavePoint::among([&save.group])
+        .filter(|_| is_there)
+        .map(SavePoint::unfinished)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use nbos_objects::BlobId;
+use nbos_protocol::internal::Gaps;
 use nbos_protocol::{Pinned, Version};
 use nbos_python::{Group, about};
 use serde::Serialize;
@@ -11,14 +12,14 @@ use serde::Serialize;
 use super::contents::Contents;
 use super::tally::weight;
 use super::{Cause, Checkout, Lifetime, Point};
-use crate::state::{Delta, KernelState};
+use crate::state::{Delta, KernelState, Record, Stale, Unkept};
 
 /// The key of the group that makes a delta a checkout: `KEY` in `nbos_kernel/graph/checkout.py`. The manifest never has it.
 pub(crate) const CHECKOUT: &str = "@checkout";
 
 /// How the keys begin of the groups without variables that a process can take back in place: classes, IPython's own places, figures and the
 /// underscores; random generators; and records that no process holds. Of settings and of places in libraries it may not know the old values.
-const IN_PLACE: [&str; 12] = [
+const IN_PLACE: [&str; 14] = [
     IMPORTS,
     "@class:",
     "@place:ipython.",
@@ -31,16 +32,28 @@ const IN_PLACE: [&str; 12] = [
     "@gpus",
     "@save",
     "@behind",
+    Stale::KEY,
+    Gaps::KEY,
 ];
 
 /// How the keys begin of the groups that can change when a cell only shows a value.
-const OF_OUTPUTS: [&str; 3] = ["@last", "@place:ipython.outputs", IMPORTS];
+const OF_OUTPUTS: [&str; 4] = ["@last", "@place:ipython.outputs", IMPORTS, Gaps::KEY];
 
 /// A process that goes on keeps its modules, and reports them again. An import that has changed a setting needs a new process, which
 /// loads only the point's modules and so does not make that change again.
 const IMPORTS: &str = "@modules:";
 
 const PACKAGE: &str = "@package:";
+
+/// The reason why an undo has no point to go to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoTarget {
+    TooFew,
+    /// The state before one of the cells was never stored. This point is the newest before that cell.
+    Unkept {
+        nearest: Version,
+    },
+}
 
 /// A checkout that is worked out and not yet committed.
 pub(crate) struct Difference {
@@ -99,20 +112,27 @@ impl Difference {
 }
 
 impl KernelState {
-    /// The point before the last so many cells that have changed more than their own output. None when fewer are kept.
-    pub(crate) fn undo_target(&self, cells: usize) -> Option<Version> {
+    /// The point before the last so many cells that have changed more than their own output.
+    pub(crate) fn undo_target(&self, mut cells: usize) -> Result<Version, NoTarget> {
         let history = self.history();
-        let mut later = self.contents_at(None)?;
-        let mut has_changed = |version: &Version| {
-            let (Some(earlier), Some(point)) = (self.contents_at(Some(*version)), history.get(*version)) else {
-                return false;
+        let mut later = self.contents_at(None).ok_or(NoTarget::TooFew)?;
+        for version in std::iter::successors(history.head(), |version| history.parent_of(*version)) {
+            let (Some(earlier), Some(point)) = (self.contents_at(Some(version)), history.get(version)) else {
+                break;
             };
-            let has_changed = differ_beyond_outputs(&earlier, &later, &point.cause);
+            // A restart removes the record.
+            if later.record::<Unkept>().is_some_and(|it| earlier.record() != Some(it)) {
+                return Err(NoTarget::Unkept { nearest: version });
+            }
+            if differ_beyond_outputs(&earlier, &later, &point.cause) {
+                if cells <= 1 {
+                    return Ok(version);
+                }
+                cells -= 1;
+            }
             later = earlier;
-            has_changed
-        };
-        let path = std::iter::successors(history.head(), |version| history.parent_of(*version));
-        path.filter(&mut has_changed).nth(cells.checked_sub(1)?)
+        }
+        Err(NoTarget::TooFew)
     }
 
     /// The checkout of a point at this time. None when the point is not kept.
@@ -130,7 +150,8 @@ impl KernelState {
         let shared = comes.iter().chain(&goes).copied().flat_map(about::places);
         let settings = own_keys.chain(shared.filter(|key| is_setting(key)));
         let settings: BTreeSet<&str> = settings.map(|key| &key[1..]).collect();
-        let is_fresh = !settings.is_empty() || point.era != self.history().era;
+        // A process may hold newer values of stale variables, which no difference of stored bytes would take back.
+        let is_fresh = !settings.is_empty() || point.era != self.history().era || Stale::of(self).is_some();
 
         let gone_keys = goes.iter().filter(|group| is_gone(group)).map(|it| it.key.as_str());
         let deleted: BTreeSet<&str> = gone_keys.chain(names_now.difference(&names_then).copied()).collect();
@@ -156,8 +177,18 @@ impl KernelState {
             packages: listed(since(PACKAGE)),
             files: since("@files").next().is_some(),
         };
+        let unfinished = then.unfinished.clone().map(|cell| {
+            let mut gaps = Gaps::default();
+            gaps.unfinished = Some(cell);
+            gaps.group()
+        });
         let delta = Delta {
-            groups: comes.into_iter().cloned().chain([checkout_marker()]).collect(),
+            groups: comes
+                .into_iter()
+                .cloned()
+                .chain(unfinished)
+                .chain([checkout_marker()])
+                .collect(),
             deleted: deleted.into_iter().map(str::to_owned).collect(),
             pinned,
             execution_count: then.execution_count,
@@ -209,15 +240,19 @@ fn differ_beyond_outputs(earlier: &Contents<'_>, later: &Contents<'_>, cause: &C
         Cause::Cell(cell) if cell.only_shows => Some(&cell.line),
         _ => None,
     };
-    let counts = |group: &Group| match group.names.is_empty() {
+    let counts = |group: &Group| is_beyond_outputs(group) && shown.is_none_or(|it| !group.names.contains(it));
+    // The record also goes when its user has heard of it, which changes no variable.
+    let gone = earlier.unlike(later).into_iter();
+    let gone = gone.filter(|group| group.key != Stale::KEY);
+    gone.chain(later.unlike(earlier)).any(counts)
+}
+
+/// Whether a cell that changes this group has done more than show a value.
+pub(crate) fn is_beyond_outputs(group: &Group) -> bool {
+    match group.names.is_empty() {
         true => Lifetime::of(&group.key) == Lifetime::Version && !OF_OUTPUTS.iter().any(|it| group.key.starts_with(it)),
-        false => !group.names.iter().all(|it| is_output(it)) && shown.is_none_or(|it| !group.names.contains(it)),
-    };
-    earlier
-        .unlike(later)
-        .into_iter()
-        .chain(later.unlike(earlier))
-        .any(counts)
+        false => !group.names.iter().all(|it| is_output(it)),
+    }
 }
 
 /// A pinned variable may have no group.

@@ -26,7 +26,7 @@ use contents::Lifetime;
 use tally::Tally;
 
 pub(crate) use act::HistoryAct;
-pub(crate) use difference::{CHECKOUT, Report, checkout_marker};
+pub(crate) use difference::{CHECKOUT, NoTarget, Report, checkout_marker, is_beyond_outputs};
 pub(crate) use point::{Cause, CellNote, NewPoint, Point};
 pub(crate) use tally::Size;
 pub(crate) use trim::{HistoryTrimmed, Room};

@@ -161,14 +161,18 @@ fn undo_follows_parents_and_skips_outputs() {
     ] {
         cell(&mut state, groups, 9);
     }
-    let targets = [1, 2, 3].map(|cells| state.undo_target(cells));
+    let targets = [1, 2, 3].map(|cells| state.undo_target(cells).ok());
     assert_eq!(targets, [Some(Version(1)), Some(Version(0)), None]);
     let report = checkout(&mut state, Version(1));
     assert_eq!((report.changed, report.removed), (vec!["a".to_owned()], vec![]));
     assert!(!report.fresh);
-    assert_eq!(state.undo_target(1), Some(Version(0)));
+    assert_eq!(state.undo_target(1).ok(), Some(Version(0)));
     checkout(&mut state, Version(3));
-    assert_eq!(state.undo_target(1), Some(Version(1)), "the way back is the old one");
+    assert_eq!(
+        state.undo_target(1).ok(),
+        Some(Version(1)),
+        "the way back is the old one"
+    );
 }
 
 #[test]

@@ -148,18 +148,18 @@ class Capture:
         return self._plain.so_far and not self._everything() and not any(name in sys.modules for name in names)
 
     def finish(self, check: Callable[[], None]) -> Delta:
-        """The delta of the cell. Never raises: what could not be looked at or sent is pinned. `check` may raise
+        """The delta of the cell. Never raises: what could not be looked at or sent is pinned or stale. `check` may raise
         `Interrupted` before a chunk is sent."""
         with collector.held():
             names = self._session.bindings.look()
             plain = not self._everything() and self._plain.ended(self._plan.names | self._before_reads, names[1], names[2])
-            self.was_plain = plain
             delta = self._begin_look(check, plain)
             spared = self._reading.ended(names[1], names[2], is_open=self._everything())
             if not plain and (spared is None or not spared.is_proved):
                 self._session.groups.doubts += 1
             self._variables(delta, names, plain, spared)
             self._is_looked_at = True
+            self.was_plain = plain and not self.has_stale()
         if plain:
             self._step(self._input, delta)
             if self._session.work.is_of_another():
@@ -171,6 +171,8 @@ class Capture:
         self.look_at_everything = False
         while self._session.lost:
             _warn(self._session.lost.popitem()[1])
+        for text in self._session.stale.news.values():
+            _warn(text)
         return self._end_look(delta)
 
     def _named(self) -> set[str]:
@@ -326,6 +328,10 @@ class Capture:
         """Whether the session may change while no cell runs."""
         return self._background.runs()
 
+    def has_stale(self) -> bool:
+        """Whether this process has values that it could not send."""
+        return bool(self._session.groups.stale)
+
     def has_processes(self) -> bool:
         """Whether child processes of the notebook live."""
         return self._session.work.has_processes()
@@ -356,6 +362,7 @@ class Capture:
         delta.deleted[:0], self._session.undeleted = self._session.undeleted, []
         delta.fit(self._session.chunks)
         about.describe(delta, self._session.namespace, self._session.groups)
+        self._session.stale.report(delta)
         delta.pinned = self._pinned()
         return delta
 
@@ -409,6 +416,8 @@ class Capture:
         now = session.places.now
         touched -= {member for member in now if member in touched and (plain or session.places.same(member))}
         touched |= places
+        if self._whole:
+            touched.update(group.members[0] for group in session.groups.stale.values())
         look = Look(session, delta, current)
         try:
             look.run(touched, gone, spared)

@@ -23,6 +23,7 @@ from nbos_kernel.graph.pickler import (
     Variable,
 )
 from nbos_kernel.graph.salvage import Salvager
+from nbos_kernel.graph.stale import passes
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.kinds import classes
 from nbos_kernel.objects.filling import FILLING
@@ -30,7 +31,6 @@ from nbos_kernel.objects.pins import BOOK, Pin, Placeholder
 from nbos_kernel.objects.segments import Cutter
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.objects.survey import private_objects
-from nbos_kernel.wire.chunks import Interrupted
 from nbos_kernel.wire.frames import Buffer
 from nbos_kernel.wire.streams import Body, Payload, Sink, Source
 
@@ -148,16 +148,16 @@ class Codec:
         placeholder as a whole: the others must not go down with it."""
         try:
             return self.dump(values, facts, context)
-        except Interrupted:
-            raise
         except Exception as whole:
+            if passes(whole):
+                raise
             sound: dict[str, Any] = {}
             for member, value in values.items():
                 try:
                     self.dump({member: value}, facts)
                     sound[member] = value
                 except Exception as error:
-                    if is_class(member):
+                    if is_class(member) or passes(error):
                         raise  # half a class is worse than none: the caller pins what needs it
                     sound[member] = stand_in(value, member, str(error) or type(error).__name__)
             if len(sound) == 1 and next(iter(sound.values())) is next(iter(values.values())):
@@ -221,7 +221,11 @@ def on_a_deep_stack(call: Callable[[], Result]) -> Result:
         try:
             sys.setrecursionlimit(max(limit, DEEP_LIMIT))
             threading.stack_size(DEEP_STACK)
-            return pool.submit(call).result()
+            try:
+                running = pool.submit(call)
+            except RuntimeError as error:
+                raise MemoryError("there is no room for a deep stack") from error
+            return running.result()
         finally:
             threading.stack_size(size)
             sys.setrecursionlimit(limit)

@@ -83,6 +83,8 @@ class Group:
     base: Base | None = None
     # Of a group that was loaded: segments that the next version need not load again.
     untouched: Untouched | None = None
+    # The number of the first cell whose change the stored version may lack (``stale``); 0 if it lacks none.
+    stale_since: int = 0
     names: list[str] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -113,6 +115,7 @@ class Groups:
         self.with_pins: dict[str, Group] = {}
         self.of_classes: dict[str, Group] = {}
         self.unknown: dict[str, Group] = {}
+        self.stale: dict[str, Group] = {}
         # Seconds that a look at all of them would take.
         self.cost = 0.0
         # Counts the times that code has run which may have changed any group.
@@ -127,6 +130,8 @@ class Groups:
             self.with_pins[group.key] = group
         if group.fingerprint is None:
             self.unknown[group.key] = group
+        if group.stale_since:
+            self.stale[group.key] = group
         if not group.needed:
             self.of_classes[group.key] = group
         self.by_member.update(dict.fromkeys(group.members, group))
@@ -137,6 +142,7 @@ class Groups:
             del self.by_key[group.key]
             self.cost = max(0.0, self.cost - group.cost) if self.by_key else 0.0
             self.unknown.pop(group.key, None)
+            self.stale.pop(group.key, None)
             self.with_pins.pop(group.key, None)
             self.of_classes.pop(group.key, None)
         for member in group.members:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import operator
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from types import ModuleType
 from typing import Any
 
@@ -30,6 +30,7 @@ from nbos_kernel.graph.groups import (
     walk_one,
 )
 from nbos_kernel.graph.session import Session
+from nbos_kernel.graph.stale import passes
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.pins import BOOK
@@ -52,11 +53,12 @@ SNAPSHOT = 1 << 17
 Content = tuple[tuple[Any, ...], tuple[Any, ...]]
 
 INTERRUPTED = "NB0906: its replication was interrupted; it is sent after the next cell that touches it, or when the kernel is idle"
+NO_MEMORY = "NB0904: it could not be captured: the process is short of memory"
 
 
 class Look:
     """`current` are the names of the notebook, `gone` those that do not exist any more. With `give_way` an
-    interruption ends the look; else it costs the groups that could not be sent, which are pinned."""
+    interruption ends the look; else the groups that could not be sent become ``stale``."""
 
     def __init__(self, session: Session, delta: Delta, current: set[str], *, give_way: bool = False) -> None:
         self._session = session
@@ -70,7 +72,10 @@ class Look:
         # Verified with other content than the manifest has; they may be grouped anew after that.
         self._dirty: set[str] = set()
         self._failed_classes: dict[str, str] = {}
-        # Names that are pinned although they could be replicated: the next look must try again.
+        # Members whose capture has failed for a reason that passes, and the last such reason.
+        self._unsent: set[str] = set()
+        self._why = ""
+        # Names that are stale or pinned although they could be replicated: the next look must try again.
         self.again: set[str] = set()
 
     def run(self, touched: Iterable[str], gone: list[str], spared: Spared | None = None) -> None:
@@ -88,11 +93,17 @@ class Look:
                     rest = self._verify(touched)
                     if rest:
                         self._restructure(rest)
-        except Interrupted:
+        except Exception as error:
             self._emit()
-            raise
+            if not self._postpones(error, touched):
+                raise
+            self._changed, self._old = [], {}
+            self._keep_stored(())
         if self._failed_classes:
             self._pin_users_of_failed_classes()
+        # A deleted name would take its stored group with it.
+        stale = {name for group in self._session.groups.stale.values() for name in group.names}
+        gone = [name for name in gone if name not in stale]
         for name in gone:
             self._session.bindings.forget(name)
         self._delta.deleted += gone
@@ -137,7 +148,7 @@ class Look:
                 rest.append(member)
             elif group.key not in done:
                 done.add(group.key)
-                if not self._same_shape(group):
+                if group.stale_since or not self._same_shape(group):
                     rest += group.members
         return rest
 
@@ -169,7 +180,7 @@ class Look:
         except Interrupted:
             if self._give_way:
                 raise
-            return False  # the other way pins it
+            return False  # the other way keeps its stored version
         except Exception:  # noqa: BLE001 - the other way isolates what is wrong with it
             return False
         earlier = group.base if not changed and facts.tokens == known.tokens else None
@@ -238,19 +249,20 @@ class Look:
     # What did not.
 
     def _restructure(self, touched: list[str]) -> None:
-        groups, made = self._session.groups, []
+        groups = self._session.groups
         walker = self._walker(groups.owner)
         classes: dict[str, Any] = {}
         broken: dict[str, str] = {}
         try:
             self._walk_all(touched, walker, classes, broken)
-            made = self._regroup(walker, classes, broken)
-        except BaseException:
-            for group in made:
-                groups.remove(group)
-            for group in self._old.values():
-                groups.add(group)
-            raise
+            self._regroup(walker, classes, broken)
+        except BaseException as error:
+            if not self._postpones(error, [*touched, *walker.facts, *(it.members[0] for it in self._old.values())]):
+                for group in self._old.values():
+                    groups.add(group)
+                raise
+        if self._unsent:
+            self._keep_stored(walker.facts)
         for member in walker.facts:
             if is_variable(member):
                 self._session.bindings.note(member, id(self._session.namespace[member]))
@@ -281,10 +293,11 @@ class Look:
                 continue
             try:
                 facts = walk_one(walker, member, value)
-            except Interrupted:
-                raise
-            except Exception as error:  # noqa: BLE001 - objects of the notebook are asked in there
-                broken[member] = f"NB0904: it could not be looked through: {type(error).__name__}: {error}"
+            except Exception as error:  # objects of the notebook are asked in there
+                if not passes(error):
+                    broken[member] = f"NB0904: it could not be looked through: {type(error).__name__}: {error}"
+                elif not self._postpones(error, [member]):
+                    raise
                 facts = walker.facts[member]
             for name in facts.uses:
                 if name not in walker.facts and session.places.also(name) and name not in groups.by_member:
@@ -295,10 +308,13 @@ class Look:
                 if name not in walker.facts:
                     work.append(name)
 
-    def _regroup(self, walker: Walker, classes: dict[str, Any], broken: dict[str, str]) -> list[Group]:
+    def _regroup(self, walker: Walker, classes: dict[str, Any], broken: dict[str, str]) -> None:
         session, made = self._session, []
         try:
             for members in walker.groups().values():
+                if not self._unsent.isdisjoint(members):
+                    self._unsent.update(members)
+                    continue
                 ordered = in_order(members)
                 facts = walker.facts[ordered[0]]
                 for member in ordered[1:]:
@@ -311,7 +327,6 @@ class Look:
             for group in made:
                 session.groups.remove(group)
             raise
-        return made
 
     def _capture(self, group: Group, values: dict[str, Any], broken: dict[str, str]) -> list[Group]:
         """Pickle a new group. Returns the groups that came of it: more than one when it had to be pinned."""
@@ -325,13 +340,12 @@ class Look:
             before = self._old.get(group.key)
             unchanged = before is not None and before.same(group) and before.key not in self._dirty
             packed = None if unchanged else pack(payload, group.layouts, session.chunks)
-        except Interrupted:
-            if self._give_way:
+        except Exception as error:
+            if self._postpones(error, group.members):
+                return []
+            if passes(error):
                 raise
-            self.again.update(group.names)
-            return self._stand_ins(group, values, INTERRUPTED)
-        except Exception as error:  # noqa: BLE001
-            why = f"NB0904: it could not be captured: {error or type(error).__name__}"
+            why = f"NB0904: it could not be captured: {str(error) or type(error).__name__}"
             self._failed_classes.update({member: why for member in group.members if is_class(member)})
             return self._stand_ins(group, values, why)
         _quick(group, values)
@@ -343,6 +357,37 @@ class Look:
         if packed is not None:
             self._changed.append((group, _rank(values), packed))
         return [group]
+
+    def _postpones(self, error: BaseException, members: Iterable[str]) -> bool:
+        """Leaves these members to a later look, if the error passes and this look is to go on."""
+        is_interrupt = isinstance(error, Interrupted)
+        if not passes(error) or (is_interrupt and self._give_way):
+            return False
+        self._unsent.update(members)
+        self._why = INTERRUPTED if is_interrupt else NO_MEMORY
+        return True
+
+    def _keep_stored(self, walked: Container[str]) -> None:
+        """The postponed members stay as the log has them. A variable that it does not have gets a placeholder."""
+        session, groups = self._session, self._session.groups
+        cell = max(session.shell.execution_count - 1, 1)
+        # The value of a deleted variable may live on in one that could not be sent.
+        self._unsent.update(name for group in self._old.values() for name in group.names if name not in self._current)
+        names = self._current & session.stale.keep(self._unsent, self._old.values(), walked, cell)
+        if not session.stale.is_understood:
+            for group in list(groups.stale.values()):
+                groups.remove(group)
+        for name in sorted(names):
+            session.bindings.note(name, id(session.namespace[name]))
+            if name not in groups.by_member:
+                (pinned,) = self._stand_ins(Group(name, (name,), Facts()), session.namespace, self._why)
+                pinned.stale_since = cell
+                groups.add(pinned)
+            elif not self._give_way:
+                session.stale.news[name] = f"NB0901: the newest value of '{name}' is on this host only for now ({self._why})"
+        # A lack of memory may last, so only cells that use these variables wait for another attempt.
+        if self._why == INTERRUPTED:
+            self.again |= names
 
     def _stand_ins(self, group: Group, values: dict[str, Any], why: str) -> list[Group]:
         """A placeholder for each variable of a group that cannot be replicated as it is."""

@@ -14,6 +14,7 @@ from nbos_kernel.graph.codec import Codec
 from nbos_kernel.graph.deferred import Deferred
 from nbos_kernel.graph.groups import CLASS_PREFIX, Group, Groups, is_class
 from nbos_kernel.graph.names import Bindings
+from nbos_kernel.graph.stale import Stale
 from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
 from nbos_kernel.kinds.figures import Pyplot
@@ -69,6 +70,7 @@ class Session:
         self._tags: dict[str, Any] = {}
         self.codec = Codec(self.namespace, self._by_name)
         self.groups = Groups()
+        self.stale = Stale(self.groups)
         self.chunks = Chunks()
         self.project = Project()
         self.packages = Baggage(self.chunks)

@@ -303,6 +303,7 @@ class Kernel(TurnKernel):
         BOOK.ended = frozenset(told.texts(self.get_parent().get("metadata"), "ended"))
         self._state.packages.shelved = told.value(self.get_parent().get("metadata"), "packages")
         self._renames.follow(told.value(self.get_parent().get("metadata"), "renamed"))
+        self._state.stale.is_understood = not told.value(self.get_parent().get("metadata"), "older_nodes")
         self._main_plan = self._capture.begin()
         self._extensions.news()  # earlier installations are not this cell's
         self._capture.hear(told.texts(self.get_parent().get("metadata"), "files"))

@@ -96,6 +96,8 @@ class Saver:
         finally:
             self.side.save = None
         self._check()
+        if self.capture.has_stale():
+            raise MemoryError("the process is short of memory")
         if self.session.project.is_behind:
             raise OSError("files that the cell has written are on this host only")
 

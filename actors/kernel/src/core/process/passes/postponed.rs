@@ -93,8 +93,13 @@ impl Passes {
     pub(in crate::core) fn behind(&self, seq: CellSeq, delta: &RawDelta, state: &KernelState) -> Behind {
         let before = Behind::of(state).filter(|_| self.have_postponed());
         let newest = delta.execution_count.saturating_sub(1);
-        let safe = before.map_or_else(|| newest.saturating_sub(1), |before| before.safe);
-        Behind { seq, newest, safe }
+        let (safe, authors) = before.map_or_else(|| (newest.saturating_sub(1), Vec::new()), |it| (it.safe, it.authors));
+        Behind {
+            seq,
+            newest,
+            safe,
+            authors,
+        }
     }
 }
 

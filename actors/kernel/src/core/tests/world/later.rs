@@ -64,7 +64,9 @@ impl World {
                     }
                 }
             }
-            (Command::LossTold(_), Applied::Noted) => {
+            (Command::GapsTold(told), Applied::Noted)
+                if told.losses.behind.is_some() && Behind::of(&oracle.session).is_none() =>
+            {
                 assert!(!self.gentle, "a planned hand-over has lost a cell");
                 oracle.later.lost.extend(oracle.later.owed.drain(..).map(|(id, _)| id));
                 self.counts.note("a session went back to its last safe cell", true);

@@ -175,6 +175,7 @@ fn epoch_of(command: &Command) -> nbos_protocol::Epoch {
         Command::StateScrubbed(it) => it.epoch,
         Command::PermitRenewed(it) => it.after.epoch,
         Command::PermitRevoked(it) => it.epoch,
+        Command::GapsTold(it) => it.epoch,
         Command::LossTold(_) => nbos_protocol::Epoch::default(),
         Command::HistoryTrimmed(it) => it.epoch.unwrap_or_default(),
         Command::Seeded(_) => unreachable!("this kernel has no origin"),

@@ -1,0 +1,24 @@
+//! The remark of commands that show or copy a session whose state lacks something.
+
+use std::time::Duration;
+
+use nbos_protocol::Subcode;
+use nbos_protocol::internal::Gaps;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::client::Client;
+
+/// A kernel without a majority does not answer, and `nbos kernel` is needed most then.
+const WITHIN: Duration = Duration::from_secs(3);
+
+/// Writes the gaps to standard error. Without an answer the command goes on, because the next cell of that state names them too.
+pub(super) async fn tell(client: &Client, kernel: &str, at: Option<&str>) {
+    let query = at.map(|at| format!("?at={}", utf8_percent_encode(at, NON_ALPHANUMERIC)));
+    let route = format!("kernels/{kernel}/gaps{}", query.unwrap_or_default());
+    if let Ok(Ok(answer)) = tokio::time::timeout(WITHIN, client.admin(&route)).await
+        && let Ok(gaps) = serde_json::from_value::<Gaps>(answer)
+        && !gaps.is_empty()
+    {
+        eprintln!("{}: in the stored state, {gaps}", Subcode::StateHasGaps);
+    }
+}
