@@ -84,7 +84,7 @@ pub(crate) const OWN: [Own; 4] = [
     Own {
         name: "nbos-status",
         file: "status.js",
-        script: script!("status.js", "cells.js", "notices.js", "user.js"),
+        script: script!("status.js", "cells.js", "notices.js", "user.js", "saves.js"),
     },
     Own {
         name: "nbos-web-apps",

@@ -168,7 +168,8 @@ fn check_caller(caller: &Caller) -> Result<(), Error> {
 fn overview(app: &App, state: &ControlState) -> Overview {
     let replicated = state.kernels.values().filter(|it| !state.foreign.contains(&it.id));
     Overview {
-        level: Level::NEWEST.0,
+        // The release before can read the backup for as long as the cluster can go back to it.
+        level: state.level().max(Level::RULES).0,
         notebooks: notebooks(app),
         folders: app.folders.roots().keys().map(|name| (*name).to_owned()).collect(),
         has_index: app.files.is_some(),

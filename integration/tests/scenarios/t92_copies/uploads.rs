@@ -5,6 +5,7 @@ use nbos_integration::{Hosts, Http};
 use serde_json::json;
 
 use super::{Gateway, is_done, text};
+use crate::t23_pages::{browse, with_pages};
 use crate::t87_renaming::serving;
 
 /// Each step is a gateway, the piece's number, its text, and perhaps the name of its upload. A `!` marks a request that must fail.
@@ -108,4 +109,14 @@ async fn heavy_the_pieces_of_two_users_stay_apart() {
     // The third gateway has neither home yet.
     assert_eq!([ada[2].read("file").await, bob[2].read("file").await], ["pq", "xy"]);
     hosts.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn heavy_a_page_names_its_upload_and_shows_the_gateways_notice() {
+    let Some((driver, mut cluster)) = with_pages().await else {
+        return;
+    };
+    browse(&driver, &cluster, "uploading:pieces", "h1").await;
+    assert_eq!(cluster.path("table").metadata().expect("the file").len(), 2_500_000);
+    cluster.stop().await;
 }
