@@ -180,7 +180,12 @@ impl Cells {
         let mut ends = Vec::new();
         for _ in 0..count {
             let reply = self.next("execute_reply").await;
-            ends.extend(reply["ename"].as_str().or(reply["status"].as_str()).map(str::to_owned));
+            ends.extend(
+                reply["ename"]
+                    .as_str()
+                    .or_else(|| reply["status"].as_str())
+                    .map(str::to_owned),
+            );
         }
         ends
     }

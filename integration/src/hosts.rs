@@ -220,6 +220,21 @@ impl Hosts {
         Client::new(urls.iter().map(String::as_str), TOKEN).expect("gateways of cluster.toml")
     }
 
+    /// Runs a command against one gateway, and gives all that it has printed. It has to succeed.
+    pub async fn nbos(&self, name: &str, arguments: &[&str]) -> String {
+        let (mut command, url) = (
+            tokio::process::Command::new(program()),
+            format!("http://{}:8888", self.network.address(name)),
+        );
+        let command = command
+            .args(arguments)
+            .args(["--url", &url, "--token", TOKEN])
+            .current_dir(self.dir.path());
+        let ended = command.output().await.expect("nbos runs");
+        assert!(ended.status.success(), "{ended:?}");
+        String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned()
+    }
+
     /// Plain requests to one gateway, with a user's token or the cluster's.
     pub fn http(&self, name: &str, token: Option<&str>) -> Http {
         Http::new(format!("{}:8888", self.network.address(name)), token.unwrap_or(TOKEN))

@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nbos_protocol::{Level, Subcode};
+use nbos_protocol::Level;
+use nbos_protocol::internal::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -115,7 +116,7 @@ impl Registrar<'_> {
             }
         }
         is_theirs().then_some(()).ok_or_else(|| {
-            Error::Refused(Subcode::NameTaken.refusal(format!(
+            Error::Refused(ErrorCode::NameTaken.refusal(format!(
                 "the name {} belongs to another account; ask an admin for a name, and tell them your subject {}",
                 self.user, subject.subject
             )))

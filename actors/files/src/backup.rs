@@ -9,7 +9,7 @@ use nbos_objects::BlobId;
 
 use crate::entry::{Entry, Kind};
 use crate::files::{Files, blocking};
-use crate::index::Change;
+use crate::index::{Change, Known};
 use crate::machine::FORMAT;
 use crate::name::Name;
 use crate::staying::last_copy;
@@ -22,6 +22,29 @@ const AT_ONCE: usize = 2_000;
 
 /// Other hosts that are sent a restored chunk. The hosts that are to keep it fetch it later.
 const COPIES: usize = 2;
+
+/// The files whose newest version is on another node alone, with that node. It waits for the disk.
+pub fn staying_elsewhere(files: &Files) -> Vec<(String, String)> {
+    let stays = |(name, known): (&Name, &Known)| match &known.entry.kind {
+        Kind::Stays(host) => Some((files.path(name), known.entry.stamp, host.clone())),
+        _ => None,
+    };
+    let mut staying: Vec<_> = files.0.index.mirror.read().since(0).filter_map(stays).collect();
+    staying.retain(|(path, stamp, _)| !path.symlink_metadata().is_ok_and(|found| stamp.is_of(&found)));
+    staying
+        .into_iter()
+        .map(|(path, _, host)| (path.display().to_string(), host))
+        .collect()
+}
+
+/// Adds the files that a copy has in the directory of a session, which were deleted with that session. Gives the chunks that they need.
+///
+/// # Errors
+/// As [`Files::restore_index`].
+pub async fn restore_own_directory(files: &Files, copy: &[u8], session: &str) -> Result<BTreeSet<BlobId>, String> {
+    let below = files.name(session.as_ref()).below();
+    files.restore_where(copy, |name, _| below.contains(name)).await
+}
 
 impl Files {
     /// The files that the index has at or after this call, and their chunks.
@@ -57,17 +80,32 @@ impl Files {
     /// # Errors
     /// The copy cannot be read, or the control nodes do not take it.
     pub async fn restore_index(&self, copy: &[u8]) -> Result<(), String> {
+        self.restore_where(copy, |_, is_known| !is_known).await.map(drop)
+    }
+
+    async fn restore_where(
+        &self,
+        copy: &[u8],
+        is_wanted: impl Fn(&Name, bool) -> bool,
+    ) -> Result<BTreeSet<BlobId>, String> {
         let files: Vec<(Name, Entry)> = stored::decode(FORMAT, copy).map_err(|error| error.to_string())?;
         self.catch_up().await?;
         let new: Vec<Change> = {
             let index = self.0.index.mirror.read();
-            let new = files.into_iter().filter(|(name, _)| index.get(name).is_none());
+            let new = files
+                .into_iter()
+                .filter(|(name, _)| is_wanted(name, index.get(name).is_some()));
             new.map(|(name, entry)| Change { name, entry, had: 0 }).collect()
         };
         for changes in new.chunks(AT_ONCE) {
             self.change(changes.to_vec()).await?;
         }
-        self.catch_up().await
+        self.catch_up().await?;
+        Ok(new
+            .iter()
+            .flat_map(|it| it.entry.pieces())
+            .map(|piece| piece.chunk)
+            .collect())
     }
 
     /// A chunk from whichever host has it.

@@ -23,6 +23,7 @@ mod mirror;
 mod name;
 mod probe;
 mod publish;
+mod renamed;
 mod room;
 mod service;
 mod share;
@@ -49,6 +50,7 @@ pub use shelf::Shelf;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::arrivals::publish_after_cell;
+    pub use crate::backup::{restore_own_directory, staying_elsewhere};
     pub use crate::current::{Difference, catch_up, difference};
     pub use crate::share::share;
     pub use crate::uploads::{Collect, Forwarded, Reply, Route, collector};

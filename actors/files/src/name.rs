@@ -29,6 +29,11 @@ impl Name {
         Self([b"\0copies/", self.0.as_slice()].concat())
     }
 
+    /// The name that a file below `from` has below `to`.
+    pub(crate) fn moved(&self, from: &Self, to: &Self) -> Self {
+        Self([&to.0, &self.0[from.0.len()..]].concat())
+    }
+
     /// The name with something behind it.
     pub(crate) fn with(&self, ending: &str) -> Self {
         Self([self.0.as_slice(), ending.as_bytes()].concat())

@@ -16,6 +16,7 @@ use crate::files::{Files, blocking};
 use crate::index::{Change, Put};
 use crate::mark::Mark;
 use crate::name::Name;
+use crate::renamed::with_earlier_versions;
 use crate::room::{Demand, MAX_BYTES};
 use crate::sqlite;
 use crate::write_files::open_plain;
@@ -100,9 +101,11 @@ impl Files {
         let mut published = Published::default();
         self.hear_own_changes().await;
         let (here, at) = (self.clone(), folder.to_owned());
-        let (mut looked, staying) = blocking(move || {
+        let (mut looked, staying, gone) = blocking(move || {
             let (paths, staying) = here.in_units(&at, paths);
-            (here.look(&at, paths), staying)
+            let gone = paths.iter().filter(|path| path.starts_with(&at) && is_gone(path));
+            let gone: Vec<Name> = gone.map(|path| here.name(path)).collect();
+            (here.look(&at, paths), staying, gone)
         })
         .await;
         if let Ok((mark, changes, unread)) = &looked {
@@ -152,6 +155,7 @@ impl Files {
         if changes.is_empty() {
             return published;
         }
+        let changes = with_earlier_versions(&self.0.index.mirror.read(), &gone, changes);
         let put = Put {
             id: uuid::Uuid::new_v4().as_u64_pair().0,
             mark,
@@ -217,8 +221,8 @@ impl Files {
             };
             // An older version that no writer on this host has touched must not take the place of the newest.
             let is_old = |known: Entry| {
-                let is_last_copy = matches!(known.kind, Kind::Stays(_)) && self.has_older(&name);
-                is_last_copy || entry.is(&known) || self.0.had.is_untouched(&name, &entry)
+                let is_outdated = (had == 0 || matches!(known.kind, Kind::Stays(_))) && self.has_older(&name);
+                is_outdated || entry.is(&known) || self.0.had.is_untouched(&name, &entry)
             };
             if known.map_or(entry.kind == Kind::Gone, is_old) {
                 continue;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::entry::{Entry, Kind, Stamp};
 use crate::files::{Files, MOST_NAMED};
@@ -28,7 +28,7 @@ impl Files {
 
     /// The notices for a cell in this directory.
     pub(crate) fn news_of_staying(&self, folder: &Path) -> Vec<String> {
-        let (mut older, mut away, code) = (Vec::new(), Vec::new(), Subcode::CellHasOlderFile);
+        let (mut older, mut away, code) = (Vec::new(), Vec::new(), ErrorCode::CellHasOlderFile);
         for (name, host) in self.staying_at(folder) {
             let path = shown(&self.path(&name), folder);
             if self.has_older(&name) {

@@ -1,4 +1,4 @@
-//! The error codes that programs can match in full. New ones are [`crate::Subcode`]s. Each has a page in `docs/errors`.
+//! The error codes that programs can match in full. Special cases are [`crate::Subcode`]s. Each has a page in `docs/errors`.
 
 use std::fmt;
 

@@ -29,7 +29,7 @@ impl Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.subcode() {
+        match crate::internal::split_code(&self.message) {
             Some(_) => f.write_str(&self.message),
             None => write!(f, "{}: {}", self.code, self.message),
         }

@@ -24,9 +24,6 @@ pub enum SessionRequest {
         from: Vec<NodeName>,
         is_asleep: bool,
     },
-    /// The gaps of the session at a point or as it is; answered with `Gaps`. From [`Level::GAPS`](crate::Level::GAPS) on.
-    #[doc(hidden)]
-    Gaps { at: Option<String> },
 }
 
 impl SessionRequest {
@@ -53,6 +50,4 @@ pub enum SessionReply {
     Seeding,
     /// The kernel's log has its first state.
     Seeded,
-    #[doc(hidden)]
-    Gaps(crate::internal::Gaps),
 }

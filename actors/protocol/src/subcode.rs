@@ -8,15 +8,15 @@ use std::fmt;
 use crate::{Code, Refusal};
 
 macro_rules! subcodes {
-    ($($(#[doc = $title:literal])+ $name:ident = $text:literal of $general:ident,)+) => {
+    ($kind:ident: $($(#[doc = $title:literal])+ $name:ident = $text:literal of $general:ident,)+) => {
         /// A stable error code that is a special case of a [`Code`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
-        pub enum Subcode {
+        pub enum $kind {
             $($(#[doc = $title])+ $name,)+
         }
 
-        impl Subcode {
+        impl $kind {
             /// All of them, in the order of their numbers.
             pub const ALL: &'static [Self] = &[$(Self::$name,)+];
 
@@ -33,11 +33,24 @@ macro_rules! subcodes {
                     $(Self::$name => Code::$general,)+
                 }
             }
+
+            /// A refusal with the general code, whose message begins with this one.
+            pub fn refusal(self, why: impl fmt::Display) -> Refusal {
+                Refusal::new(self.general(), format!("{self}: {why}"))
+            }
+        }
+
+        impl fmt::Display for $kind {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(self.as_str())
+            }
         }
     };
 }
+pub(crate) use subcodes;
 
 subcodes! {
+    Subcode:
     /// the stored control group has other members than `cluster.toml`
     ControlGroupDiffers = "NB0127" of MembersNotChanged,
     /// the command line is not valid
@@ -54,8 +67,6 @@ subcodes! {
     KernelExited = "NB0175" of BadRequest,
     /// `nbos run` cannot give an environment variable to the notebook
     VariableNotPassed = "NB0176" of BadRequest,
-    /// An embedded node cannot tell from which file its configuration comes.
-    KeysIgnored = "NB0177" of ConfigUnknownKey,
     /// a backup is damaged
     BackupDamaged = "NB0180" of FileFailed,
     /// a backup was made by a newer version
@@ -86,8 +97,6 @@ subcodes! {
     JoinFailed = "NB0228" of MeshConnectionFailed,
     /// the cluster has no such member
     MemberUnknown = "NB0229" of UnknownNode,
-    /// the join token is not for this role
-    JoinRoleRefused = "NB0230" of MembersNotChanged,
     /// the cluster's level is too low for this change
     LevelTooLow = "NB0240" of MeshVersionMismatch,
     /// a node cannot work at the level of its cluster
@@ -150,20 +159,12 @@ subcodes! {
     SessionWentBack = "NB0480" of ExecutorLost,
     /// a `%nbos` line is not understood
     MagicNotUnderstood = "NB0481" of BadRequest,
-    /// a session's state lacks something that has happened in it
-    StateHasGaps = "NB0482" of StateNotStored,
     /// the gateway cannot check named tokens
     TokenNotCheckable = "NB0554" of NoControlNode,
     /// an authenticator does not answer
     AuthenticatorSilent = "NB0555" of HubSilent,
     /// a login at the provider has failed
     LoginFailed = "NB0556" of Unauthorized,
-    /// this page belongs to another login
-    LoginChanged = "NB0557" of Forbidden,
-    /// an admin has blocked this user
-    UserBlocked = "NB0558" of Forbidden,
-    /// this name belongs to another account of the provider
-    NameTaken = "NB0559" of Forbidden,
     /// no web app listens on this port
     NoApp = "NB0560" of NoSuchPage,
     /// a web app does not answer
@@ -182,18 +183,6 @@ subcodes! {
     ServerPartInProject = "NB0571" of PythonLacksPackages,
     /// the notebook's folder is gone
     FolderGone = "NB0574" of NoSuchFile,
-    /// the gateway has an older version of a file
-    GatewayHasOlderFile = "NB0575" of FileExists,
-    /// the gateway does not have the newest files yet
-    GatewayLacksFiles = "NB0576" of NoNotebooks,
-    /// a piece does not belong to the upload
-    UploadBroken = "NB0577" of BadRequest,
-    /// a piece does not reach the gateway that collects the upload
-    UploadStuck = "NB0578" of NoNotebooks,
-    /// every account of the provider may log in
-    LoginOpen = "NB0580" of ConfigBadValue,
-    /// some groups of a user are not known
-    GroupsMissing = "NB0581" of Forbidden,
     /// another node lends the same GPU
     GpuLentTwice = "NB0718" of GpuUnreadable,
     /// the module `nvidia_uvm` is not loaded
@@ -212,16 +201,9 @@ subcodes! {
     Resumed = "NB0936" of ExecutorLost,
     /// a Python library lacks a name that nbos relies on
     LibraryLacksName = "NB0937" of PythonLacksPackages,
-    /// the cell's host has an older version of a file
-    CellHasOlderFile = "NB0938" of FileExists,
 }
 
 impl Subcode {
-    /// A refusal with the general code, whose message begins with this one.
-    pub fn refusal(self, why: impl fmt::Display) -> Refusal {
-        Refusal::new(self.general(), format!("{self}: {why}"))
-    }
-
     /// The subcode with which a message begins, and the rest of the message.
     pub fn split(message: &str) -> Option<(Self, &str)> {
         let (text, rest) = message.split_once(": ")?;
@@ -231,13 +213,7 @@ impl Subcode {
 
     /// The code that people read for an error with this code and message.
     pub fn shown(code: Code, message: &str) -> &'static str {
-        Self::split(message).map_or(code.as_str(), |(subcode, _)| subcode.as_str())
-    }
-}
-
-impl fmt::Display for Subcode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
+        crate::internal::split_code(message).map_or(code.as_str(), |(shown, _)| shown)
     }
 }
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 use actix_web::{FromRequest, HttpRequest, dev, web};
 use nbos_files::Files;
 use nbos_files::internal::{self, Difference};
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nbos_web::{Caller, Error};
 use tokio::sync::OnceCell;
 
@@ -81,14 +82,14 @@ impl Disk {
     pub(crate) async fn doubt(&self) -> Option<Refusal> {
         let why = "this gateway may lack the newest files, because other nodes do not answer in time; try again";
         (!self.catch_up().await || self.is_late.load(Ordering::Relaxed))
-            .then(|| Subcode::GatewayLacksFiles.refusal(why))
+            .then(|| ErrorCode::GatewayLacksFiles.refusal(why))
     }
 
     /// The notice for a path at or below which this disk has an older version of a file.
     pub(crate) async fn older(&self, path: &ApiPath) -> Result<Option<Refusal>, Error> {
         self.bring(WITHIN).await;
         Ok(match self.difference(path).await? {
-            Some(Difference::Older(why)) => Some(Subcode::GatewayHasOlderFile.refusal(why)),
+            Some(Difference::Older(why)) => Some(ErrorCode::GatewayHasOlderFile.refusal(why)),
             _ => None,
         })
     }
@@ -104,9 +105,9 @@ impl Disk {
         };
         match (self.doubt().await, self.difference(&path).await) {
             (Some(doubt), _) => Error::Refused(doubt),
-            (_, Ok(Some(Difference::Late(why)))) => {
-                Error::Refused(Subcode::GatewayLacksFiles.refusal(format!("{path} is not at this gateway yet: {why}")))
-            }
+            (_, Ok(Some(Difference::Late(why)))) => Error::Refused(
+                ErrorCode::GatewayLacksFiles.refusal(format!("{path} is not at this gateway yet: {why}")),
+            ),
             (_, Ok(Some(Difference::Elsewhere(why)))) => {
                 Error::NoSuchFile(format!("{path} at this gateway; {why} (NB0914)"))
             }

@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use nbos_web::Error;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
@@ -102,7 +102,7 @@ pub(crate) fn not_begun(path: &ApiPath) -> Error {
 }
 
 fn broken(path: &ApiPath, why: &str) -> Error {
-    Error::Refused(Subcode::UploadBroken.refusal(format!("{path} is not uploaded: {why}")))
+    Error::Refused(ErrorCode::UploadBroken.refusal(format!("{path} is not uploaded: {why}")))
 }
 
 /// Pure.

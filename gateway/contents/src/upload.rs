@@ -7,7 +7,7 @@ use actix_web::body::MessageBody;
 use actix_web::http::StatusCode;
 use futures_util::future::join;
 use nbos_files::internal::{Collect, Forwarded, Reply, Route};
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use nbos_web::Error;
 use serde_json::{Value, json};
 
@@ -115,7 +115,7 @@ fn reply(model: &Model, saved: Saved) -> Result<Reply, Error> {
 }
 
 fn stuck(path: &ApiPath, why: &str) -> Error {
-    Error::Refused(Subcode::UploadStuck.refusal(format!("the upload of {path} cannot go on: {why}")))
+    Error::Refused(ErrorCode::UploadStuck.refusal(format!("the upload of {path} cannot go on: {why}")))
 }
 
 /// What a `PUT` brings; `None` for an empty body.

@@ -7,7 +7,7 @@ use actix_web::http::header::{ACCEPT, COOKIE, HOST, HeaderMap, ORIGIN, REFERER, 
 use actix_web::http::{Method, Uri};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use nbos_web::Error;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use subtle::ConstantTimeEq;
@@ -183,7 +183,7 @@ pub(crate) fn check_page(user: &str, uri: &Uri, headers: &HeaderMap) -> Result<(
     }
     Err(Error::Forbidden(format!(
         "{}: this page was opened as {owner}, but the browser is now logged in as {user}; log in as {owner} in another tab, and try again",
-        Subcode::LoginChanged
+        ErrorCode::LoginChanged
     )))
 }
 

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use nbos_control::ControlState;
 use nbos_control::internal::{Standing, Subject};
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::{Users, is_group_name};
 use nbos_web::Error;
@@ -82,7 +82,7 @@ impl Logins {
     pub(super) fn new(options: LoginOptions, token: Token) -> Result<Self, Error> {
         options.check().map_err(Error::BadRequest)?;
         if options.issuer.is_some() && options.allow_all.is_none() && options.allows_all() {
-            tracing::warn!(code = %Subcode::LoginOpen, "every account of the provider may run code; set [login] allowed_groups, allowed_users or allow_all");
+            tracing::warn!(code = %ErrorCode::LoginOpen, "every account of the provider may run code; set [login] allowed_groups, allowed_users or allow_all");
         }
         let service = options.client_id().trim_start_matches("service-").to_owned();
         Ok(Self {
@@ -136,7 +136,7 @@ impl Logins {
             && (claims["_claim_names"].get(&self.options.groups_claim).is_some() || claims["hasgroups"] == true)
         {
             let (code, why) = (
-                Subcode::GroupsMissing,
+                ErrorCode::GroupsMissing,
                 "the provider has sent no groups, because the user has too many",
             );
             tracing::warn!(%code, user = name, "{why}");
@@ -196,7 +196,7 @@ impl Logins {
             bytes <= MAX_GROUP_BYTES
         });
         if groups.len() < sent {
-            tracing::warn!(code = %Subcode::GroupsMissing, user, sent, kept = groups.len(), "a login does not keep all groups");
+            tracing::warn!(code = %ErrorCode::GroupsMissing, user, sent, kept = groups.len(), "a login does not keep all groups");
         }
         groups
     }

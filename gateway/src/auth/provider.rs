@@ -40,15 +40,15 @@ pub struct LoginOptions {
     /// The hours for which a login lasts. Default: `24`.
     pub hours: u32,
     /// The users who may log in, whatever their groups are.
-    pub allowed_users: Vec<String>,
+    pub(crate) allowed_users: Vec<String>,
     /// Whether all whom the provider knows may log in. Default: they may if `allowed_groups` and `allowed_users` are
     /// empty, and with `issuer` the gateway then warns.
-    pub allow_all: Option<bool>,
+    pub(crate) allow_all: Option<bool>,
     /// Whether a name belongs to the account of an OpenID provider that has first logged in with it. Turn it off only if
     /// the claim `sub` of your provider changes. Default: `true`.
-    pub bind_names: bool,
+    pub(crate) bind_names: bool,
     /// Whether *Log Out* leads to the provider's page for logging out. Default: `true`.
-    pub end_session: bool,
+    pub(crate) end_session: bool,
 }
 
 /// A provider's answer to a login.

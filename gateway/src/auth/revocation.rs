@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use actix_web::HttpRequest;
 use nbos_control::ControlState;
 use nbos_control::internal::Standing;
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use nbos_web::{Caller, Error, Proof};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -49,7 +49,7 @@ impl Authenticators {
         if Standing::of(&state, caller.name()).is_blocked() {
             return Err(Error::Forbidden(format!(
                 "{}: an admin has blocked {}",
-                Subcode::UserBlocked,
+                ErrorCode::UserBlocked,
                 caller.name()
             )));
         }

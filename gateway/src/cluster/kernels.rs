@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use nbos_control::KernelRecord;
+use nbos_protocol::internal::{GapsReply, GapsRequest};
 use nbos_protocol::time::now_us;
 use nbos_protocol::{
     Code, HostReply, HostRequest, KernelId, NodeName, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest, Role,
@@ -129,6 +130,23 @@ impl Cluster {
             reply => Heard::Final(Ok(reply)),
         };
         self.ask_in_rounds(record, &(SessionRequest::TAG, request), within, read)
+            .await
+    }
+
+    /// The same for the gaps of the stored session.
+    pub(crate) async fn ask_gaps(
+        &self,
+        record: &KernelRecord,
+        at: Option<String>,
+        within: Duration,
+    ) -> Result<GapsReply, Error> {
+        let read = |reply| match reply {
+            Err(SessionReply::Redirect { executor }) => Heard::Redirect(executor),
+            Err(SessionReply::Refused(refusal)) => Heard::Final(Err(refusal)),
+            Err(SessionReply::Busy) => Heard::Busy,
+            reply => Heard::Final(Ok(reply)),
+        };
+        self.ask_in_rounds(record, &(GapsRequest::TAG, GapsRequest { at }), within, read)
             .await
     }
 

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use nbos_control::backup::Copy;
 use nbos_control::{ControlState, KernelRecord};
+use nbos_files::internal::{restore_own_directory, staying_elsewhere};
 use nbos_files::{Files, Folders};
 use nbos_objects::BlobId;
 use nbos_protocol::backup::{KernelName, Overview, Piece, join, split};
@@ -38,7 +39,7 @@ pub(super) struct Asked {
     path: String,
     /// The position in the file.
     at: u64,
-    /// The chunk's name.
+    /// The chunk's name, or the kernel's id.
     id: String,
     /// The name of the backup that is restored.
     backup: String,
@@ -77,6 +78,13 @@ pub(super) async fn read(
         "index" => {
             let (copy, chunks) = index(&app)?.copy_index().await.map_err(unanswered)?;
             join(&chunks.iter().map(BlobId::to_string).collect::<Vec<_>>(), &copy)
+        }
+        "staying" => {
+            let files = index(&app)?.clone();
+            join(
+                &on_disk(&app, path, move |_, _| Ok(staying_elsewhere(&files))).await?,
+                &[],
+            )
         }
         "chunk" => {
             let id = BlobId::from_hex(&id).ok_or_else(|| Error::BadRequest("this is no chunk's name".to_owned()))?;
@@ -133,6 +141,19 @@ pub(super) async fn write(
                 files.restore_index(&body).await.map_err(unanswered)?;
             }
             answer = join(&app.files.is_some(), &[]);
+        }
+        "own-directory" => {
+            let id =
+                KernelId::parse(&asked.id).ok_or_else(|| Error::BadRequest("this is no kernel's id".to_owned()))?;
+            let (state, mut chunks) = (control.newest().await?, BTreeSet::new());
+            // A fork that works in the directory has kept it, and may have changed it.
+            let is_unused = state.kernels.values().all(|it| it.spec.directory_of(it.id) != id);
+            if let Some(files) = app.files.as_ref().filter(|_| is_unused) {
+                chunks = restore_own_directory(files, &body, &id.to_string())
+                    .await
+                    .map_err(unanswered)?;
+            }
+            answer = join(&chunks.iter().map(BlobId::to_string).collect::<Vec<_>>(), &[]);
         }
         "chunk" => {
             let stored = index(&app)?.restore_chunk(BlobId::of(&body), body).await;

@@ -91,10 +91,9 @@ pub(super) async fn gaps(
         let why = format!("the gaps of a session are known from level {} on", Level::GAPS);
         return Err(Error::Refused(Subcode::LevelTooLow.refusal(why)));
     }
-    match ask(&app, &id, SessionRequest::Gaps { at: query.0.at }).await? {
-        SessionReply::Gaps(gaps) => Ok(HttpResponse::Ok().json(gaps)),
-        _ => Err(unexpected_answer()),
-    }
+    let kernel = replicated(&app, &id).await?;
+    let gaps = app.cluster.ask_gaps(&kernel, query.0.at, READ_WITHIN).await?;
+    Ok(HttpResponse::Ok().json(gaps.map_err(|_| unexpected_answer())?))
 }
 
 pub(super) async fn checkout(

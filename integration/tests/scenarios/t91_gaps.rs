@@ -14,16 +14,18 @@ const STEP: &str = "w = bytearray(os.urandom(24 << 20)); n += 1";
 /// The capture of `rows` is interrupted or lacks memory, as `rows[0].fails` says. An idle pass must not make up for it before the test has
 /// looked.
 const ROWS: &str = "
-import signal, traceback
+import signal, socket, traceback
 is_idle_pass = lambda: any(frame.filename.endswith('scrub.py') for frame in traceback.extract_stack())
 class Row:
     fails = None
-    def __getstate__(self):
+    def __init__(self):
+        self.socket = socket.socket()  # makes its hooks count
+    def __reduce__(self):
         if self.fails == 'memory' or self.fails and is_idle_pass():
             raise MemoryError
         if self.fails:
             signal.raise_signal(signal.SIGINT)
-        return {}
+        return Row, ()
 rows = [Row(), bytearray(200_000)]";
 
 fn path(cluster: &Cluster, name: &str) -> String {

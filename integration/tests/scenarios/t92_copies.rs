@@ -1,6 +1,7 @@
 //! No file is lost, denied or silently outdated where nodes have disks of their own. Most of these are skipped without root.
 
 mod arrivals;
+mod backups;
 mod limits;
 mod renames;
 mod returning;

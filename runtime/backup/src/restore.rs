@@ -3,6 +3,7 @@
 //! Every step only adds what is missing, so the whole restore can be repeated. Named tokens come last: users cannot log in before their
 //! sessions and files are there.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -124,9 +125,36 @@ pub async fn restore_kernel(
     };
     let control = backup::join(&overview, &repository.chunk(&backup.name, backup.control).await?);
     gateway::put(client, "check-kernel", control.clone()).await?;
+    own_directory(client, repository, backup, session).await?;
     import(client, repository, backup, session).await?;
     gateway::put(client, "kernel", control).await?;
     Ok(session.kernel.name.clone())
+}
+
+/// A kernel without a notebook works in a directory of its own, whose files the cluster deletes with the kernel.
+async fn own_directory(
+    client: &Client,
+    repository: &Repository,
+    backup: &Backup,
+    session: &Session,
+) -> anyhow::Result<()> {
+    let chunk = |id| repository.chunk(&backup.name, id);
+    let Some(files) = &backup.index else { return Ok(()) };
+    let Index { kernel, spec, .. } = Index::from_json(&chunk(session.state.list).await?)?;
+    let part = format!("own-directory?id={}", spec.directory_of(kernel));
+    let needed: BTreeSet<Id> = match gateway::put(client, &part, chunk(files.list).await?)
+        .await
+        .map_err(gateway::refusal)
+    {
+        Ok(answer) => gateway::split(&answer)?.0,
+        // The gateway of an earlier release restores the session alone.
+        Err(Ok(error)) if error.status() == Some(404) => return Ok(()),
+        Err(error) => return Err(error?.into()),
+    };
+    for id in files.chunks.iter().filter(|id| needed.contains(id)) {
+        gateway::put(client, "chunk", chunk(*id).await?).await?;
+    }
+    Ok(())
 }
 
 async fn import(

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use nbos_client::{Client, Error};
 use nbos_objects::export::Index;
 use nbos_protocol::backup::{KernelName, Overview};
-use nbos_protocol::internal::Gaps;
+use nbos_protocol::internal::{ErrorCode, Gaps};
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{Code, Level, Refusal, Subcode};
 
@@ -79,6 +79,13 @@ pub async fn take(
     if backup.overview.has_index {
         progress("copying the files that hosts share".to_owned());
         index(client, &writer, &mut backup).await?;
+        if backup.overview.level >= Level::GAPS.0 {
+            let (staying, _): (Vec<(String, String)>, _) = gateway::split(&gateway::get(client, "staying").await?)?;
+            let note = |(path, host)| {
+                format!("the backup lacks the newest version of {path:?}, which is on {host} alone (NB0914)")
+            };
+            backup.notes.extend(staying.into_iter().map(note));
+        }
     }
     let before = newest.filter(|_| reuse == Reuse::Unchanged);
     let before = before.map(|(_, backup)| backup.files).unwrap_or_default();
@@ -108,7 +115,9 @@ async fn sessions(
                 } else {
                     &mut backup.notes
                 };
-                list.extend((!gaps.is_empty()).then(|| format!("{}: {}: {gaps}", kernel.name, Subcode::StateHasGaps)));
+                list.extend(
+                    (!gaps.is_empty()).then(|| format!("{}: {}: {gaps}", kernel.name, ErrorCode::StateHasGaps)),
+                );
                 backup.sessions.push(Session { kernel, state });
             }
             Err(Ok(error)) if is_shut_down(&error) => {}

@@ -41,8 +41,6 @@ pub enum MemberChange {
     Remove { name: NodeName },
     /// As `Remove` without its checks, for nodes that the control groups have given up already.
     Lost { names: Vec<NodeName> },
-    /// Withdraws a join token. From level 3 on.
-    RemoveToken { id: String },
 }
 
 /// A machine that wants to join.
@@ -96,7 +94,6 @@ impl Roster {
                 };
                 roster.add_token(token, now.now_us)?;
             }
-            MemberChange::RemoveToken { id } => roster.tokens.retain(|token| token.key.id() != id),
             MemberChange::Admit {
                 applicant,
                 proof,

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{Level, Refusal, Subcode};
 use serde::{Deserialize, Serialize};
 
-use super::{Applicant, JoinKey, MemberChange};
+use super::{Applicant, JoinKey};
 use crate::error::Error;
 use crate::handle::ControlHandle;
 use crate::state::ControlState;
@@ -46,7 +47,7 @@ pub fn open_tokens(state: &ControlState, now_us: u64) -> Vec<OpenToken> {
         uses_left: token.uses_left,
         expires: iso8601(token.expires_us),
     });
-    open.collect()
+    open.filter(|token| !token.roles.is_empty()).collect()
 }
 
 /// Sets the roles of a token that is about to be added.
@@ -58,9 +59,11 @@ pub async fn restrict_token(
 ) -> Result<(), Error> {
     control.reach(Level::GAPS, within).await?;
     let (state, now) = (control.newest().await?, now_us());
-    let open = open_tokens(&state, now.saturating_sub(ORPHAN_AFTER_US));
+    let tokens = state.roster().into_iter().flat_map(|roster| roster.tokens);
+    let recent = tokens.filter(|token| now.saturating_sub(ORPHAN_AFTER_US) < token.expires_us);
+    let recent: Vec<String> = recent.map(|token| token.key.id()).collect();
     for (id, kept) in state.documents.shelf(SHELF) {
-        if kept.created_us + ORPHAN_AFTER_US < now && open.iter().all(|token| token.id != id) {
+        if kept.created_us + ORPHAN_AFTER_US < now && recent.iter().all(|token| token != id) {
             control.delete_document(document(id), within).await?;
         }
     }
@@ -72,17 +75,18 @@ pub async fn restrict_token(
     control.put_document(document(&key.id()), text.into(), within).await
 }
 
+/// Takes all roles from a token. The roster keeps it until it expires.
 pub async fn withdraw_token(control: &ControlHandle, id: String, within: Duration) -> Result<(), Error> {
     control.reach(Level::GAPS, within).await?;
-    control
-        .change_members(MemberChange::RemoveToken { id }, within)
-        .await
-        .map(drop)
+    control.put_document(document(&id), "[]".into(), within).await
 }
 
 /// Refuses an applicant who wants a role that the token does not give. Pure.
 pub(super) fn check_roles(state: &ControlState, key: &JoinKey, applicant: &Applicant) -> Result<(), Refusal> {
     let given = roles_of(state, key);
+    if given.is_empty() {
+        return Err(Subcode::JoinTokenWrong.refusal("this join token was withdrawn; make one with `nbos join-token`"));
+    }
     for (is_wanted, role, name) in [
         (applicant.is_control, JoinRole::Control, "control"),
         (applicant.is_host, JoinRole::Host, "host"),
@@ -90,7 +94,7 @@ pub(super) fn check_roles(state: &ControlState, key: &JoinKey, applicant: &Appli
     ] {
         if is_wanted && !given.contains(&role) {
             let why = format!("the join token is not for the role `{name}`; make one with `nbos join-token --roles`");
-            return Err(Subcode::JoinRoleRefused.refusal(why));
+            return Err(ErrorCode::JoinRoleRefused.refusal(why));
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 //! A record of postponed cells or of stale variables is no loss while this replica has their changes. Once these are gone, lost cells stop
 //! the next cell, because it was written for the state after them. Other gaps are a notice on the next cell's stderr.
 
-use nbos_protocol::internal::Gaps;
+use nbos_protocol::internal::{ErrorCode, Gaps};
 use nbos_protocol::{JupyterMessage, Level, Refusal, Subcode};
 use nbos_python::RawDelta;
 
@@ -137,7 +137,7 @@ impl Core {
 
     /// The sentences of an error for a client whose session has lost cells.
     pub(super) fn loss_for(&self, asker: Option<&Asker>) -> String {
-        let gaps = self.untold(|notice| asker.map_or(notice.is_new(), |asker| notice.is_for(asker)));
+        let gaps = self.untold(|notice| asker.map_or_else(|| notice.is_new(), |asker| notice.is_for(asker)));
         format!("{}: {gaps}", Subcode::SessionWentBack)
     }
 
@@ -164,7 +164,7 @@ impl Core {
             gaps.unfinished = None;
         }
         if !gaps.is_empty() {
-            self.tell(&format!("[{}] {gaps}\n", Subcode::StateHasGaps));
+            self.tell(&format!("[{}] {gaps}\n", ErrorCode::StateHasGaps));
         }
     }
 

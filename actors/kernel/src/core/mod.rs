@@ -288,6 +288,7 @@ impl Core {
             || self.seeding.is_some()
             || self.restarts.are_waiting()
             || self.keeper.owes_reply()
+            || self.subshell_cells.owe_replies()
             || self.gpus.has_reservation()
             || self.residue.awaits_pass()
             || self.process.is_changing()

@@ -25,6 +25,8 @@ pub(super) struct SubshellCells {
     queued: Vec<Named>,
     /// Cells that `process` has yet to answer, with their headers.
     open: Vec<(Named, bytes::Bytes)>,
+    /// The replies to open cells, while the session may move without their last changes.
+    held: Vec<JupyterMessage>,
     process: u64,
     /// The last `kernel_info_request`s that went to the control channel in place of the shell.
     diverted: VecDeque<String>,
@@ -56,8 +58,19 @@ impl SubshellCells {
         self.diverted.iter().any(|diverted| diverted == msg_id)
     }
 
-    /// A reply leaves for its client; it may end a console's cell.
-    pub(super) fn hear(&mut self, msg_id: &str, reply: &JupyterMessage) {
+    /// Whether the reply belongs to an open cell, and is kept for [`Core::advance_subshell_cells`].
+    pub(super) fn holds(&mut self, msg_id: &str, reply: &JupyterMessage) -> bool {
+        let holds = self.held.len() < MAX_OPEN && self.open.iter().any(|(cell, _)| cell.msg_id == msg_id);
+        self.held.extend(holds.then(|| reply.clone()));
+        holds
+    }
+
+    pub(super) fn owe_replies(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// A reply leaves for its client, and ends a console's cell.
+    fn hear(&mut self, msg_id: &str, reply: &JupyterMessage) {
         if let Some(index) = self.open.iter().position(|(cell, _)| cell.msg_id == msg_id) {
             self.open.remove(index);
             self.replies.push_back((msg_id.to_owned(), reply.clone()));
@@ -102,6 +115,13 @@ impl Core {
     /// Ends the consoles' cells whose process is gone, and takes those out of the queue that need not wait.
     pub(super) fn advance_subshell_cells(&mut self) {
         self.end_lost_subshell_cells();
+        // The pass for a move comes after the notebook's cell, so it finds what a console has done beside that cell.
+        if self.turn.is_running() || !self.turn.yields(self.step.now) {
+            for reply in std::mem::take(&mut self.subshell_cells.held) {
+                self.subshell_cells.hear(&reply.parent_fields().msg_id, &reply);
+                self.clients.route(Channel::Shell, reply, &mut self.step);
+            }
+        }
         // The cells of one subshell keep their order.
         let mut blocked = BTreeSet::new();
         for cell in std::mem::take(&mut self.subshell_cells.queued) {
@@ -150,6 +170,7 @@ impl Core {
         if !self.subshell_cells.runs() || lives && self.is_executor() {
             return;
         }
+        self.subshell_cells.held.clear();
         // The session has moved. In a process that stays for other reasons the cells go on, as threads of the notebook do.
         if lives && !self.process_is_kept() {
             self.kill_child();

@@ -1,6 +1,7 @@
 //! Views of the stored session: its points, its variables, and what a cell has changed. They need no Python process and no commit.
 
 use nbos_protocol::history::{History, Point as ShownPoint, PointCell, Variable, VariablesQuery};
+use nbos_protocol::internal::{ErrorCode, GapsReply};
 use nbos_protocol::time::iso8601;
 use nbos_protocol::{
     Channel, ExecutionState, JupyterMessage, Origin, Refusal, SessionReply, SessionRequest, Subcode, Version,
@@ -33,11 +34,14 @@ impl Core {
             SessionRequest::Variables(query) => {
                 variables(state, query).map_or_else(SessionReply::Refused, SessionReply::Variables)
             }
-            SessionRequest::Gaps { at } => {
-                let gaps = self.gaps_at(at.as_deref());
-                gaps.map_or_else(SessionReply::Refused, SessionReply::Gaps)
-            }
             _ => SessionReply::History(points(state)),
+        }
+    }
+
+    pub(crate) fn view_gaps(&self, at: Option<&str>) -> GapsReply {
+        match self.acting() {
+            Acting::There(executor) => Err(SessionReply::Redirect { executor }),
+            Acting::Here | Acting::Vacant => self.gaps_at(at).map_err(SessionReply::Refused),
         }
     }
 
@@ -58,7 +62,7 @@ impl Core {
                 .take_if(|_| query.at.is_none() && state.running().is_some());
             Ok(match gaps.is_empty() {
                 true => table,
-                false => format!("{table}[{}] {gaps}\n", Subcode::StateHasGaps),
+                false => format!("{table}[{}] {gaps}\n", ErrorCode::StateHasGaps),
             })
         }))
     }

@@ -148,7 +148,10 @@ impl State {
                 let id = lease.id;
                 self.leases.held.insert(id, lease);
                 if is_elsewhere {
-                    self.leases.held_back = Some((msg_id, id));
+                    // The core has not heard of the lease of a cell that was interrupted meanwhile, so it would never end it.
+                    if let Some((_, unused)) = self.leases.held_back.replace((msg_id, id)) {
+                        self.leases.held.remove(&unused);
+                    }
                     return self.bring_process();
                 }
                 Ok(id)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use nbos_mesh::{Delivery, NodeName, Responder};
 use nbos_objects::BlobId;
-use nbos_protocol::{Cursor, KernelSpec, Membership, ReplicaInfo, SessionRequest};
+use nbos_protocol::{Cursor, KernelSpec, Membership, ReplicaInfo};
 use nbos_python::{ChildId, Flow};
 use ractor::RpcReplyPort;
 
@@ -14,7 +14,7 @@ pub(super) enum Message {
     /// A request that came over the mesh.
     Delivery(Delivery),
     /// A gateway's question that has waited until the log here was up to date.
-    Question(SessionRequest, Responder),
+    Question(super::questions::Question, Responder),
     /// Something the core is to decide about.
     Event(Event),
     /// The Python child's doings.

@@ -13,12 +13,14 @@ from test_segments import Session, session  # noqa: F401
 
 # While the file exists, an object of this class cannot be captured.
 FRAGILE = """
-import os, signal
+import os, signal, socket
 class Fragile:
-    def __getstate__(self):
+    def __init__(self):
+        self.socket = socket.socket()  # makes its hooks count
+    def __reduce__(self):
         if os.path.exists({flag!r}):
             {failure}
-        return {{"bytes": bytes(100_000)}}
+        return Fragile, (), {{"bytes": bytes(100_000)}}
     def __repr__(self):
         return "F"
 """

@@ -4,6 +4,7 @@ use std::fs;
 
 use nbos::client::ForkOptions;
 use nbos_integration::{Hosts, Kernel, LONG};
+use serde_json::{Value, json};
 
 use super::{Gateway, is_done, project};
 use crate::t87_renaming::{notebook, open, serving, write};
@@ -79,9 +80,40 @@ async fn heavy_open_files_follow_a_rename_on_other_disks() {
     for code in [OPENS, "%mark m", FORGETS] {
         cells.ok(code).await;
     }
-    b.ok("PATCH", "p", serde_json::json!({"path": "q"})).await;
+    b.ok("PATCH", "p", json!({"path": "q"})).await;
     hosts.kill_9("h1");
     cells.ok("%checkout m").await;
     assert_eq!(cells.ok(USES).await, "1 1 1\n");
+    hosts.end().await;
+}
+
+#[tokio::test]
+async fn a_renamed_folder_brings_no_outdated_copy_back() {
+    if is_done("renames::a_renamed_folder_brings_no_outdated_copy_back") {
+        return;
+    }
+    let hosts = Hosts::with_disks(50).await;
+    let ([_, b, _], (kernel, mut cells)) = (Gateway::all(&hosts), project(&hosts, "p").await);
+    let shows = "import glob; print({name: open(name).read() for name in sorted(glob.glob('**/f*', recursive=True))})";
+    b.ok("PUT", "p/sub", json!({"type": "directory"})).await;
+    for names in [&["p", "q"][..], &["q", "r", "s"], &["s", "p"]] {
+        let path = |name: &str| format!("{}/{name}", names[0]);
+        for name in ["f1", "f2", "sub/f3"] {
+            b.save(&path(name), "old").await;
+        }
+        cells.ok(shows).await;
+        // The hosts take these changes only when a cell needs them, which is after the rename.
+        b.save(&path("f1"), "new").await;
+        b.ok("DELETE", &path("f2"), Value::Null).await;
+        b.ok("PATCH", &path("sub/f3"), json!({"path": path("f2b")})).await;
+        for step in names.windows(2) {
+            b.ok("PATCH", step[0], json!({"path": step[1]})).await;
+        }
+        for host in ["h3", "h1"] {
+            assert_eq!(cells.ok(shows).await, "{'f1': 'new', 'f2b': 'old'}\n", "{names:?}");
+            kernel.handover(Some(host)).await;
+        }
+        cells.ok("os.remove('f2b')").await;
+    }
     hosts.end().await;
 }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use nbos_protocol::Subcode;
-use nbos_protocol::internal::Gaps;
+use nbos_protocol::internal::{ErrorCode, Gaps};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::client::Client;
@@ -19,6 +18,6 @@ pub(super) async fn tell(client: &Client, kernel: &str, at: Option<&str>) {
         && let Ok(gaps) = serde_json::from_value::<Gaps>(answer)
         && !gaps.is_empty()
     {
-        eprintln!("{}: in the stored state, {gaps}", Subcode::StateHasGaps);
+        eprintln!("{}: in the stored state, {gaps}", ErrorCode::StateHasGaps);
     }
 }

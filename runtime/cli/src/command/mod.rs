@@ -58,6 +58,7 @@ mod user;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use nbos_protocol::internal::split_code;
 use nbos_protocol::{Refusal, Subcode};
 
 /// The exit code for a command line that is not valid, as clap has it.
@@ -252,7 +253,7 @@ pub fn describe(error: &anyhow::Error) -> String {
         }
     }
     match error.chain().find_map(code) {
-        Some(_) if Subcode::split(&told).is_some() => format!("error {told}"),
+        Some(_) if split_code(&told).is_some() => format!("error {told}"),
         Some(code) => format!("error {code}: {told}"),
         None if error.chain().any(|cause| cause.is::<std::io::Error>()) => {
             format!("error {}: {told}", Subcode::LocalFileFailed)

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use nbos_protocol::Subcode;
 use nbos_protocol::backup::{Fate, Recovered};
+use nbos_protocol::internal::split_code;
 
 use super::target::Target;
 use crate::client::Error;
@@ -39,7 +40,7 @@ impl Recover {
             return Err(Subcode::RecoveryRefused.refusal(why).into());
         }
         let answer = match self.target.client()?.recover(&self.lost).await {
-            Err(Error::Refused { message, .. }) if Subcode::split(&message).is_some() => {
+            Err(Error::Refused { message, .. }) if split_code(&message).is_some() => {
                 return Err(nbos_protocol::Refusal::new(Subcode::RecoveryRefused.general(), message).into());
             }
             answer => answer?,

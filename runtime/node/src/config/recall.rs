@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use parking_lot::Mutex;
 
 use super::{ClusterConfig, Loaded, NodeTable, Settings};
@@ -26,7 +26,7 @@ pub(super) fn remember(loaded: &Loaded) {
 pub(crate) fn recall(config: &ClusterConfig) -> Settings {
     let (settings, ignored) = LOADS.lock().find(config);
     if !ignored.is_empty() {
-        let (code, keys) = (Subcode::KeysIgnored, ignored.join(", "));
+        let (code, keys) = (ErrorCode::KeysIgnored, ignored.join(", "));
         tracing::warn!(%code, keys, "node ignores keys of a file that this program has loaded");
     }
     settings

@@ -75,7 +75,7 @@ pub struct GatewaySettings {
     pub allow_hidden: bool,
     /// Whether the users' servers for exports and extensions can open only their user's home and the installed programs,
     /// where kernels are not isolated. Default: `true` on a node that is no host, because no cell runs beside its secrets.
-    pub confine_servers: Option<bool>,
+    pub(crate) confine_servers: Option<bool>,
 }
 
 /// A system that runs added hosts.

@@ -83,7 +83,9 @@ impl Core {
             if channel == Channel::Shell && self.subshell_cells.runs() {
                 // A pass that was made while a console's cell ran lacks the rest of its changes.
                 self.passes.outdate();
-                self.subshell_cells.hear(&parent.msg_id, &message);
+                if self.subshell_cells.holds(&parent.msg_id, &message) {
+                    return;
+                }
             }
             let channel = if self.subshell_cells.is_diverted(&parent.msg_id) {
                 Channel::Shell

@@ -47,15 +47,6 @@ impl World {
         self.counts.note("a console's cell ran beside another", true);
     }
 
-    /// A console's reply waits for no commit. So a planned move keeps only the changes of the cells that ended before it began.
-    pub(super) fn note_console_reply(&mut self, node: usize, reply: &JupyterMessage) {
-        let (id, core) = (reply.parent_fields().msg_id, &self.nodes[node].core);
-        let is_moving = core.turn.yields(self.now) || core.passes.are_awaited();
-        if self.oracle.beside.get(&id) == Some(&self.oracle.session.epoch()) && !is_moving {
-            self.oracle.ended_in_time.insert(id);
-        }
-    }
-
     /// A console's cell may outlast several cells of the notebook. True while one runs.
     pub(super) fn console_step(&mut self, node: usize) -> bool {
         let is_paused = self.nodes[node].is_paused(self.now);

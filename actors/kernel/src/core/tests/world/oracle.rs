@@ -31,8 +31,6 @@ pub(super) struct Oracle {
     pub(super) begun: BTreeSet<String>,
     /// The consoles' cells that have begun outside the log, each with its epoch.
     pub(super) beside: BTreeMap<String, nbos_protocol::Epoch>,
-    /// Those of them that have ended before the last pass of their process was asked for.
-    pub(super) ended_in_time: BTreeSet<String>,
     /// When the log last granted a permit.
     pub(super) permitted_at: u64,
     /// The cells that their user has interrupted while a standby waited for them.

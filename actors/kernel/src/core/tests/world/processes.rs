@@ -37,7 +37,6 @@ impl World {
         match &event {
             ChildEvent::Chunk(chunk) => self.take_in(node, *chunk),
             ChildEvent::Cuda { shown } => python.cuda = Some(shown.len() as u32),
-            ChildEvent::Message { message, .. } => self.note_console_reply(node, message),
             ChildEvent::Need { .. } => self.counts.note("a cell waited for a variable", true),
             ChildEvent::Touched { names, .. } => {
                 self.counts.note("a cell touched a pinned variable", !names.is_empty())

@@ -80,10 +80,10 @@ impl World {
         let in_turn = self.order.iter().filter(|id| !beside.contains_key(*id));
         let missed: Vec<&String> = in_turn.filter(is_missed).collect();
         let mut hidden = View::of(&self.oracle.session, &self.contents).hidden;
-        for id in &self.oracle.ended_in_time {
+        for id in beside.keys().filter(|id| self.replies[*id] == "ok") {
             assert!(hidden.contains(id), "a hand-over lost the change of {id}");
         }
-        hidden.retain(|id| !beside.contains_key(id) && !(self.undecided.contains(id) && self.replies[id] != "ok"));
+        hidden.retain(|id| !(beside.contains_key(id) || self.undecided.contains(id) && self.replies[id] != "ok"));
         assert_eq!(hidden.iter().collect::<Vec<_>>(), missed, "a hand-over lost a change");
         missed.len() as u64
     }
