@@ -11,6 +11,7 @@ import operator
 import sys
 import time
 from collections.abc import Container, Iterable
+from contextlib import suppress
 from types import ModuleType
 from typing import Any
 
@@ -207,8 +208,11 @@ class Look:
         if group.held is NOTHING and context.pickler is not None and _guess(group, payload) + PER_OBJECT * len(group.facts.tokens) >= LARGE:
             if packed is None and before is not None and before.fingerprint == group.fingerprint:
                 packed = before.packed
-            group.base = Base(group, payload, packed, context.pickler, earlier)
-            group.base.looked(self._session.groups.doubts)
+            # A base only makes later looks quicker, so the capture stands without one.
+            with suppress(MemoryError):
+                base = Base(group, payload, packed, context.pickler, earlier)
+                base.looked(self._session.groups.doubts)
+                group.base = base
 
     def _still_flat(self, group: Group, value: Any) -> bool:
         """The quick way for a container of values that cannot change: the same one with the same content?"""
