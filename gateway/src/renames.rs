@@ -7,8 +7,6 @@ mod plan;
 mod projects;
 mod search;
 
-pub(crate) use plan::MAX_RENAMES;
-
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

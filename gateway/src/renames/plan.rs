@@ -16,7 +16,7 @@ const LEFT_BEHIND: &str = "NBOS_LEFT_BEHIND";
 const WORKING_DIR: &str = "KERNEL_WORKING_DIR";
 
 /// The bytes of a kernel's list of renames, which every node has in memory: about a hundred renames.
-pub(crate) const MAX_RENAMES: usize = 12 << 10;
+const MAX_RENAMES: usize = 12 << 10;
 
 /// The old and the new place of a file or folder.
 pub(super) struct Rename {

@@ -19,7 +19,6 @@ use super::forks::{self, Beginning};
 use super::kernels;
 use crate::app::App;
 use crate::audit;
-use crate::renames::MAX_RENAMES;
 
 /// An upload ends when nothing of it comes for so long, which is well before its hold would end.
 const SILENT_WITHIN: Duration = Duration::from_secs(60);
@@ -170,13 +169,11 @@ fn check_limits(app: &App, person: &Person, index: &Index) -> Result<(), Error> 
     refusal.map_or(Ok(()), |refusal| Err(Error::Refused(refusal)))
 }
 
-/// The file's author chooses no owner, no directory and no variable of the kernel. Stored paths need the renames of their folders.
+/// The file's author chooses no owner, no directory and no variable of the kernel.
 fn imported_spec(index: &Index) -> KernelSpec {
-    let mut env = index.spec.env.clone();
-    env.retain(|name, text| name == KernelSpec::RENAMES && text.len() <= MAX_RENAMES && !text.contains('\0'));
     KernelSpec {
         name: index.spec.kernelspec().to_owned(),
-        env,
+        env: Default::default(),
         path: None,
         ..index.spec
     }

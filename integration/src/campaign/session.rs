@@ -149,13 +149,14 @@ impl Session {
         let is_sound = failed.is_none() && self.oracle.model().is_some_and(Model::is_sound);
         let is_astray = !is_sound && !cell.stages.is_empty();
         let is_magic = matches!(cell.sort, Sort::Undo(_) | Sort::Redo);
+        let has_save_point = answer.text.replace("no save point", "").contains("save point");
         let all = cell.stages.iter().map(Some);
         let stages: Vec<Option<&Model>> = match answer.end.as_str() {
             "ok" if is_magic => return Ok(()),
             "HistoryError" if is_magic && answer.says("NB0450") => return Ok(()),
             "HistoryError" if is_magic && answer.says("NB0454") && !self.is_calm => return Ok(()),
             "ok" if !is_astray || cell.sort == Sort::Repair => vec![cell.stages.last()],
-            end if CUT.contains(&end) && !answer.says("save point") => vec![None],
+            end if CUT.contains(&end) && !has_save_point => vec![None],
             _ if is_astray => vec![Some(&unknown), None],
             end if CUT.contains(&end) && cell.sort == Sort::Training => all.collect(),
             end if CUT.contains(&end) => vec![None],

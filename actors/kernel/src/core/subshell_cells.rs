@@ -27,6 +27,8 @@ pub(super) struct SubshellCells {
     open: Vec<(Named, bytes::Bytes)>,
     /// The replies to open cells, while the session may move without their last changes.
     held: Vec<JupyterMessage>,
+    /// The cells that were cut by a move. A process that stays may still reply to them, but their changes are not in the session.
+    cut: VecDeque<String>,
     process: u64,
     /// The last `kernel_info_request`s that went to the control channel in place of the shell.
     diverted: VecDeque<String>,
@@ -56,6 +58,10 @@ impl SubshellCells {
 
     pub(super) fn is_diverted(&self, msg_id: &str) -> bool {
         self.diverted.iter().any(|diverted| diverted == msg_id)
+    }
+
+    pub(super) fn was_cut(&self, msg_id: &str) -> bool {
+        self.cut.iter().any(|cut| cut == msg_id)
     }
 
     /// Whether the reply belongs to an open cell, and is kept for [`Core::advance_subshell_cells`].
@@ -170,7 +176,10 @@ impl Core {
         if !self.subshell_cells.runs() || lives && self.is_executor() {
             return;
         }
-        self.subshell_cells.held.clear();
+        let SubshellCells { held, cut, open, .. } = &mut self.subshell_cells;
+        held.clear();
+        cut.extend(open.iter().map(|(cell, _)| cell.msg_id.clone()));
+        cut.drain(..cut.len().saturating_sub(MAX_OPEN));
         // The session has moved. In a process that stays for other reasons the cells go on, as threads of the notebook do.
         if lives && !self.process_is_kept() {
             self.kill_child();

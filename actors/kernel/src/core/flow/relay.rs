@@ -80,6 +80,9 @@ impl Core {
             meta.write(&mut message);
         }
         let Some(cell) = cell else {
+            if channel == Channel::Shell && self.subshell_cells.was_cut(&parent.msg_id) {
+                return;
+            }
             if channel == Channel::Shell && self.subshell_cells.runs() {
                 // A pass that was made while a console's cell ran lacks the rest of its changes.
                 self.passes.outdate();
