@@ -168,6 +168,7 @@ impl Files {
         while !missing.is_empty() && (self.0.hosts)().is_empty() && Instant::now() < deadline {
             tokio::time::sleep(REACH_WITHIN / 200).await;
         }
+        let mut obstacle = None;
         if !missing.is_empty()
             && let Err(error) = self
                 .0
@@ -176,9 +177,10 @@ impl Files {
                 .await
         {
             tracing::info!(%error, "content of files is not here yet");
+            obstacle = Some(error.to_string());
         }
         let (files, at) = (self.clone(), folder.to_owned());
-        let placed = blocking(move || files.place(&at, wanted)).await;
+        let placed = blocking(move || files.place(&at, wanted, obstacle.as_deref())).await;
         let mut lacks = here.lacks.lock();
         *lacks = Lacks {
             files: placed,
@@ -462,8 +464,13 @@ impl Files {
         (wanted, self.0.objects.missing(&chunks))
     }
 
-    /// Returns what the directory lacks then, and why.
-    fn place(&self, folder: &Path, wanted: Vec<(Name, Known)>) -> BTreeMap<Name, Option<String>> {
+    /// Returns what the directory lacks then, and why. `obstacle` has kept content from this host.
+    fn place(
+        &self,
+        folder: &Path,
+        wanted: Vec<(Name, Known)>,
+        obstacle: Option<&str>,
+    ) -> BTreeMap<Name, Option<String>> {
         let here = self.folder(folder);
         let _placing = here.placing.lock();
         let (copied, mut wanted): (Vec<_>, Vec<_>) = wanted
@@ -485,7 +492,7 @@ impl Files {
         let versions: BTreeMap<PathBuf, &(Name, Known)> =
             wanted.iter().map(|file| (self.0.names.path(&file.0), file)).collect();
         let last: RefCell<Option<(BlobId, Bytes)>> = RefCell::new(None);
-        let content = |piece: &Piece| self.content(piece, &last);
+        let content = |piece: &Piece| self.content(piece, &last, obstacle);
         let placer = match Placer::new(folder, self.0.links, folders, &self.0.workers, &content) {
             Ok(placer) => placer,
             Err(error) => {
@@ -512,13 +519,21 @@ impl Files {
     }
 
     /// A piece of a file; small files share chunks, so the last one is kept.
-    fn content(&self, piece: &Piece, last: &RefCell<Option<(BlobId, Bytes)>>) -> io::Result<Bytes> {
+    fn content(
+        &self,
+        piece: &Piece,
+        last: &RefCell<Option<(BlobId, Bytes)>>,
+        obstacle: Option<&str>,
+    ) -> io::Result<Bytes> {
         let known = last.borrow().clone().filter(|(chunk, _)| *chunk == piece.chunk);
         let content = match known {
             Some((_, content)) => content,
             None => {
                 let read = self.0.runtime.block_on(self.0.objects.read(piece.chunk));
-                let content = read.map_err(|error| io::Error::other(format!("its content is not here: {error}")))?;
+                let content = read.map_err(|error| {
+                    let why = obstacle.map_or_else(|| error.to_string(), str::to_owned);
+                    io::Error::other(format!("its content is not here: {why}"))
+                })?;
                 *last.borrow_mut() = Some((piece.chunk, content.clone()));
                 content
             }

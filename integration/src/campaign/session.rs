@@ -71,7 +71,11 @@ impl Session {
 
     /// Compares all variables and files with the model. Returns the view.
     pub(super) async fn look(&mut self) -> Checked<Value> {
-        let answer = self.until_done(&Model::look()).await?;
+        let (began, mut answer) = (Instant::now(), self.until_done(&Model::look()).await?);
+        // A fault may keep a file from a host, if the cell is told. The file has to come afterwards.
+        while !self.is_calm && answer.says("NB0915") && began.elapsed() < PATIENCE {
+            answer = self.until_done(&Model::look()).await?;
+        }
         let parse = |text| Deserializer::from_str(text).into_iter::<Value>().next()?.ok();
         let view = answer.text.rsplit("view ").find_map(parse);
         let view = view.ok_or("the output of a cell is lost")?;
@@ -177,7 +181,7 @@ impl Session {
     }
 
     fn hear_notices(&mut self, answer: &Answer) -> Checked {
-        let codes = ["NB0480", "NB0482", "NB0904", "NB0906", "NB0936"];
+        let codes = ["NB0480", "NB0482", "NB0904", "NB0906", "NB0915", "NB0936"];
         for code in codes.into_iter().filter(|code| answer.says(code)) {
             self.tally.add(&format!("cells that were told {code}"));
         }

@@ -108,7 +108,7 @@ async fn limits_groups_and_prices_are_set_for_all_gateways() {
         "settings limit gpu=1",
         "settings limit gpus=1.5",
         "settings limit --group nobody gpus=1",
-        "settings group a/b ada",
+        "settings group a,b ada",
         "settings replicas 4",
         "settings replicas 0",
     ] {

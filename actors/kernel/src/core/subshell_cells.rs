@@ -146,6 +146,7 @@ impl Core {
                 let message = self
                     .subshells
                     .address(self.subshell_cells.process, for_python(&queued.message));
+                self.subshell_cells.cut.retain(|cut| *cut != cell.msg_id);
                 self.subshell_cells.open.push((cell, queued.message.header));
                 self.passes.outdate();
                 Process::send(Channel::Shell, message, &mut self.step);
