@@ -61,6 +61,8 @@ async fn heavy_one_survivor_of_three_goes_on_alone_and_new_machines_take_the_old
     ["h1", "h2"].iter().for_each(|name| fleet.boot(name));
     holds("h1 refuses h2", LONG, async || fleet.log("h2").contains("NB0207")).await;
     fleet.kill_9("h2");
+    // The mesh of a node answers before its gateway listens.
+    fleet.voters_are(&["h1"]).await;
     for name in ["h2", "h3"] {
         fs::remove_dir_all(fleet.state_dir(name)).expect("the disk is lost");
         fleet.join(name, "control,host,gateway").await;
