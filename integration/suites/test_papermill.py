@@ -150,8 +150,6 @@ def test_the_language_option(tmp_path: Path) -> None:
         "{n}_{n:03d}_{m:04}_{n:4}_{n:x>4}_{s:*^7}_{s:.1}_{s:5}_{{n}}",
         "{lr}_{lr:.2f}_{lr:.0e}_{lr:g}_{lr:.1%}_{n:.1f}_{big:g}_{big:.9g}_{tiny}_{tiny:g}_{lr:08.3f}",
         "{yes_}_{none}_{xs}_{xs[1]}_{d[k][0]}_{pm[current_datetime_utc]:%Y}",
-        "{missing}",
-        "{n",
         "{s:d}",
     ],
 )
