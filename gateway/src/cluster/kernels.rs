@@ -161,6 +161,9 @@ impl Cluster {
         let mut named: Option<NodeName> = None;
         let mut pauses = 0;
         'rounds: loop {
+            // A request that missed a replica's move would wait for the executor's return, and take effect after the user has gone on.
+            let view = self.view();
+            let record = view.kernels.get(&record.id).unwrap_or(record);
             let mut hosts: Vec<&NodeName> = record.placements().map(|placement| &placement.host).collect();
             hosts.sort_by_key(|host| (named.as_ref() != Some(*host), !self.is_up(host)));
             for host in hosts {

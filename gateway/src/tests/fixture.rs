@@ -135,6 +135,13 @@ impl Fixture {
         });
     }
 
+    /// The kernel's replica has moved to this host.
+    pub(super) fn place(&self, kernel: KernelId, host: &str) {
+        self.control.send_modify(|state| {
+            Arc::make_mut(state).kernels.get_mut(&kernel).unwrap().replicas[0].host = NodeName::from(host);
+        });
+    }
+
     /// A kernel with one replica, on this node, that does what [`Replica`] does.
     pub(super) async fn kernel(&self) -> (KernelId, Arc<Mutex<Script>>) {
         self.kernel_of(KernelSpec::ADMIN).await

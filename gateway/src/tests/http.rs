@@ -206,6 +206,21 @@ fn what_is_wrong_is_said_once_with_its_code() {
 }
 
 #[test]
+fn a_restart_that_waits_finds_a_replica_that_has_moved() {
+    run(|fixture| async {
+        let (id, script) = fixture.kernel().await;
+        fixture.place(id, "lost");
+        let path = format!("/api/kernels/{id}/restart");
+        let mut restart = Box::pin(with_token(fixture, "POST", &path, ""));
+        let waited = tokio::time::timeout(std::time::Duration::from_millis(500), &mut restart).await;
+        assert!(waited.is_err());
+        fixture.place(id, "n1");
+        restart.await;
+        assert_eq!(script.lock().restarts, 1);
+    });
+}
+
+#[test]
 fn a_kernel_is_listed_described_and_restarted() {
     run(|fixture| async {
         let (id, script) = fixture.kernel().await;

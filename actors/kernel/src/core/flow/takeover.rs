@@ -190,6 +190,14 @@ impl Core {
             return;
         }
         if self.restarts.are_due() {
+            // A restart that stayed here would empty the session whenever it comes back.
+            if let Acting::There(executor) = self.acting()
+                && !self.log.is_restarting()
+            {
+                return self
+                    .restarts
+                    .settle(&ReplicaReply::Redirect { executor }, &mut self.step);
+            }
             // Without a majority it might reach the log long after its user was told that it has failed.
             // A standby takes over first, so that the restart cannot pass a cell that runs elsewhere.
             let may_restart = self.is_executor() || self.log.state().executor().is_none();

@@ -129,3 +129,18 @@ fn a_restart_that_failed_does_not_empty_the_session_later() {
     assert_eq!(kernel.core.state().generation(), 0);
     kernel.runs("b");
 }
+
+#[test]
+fn a_restart_that_waits_follows_the_executor_and_does_not_come_back() {
+    let mut kernel = Solo::new();
+    kernel.has_run("a");
+    kernel.peers(Liveness::Down);
+    kernel.ask(ReplicaRequest::Restart);
+    kernel.role_goes_to(2);
+    kernel.peers(Liveness::Up { incarnation: 1 });
+    assert!(matches!(kernel.answers.last(), Some(ReplicaReply::Redirect { .. })));
+    kernel.commit();
+    kernel.role_goes_to(1);
+    kernel.commit();
+    assert_eq!(kernel.core.state().generation(), 0);
+}
