@@ -13,6 +13,7 @@ use bytes::Bytes;
 use nbos_isolation::Links;
 use nbos_mesh::{Mesh, NodeName, PeerState};
 use nbos_objects::{BlobId, Objects};
+use nbos_protocol::internal::ErrorCode;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -207,6 +208,14 @@ impl Files {
         let (here, away) = (self.folder(folder), self.news_of_staying(folder));
         let lacks = here.lacks.lock();
         let lacking = lacks.files.iter().filter_map(|(name, why)| Some((name, why.as_ref()?)));
+        // A process shows this code with every cell, and the others once.
+        let older = lacking
+            .clone()
+            .find(|(name, _)| self.has_older(name))
+            .map(|(name, why)| {
+                let (code, path) = (ErrorCode::CellHasOlderFile, shown(&self.path(name), folder));
+                format!("{code}: this host has an older version of '{path}': {why}")
+            });
         let more = lacking.clone().count().saturating_sub(MOST_NAMED);
         let more =
             (more > 0).then(|| format!("NB0915: {more} more files are not on this host as other hosts have them"));
@@ -220,7 +229,7 @@ impl Files {
         let clashes = index.clashes().filter(|clash| clash.version > since);
         let clashes = clashes.filter(|clash| below.contains(&clash.name));
         let clashes = clashes.map(|clash| self.tell(clash, folder));
-        lacking.chain(more).chain(away).chain(clashes).collect()
+        lacking.chain(more).chain(older).chain(away).chain(clashes).collect()
     }
 
     /// Forgets the files of a deleted session that worked in a directory of its own: no other session can find them.

@@ -41,6 +41,8 @@ pub(super) struct Session {
     pub diary: Vec<String>,
     /// The pages that have lost cells, and have not been told yet.
     untold: BTreeSet<usize>,
+    /// The page of the last cell, if its host was lost. That host may still take the next cell of the other page into its queue.
+    cut_page: Option<usize>,
 }
 
 impl Session {
@@ -57,6 +59,7 @@ impl Session {
             tally: Tally::default(),
             diary: Vec::new(),
             untold: BTreeSet::new(),
+            cut_page: None,
         }
     }
 
@@ -71,21 +74,24 @@ impl Session {
 
     /// Compares all variables and files with the model. Returns the view.
     pub(super) async fn look(&mut self) -> Checked<Value> {
-        let (began, mut answer) = (Instant::now(), self.until_done(&Model::look()).await?);
-        // A fault may keep a file from a host, if the cell is told. The file has to come afterwards.
-        while !self.is_calm && answer.says("NB0915") && began.elapsed() < PATIENCE {
-            answer = self.until_done(&Model::look()).await?;
+        let (began, mut is_told) = (Instant::now(), false);
+        loop {
+            let answer = self.until_done(&Model::look()).await?;
+            let parse = |text| Deserializer::from_str(text).into_iter::<Value>().next()?.ok();
+            let view = answer.text.rsplit("view ").find_map(parse);
+            let view = view.ok_or("the output of a cell is lost")?;
+            self.oracle.saw(&view["variables"])?;
+            let differences = view.get("files").map(|files| self.files.differences(files));
+            let Some(differences) = differences.filter(|it| !it.is_empty()) else {
+                self.tally.add("comparisons");
+                return Ok(view);
+            };
+            // A fault may keep a file from a host, if the user is told. The file has to come afterwards.
+            is_told |= answer.says("NB0915") || answer.says("NB0938");
+            if self.is_calm || !is_told || began.elapsed() >= PATIENCE {
+                return Err(differences.join("; "));
+            }
         }
-        let parse = |text| Deserializer::from_str(text).into_iter::<Value>().next()?.ok();
-        let view = answer.text.rsplit("view ").find_map(parse);
-        let view = view.ok_or("the output of a cell is lost")?;
-        self.oracle.saw(&view["variables"])?;
-        let differences = view.get("files").map(|files| self.files.differences(files));
-        if let Some(differences) = differences.filter(|it| !it.is_empty()) {
-            return Err(differences.join("; "));
-        }
-        self.tally.add("comparisons");
-        Ok(view)
     }
 
     /// Runs a cell again whenever it is cut.
@@ -154,11 +160,14 @@ impl Session {
         let is_astray = !is_sound && !cell.stages.is_empty();
         let is_magic = matches!(cell.sort, Sort::Undo(_) | Sort::Redo);
         let has_save_point = answer.text.replace("no save point", "").contains("save point");
+        let follows_cut = self.cut_page.is_some_and(|page| page != answer.page);
+        self.cut_page = (answer.end == "ExecutorLost").then_some(answer.page);
         let all = cell.stages.iter().map(Some);
         let stages: Vec<Option<&Model>> = match answer.end.as_str() {
             "ok" if is_magic => return Ok(()),
             "HistoryError" if is_magic && answer.says("NB0450") => return Ok(()),
             "HistoryError" if is_magic && answer.says("NB0454") && !self.is_calm => return Ok(()),
+            "aborted" if follows_cut => vec![None],
             "ok" if !is_astray || cell.sort == Sort::Repair => vec![cell.stages.last()],
             end if CUT.contains(&end) && !has_save_point => vec![None],
             _ if is_astray => vec![Some(&unknown), None],

@@ -110,3 +110,20 @@ async fn heavy_a_full_project_sends_its_notebooks_and_code_and_leaves_other_proj
     assert!(denied["message"].to_string().contains("on h2 alone"), "{denied}");
     hosts.end().await;
 }
+
+#[tokio::test]
+async fn heavy_every_cell_hears_of_an_older_file_while_the_newest_finds_no_room() {
+    if is_done("limits::heavy_every_cell_hears_of_an_older_file_while_the_newest_finds_no_room") {
+        return;
+    }
+    let hosts = Hosts::with_disks(50).await;
+    let ([_, b, _], (_, mut cells)) = (Gateway::all(&hosts), project(&hosts, "p").await);
+    b.save("p/data", "{}").await;
+    cells.ok("os.system('cat /dev/zero >../filler 2>/dev/null')").await;
+    b.save("p/data", "newest").await;
+    for _ in 0..3 {
+        let ran = cells.run(&Execute::new(SIZE)).await;
+        assert!(ran.stdout() == "2\n" && ran.stderr().contains("NB0938"), "{ran:?}");
+    }
+    hosts.end().await;
+}
