@@ -41,8 +41,6 @@ pub(super) struct Session {
     pub diary: Vec<String>,
     /// The pages that have lost cells, and have not been told yet.
     untold: BTreeSet<usize>,
-    /// The page of the last cell, if its host was lost. That host may still take the next cell of the other page into its queue.
-    cut_page: Option<usize>,
 }
 
 impl Session {
@@ -59,7 +57,6 @@ impl Session {
             tally: Tally::default(),
             diary: Vec::new(),
             untold: BTreeSet::new(),
-            cut_page: None,
         }
     }
 
@@ -160,14 +157,11 @@ impl Session {
         let is_astray = !is_sound && !cell.stages.is_empty();
         let is_magic = matches!(cell.sort, Sort::Undo(_) | Sort::Redo);
         let has_save_point = answer.text.replace("no save point", "").contains("save point");
-        let follows_cut = self.cut_page.is_some_and(|page| page != answer.page);
-        self.cut_page = (answer.end == "ExecutorLost").then_some(answer.page);
         let all = cell.stages.iter().map(Some);
         let stages: Vec<Option<&Model>> = match answer.end.as_str() {
             "ok" if is_magic => return Ok(()),
             "HistoryError" if is_magic && answer.says("NB0450") => return Ok(()),
             "HistoryError" if is_magic && answer.says("NB0454") && !self.is_calm => return Ok(()),
-            "aborted" if follows_cut => vec![None],
             "ok" if !is_astray || cell.sort == Sort::Repair => vec![cell.stages.last()],
             end if CUT.contains(&end) && !has_save_point => vec![None],
             _ if is_astray => vec![Some(&unknown), None],
