@@ -12,8 +12,8 @@ use crate::state::{
     Asker, Behind, CellAborted, Command, GapsTold, Losses, Notice, Record, Stale, Unkept, is_beyond_outputs,
 };
 
-/// Copies of a session name a gap for so long after somebody has gone on from it, if its author has not heard. A page that was loaded anew
-/// is another client, so that author may never come.
+/// Forks and backups name a gap for this long after the session has gone on, unless the client that lost work has been told. A reloaded
+/// page is a new client, so the old one may never return.
 const IN_COPIES_US: Micros = 86_400_000_000;
 
 /// A move that waits for stale variables has them captured again after this pause. Cells run meanwhile.

@@ -16,8 +16,8 @@ const MOST: usize = 32;
 /// Characters of a Jupyter session's id that tell clients apart.
 const SESSION_ID: usize = 64;
 
-/// A client that sends cells. The extensions of a page share its Jupyter session, and nobody sees the replies to their requests, which
-/// have no number. So they count as another client.
+/// The sender of a cell. A page's extensions share its Jupyter session, but the user does not see the replies to their unnumbered
+/// requests. So the extensions count as another client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Asker {
     pub session: String,
@@ -33,7 +33,7 @@ pub(crate) struct Stale {
     pub authors: Vec<Asker>,
 }
 
-/// Gaps of which somebody has yet to hear: the clients whose work is missing, and the first that sends a cell with a number.
+/// The executor owes this notice to the clients whose work is missing, and to the first client that sends a numbered cell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Notice {
@@ -138,7 +138,7 @@ impl KernelState {
         self.manifest.get(R::KEY).map(|entry| entry.changed)
     }
 
-    /// All that somebody has yet to hear, if the session goes on with these losses at this time.
+    /// The notices that the executor owes its clients, if the session goes on with these losses at this time.
     pub(crate) fn notices(&self, losses: Losses, at: u64) -> Vec<Notice> {
         let losses = self.present(losses);
         let mut notice = Notice {
