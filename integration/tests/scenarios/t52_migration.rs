@@ -336,7 +336,8 @@ async fn a_host_is_emptied_and_filled_again() {
     let stuck = cluster.nbos(&["drain", &other]).await;
     assert_eq!(stuck.code, Some(1), "{stuck:?}");
     assert!(stuck.stdout.contains("is being drained"), "it says why: {stuck:?}");
-    for name in [&host, &other] {
+    // The stuck drain ends first, because it would move its replicas to the host that opens again.
+    for name in [&other, &host] {
         let undone = cluster.nbos(&["drain", name, "--undo"]).await;
         assert_eq!(undone.code, Some(0), "{undone:?}");
     }
