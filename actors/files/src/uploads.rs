@@ -71,16 +71,30 @@ impl Route {
         self.collector().as_ref() == Some(self.files.0.mesh.local())
     }
 
-    /// Makes this gateway the collector.
-    pub async fn begin(&self) -> Result<(), String> {
-        let (kind, stamp) = (
-            Kind::Link(self.files.host().into_bytes()),
-            Stamp {
-                size: 0,
-                changed: today(),
-            },
-        );
-        self.files.change(vec![change(self.name.clone(), kind, stamp)]).await
+    /// Makes this gateway the collector. Gives whether another gateway was that, or has tried at the same time.
+    pub async fn begin(&self) -> Result<bool, String> {
+        let known = || {
+            self.files
+                .0
+                .index
+                .mirror
+                .read()
+                .get(&self.name)
+                .cloned()
+                .unwrap_or_default()
+        };
+        let (seen, kind) = (known(), Kind::Link(self.files.host().into_bytes()));
+        // The index lists the stamps that an entry has had. The version makes each claim's stamp differ from those before it.
+        let stamp = Stamp {
+            size: seen.version,
+            changed: today(),
+        };
+        let expected = (seen.entry.kind == kind)
+            .then_some(&seen.entry.stamp)
+            .or_else(|| seen.before.last());
+        self.files.change(vec![change(self.name.clone(), kind, stamp)]).await?;
+        self.files.catch_up().await?;
+        Ok(known().before.last() != expected)
     }
 
     /// The upload is complete.

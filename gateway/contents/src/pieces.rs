@@ -1,11 +1,14 @@
 //! Collects the pieces of a large file in a hidden one beside it. The file takes its place only with all pieces of one upload.
 //!
 //! A note beside the pieces says how far the upload is. Gateways that share the disk take turns by a lock on that note.
+//!
+//! Jupyter's pieces do not name their upload. But a client sends no second piece before the first is answered, so any piece that comes
+//! before that answer is another upload's. Refusing it ends that upload.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nbos_protocol::internal::ErrorCode;
@@ -43,6 +46,10 @@ struct Note {
     bytes: u64,
     /// The pieces that the upload had when its first one came again. A client that begins anew sends them again too.
     due: i64,
+    /// The first piece is not answered yet. This is its [`Upload::admission`].
+    admission: Option<u64>,
+    /// The upload has no name, and another one was unfinished when it began.
+    has_rival: bool,
 }
 
 /// The fate of a piece.
@@ -57,27 +64,17 @@ enum Step {
 impl Contents {
     /// Takes a piece of a file in. After an error the upload has to begin again.
     pub(crate) fn put_piece(&self, path: &ApiPath, place: &Path, number: i64, upload: &Upload) -> Result<Model, Error> {
-        let target = fs::canonicalize(place).unwrap_or_else(|_| place.to_path_buf());
-        let beside =
-            |what: &str| target.with_file_name(format!("{UNFINISHED}{what}-{}", digest(path.name().as_bytes())));
-        let (partial, noted) = (beside("pieces"), beside("note"));
+        let [target, partial, noted] = places(path, place);
         if number == FIRST {
             remove_abandoned(&target);
         }
         let locked = lock(&noted).map_err(failed(path))?;
-        let note = io::read_to_string((&locked).take(MAX_NOTE)).ok();
-        let note = note.and_then(|text| serde_json::from_str::<Note>(&text).ok());
         // A gateway may have ended in the middle of a piece.
-        let note = note.filter(|note| fs::metadata(&partial).is_ok_and(|found| found.len() == note.bytes));
+        let note = read(&locked).filter(|note| fs::metadata(&partial).is_ok_and(|found| found.len() == note.bytes));
+        let has_rival = note.as_ref().is_some_and(|note| note.has_rival);
         let content = bytes(path, upload);
-        let taken = match step(
-            path,
-            note,
-            &upload.sender,
-            number,
-            content.as_deref().unwrap_or_default(),
-        ) {
-            Step::Foreign => return Err(broken(path, "a later upload to this path has begun")),
+        let taken = match step(path, note, upload, number, content.as_deref().unwrap_or_default()) {
+            Step::Foreign => return Err(overtaken(path)),
             Step::Repeated => content.map(drop),
             Step::Broken(error) => content.and(Err(error)),
             Step::Take(note) => content.and_then(|content| {
@@ -93,8 +90,52 @@ impl Contents {
         // A full disk is not to stay full.
         let _ = (fs::remove_file(&partial), fs::remove_file(&noted));
         placed?;
-        self.get(path, of_kind(Kind::File))
+        let doubt =
+            format!("an earlier upload of {path} was unfinished; if it was still running, upload the file again");
+        let notice = has_rival.then(|| ErrorCode::UploadOverlapped.refusal(doubt).message);
+        Ok(self.get(path, of_kind(Kind::File))?.with_notices(notice))
     }
+
+    /// Lets an upload without a name go on behind its first piece. Gives `false` if it has to wait for a rival first.
+    pub(crate) fn admit(&self, path: &ApiPath, admission: u64, has_waited: bool) -> Result<bool, Error> {
+        let [.., noted] = places(path, &self.place(path)?);
+        let locked = lock(&noted).map_err(failed(path))?;
+        let Some(mut note) = read(&locked) else {
+            let _ = fs::remove_file(&noted);
+            return Err(overtaken(path));
+        };
+        if note.admission != Some(admission) {
+            return Err(overtaken(path));
+        }
+        if note.has_rival && !has_waited {
+            return Ok(false);
+        }
+        (note.admission, note.has_rival) = (None, has_waited);
+        locked
+            .set_len(0)
+            .and_then(|()| write(&locked, &note))
+            .map_err(failed(path))?;
+        Ok(true)
+    }
+}
+
+/// The file, its pieces and their note.
+fn places(path: &ApiPath, place: &Path) -> [PathBuf; 3] {
+    let target = fs::canonicalize(place).unwrap_or_else(|_| place.to_path_buf());
+    let beside = |what: &str| target.with_file_name(format!("{UNFINISHED}{what}-{}", digest(path.name().as_bytes())));
+    [target.clone(), beside("pieces"), beside("note")]
+}
+
+fn read(noted: &File) -> Option<Note> {
+    serde_json::from_str(&io::read_to_string(noted.take(MAX_NOTE)).ok()?).ok()
+}
+
+fn write(noted: &File, note: &Note) -> io::Result<()> {
+    noted.write_all_at(&serde_json::to_vec(note)?, 0)
+}
+
+pub(crate) fn overtaken(path: &ApiPath) -> Error {
+    broken(path, "a later upload to this path has begun")
 }
 
 pub(crate) fn not_begun(path: &ApiPath) -> Error {
@@ -106,9 +147,10 @@ fn broken(path: &ApiPath, why: &str) -> Error {
 }
 
 /// Pure.
-fn step(path: &ApiPath, note: Option<Note>, sender: &str, number: i64, content: &[u8]) -> Step {
-    let (sender, newest, bytes) = (digest(sender.as_bytes()), digest(content), content.len() as u64);
+fn step(path: &ApiPath, note: Option<Note>, upload: &Upload, number: i64, content: &[u8]) -> Step {
+    let (sender, newest, bytes) = (digest(upload.sender.as_bytes()), digest(content), content.len() as u64);
     if number == FIRST {
+        let has_rival = note.is_some() && upload.admission.is_some();
         let same = note.filter(|note| note.sender == sender && note.first == newest);
         let due = same.map_or(0, |note| note.pieces.max(note.due));
         return Step::Take(Note {
@@ -118,13 +160,15 @@ fn step(path: &ApiPath, note: Option<Note>, sender: &str, number: i64, content: 
             pieces: 1,
             bytes,
             due,
+            admission: upload.admission,
+            has_rival,
         });
     }
     let Some(note) = note else {
         return Step::Broken(not_begun(path));
     };
     let next = note.pieces.saturating_add(1);
-    if note.sender != sender {
+    if note.sender != sender || note.admission.is_some() {
         Step::Foreign
     } else if number == next || (number == LAST && note.pieces >= note.due) {
         Step::Take(Note {
@@ -154,7 +198,7 @@ fn append(partial: &Path, content: &[u8], noted: &File, note: &Note) -> io::Resu
     if file.metadata()?.len() != note.bytes {
         return Err(io::Error::other("its earlier pieces were changed or deleted"));
     }
-    noted.write_all_at(&serde_json::to_vec(note)?, 0)
+    write(noted, note)
 }
 
 fn lock(place: &Path) -> io::Result<File> {

@@ -33,6 +33,8 @@ pub(crate) struct Upload {
     pub(crate) chunk: Option<i64>,
     /// The user, with the name that the client may have given to its upload.
     pub(crate) sender: String,
+    /// The first piece of an upload without a name has a random number, with which its gateway admits the further pieces.
+    pub(crate) admission: Option<u64>,
 }
 
 /// Whether a file was there before.

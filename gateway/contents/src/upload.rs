@@ -1,6 +1,8 @@
 //! The way of a `PUT`: to this disk, or as a piece of a file to the gateway that has the earlier pieces.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_web::ResponseError;
 use actix_web::body::MessageBody;
@@ -13,9 +15,12 @@ use serde_json::{Value, json};
 
 use crate::handlers::json;
 use crate::model::{Kind, Model};
-use crate::pieces::{FIRST, LAST, not_begun};
+use crate::pieces::{FIRST, LAST, not_begun, overtaken};
 use crate::save::{Saved, Upload};
 use crate::{ApiPath, Contents, Disk, Homes};
+
+/// An upload that sends no piece for so long counts as given up when another one begins.
+const RIVALS_TIME: Duration = Duration::from_secs(5);
 
 /// Takes the pieces that other gateways pass on.
 pub fn collect(homes: Arc<Homes>) -> Collect {
@@ -53,9 +58,6 @@ impl Disk {
         }
         drop(request);
         let reply = self.take(path.clone(), upload, route.as_ref()).await?;
-        if let Some(route) = route.filter(|_| is_first) {
-            route.begin().await.map_err(|why| stuck(&path, &why))?;
-        }
         Ok((path, reply))
     }
 
@@ -73,14 +75,38 @@ impl Disk {
     }
 
     async fn take(&self, path: ApiPath, upload: Upload, route: Option<&Route>) -> Result<Reply, Error> {
-        let is_last = upload.chunk == Some(LAST);
-        let (model, saved) = self.run(move |contents| contents.put(&path, upload)).await?;
+        let (chunk, admission, target) = (upload.chunk, upload.admission, path.clone());
+        let (model, saved) = self.run(move |contents| contents.put(&target, upload)).await?;
+        if chunk == Some(FIRST) && model.kind == Kind::File {
+            self.begin(&path, admission, route).await?;
+        }
         let model = match route {
             None => self.shared(model, None).await,
-            Some(route) if is_last => join(self.shared(model, None), route.end()).await.0,
+            Some(route) if chunk == Some(LAST) => join(self.shared(model, None), route.end()).await.0,
             Some(_) => model,
         };
         reply(&model, saved)
+    }
+
+    /// Brings further pieces to this gateway. An upload without a name waits until a running rival has sent a piece, and was refused.
+    async fn begin(&self, path: &ApiPath, admission: Option<u64>, route: Option<&Route>) -> Result<(), Error> {
+        let has_rival_elsewhere = match route {
+            Some(route) => route.begin().await.map_err(|why| stuck(path, &why))?,
+            None => false,
+        };
+        let Some(admission) = admission else { return Ok(()) };
+        let admit = |has_waited| {
+            let path = path.clone();
+            self.run_now(move |contents| contents.admit(&path, admission, has_waited))
+        };
+        if !has_rival_elsewhere && admit(false).await? {
+            return Ok(());
+        }
+        tokio::time::sleep(RIVALS_TIME).await;
+        match route.is_none_or(Route::ends_here) {
+            true => admit(true).await.map(drop),
+            false => Err(overtaken(path)),
+        }
     }
 
     /// `None` for a whole file, and where all gateways have one disk.
@@ -138,10 +164,13 @@ fn upload(contents: &Contents, user: &str, body: Value) -> Result<Option<Upload>
     if let Some(path) = text(body.get("path")) {
         contents.refuse_hidden("create", &ApiPath::parse(&path)?)?;
     }
+    let chunk = body.get("chunk").and_then(Value::as_i64);
+    let has_no_name = body.get("upload").is_none_or(Value::is_null);
     Ok(Some(Upload {
         kind: text(body.get("type")).as_deref().map(Kind::named),
         format: text(body.get("format")),
-        chunk: body.get("chunk").and_then(Value::as_i64),
+        chunk,
+        admission: (chunk == Some(FIRST) && has_no_name).then(|| RandomState::new().hash_one(())),
         sender: json!([user, body.get("upload")]).to_string(),
         content: body.remove("content").filter(|content| !content.is_null()),
     }))

@@ -284,9 +284,11 @@ impl Pending {
 
     /// `executor` is at work: the patience of clients that wait for what it took begins anew, if `excused` agrees.
     pub(crate) fn at_work(&mut self, now: Millis, executor: &NodeName, excused: impl Fn(&Request) -> bool) {
+        // An executor whose cell is paused takes no further cell, and the requests behind that one wait with it.
+        let has_begun = self.has_begun();
         for request in &mut self.list {
             let taken = matches!(&request.phase, Phase::Accepted { by, .. } if by == executor);
-            if taken && excused(request) {
+            if (taken || has_begun && request.is_waiting()) && excused(request) {
                 request.patient_since = now;
             }
         }

@@ -85,3 +85,28 @@ async fn heavy_a_host_that_hangs_or_is_stopped_stops_the_waiting_cells() {
         assert_eq!(cells.value("done").await, json!([]));
     }
 }
+
+#[tokio::test]
+async fn heavy_a_cell_that_reaches_the_lost_host_after_the_error_runs() {
+    let cluster = Cluster::shaped(Shape {
+        extra: "[cells]\npatience = 0\n".to_owned(),
+        ..Shape::default()
+    })
+    .await;
+    let (kernel, mut cells) = session(&cluster, "done = []").await;
+    // The woken host gets the cell and the news of its successor in either order.
+    for _ in 0..6 {
+        let mut other = kernel.open_at(&cluster.client_of("h1"), Framing::V1).await;
+        other.ok("pass").await;
+        cells.send_together(&[LONG_CELL]).await;
+        cells.until_printed("begun").await;
+        let frozen = cluster.node("h1").freeze().await;
+        assert_eq!(cells.ends(1).await, ["ExecutorLost"]);
+        other.send_together(&["done.append(1)"]).await;
+        frozen.wake().await;
+        assert_eq!(other.ends(1).await, ["ok"]);
+        kernel.settled().await;
+        kernel.handover(Some("h1")).await;
+    }
+    assert_eq!(cells.value("len(done)").await, json!(6));
+}

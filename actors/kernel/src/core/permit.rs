@@ -62,6 +62,17 @@ impl Core {
         self.turn.is_running() && !self.has_permit()
     }
 
+    /// A successor may have cut the cell before this one already, and its error must not stop a cell that was sent afterwards.
+    pub(super) fn may_follow_a_cut(&self, msg_id: &str) -> bool {
+        let needs_permit = match self.turn.phase() {
+            Some(Phase::Starting) => true,
+            // The permit is not renewed while the process loads, which can take minutes.
+            Some(Phase::Ready { .. }) => self.child_is_current(),
+            _ => self.log.state().running().is_some(),
+        };
+        needs_permit && !self.has_permit() && self.permit.msg_id != msg_id
+    }
+
     /// Asks for the next permit when that is due, and gives the cell up when there will be none.
     pub(super) fn advance_permit(&mut self) {
         let (Some((id, granted)), Some(phase)) = (self.log.state().permit(), self.turn.phase()) else {

@@ -27,12 +27,16 @@ subcodes! {
     UploadBroken = "NB0577" of BadRequest,
     /// a piece does not reach the gateway that collects the upload
     UploadStuck = "NB0578" of NoNotebooks,
+    /// an upload has taken the place of an unfinished one
+    UploadOverlapped = "NB0582" of FileExists,
     /// every account of the provider may log in
     LoginOpen = "NB0580" of ConfigBadValue,
     /// some groups of a user are not known
     GroupsMissing = "NB0581" of Forbidden,
     /// the cell's host has an older version of a file
     CellHasOlderFile = "NB0938" of FileExists,
+    /// an open file was changed or replaced since its variable was stored
+    OpenFileChanged = "NB0939" of FileExists,
 }
 
 /// The codes with which a message can begin.

@@ -24,6 +24,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``directory``        what changed below the working directory, and what came from elsewhere
   - ``courier``          sends files while their cell runs; ``ripeness``  which of them are finished
   - ``disks``            which files only this host has; ``renames``  where the files of stored objects are after a rename
+  - ``identity``         which file a path or an object means; ``opened``  whether a stored object gets its own file again
   - ``tree``             one look at all that is there; ``watch``  which files have changed, beside many
 - ``packages/``  what notebooks install, which belongs to their project
   - ``environment``      the virtual environment over the cluster's, and how a process takes it on; ``installed``  what is in it

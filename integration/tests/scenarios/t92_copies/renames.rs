@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use nbos::client::ForkOptions;
+use nbos::client::{Execute, ForkOptions};
 use nbos_integration::{Hosts, Kernel, LONG};
 use serde_json::{Value, json};
 
@@ -115,5 +115,64 @@ async fn a_renamed_folder_brings_no_outdated_copy_back() {
         }
         cells.ok("os.remove('f2b')").await;
     }
+    hosts.end().await;
+}
+
+const READS: &str = "import os, sqlite3
+open('a.txt', 'w').write('one two'); f = open('a.txt'); f.read(4)
+db = sqlite3.connect('a.db', isolation_level=None); db.execute('create table t as select 7');";
+
+#[tokio::test]
+async fn open_files_follow_renames_inside_the_folder() {
+    let (cluster, root, _) = serving(3, "").await;
+    write(&root.join("p/n.ipynb"), &notebook(5, &[""]));
+    let client = cluster.client();
+    let kernel = open(&client, "p/n.ipynb").await;
+    let mut cells = kernel.visit().await;
+    for code in [READS, "%mark m", "del f, db; os.renames('a.db', 'old/b.db')"] {
+        cells.ok(code).await;
+    }
+    client.rename_file("p/a.txt", "p/b.txt").await.expect("a rename");
+    write(&root.join("p/a.txt"), "ONE TWO");
+    write(&root.join("p/a.db"), "");
+    let shows = "print(f.read(), *db.execute('select * from t').fetchone())";
+    let mut options = ForkOptions::default();
+    options.at = Some("m".to_owned());
+    let fork = client.fork(&kernel.id, &options).await.expect("a fork");
+    let fork = Kernel::new(client.clone(), fork.id);
+    assert_eq!(fork.visit().await.ok(shows).await, "two 7\n");
+    let process = cells.value("os.getpid()").await;
+    cells.ok("%checkout m").await;
+    assert_eq!(cells.value("os.getpid()").await, process);
+    kernel.handover(None).await;
+    assert_eq!(cells.ok(shows).await, "two 7\n");
+}
+
+#[tokio::test]
+async fn heavy_a_replaced_open_file_is_named_on_another_disk() {
+    if is_done("renames::heavy_a_replaced_open_file_is_named_on_another_disk") {
+        return;
+    }
+    let mut hosts = Hosts::with_disks(50).await;
+    let ([_, b, _], (kernel, mut cells)) = (Gateway::all(&hosts), project(&hosts, "p").await);
+    cells.ok(READS).await;
+    for host in ["h2", "h3", "h1"] {
+        kernel.handover(Some(host)).await;
+        assert_eq!(
+            cells
+                .run(&Execute::new("db.execute('insert into t values (1)');"))
+                .await
+                .stderr(),
+            ""
+        );
+    }
+    b.ok("PATCH", "p/a.txt", json!({"path": "p/b.txt"})).await;
+    b.save("p/a.txt", "ONE TWO").await;
+    hosts.kill_9("h1");
+    let read = cells.run(&Execute::new("print(f.read())")).await;
+    // The standby's copy is deleted, or overwritten if it gets both changes at once.
+    assert_eq!(read.stderr().contains("NB0939"), read.stdout() != "two\n", "{read:?}");
+    assert!(!read.stderr().contains("a.db"), "{read:?}");
+    assert_eq!(cells.run(&Execute::new("f.read()")).await.stderr(), "");
     hosts.end().await;
 }

@@ -1,5 +1,6 @@
 //! Uploads in pieces, through several gateways.
 
+use futures_util::future::join_all;
 use nbos::client::UserRole;
 use nbos_integration::{Hosts, Http};
 use serde_json::json;
@@ -23,31 +24,63 @@ const UPLOADS: [(&str, &str); 10] = [
     ("a:1:p !b:0:q !c:-1:r", "old"),
 ];
 
-async fn send(gateways: &[Gateway; 3], path: &str, steps: &str) {
-    for step in steps.split(' ') {
-        let parts: Vec<&str> = step.trim_start_matches('!').split(':').collect();
-        let mut piece = text(parts[2]);
-        (piece["chunk"], piece["upload"]) = (parts[1].parse().expect("a number"), json!(parts.get(3)));
-        let answer = gateways["abc".find(parts[0]).expect("a gateway")]
-            .ask("PUT", path, piece)
-            .await;
-        assert_eq!(
-            answer.status >= 400,
-            step.starts_with('!'),
-            "{step} of {steps}: {}",
-            answer.body
-        );
+async fn ask(gateways: &[Gateway; 3], path: &str, step: &str) -> Result<String, String> {
+    let parts: Vec<&str> = step.split(':').collect();
+    let mut piece = text(parts[2]);
+    (piece["chunk"], piece["upload"]) = (parts[1].parse().expect("a number"), json!(parts.get(3)));
+    let gateway = &gateways["abc".find(parts[0]).expect("a gateway")];
+    let answer = gateway.ask("PUT", path, piece).await;
+    match answer.status {
+        400.. => Err(answer.body.to_string()),
+        _ => Ok(answer.body.to_string()),
     }
 }
 
-async fn try_all(gateways: &[Gateway; 3]) {
-    for (steps, content) in UPLOADS {
-        gateways[0].save("file", "old").await;
-        send(gateways, "file", steps).await;
-        for gateway in gateways {
-            assert_eq!(gateway.read("file").await, content, "{steps}");
-        }
+/// Gives the last answer.
+async fn send(gateways: &[Gateway; 3], path: &str, steps: &str) -> String {
+    let mut last = String::new();
+    for step in steps.split(' ') {
+        let answer = ask(gateways, path, step.trim_start_matches('!')).await;
+        assert_eq!(answer.is_err(), step.starts_with('!'), "{step} of {steps}: {answer:?}");
+        last = answer.unwrap_or_else(|error| error);
     }
+    last
+}
+
+/// Clients of one user that upload to one path at once, without names for their uploads.
+const RIVALS: [&[&str]; 4] = [
+    &["a:1:p a:-1:q", "a:1:x a:2:y a:-1:z"],
+    &["a:1:p a:-1:q", "b:1:x b:2:y b:-1:z"],
+    &["a:1:p c:2:q b:-1:r", "b:1:p a:2:y c:3:y b:-1:z"],
+    &["a:1:p b:-1:q", "b:1:x c:-1:y", "c:1:m a:-1:n"],
+];
+
+async fn try_all(gateways: &[Gateway; 3]) {
+    join_all(UPLOADS.iter().enumerate().map(async |(index, (steps, content))| {
+        let path = format!("file{index}");
+        gateways[0].save(&path, "old").await;
+        let last = send(gateways, &path, steps).await;
+        assert_eq!(last.contains("NB0582"), [0, 6].contains(&index), "{steps}: {last}");
+        for gateway in gateways {
+            assert_eq!(gateway.read(&path).await, *content, "{steps}");
+        }
+    }))
+    .await;
+    join_all(RIVALS.iter().enumerate().map(async |(index, clients)| {
+        let path = format!("rivals{index}");
+        let uploads = clients.iter().map(async |steps| {
+            let mut content = String::new();
+            for step in steps.split(' ') {
+                ask(gateways, &path, step).await.ok()?;
+                content.extend(step.rsplit(':').next());
+            }
+            Some(json!(content))
+        });
+        let complete = join_all(uploads).await;
+        let content = gateways[2].read(&path).await;
+        assert!(complete.contains(&Some(content.clone())), "{content} of {clients:?}");
+    }))
+    .await;
 }
 
 #[tokio::test]
@@ -65,7 +98,11 @@ async fn gateways_on_one_disk_keep_the_same_rules() {
     let (cluster, root, _) = serving(3, "").await;
     let http = |name| Http::new(cluster.node(name).gateway_address(), &cluster.connection().token);
     try_all(&["h1", "h2", "h3"].map(http).map(Gateway)).await;
-    assert_eq!(root.read_dir().expect("the directory").count(), 1, "pieces are left");
+    assert_eq!(
+        root.read_dir().expect("the directory").count(),
+        UPLOADS.len() + RIVALS.len(),
+        "pieces are left"
+    );
 }
 
 #[tokio::test]

@@ -58,6 +58,9 @@ impl Core {
                 }
                 // The client cannot know of this restart, so its request waits for the empty session.
                 Acting::Here if self.restarts.own_is_due() => self.step.answer(ticket, ReplicaReply::Busy),
+                Acting::Here if fields.msg_type == "execute_request" && self.may_follow_a_cut(&fields.msg_id) => {
+                    self.step.answer(ticket, ReplicaReply::Busy);
+                }
                 Acting::Vacant if self.cannot_take_over() => self.step.answer(ticket, ReplicaReply::Busy),
                 Acting::Here | Acting::Vacant => {
                     self.process.forgive();

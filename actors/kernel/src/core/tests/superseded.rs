@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::ReplicaRequest;
+use nbos_protocol::{ReplicaReply, ReplicaRequest};
 
 use super::solo::Solo;
 use crate::core::{Action, ChildCommand, Event};
@@ -47,4 +47,19 @@ fn a_replica_tells_the_old_executor_who_took_over() {
         }));
     }
     assert_eq!(told, [(NodeName::from("h2"), true)]);
+}
+
+#[test]
+fn an_executor_without_a_permit_takes_no_further_cell() {
+    let mut kernel = Solo::new();
+    kernel.runs("a");
+    assert!(matches!(kernel.submit("b", 0), Some(ReplicaReply::Accepted)));
+    kernel.now += 10_000_000;
+    assert!(matches!(kernel.submit("c", 0), Some(ReplicaReply::Busy)));
+    assert!(
+        matches!(kernel.submit("a", 0), Some(ReplicaReply::Accepted)),
+        "its client has come back"
+    );
+    kernel.commit();
+    assert!(matches!(kernel.submit("c", 0), Some(ReplicaReply::Accepted)));
 }

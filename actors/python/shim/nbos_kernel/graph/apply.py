@@ -35,6 +35,7 @@ from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, absent, is_absent
 from nbos_kernel.objects.segments import AsLoaded
 from nbos_kernel.packages import environment
 from nbos_kernel.packages.parcel import KEY_PREFIX as PACKAGE
+from nbos_kernel.project.opened import OPENED
 from nbos_kernel.settings import collector, history, imports
 from nbos_kernel.settings.generators import KEYS as GENERATORS
 from nbos_kernel.settings.places import COLLECTOR, is_place
@@ -177,6 +178,8 @@ class Apply:
                 continue
             if item.startswith(imports.KEY_PREFIX):
                 session.imports.undo(item)
+            if item == OPENED.key:
+                OPENED.write({})
             if item == history.LAST_KEY:
                 session.history.install_last(history.NO_MARKS)
             with quietly(session, [item]):

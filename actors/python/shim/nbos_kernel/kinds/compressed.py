@@ -11,6 +11,7 @@ from nbos_kernel.kinds import paths
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.project import renames
+from nbos_kernel.project.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ class File(Kind):
         path = path_of(file)
         if path is None:
             return pickler.pin(file, "it is not a regular file that it opened itself")
-        return opened, (pickler.name, *where, renames.to_store(path), getattr(file, "name", None), file.tell(), _options(file))
+        return opened, (pickler.name, *where, OPENED.to_store(path), getattr(file, "name", None), file.tell(), _options(file))
 
     def digest(self, file: Any) -> Found:
         """What it draws from is its own, and opened under its full name elsewhere."""
@@ -68,12 +69,11 @@ def _options(file: Any) -> dict[str, Any]:
 
 @stored("compressed.opened")
 def opened(variable: str, module: str, cls: str, path: str, name: Any, position: int, options: dict[str, Any]) -> Any:
-    path = renames.to_open(path)
     try:
-        made = getattr(importlib.import_module(module), cls)(path, "rb", **options)
+        made = getattr(importlib.import_module(module), cls)(OPENED.to_open(path), "rb", **options)
         made.seek(position)
     except (OSError, EOFError) as error:
-        return absent(variable, cls, f"{path}: {error}")
+        return absent(variable, cls, f"{renames.to_open(path)}: {error}")
     if name is not None:
         made.name = name
     return made

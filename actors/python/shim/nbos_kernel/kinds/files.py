@@ -17,6 +17,7 @@ from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.rebuild import Context, bare, set_state
 from nbos_kernel.project import renames
 from nbos_kernel.project.disks import DISKS
+from nbos_kernel.project.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -67,7 +68,7 @@ class OpenFile(Kind):
         except (OSError, ValueError) as error:
             return pickler.pin(file, str(error))
         attributes = {name: value for name, value in file.__dict__.items() if name != "mode"}
-        made = (pickler.name, type(file), renames.to_store(path), name, mode, position, options)
+        made = (pickler.name, type(file), OPENED.to_store(path, only_appends="a" in mode and "+" not in mode), name, mode, position, options)
         return opened, made, attributes or None, None, None, set_state
 
     def digest(self, file: Any) -> Found:
@@ -220,16 +221,15 @@ def _buffered(file: Any) -> Any:
 @stored("files.opened")
 def opened(variable: str, cls: type, path: str, name: str, mode: str, position: int, options: dict[str, Any]) -> Any:
     """A file at its position; never truncated, whatever its mode was when it was opened first."""
-    path = renames.to_open(path)
     if Context.unopened is not None and "a" not in mode and set(mode) & set("wx+"):
-        why = f"{path} was open for writing, and its old position would overwrite newer data; open it again"
+        why = f"{renames.to_open(path)} was open for writing, and its old position would overwrite newer data; open it again"
         Context.unopened.append(why)
         return absent(variable, "file", why)
     flags = os.O_RDWR if "+" in mode else os.O_RDONLY if "r" in mode else os.O_WRONLY
     try:
-        descriptor = os.open(path, flags | (os.O_APPEND if "a" in mode else 0) | getattr(os, "O_CLOEXEC", 0))
+        descriptor = os.open(OPENED.to_open(path), flags | (os.O_APPEND if "a" in mode else 0) | getattr(os, "O_CLOEXEC", 0))
     except OSError as error:
-        return absent(variable, "file", f"{path}: {error}")
+        return absent(variable, "file", f"{renames.to_open(path)}: {error}")
     plain = ("a" if "a" in mode else "r" if "r" in mode else "w") + ("+" if "+" in mode else "")
     raw = io.FileIO(descriptor, plain)
     raw.name = name

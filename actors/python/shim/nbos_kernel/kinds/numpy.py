@@ -22,8 +22,9 @@ from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Memory, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, Sharing, Type, full_name
-from nbos_kernel.project import renames
 from nbos_kernel.project.disks import DISKS
+from nbos_kernel.project.identity import DESCRIPTORS
+from nbos_kernel.project.opened import OPENED
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
@@ -357,8 +358,8 @@ def _of_a_tree(array: Any, lender: Any) -> Any:
 
 def _mapped(pickler: StatePickler, array: Any) -> Any:
     """A memory-mapped file: mapped again where it is loaded. A private mapping brings its content."""
-    path = renames.present(os.path.abspath(array.filename)) if isinstance(array.filename, (str, os.PathLike)) else ""
-    if not os.path.isfile(path):
+    path = DESCRIPTORS.path_of(array.base, os.path.abspath(array.filename)) if isinstance(array.filename, (str, os.PathLike)) else None
+    if path is None or not os.path.isfile(path):
         return pickler.pin(array, "the file it maps has no name")
     if (why := DISKS.why_it_stays(path)) is not None:
         return pickler.pin(array, why)
@@ -366,7 +367,7 @@ def _mapped(pickler: StatePickler, array: Any) -> Any:
         array.flush()
     order = "F" if array.flags.f_contiguous and not array.flags.c_contiguous else "C"
     content = pickle.PickleBuffer(arrays.bytes_of(array)) if array.mode == "c" else None
-    path, cls = renames.to_store(path), arrays.class_of(array)
+    path, cls = OPENED.to_store(path), arrays.class_of(array)
     made = (pickler.name, path, cls, array.dtype, array.mode, array.offset, array.shape, order, content)
     return arrays.mapped, made, arrays.state_of(array), None, None, arrays.set_state
 

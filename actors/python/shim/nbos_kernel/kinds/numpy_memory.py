@@ -11,6 +11,7 @@ from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.project import renames
+from nbos_kernel.project.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -251,11 +252,10 @@ def borrow(lender: Any, cls: Any, offset: int, shape: Any, strides: Any, dtype: 
 
 @stored("arrays.mapped")
 def mapped(name: str, path: str, cls: Any, dtype: Any, mode: str, offset: int, shape: Any, order: str, content: Any) -> Any:
-    path = renames.to_open(path)
     try:
-        made = numpy.memmap(path, dtype, "r+" if mode == "w+" else mode, offset, shape, order)
+        made = numpy.memmap(OPENED.to_open(path), dtype, "r+" if mode == "w+" else mode, offset, shape, order)
     except (OSError, ValueError) as error:
-        return absent(name, "memmap", f"{path}: {error}")
+        return absent(name, "memmap", f"{renames.to_open(path)}: {error}")
     made.mode = mode
     if content is not None:
         plain = in_memory_order(made.view(numpy.ndarray)).reshape(-1)

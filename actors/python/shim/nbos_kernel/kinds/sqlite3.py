@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.project import renames
+from nbos_kernel.project.identity import DESCRIPTORS
+from nbos_kernel.project.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -56,9 +58,14 @@ class Connection(Named):
         temporary = _temporary(connection) if any(name == "temp" for _, name, _ in databases) else []
         if temporary is None:
             return pickler.pin(connection, "it has temporary tables that SQL does not tell how to make again")
+        # A real file has an absolute path; a database that was loaded from bytes shows some name.
+        files = {name: DESCRIPTORS.path_of(connection, file) if file and os.path.isabs(file) else "" for _, name, file in databases}
+        # SQLite keeps the old name for its journal, so another connection to a renamed database could miss rows.
+        if any(files[name] not in ("", renames.present(file)) for _, name, file in databases):
+            return pickler.pin(connection, "its file was deleted or renamed")
         if "NBOS_SEPARATE_HOSTS" in os.environ:
-            _empty_logs(connection, databases)
-        (_, path, content), *attached = [_stored(connection, name, file) for _, name, file in databases if name != "temp"]
+            _empty_logs(connection, files)
+        (_, path, content), *attached = [_stored(connection, name, file) for name, file in files.items() if name != "temp"]
         settings = {
             "attached": attached,
             "temporary": temporary,
@@ -84,12 +91,12 @@ def _plain(connection: Any, query: str) -> list[Any]:
     return rows
 
 
-def _empty_logs(connection: Any, databases: list[Any]) -> None:
+def _empty_logs(connection: Any, files: dict[str, str | None]) -> None:
     """Copies what a database in WAL mode has in its log into its file. Otherwise a standby would do that when it closes its connection,
     and its file would differ from that of other hosts. A reader that is in the way is not waited for: the log travels too."""
-    for _, name, file in databases:
+    for name, file in files.items():
         with contextlib.suppress(OSError, sqlite3.Error):
-            if file and os.path.getsize(f"{renames.present(file)}-wal"):
+            if file and os.path.getsize(f"{file}-wal"):
                 [(patience,)] = _plain(connection, "PRAGMA busy_timeout")
                 _plain(connection, "PRAGMA busy_timeout = 0")
                 try:
@@ -99,9 +106,8 @@ def _empty_logs(connection: Any, databases: list[Any]) -> None:
 
 
 def _stored(connection: Any, name: str, file: str | None) -> tuple[str, str, bytes | None]:
-    """A real file has an absolute path; a database that was loaded from bytes shows some name."""
-    if file and os.path.isabs(file):
-        return name, renames.to_store(renames.present(file)), None
+    if file:
+        return name, OPENED.to_store(file), None
     is_empty = _plain(connection, f"PRAGMA {_quoted(name)}.page_count") == [(0,)]  # the library serializes no empty one
     return name, "", b"" if is_empty else connection.serialize(name=name)
 
@@ -224,16 +230,23 @@ def _quoted(name: str) -> str:
 
 @stored("databases.open_again")
 def open_again(name: str, path: str, content: bytes | None, settings: dict[str, Any]) -> Any:
-    path = renames.to_open(path)
-    attached = [(schema, renames.to_open(file), bytes_of) for schema, file, bytes_of in settings["attached"]]
-    for file in (path, *(file for _, file, _ in attached)):
-        if file and not os.path.isfile(file):
-            return absent(name, "Connection", f"{file}: no such file")
-    made: Any = sqlite3.connect(path or ":memory:", detect_types=settings["types"], isolation_level=None)
+    present = {"": ""}
+    for file in filter(None, (path, *(file for _, file, _ in settings["attached"]))):
+        try:
+            present[file] = OPENED.to_open(file)
+            if not os.path.isfile(present[file]):
+                raise OSError("no such file")
+            # SQLite finds its log by the database's name, and the newest rows are in the log.
+            log = f"{renames.to_open(file)}-wal"
+            if present[file] != renames.to_open(file) and os.path.isfile(log) and os.path.getsize(log):
+                raise OSError("it was renamed without its log")
+        except OSError as error:
+            return absent(name, "Connection", f"{renames.to_open(file)}: {error}")
+    made: Any = sqlite3.connect(present[path] or ":memory:", detect_types=settings["types"], isolation_level=None)
     if content:
         made.deserialize(content)
-    for schema, file, bytes_of in attached:
-        made.execute(f"ATTACH ? AS {_quoted(schema)}", (file or ":memory:",))
+    for schema, file, bytes_of in settings["attached"]:
+        made.execute(f"ATTACH ? AS {_quoted(schema)}", (present[file] or ":memory:",))
         if bytes_of:
             made.deserialize(bytes_of, name=schema)
     pragmas = settings["pragmas"]

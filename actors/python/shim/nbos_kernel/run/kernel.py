@@ -41,6 +41,7 @@ from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
 from nbos_kernel.packages.extensions import Extensions
 from nbos_kernel.project.courier import Courier
+from nbos_kernel.project.opened import OPENED
 from nbos_kernel.run.cuda_watch import CudaWatch
 from nbos_kernel.run.debugger import Debugger
 from nbos_kernel.run.late_env import move
@@ -179,6 +180,8 @@ class Kernel(TurnKernel):
             plan.everything = True
         while self._state.deferred and (keys := self._capture.deferred()):
             self._bring(keys)  # more may be in reach of what arrives
+        for doubt in OPENED.doubts():
+            warn(doubt)
         if self._devices:
             if not self._on_gpus.wait(_BACK_WITHIN):
                 raise Failed("NB0911: what this session has on GPUs was put aside, and does not come back to those of this cell")
@@ -303,7 +306,7 @@ class Kernel(TurnKernel):
         BOOK.ended = frozenset(told.texts(self.get_parent().get("metadata"), "ended"))
         self._state.packages.shelved = told.value(self.get_parent().get("metadata"), "packages")
         self._renames.follow(told.value(self.get_parent().get("metadata"), "renamed"))
-        self._state.stale.is_understood = not told.value(self.get_parent().get("metadata"), "older_nodes")
+        self._state.stale.is_understood = OPENED.is_understood = not told.value(self.get_parent().get("metadata"), "older_nodes")
         self._main_plan = self._capture.begin()
         self._extensions.news()  # earlier installations are not this cell's
         self._capture.hear(told.texts(self.get_parent().get("metadata"), "files"))

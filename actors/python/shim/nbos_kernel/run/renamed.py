@@ -12,6 +12,7 @@ from typing import Any
 
 from nbos_kernel.graph.session import Session
 from nbos_kernel.project import renames
+from nbos_kernel.project.opened import OPENED
 from nbos_kernel.settings.paths import Directory, SearchPath
 from nbos_kernel.wire.streams import Body
 
@@ -49,3 +50,4 @@ class Renames:
             if isinstance(setting, (Directory, SearchPath)):
                 setting.renamed(directory)
         self._session.project.renamed(directory)
+        OPENED.root = directory
