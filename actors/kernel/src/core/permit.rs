@@ -64,13 +64,9 @@ impl Core {
 
     /// A successor may have cut the cell before this one already, and its error must not stop a cell that was sent afterwards.
     pub(super) fn may_follow_a_cut(&self, msg_id: &str) -> bool {
-        let needs_permit = match self.turn.phase() {
-            Some(Phase::Starting) => true,
-            // The permit is not renewed while the process loads, which can take minutes.
-            Some(Phase::Ready { .. }) => self.child_is_current(),
-            _ => self.log.state().running().is_some(),
-        };
-        needs_permit && !self.has_permit() && self.permit.msg_id != msg_id
+        // The permit is not renewed while the process loads, which can take minutes.
+        let is_loading = matches!(self.turn.phase(), Some(Phase::Ready { .. })) && !self.child_is_current();
+        self.log.state().running().is_some() && !self.has_permit() && !is_loading && !self.has_taken(msg_id)
     }
 
     /// Asks for the next permit when that is due, and gives the cell up when there will be none.

@@ -88,6 +88,17 @@ impl SubshellCells {
 }
 
 impl Core {
+    /// Whether a cell waits, runs or has run already.
+    pub(super) fn has_taken(&self, msg_id: &str) -> bool {
+        let state = self.log.state();
+        self.cell() == Some(msg_id)
+            || self.turn.queued(msg_id).is_some()
+            || state.running().is_some_and(|running| running.msg_id == msg_id)
+            || state.outcomes().seq_of(msg_id).is_some()
+            || self.subshell_cells.open.iter().any(|(cell, _)| cell.msg_id == msg_id)
+            || self.subshell_cells.replies.iter().any(|(asked, _)| asked == msg_id)
+    }
+
     /// Looks at a cell before it joins the queue. False for a console's cell that has run, or may have, and must not run again.
     pub(super) fn admit_cell(&mut self, msg_id: &str, request: &JupyterMessage, meta: &RequestMeta) -> bool {
         let Some(subshell) = Subshells::named(request) else {
@@ -100,12 +111,7 @@ impl Core {
             self.clients.route(Channel::Shell, reply.clone(), &mut self.step);
             return false;
         }
-        let state = self.log.state();
-        let is_ordinary = self.cell() == Some(msg_id)
-            || self.turn.queued(msg_id).is_some()
-            || state.running().is_some_and(|running| running.msg_id == msg_id)
-            || state.outcomes().seq_of(msg_id).is_some();
-        if is_ordinary {
+        if self.has_taken(msg_id) {
             return true;
         }
         // The log knows nothing of cells that ran beside another, so the gateway says when an earlier executor may have had this one.

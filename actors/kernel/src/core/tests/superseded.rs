@@ -56,10 +56,9 @@ fn an_executor_without_a_permit_takes_no_further_cell() {
     assert!(matches!(kernel.submit("b", 0), Some(ReplicaReply::Accepted)));
     kernel.now += 10_000_000;
     assert!(matches!(kernel.submit("c", 0), Some(ReplicaReply::Busy)));
-    assert!(
-        matches!(kernel.submit("a", 0), Some(ReplicaReply::Accepted)),
-        "its client has come back"
-    );
+    for repeated in ["a", "b"] {
+        assert!(matches!(kernel.submit(repeated, 0), Some(ReplicaReply::Accepted)));
+    }
     kernel.commit();
     assert!(matches!(kernel.submit("c", 0), Some(ReplicaReply::Accepted)));
 }

@@ -68,7 +68,15 @@ class OpenFile(Kind):
         except (OSError, ValueError) as error:
             return pickler.pin(file, str(error))
         attributes = {name: value for name, value in file.__dict__.items() if name != "mode"}
-        made = (pickler.name, type(file), OPENED.to_store(path, only_appends="a" in mode and "+" not in mode), name, mode, position, options)
+        made = (
+            pickler.name,
+            type(file),
+            OPENED.to_store(path, only_appends="a" in mode and "+" not in mode),
+            name,
+            mode,
+            position,
+            options,
+        )
         return opened, made, attributes or None, None, None, set_state
 
     def digest(self, file: Any) -> Found:

@@ -182,6 +182,22 @@ fn what_is_asked_during_a_cell_of_hours_is_answered_after_it() {
 }
 
 #[test]
+fn a_cell_behind_a_paused_one_waits_until_the_executor_takes_it() {
+    let mut world = Simulation::new("gateway", &[0, 1, 2]);
+    world.send("cell", "execute_request");
+    world.run(1_000, busy);
+    world.output(0, "cell");
+    world.send("next", "execute_request");
+    world.run(5 * MINUTE, |to, call| match call {
+        Action::Submit { .. } => Answer::Reply(ReplicaReply::Busy),
+        _ => busy(to, call),
+    });
+    world.run(6 * MINUTE, busy);
+    assert_eq!(world.failed, []);
+    assert!(!world.core.pending.has_waiting());
+}
+
+#[test]
 fn questions_of_a_long_cell_leave_room_for_cells() {
     let mut world = Simulation::new("gateway", &[0, 1, 2]);
     world.send("cell", "execute_request");
