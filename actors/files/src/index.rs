@@ -8,9 +8,13 @@ use serde::{Deserialize, Serialize};
 use crate::entry::{Entry, Kind, Stamp};
 use crate::mark::Mark;
 use crate::name::Name;
+use crate::room::is_notebook;
 
 /// Files of all projects together. Every node has the index in memory, some 200 bytes a file.
 const MAX_FILES: usize = 200_000;
+
+/// Notebooks have so many further places, so that one user's data set keeps no notebook from being copied.
+const FOR_NOTEBOOKS: usize = 50_000;
 
 /// Deleted files that are remembered, so that hosts that were away delete them, too.
 const MAX_GONE: usize = 10_000;
@@ -153,7 +157,12 @@ impl Index {
     }
 
     /// Takes changes in. The later change of a file counts. A change that its writer's host did not know of is kept beside the file.
-    pub(crate) fn put(&mut self, Put { id, mark, changes }: Put) -> Taken {
+    pub(crate) fn put(&mut self, put: Put) -> Taken {
+        self.put_with_reserve(put, FOR_NOTEBOOKS)
+    }
+
+    /// Notebooks get `reserve` places beyond the limit.
+    pub(crate) fn put_with_reserve(&mut self, Put { id, mark, changes }: Put, reserve: usize) -> Taken {
         if let Some((_, taken)) = self.answers.iter().find(|(answered, _)| *answered == id) {
             return taken.clone();
         }
@@ -164,7 +173,8 @@ impl Index {
             if before.map_or(entry.kind == Kind::Gone, |before| before.entry == entry) {
                 continue;
             }
-            if before.is_none() && self.files.len() - self.gone.len() >= MAX_FILES {
+            let places = MAX_FILES + if is_notebook(name.as_path()) { reserve } else { 0 };
+            if before.is_none() && self.files.len() - self.gone.len() >= places {
                 taken.refused += 1;
                 continue;
             }
@@ -322,6 +332,25 @@ mod tests {
             mark: Mark::named(host),
             changes: vec![change],
         })
+    }
+
+    #[test]
+    fn a_full_index_takes_notebooks_except_from_commands_of_the_first_format() {
+        let mut index = Index::default();
+        let empty = |number| (Name::default().with(&format!("{number:06}")), Known::default());
+        index.files.extend((0..MAX_FILES).map(empty));
+        assert_eq!(put(&mut index, 1, "a", "/projects/p/data", file(1), 0).refused, 1);
+        assert_eq!(put(&mut index, 2, "a", "/projects/p/a.ipynb", file(1), 0).refused, 0);
+        let old = Put {
+            id: 3,
+            mark: Mark::named("a"),
+            changes: vec![crate::shelf::change(
+                name("/projects/p/b.ipynb"),
+                file(1).kind,
+                file(1).stamp,
+            )],
+        };
+        assert_eq!(index.put_with_reserve(old, 0).refused, 1);
     }
 
     #[test]

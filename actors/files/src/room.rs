@@ -81,7 +81,7 @@ impl Demand<'_> {
     }
 }
 
-fn is_notebook(path: &Path) -> bool {
+pub(crate) fn is_notebook(path: &Path) -> bool {
     path.extension().is_some_and(|ending| ending == "ipynb")
 }
 

@@ -5,11 +5,12 @@ use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, WATCH_PATIENCE, rea
 use nbos_consensus::{Group, stored};
 use nbos_mesh::Mesh;
 use nbos_mesh::codec::to_bytes;
+use nbos_protocol::Level;
 use serde::{Deserialize, Serialize};
 
 use crate::client::IndexClient;
 use crate::index::Put;
-use crate::machine::FORMAT;
+use crate::machine::{FORMAT, RESERVE_FORMAT};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum FilesRequest {
@@ -43,7 +44,11 @@ impl Handler for Arguments {
     fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Answer> {
         Box::pin(async move {
             match read(request)? {
-                FilesRequest::Put(put) => Ok(self.group.propose(stored::encode(FORMAT, &put), AGREE_WITHIN).await?),
+                FilesRequest::Put(put) => {
+                    let has_reserve = self.mesh.levels().oldest >= Level::GAPS;
+                    let command = stored::encode(if has_reserve { RESERVE_FORMAT } else { FORMAT }, &put);
+                    Ok(self.group.propose(command, AGREE_WITHIN).await?)
+                }
                 FilesRequest::Version => {
                     self.group.linearize(AGREE_WITHIN).await?;
                     Ok(to_bytes(&self.register.mirror.read().version()))

@@ -126,6 +126,10 @@ async fn notebooks_kernels_and_files_are_their_owners_until_they_are_shared() {
         .nbos(&["share", &kernel.id[..8], "bob", "--run", "--token", &ada.token])
         .await;
     assert_eq!(shared.stdout, "USER  MAY\nbob   run\n", "{}", shared.stderr);
+    assert!(
+        shared.stderr.contains("trusts bob with your whole account"),
+        "{shared:?}"
+    );
 
     let made = audited(
         &cluster,

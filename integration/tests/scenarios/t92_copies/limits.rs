@@ -127,3 +127,19 @@ async fn heavy_every_cell_hears_of_an_older_file_while_the_newest_finds_no_room(
     }
     hosts.end().await;
 }
+
+#[tokio::test]
+async fn heavy_a_notebook_travels_from_a_folder_with_too_many_files() {
+    if is_done("limits::heavy_a_notebook_travels_from_a_folder_with_too_many_files") {
+        return;
+    }
+    let mut hosts = Hosts::with_disks(200).await;
+    let ([a, b, _], (_, mut cells)) = (Gateway::all(&hosts), project(&hosts, "p").await);
+    let fills = "os.makedirs('deep/below')\nfor n in range(10_001): open(str(n), 'w').close()";
+    assert!(cells.run(&Execute::new(fills)).await.stderr().contains("NB0914"));
+    let saved = notebook(5, &["kept"]);
+    a.save("p/deep/below/new.ipynb", &saved).await;
+    hosts.kill_9("h1");
+    assert_eq!(b.read("p/deep/below/new.ipynb?type=file").await, saved);
+    hosts.end().await;
+}

@@ -179,7 +179,8 @@ class Apply:
             if item.startswith(imports.KEY_PREFIX):
                 session.imports.undo(item)
             if item == OPENED.key:
-                OPENED.write({})
+                OPENED.forget()
+                session.ambient_seen.pop(item, None)
             if item == history.LAST_KEY:
                 session.history.install_last(history.NO_MARKS)
             with quietly(session, [item]):

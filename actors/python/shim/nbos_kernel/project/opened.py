@@ -54,7 +54,7 @@ class Opened(Setting):
 
     def __init__(self) -> None:
         # A node of an earlier release would run cells without keeping this record true.
-        self.is_understood = True
+        self.is_understood = False
         self.root = ""
         # The keys of these three are the paths as pickles have them.
         self._stored: dict[str, _Stored] = {}
@@ -125,6 +125,12 @@ class Opened(Setting):
         self._stored = {key: _Stored(Identity(*own), version, since) for key, (own, version, since) in value.items()}
         self._held = {key: held for key, held in self._held.items() if key in value}
         self._unchecked, self._is_used, self._has_changed = dict(self._stored), True, False
+        self.is_understood = True
+
+    def forget(self) -> None:
+        """A checkout leads to a state without this record."""
+        self.write({})
+        self._is_used = False
 
 
 # The process has one, because kinds ask it while they are pickled and loaded.
