@@ -53,7 +53,7 @@ def _handle(path: str) -> bytes:
 
 def search(wanted: Identity, folders: list[str]) -> str | None:
     """The file's path below these folders. A file in a hidden folder, like the trash, counts as deleted."""
-    queue = deque(it for it in folders if wanted.handle and (found := identity(it)) and found.disk == wanted.disk)
+    queue = deque(it for it in folders if (found := identity(it)) and found.disk == wanted.disk)
     left = _MOST_SEARCHED
     while queue:
         with suppress(OSError), os.scandir(queue.popleft()) as entries:

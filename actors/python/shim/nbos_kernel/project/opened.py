@@ -86,6 +86,8 @@ class Opened(Setting):
         there, is_one_machine = identity(path), DISKS.carries is None
         if there != stored.identity and (is_one_machine or stored.differs(path)):
             renamed = search(stored.identity, list(dict.fromkeys([os.path.dirname(path), self.root or os.getcwd()])))
+            if renamed is not None and not stored.identity.handle and (stored.version is None or stored.differs(renamed)):
+                renamed = None  # a new file may have got the inode
             is_same_disk = is_one_machine and there is not None and there.disk == stored.identity.disk
             if renamed is None and is_same_disk and stored.version and os.path.getsize(path) != stored.version[0]:
                 raise OSError("another file has taken its name")
