@@ -331,7 +331,7 @@ def _borrowed(pickler: StatePickler, array: Any, lender: Any) -> Any:
     """A reduce value for an array in memory that something else owns; None if that cannot be told apart
     from memory of its own."""
     if isinstance(array, numpy.memmap):
-        return _mapped(pickler, array)
+        return _mapped(pickler, array, lender)
     if type(lender).__module__ == "mmap":
         return pickler.pin(array, "it lies in mapped memory")
     if f"{type(lender).__module__}.{type(lender).__qualname__}" == "sklearn.tree._tree.Tree":
@@ -356,9 +356,9 @@ def _of_a_tree(array: Any, lender: Any) -> Any:
     return (arrays.part_of_tree, (lender, same[0])) if same else None
 
 
-def _mapped(pickler: StatePickler, array: Any) -> Any:
+def _mapped(pickler: StatePickler, array: Any, mapping: Any) -> Any:
     """A memory-mapped file: mapped again where it is loaded. A private mapping brings its content."""
-    path = DESCRIPTORS.path_of(array.base, os.path.abspath(array.filename)) if isinstance(array.filename, (str, os.PathLike)) else None
+    path = DESCRIPTORS.path_of(mapping, os.path.abspath(array.filename)) if isinstance(array.filename, (str, os.PathLike)) else None
     if path is None or not os.path.isfile(path):
         return pickler.pin(array, "the file it maps has no name")
     if (why := DISKS.why_it_stays(path)) is not None:

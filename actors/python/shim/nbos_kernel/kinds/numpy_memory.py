@@ -11,6 +11,7 @@ from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.project import renames
+from nbos_kernel.project.identity import DESCRIPTORS
 from nbos_kernel.project.opened import OPENED
 from nbos_kernel.stored import stored
 
@@ -256,6 +257,7 @@ def mapped(name: str, path: str, cls: Any, dtype: Any, mode: str, offset: int, s
         made = numpy.memmap(OPENED.to_open(path), dtype, "r+" if mode == "w+" else mode, offset, shape, order)
     except (OSError, ValueError) as error:
         return absent(name, "memmap", f"{renames.to_open(path)}: {error}")
+    DESCRIPTORS.path_of(made.base, str(made.filename))  # the array is about to get its old name, which may be another file's
     made.mode = mode
     if content is not None:
         plain = in_memory_order(made.view(numpy.ndarray)).reshape(-1)

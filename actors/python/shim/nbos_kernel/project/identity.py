@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import ctypes
 import functools
+import mmap
 import os
+import weakref
 from collections import deque
+from collections.abc import MutableMapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -80,7 +83,9 @@ class Descriptors:
 
     def __init__(self) -> None:
         self._numbers: dict[Inode | None, int] = {}
-        self._owners: dict[tuple[int, str], Inode | None] = {}
+        self._mappings: MutableMapping[Any, Inode] = weakref.WeakKeyDictionary()
+        # A connection has no weak references, and may have several files.
+        self._connections: MutableMapping[Any, Inode] = {}
 
     def all(self) -> dict[Inode | None, int]:
         self._numbers = {inode(number): number for number in map(int, os.listdir("/proc/self/fd"))}
@@ -90,12 +95,13 @@ class Descriptors:
     def path_of(self, owner: object, name: str) -> str | None:
         """The present path of the file that an object has opened by this absolute name, for objects that hide their descriptors.
         None if the file is deleted, or has lost that name before the object was first seen."""
-        key, path = (id(owner), name), renames.present(name)
-        for file in (self._owners.get(key), inode(path)):
+        known, key = (self._mappings, owner) if isinstance(owner, mmap.mmap) else (self._connections, (id(owner), name))
+        path = renames.present(name)
+        for file in (known.get(key), inode(path)):
             if file is not None and (number := self._number(file)) is not None:
-                if len(self._owners) >= _MOST_OWNERS:
-                    del self._owners[next(iter(self._owners))]
-                self._owners[key] = file
+                if len(known) >= _MOST_OWNERS:
+                    del known[next(iter(known))]
+                known[key] = file
                 return next((it for it in (path, os.readlink(f"/proc/self/fd/{number}")) if inode(it) == file), None)
         return None
 
