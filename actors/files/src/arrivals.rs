@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use nbos_objects::Chunks;
 
-use crate::entry::{Kind, is_missing};
+use crate::entry::is_missing;
 use crate::files::{Files, blocking};
 use crate::index::Known;
 use crate::name::Name;
 use crate::publish::{Published, Waits};
+use crate::write_files::Placed;
 
 /// As [`Files::publish`], together with the files that have come and gone during the session's cell.
 pub async fn publish_after_cell(
@@ -40,11 +41,24 @@ pub async fn publish_after_cell(
 }
 
 impl Files {
-    /// Whether this version was here, and a running cell may have deleted it. A directory above or below the cell's must not bring it back.
-    pub(crate) fn may_be_deleted(&self, name: &Name, known: &Known) -> bool {
-        let path = self.path(name);
-        let was_here = known.entry.kind != Kind::Gone && self.0.had.version(name) >= known.version;
-        was_here && self.0.workers.may_have_written(&path, i64::MAX) && is_gone(&path)
+    /// Places one version of a file, which the index had at its version `as_of`. A gateway's directory and a session's can hold the same
+    /// file, and each is brought up to date by itself. Neither may take back what the other has placed, or what a cell has done since.
+    pub(crate) fn place_in_turn(&self, name: &Name, known: &Known, as_of: u64, place: &dyn Fn() -> Placed) -> Placed {
+        let _turn = self.0.had.turn(name);
+        // This is asked first, because a cell's files are noted before it ends.
+        let cell_runs = self.0.workers.may_have_written(&self.path(name), i64::MAX);
+        let had = self.0.had.version(name);
+        if had > as_of {
+            return Placed::Here;
+        }
+        if cell_runs && had >= known.version {
+            return Placed::Changing;
+        }
+        let placed = place();
+        if matches!(placed, Placed::Here) {
+            self.arrive(name.clone(), known.version, &known.entry);
+        }
+        placed
     }
 }
 

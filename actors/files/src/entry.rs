@@ -95,6 +95,11 @@ impl Entry {
     }
 }
 
+/// The time at which a file was last written or renamed on this disk. An archive or `cp -p` sets the stamp's time back, but not this.
+pub(crate) fn touched(found: &Metadata) -> i64 {
+    found.ctime().saturating_mul(NS).saturating_add(found.ctime_nsec())
+}
+
 impl Stamp {
     pub(crate) fn of(found: &Metadata) -> Self {
         Self {

@@ -181,7 +181,7 @@ impl Files {
             obstacle = Some(error.to_string());
         }
         let (files, at) = (self.clone(), folder.to_owned());
-        let placed = blocking(move || files.place(&at, wanted, obstacle.as_deref())).await;
+        let placed = blocking(move || files.place(&at, wanted, version, obstacle.as_deref())).await;
         let mut lacks = here.lacks.lock();
         *lacks = Lacks {
             files: placed,
@@ -366,7 +366,7 @@ impl Files {
     }
 
     /// This version has come onto the disk.
-    fn arrive(&self, name: Name, version: u64, entry: &Entry) {
+    pub(crate) fn arrive(&self, name: Name, version: u64, entry: &Entry) {
         let path = self.path(&name);
         self.0.had.note(name, version, entry);
         if !matches!(entry.kind, Kind::Gone | Kind::Stays(_)) {
@@ -478,11 +478,12 @@ impl Files {
         &self,
         folder: &Path,
         wanted: Vec<(Name, Known)>,
+        as_of: u64,
         obstacle: Option<&str>,
     ) -> BTreeMap<Name, Option<String>> {
         let here = self.folder(folder);
         let _placing = here.placing.lock();
-        let (copied, mut wanted): (Vec<_>, Vec<_>) = wanted
+        let (copied, wanted): (Vec<_>, Vec<_>) = wanted
             .into_iter()
             .partition(|(_, known)| self.0.marks.see(&known.mark, &self.0.names) == Sight::Copied);
         let why = "this directory has the mark of another host's, a file '.nbos-…'; if it is a copy, delete that file";
@@ -490,8 +491,6 @@ impl Files {
             .into_iter()
             .map(|(name, _)| (name, Some(why.to_owned())))
             .collect();
-        let deleted = wanted.extract_if(.., |(name, known)| self.may_be_deleted(name, known));
-        lacking.extend(deleted.map(|(name, _)| (name, None)));
         let folders = {
             let index = self.0.index.mirror.read();
             let below = index.below(&self.name(folder));
@@ -510,12 +509,16 @@ impl Files {
             }
         };
         let paths = versions.iter().map(|(path, (_, known))| (path.clone(), known.clone()));
-        for (path, placed) in placer.put_all(paths.collect()) {
-            let Some((name, known)) = versions.get(&path) else {
+        let in_turn = |path: &Path, place: &dyn Fn() -> Placed| {
+            let (name, known) = versions[path];
+            self.place_in_turn(name, known, as_of, place)
+        };
+        for (path, placed) in placer.put_all(paths.collect(), in_turn) {
+            let Some((name, _)) = versions.get(&path) else {
                 continue;
             };
             match placed {
-                Placed::Here => self.arrive(name.clone(), known.version, &known.entry),
+                Placed::Here => {}
                 Placed::Changing => {
                     lacking.insert(name.clone(), None);
                 }

@@ -8,7 +8,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::entry::{Entry, Kind, Stamp};
+use crate::entry::{Entry, Kind, Stamp, touched};
 use crate::files::{Files, blocking};
 use crate::publish::shown;
 
@@ -88,8 +88,8 @@ impl Files {
             Ok(Some(found)) if found.kind == Kind::Gone => known.has_content(),
             Ok(Some(found)) => {
                 let is_same = known.stamp.is(found.stamp) && known.kind != Kind::Gone;
-                let is_new =
-                    found.stamp.changed >= since && !self.0.workers.may_have_written(path, found.stamp.changed);
+                let written = fs::symlink_metadata(path).map_or(found.stamp.changed, |found| touched(&found));
+                let is_new = written >= since && !self.0.workers.may_have_written(path, written);
                 found.has_content() && is_new && !is_same
             }
             Ok(None) | Err(_) => false,

@@ -18,7 +18,7 @@ use nix::fcntl::{AT_FDCWD, OFlag, posix_fallocate};
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
-use crate::entry::{Entry, Kind, Piece, Stamp, is_missing};
+use crate::entry::{Entry, Kind, Piece, Stamp, is_missing, touched};
 use crate::index::{KEPT, Known};
 use crate::mark::PREFIX;
 use crate::sqlite;
@@ -69,8 +69,13 @@ impl<'a> Placer<'a> {
         })
     }
 
-    /// Makes all of these paths what they were where they were written, and says what became of each.
-    pub(crate) fn put_all(&self, mut wanted: Vec<(PathBuf, Known)>) -> Vec<(PathBuf, Placed)> {
+    /// Makes all of these paths what they were where they were written, and says what became of each. `in_turn` performs each step,
+    /// or leaves it out.
+    pub(crate) fn put_all(
+        &self,
+        mut wanted: Vec<(PathBuf, Known)>,
+        in_turn: impl Fn(&Path, &dyn Fn() -> Placed) -> Placed,
+    ) -> Vec<(PathBuf, Placed)> {
         // First what is gone, from the leaves; then directories, from the root, and what is in them.
         wanted.sort_by(|(one, _), (other, _)| one.cmp(other));
         let (mut gone, rest): (Vec<_>, Vec<_>) = wanted
@@ -82,7 +87,7 @@ impl<'a> Placer<'a> {
             .partition(|(_, known)| known.entry.kind == Kind::Folder);
         let mut placed: Vec<(PathBuf, Placed)> = Vec::new();
         for (path, known) in gone.iter().chain(&folders).chain(&files) {
-            placed.push((path.clone(), self.put(path, known)));
+            placed.push((path.clone(), in_turn(path, &|| self.put(path, known))));
         }
         for (path, placed) in placed.iter_mut().filter(|(_, placed)| matches!(placed, Placed::Here)) {
             let database = sqlite::database_of(path).unwrap_or(path);
@@ -127,7 +132,7 @@ impl<'a> Placer<'a> {
         self.make_parents(path)?;
         let at = self.links.entry(path)?;
         let Some(found) = found_at(&at)? else {
-            return self.replace(&at, None, known).map(|()| Placed::Here);
+            return self.replace(&at, None, known);
         };
         let is_here = match &entry.kind {
             Kind::Folder => found.is_dir(),
@@ -144,13 +149,10 @@ impl<'a> Placer<'a> {
             }
             return Ok(Placed::Here);
         }
-        if !found.is_dir()
-            && !is_known(path, &found, known)
-            && self.workers.may_have_written(path, Stamp::of(&found).changed)
-        {
+        if !found.is_dir() && !is_known(path, &found, known) && self.workers.may_have_written(path, touched(&found)) {
             return Ok(Placed::Changing);
         }
-        self.replace(&at, Some(&found), known).map(|()| Placed::Here)
+        self.replace(&at, Some(&found), known)
     }
 
     fn set_mode(&self, path: &Path, mode: u32) -> io::Result<()> {
@@ -210,21 +212,21 @@ impl<'a> Placer<'a> {
         fs::remove_file(path)
     }
 
-    fn replace(&self, path: &Path, found: Option<&Metadata>, known: &Known) -> io::Result<()> {
+    fn replace(&self, path: &Path, found: Option<&Metadata>, known: &Known) -> io::Result<Placed> {
         let entry = &known.entry;
         if entry.kind == Kind::Folder {
             make_room(path, found, known)?;
-            return DirBuilder::new().mode(0o700).create(path);
+            return DirBuilder::new().mode(0o700).create(path).map(|()| Placed::Here);
         }
         if let (Kind::File(pieces), Some(found)) = (&entry.kind, found.filter(|found| found.is_file())) {
             if !is_known(path, found, known) && self.holds(path, found, pieces)? {
-                return mark(&open_plain(path)?, entry);
+                return mark(&open_plain(path)?, entry).map(|()| Placed::Here);
             }
             // Variables that came from elsewhere have it open or mapped, and are to see the new content.
             if is_known(path, found, known) && self.is_open(found) {
                 let file = OpenOptions::new().write(true).custom_flags(PLAIN.bits()).open(path)?;
                 reserve(&file, found, entry.stamp.size)?;
-                return self.write(&file, entry, pieces);
+                return self.write(&file, entry, pieces).map(|()| Placed::Here);
             }
         }
         let part = path.with_file_name(format!("{PREFIX}part-{}", uuid::Uuid::new_v4().simple()));
@@ -240,10 +242,16 @@ impl<'a> Placer<'a> {
                 file.and_then(|file| self.write(&file, entry, pieces))
             }
         };
-        let put = made
-            .and_then(|()| make_room(path, found, known))
-            .and_then(|()| fs::rename(&part, path));
-        if put.is_err() {
+        let put = made.and_then(|()| {
+            // A cell may have written the file during the copy.
+            let facts = |found: &Metadata| (found.ino(), touched(found), Stamp::of(found));
+            if found_at(path)?.as_ref().map(facts) != found.map(facts) {
+                return Ok(Placed::Changing);
+            }
+            make_room(path, found, known)?;
+            fs::rename(&part, path).map(|()| Placed::Here)
+        });
+        if !matches!(put, Ok(Placed::Here)) {
             let _ = fs::remove_file(&part);
         }
         put

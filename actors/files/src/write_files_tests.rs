@@ -23,6 +23,8 @@ struct Hosts {
     content: BTreeMap<BlobId, Bytes>,
     brought: [u64; 2],
     workers: Workers,
+    /// A script that runs on the receiving host in the middle of a copy.
+    meanwhile: Option<&'static str>,
 }
 
 impl Hosts {
@@ -37,6 +39,7 @@ impl Hosts {
             content: BTreeMap::new(),
             brought: [0, 0],
             workers: Workers::default(),
+            meanwhile: None,
         }
     }
 
@@ -96,7 +99,12 @@ impl Hosts {
         let news = self.index.since(self.brought[host]);
         let wanted = news.map(|(name, known)| (names.path(name), known.clone())).collect();
         self.brought[host] = self.index.version();
-        let content = |piece: &Piece| Ok(self.content[&piece.chunk].clone());
+        let content = |piece: &Piece| {
+            if let Some(script) = self.meanwhile {
+                self.shell(host, script);
+            }
+            Ok(self.content[&piece.chunk].clone())
+        };
         let placer = Placer::new(
             &root,
             nbos_isolation::Links::Refused,
@@ -105,7 +113,7 @@ impl Hosts {
             &content,
         )
         .expect("a directory");
-        let placed = placer.put_all(wanted);
+        let placed = placer.put_all(wanted, |_, place| place());
         placed
             .into_iter()
             .filter_map(|(path, placed)| match placed {
@@ -285,4 +293,14 @@ fn a_cache_does_not_keep_a_deleted_directory_alive() {
     hosts.publish(0);
     hosts.bring(1);
     assert!(!hosts.root(1).join("repo").exists());
+}
+
+#[test]
+fn a_file_that_is_written_during_the_copy_is_not_overwritten() {
+    let mut hosts = Hosts::new();
+    hosts.shell(0, "echo theirs > a");
+    hosts.publish(0);
+    hosts.meanwhile = Some("echo mine > a");
+    assert_eq!(hosts.bring(1).len(), 1);
+    hosts.shell(1, "grep -q mine a; test \"$(ls -A)\" = a");
 }

@@ -67,3 +67,41 @@ async fn heavy_a_listing_does_not_bring_back_what_a_running_cell_has_deleted() {
     assert_eq!([a.get("p/job").await.status, b.get("p/job").await.status], [404, 404]);
     hosts.end().await;
 }
+
+#[tokio::test]
+async fn a_listing_does_not_take_back_a_file_that_a_running_cell_has_given_an_old_time() {
+    if is_done("arrivals::a_listing_does_not_take_back_a_file_that_a_running_cell_has_given_an_old_time") {
+        return;
+    }
+    let hosts = Hosts::with_disks(50).await;
+    let ([a, b, c], (_, mut cells)) = (Gateway::all(&hosts), project(&hosts, "p").await);
+    let waits = hosts.path("waits");
+    b.save("p/job", "mine").await;
+    cells
+        .ok("shutil.copy2('job', 'first'); os.system('tar cf job.tar job')")
+        .await;
+    let unpacks = "open('job', 'w').write('mine'); os.utime('job', (9, 9))";
+    for (code, clashes) in [
+        ("os.system('tar xf job.tar')", false),
+        ("shutil.copy2('first', 'job')", false),
+        ("os.replace('first', 'job')", false),
+        (unpacks, true),
+    ] {
+        b.save("p/job", "theirs").await;
+        let code =
+            format!("time.sleep(0.05); {code}; os.mknod({waits:?})\nwhile os.path.exists({waits:?}): time.sleep(0.01)");
+        let lists = async {
+            holds("the cell has written", LONG, async || waits.exists()).await;
+            if clashes {
+                b.save("p/job", "theirs again").await;
+            }
+            a.read("p").await;
+            std::fs::remove_file(&waits).expect("the flag");
+        };
+        tokio::join!(cells.ok(&code), lists);
+        assert_eq!(cells.value("open('job').read()").await, "mine", "{code}");
+        assert_eq!(c.read("p/job").await, "mine", "{code}");
+        assert_eq!(c.get("p/job.kept-1").await.status == 200, clashes, "{code}");
+    }
+    hosts.end().await;
+}

@@ -257,7 +257,7 @@ def mapped(name: str, path: str, cls: Any, dtype: Any, mode: str, offset: int, s
         made = numpy.memmap(OPENED.to_open(path), dtype, "r+" if mode == "w+" else mode, offset, shape, order)
     except (OSError, ValueError) as error:
         return absent(name, "memmap", f"{renames.to_open(path)}: {error}")
-    DESCRIPTORS.path_of(made.base, str(made.filename))  # the array is about to get its old name, which may be another file's
+    DESCRIPTORS.note(made.base, str(made.filename))
     made.mode = mode
     if content is not None:
         plain = in_memory_order(made.view(numpy.ndarray)).reshape(-1)

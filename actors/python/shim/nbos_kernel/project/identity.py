@@ -92,6 +92,11 @@ class Descriptors:
         self._numbers.pop(None, None)
         return self._numbers
 
+    def note(self, mapping: object, path: str) -> None:
+        """A file was just mapped. Its array is about to get its old name, which may be another file's."""
+        if (file := inode(path)) is not None:
+            self._mappings[mapping] = file
+
     def path_of(self, owner: object, name: str) -> str | None:
         """The present path of the file that an object has opened by this absolute name, for objects that hide their descriptors.
         None if the file is deleted, or has lost that name before the object was first seen."""
