@@ -24,7 +24,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``directory``        what changed below the working directory, and what came from elsewhere
   - ``courier``          sends files while their cell runs; ``ripeness``  which of them are finished
   - ``disks``            which files only this host has; ``renames``  where the files of stored objects are after a rename
-  - ``identity``         which file a path or an object means; ``opened``  whether a stored object gets its own file again
+  - ``identity``         which file a path or an object means
   - ``tree``             one look at all that is there; ``watch``  which files have changed, beside many
 - ``packages/``  what notebooks install, which belongs to their project
   - ``environment``      the virtual environment over the cluster's, and how a process takes it on; ``installed``  what is in it
@@ -45,6 +45,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``setting``          what each piece of it can be asked, and rows for most pieces; ``places``  those that share objects with variables
   - ``ambient``          plain data of the process: ``environment``, ``paths``, ``formats`` of files, ``sources`` of code made at run time,
     random ``generators``, switches of the ``process``; ``collector``  holds the garbage collector off
+  - ``opened``           the files that stored objects have open, so that each gets its own again
   - ``visible``          ``CUDA_VISIBLE_DEVICES``: the numbers that the notebook writes there, and the libraries that read it
   - ``imports``          installed modules that the notebook loaded; ``module_table``  those that it blocked or took out
   - ``modules``          modules that are its own and travel by value

@@ -9,6 +9,7 @@ import pytest
 import nbos_kernel.graph.pickler  # noqa: F401 - it loads the rare settings
 from nbos_kernel.settings.ambient import providers
 from nbos_kernel.settings.libraries import libraries
+from nbos_kernel.settings.opened import Opened
 from nbos_kernel.settings.places import PLACE_PREFIX, Places, Scope
 from nbos_kernel.settings.registries import registries
 from nbos_kernel.settings.setting import Setting, Switches, Value
@@ -20,9 +21,18 @@ MEMBERS = (
 )
 
 
+@pytest.mark.parametrize("is_understood", [False, True])
+def test_the_record_of_open_files_is_not_sent_beside_older_nodes(is_understood: bool) -> None:
+    opened = Opened()
+    opened.is_understood = is_understood
+    with open(__file__):
+        opened.to_store(__file__)
+        assert (opened.read() is not None) == is_understood
+
+
 def test_nodes_of_other_versions_know_the_keys() -> None:
     shell = SimpleNamespace(compile=SimpleNamespace(flags=0), user_ns={})
-    assert sorted(it.key for it in providers(shell)) == sorted(DATA.split())
+    assert sorted(it.key for it in providers(shell)) == sorted([*DATA.split(), "@opened"])
     assert sorted(it.key for it in [*registries(), *libraries()]) == sorted(f"{PLACE_PREFIX}registry:{name}" for name in MEMBERS.split())
 
 

@@ -35,9 +35,9 @@ from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, absent, is_absent
 from nbos_kernel.objects.segments import AsLoaded
 from nbos_kernel.packages import environment
 from nbos_kernel.packages.parcel import KEY_PREFIX as PACKAGE
-from nbos_kernel.project.opened import OPENED
 from nbos_kernel.settings import collector, history, imports
 from nbos_kernel.settings.generators import KEYS as GENERATORS
+from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.settings.places import COLLECTOR, is_place
 from nbos_kernel.settings.torch_options import neutral
 from nbos_kernel.settings.visible import VISIBLE, Postponed

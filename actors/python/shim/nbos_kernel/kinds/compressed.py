@@ -11,7 +11,7 @@ from nbos_kernel.kinds import paths
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.project import renames
-from nbos_kernel.project.opened import OPENED
+from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:

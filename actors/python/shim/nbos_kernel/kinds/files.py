@@ -17,7 +17,7 @@ from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.rebuild import Context, bare, set_state
 from nbos_kernel.project import renames
 from nbos_kernel.project.disks import DISKS
-from nbos_kernel.project.opened import OPENED
+from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:

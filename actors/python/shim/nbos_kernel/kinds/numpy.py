@@ -24,7 +24,7 @@ from nbos_kernel.objects.digests import Memory, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, Sharing, Type, full_name
 from nbos_kernel.project.disks import DISKS
 from nbos_kernel.project.identity import DESCRIPTORS
-from nbos_kernel.project.opened import OPENED
+from nbos_kernel.settings.opened import OPENED
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler

@@ -12,7 +12,7 @@ from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.survey import MANY
 from nbos_kernel.project import renames
 from nbos_kernel.project.identity import DESCRIPTORS
-from nbos_kernel.project.opened import OPENED
+from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.project import renames
 from nbos_kernel.project.identity import DESCRIPTORS
-from nbos_kernel.project.opened import OPENED
+from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:

@@ -41,7 +41,6 @@ from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
 from nbos_kernel.packages.extensions import Extensions
 from nbos_kernel.project.courier import Courier
-from nbos_kernel.project.opened import OPENED
 from nbos_kernel.run.cuda_watch import CudaWatch
 from nbos_kernel.run.debugger import Debugger
 from nbos_kernel.run.late_env import move
@@ -51,6 +50,7 @@ from nbos_kernel.run.shell import ZMQInteractiveShell
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.run.turns import TurnKernel
 from nbos_kernel.saves.points import Cell, warn
+from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
 from nbos_kernel.wire import questions, told
