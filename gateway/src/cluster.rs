@@ -18,7 +18,8 @@ use std::time::Duration;
 
 use nbos_control::{ControlHandle, ControlState};
 use nbos_mesh::{Mesh, PeerState};
-use nbos_protocol::{Code, NodeName, Refusal};
+use nbos_protocol::NodeName;
+use nbos_protocol::internal::ErrorCode;
 use nbos_web::{CONTROL_WITHIN, ControlView, Error};
 use tokio::sync::watch;
 
@@ -70,5 +71,5 @@ impl Cluster {
 }
 
 pub(crate) fn unexpected_answer() -> Error {
-    Error::Refused(Refusal::new(Code::UnexpectedAnswer, ANSWER_DOES_NOT_FIT))
+    Error::Refused(ErrorCode::UnexpectedAnswer.refusal(ANSWER_DOES_NOT_FIT))
 }

@@ -11,7 +11,7 @@ use nbos_control::{ControlHandle, LiveRules};
 use nbos_files::Files;
 use nbos_lab::{Lab, LabFiles, ServerParts};
 use nbos_mesh::Mesh;
-use nbos_protocol::Refusal;
+use nbos_protocol::internal::Coded;
 use nbos_protocol::rules::{Prices, Rules};
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::Users;
@@ -150,7 +150,7 @@ impl Gateway {
         let rules = extras.rules.unwrap_or_else(fixed);
         if !options.is_protected() && !listen.ip().is_loopback() {
             let error = Error::PlainHttp(listen);
-            tracing::warn!(code = %error.code(), %error, "the token and all code cross the network unencrypted");
+            tracing::warn!(code = %error.error_code(), %error, "the token and all code cross the network unencrypted");
         }
         let unusable = |source| Error::Bind { addr: listen, source };
         let listener = TcpListener::bind(listen).map_err(unusable)?;
@@ -299,5 +299,5 @@ fn children(mesh: Mesh, http: HttpArguments) -> [ChildSpec; 4] {
 }
 
 fn supervision(error: &nbos_supervision::Error) -> Error {
-    Error::Refused(Refusal::new(error.code(), error.to_string()))
+    Error::Refused(error.refusal())
 }

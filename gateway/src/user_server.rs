@@ -14,7 +14,8 @@ use actix_web::http::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::TokenHash;
 use nbos_lab::ServerParts;
-use nbos_protocol::{KernelSpec, Subcode};
+use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ErrorCode;
 use nbos_python::Guard;
 use nbos_web::{Caller, ControlView, Error, Proof};
 use parking_lot::Mutex;
@@ -188,5 +189,5 @@ impl Server {
 
 fn unusable(why: impl std::fmt::Display) -> Error {
     let why = format!("your Jupyter server for exports and extensions cannot be used: {why}");
-    Error::Refused(Subcode::UserServerUnusable.refusal(why))
+    Error::Refused(ErrorCode::UserServerUnusable.refusal(why))
 }

@@ -3,7 +3,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use nbos_protocol::{NodeName, Refusal, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{NodeName, Refusal};
 
 use crate::accountant::AccountsRequest;
 use crate::book::{Book, Booking, Use};
@@ -19,7 +20,7 @@ impl Accounts {
 
     /// Adds the usage of a copy. A second call adds nothing.
     pub async fn restore(&self, copy: &[u8]) -> Result<(), Refusal> {
-        let book = read::<format1::Book, Book>(copy).map_err(|error| Subcode::BackupDamaged.refusal(error))?;
+        let book = read::<format1::Book, Book>(copy).map_err(|error| ErrorCode::BackupDamaged.refusal(error))?;
         self.book(Booking::Restore(Box::new(book))).await.map(drop)
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::users::{Limit, Person, Resource};
-use nbos_protocol::{Code, KernelId, NodeName, Refusal};
+use nbos_protocol::{KernelId, NodeName, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::sums::Total;
@@ -172,7 +173,7 @@ impl Book {
 
     /// Whether a kernel may have so many GPUs or bytes. A refusal that no wait can end comes first.
     fn judge(&self, limits: &[Limit], kernel: KernelId, wanted: u64, now_us: u64) -> Verdict {
-        let reached = |why: String| Err(Refusal::new(Code::LimitReached, why));
+        let reached = |why: String| Err(ErrorCode::LimitReached.refusal(why));
         let (mut warning, mut wait) = (None, None);
         for limit in limits {
             let used = self.used(limit, |other| other != kernel, now_us).unwrap_or_default();
@@ -194,8 +195,8 @@ impl Book {
             }
         }
         match wait {
-            Some(why) => Err(Refusal::new(Code::LimitInUse, why)),
-            None => Ok(warning.map(|share| format!("[{}] {share} are used\n", Code::LimitNear))),
+            Some(why) => Err(ErrorCode::LimitInUse.refusal(why)),
+            None => Ok(warning.map(|share| format!("[{}] {share} are used\n", ErrorCode::LimitNear))),
         }
     }
 

@@ -1,3 +1,4 @@
+use nbos_protocol::Code;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

@@ -2,9 +2,10 @@
 
 use nbos_consensus::service::{Client, Handler};
 use nbos_mesh::Mesh;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::usage::UsageRecord;
 use nbos_protocol::users::Limit;
-use nbos_protocol::{Code, NodeName, Refusal};
+use nbos_protocol::{NodeName, Refusal};
 use serde::de::DeserializeOwned;
 
 use crate::accountant::{AccountsRequest, Arguments};
@@ -47,6 +48,6 @@ impl Accounts {
     pub(crate) async fn ask<A: DeserializeOwned>(&self, request: &AccountsRequest) -> Result<A, Refusal> {
         let unanswered = |why| format!("no control node answers for the accounts: {why}");
         let answer = self.0.ask(request).await;
-        answer.map_err(|why| Refusal::new(Code::NoControlNode, unanswered(why)))
+        answer.map_err(|why| ErrorCode::NoControlNode.refusal(unanswered(why)))
     }
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::{Limit, Person, Resource, Users};
-use nbos_protocol::{Code, KernelId, Refusal};
+use nbos_protocol::{KernelId, Refusal};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -123,13 +124,14 @@ impl Meter {
                     limits,
                 })
                 .await;
-            let warning = verdict.inspect_err(|refusal| metered.is_claimed = refusal.code == Code::NoControlNode)?;
+            let warning =
+                verdict.inspect_err(|refusal| metered.is_claimed = refusal.has_code(ErrorCode::NoControlNode))?;
             metered.note();
             Ok((metered, warning))
         });
         claim
             .await
-            .map_err(|error| Refusal::new(Code::NoControlNode, error.to_string()))?
+            .map_err(|error| ErrorCode::NoControlNode.refusal(error.to_string()))?
     }
 
     /// The lowest limit on what this person's kernels store.
@@ -154,7 +156,7 @@ impl Meter {
             })
             .await
         {
-            Err(refusal) if refusal.code == Code::NoControlNode => Ok(None),
+            Err(refusal) if refusal.has_code(ErrorCode::NoControlNode) => Ok(None),
             verdict => verdict,
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_protocol::internal::Coded;
 use nbos_supervision::SpawnTask as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -90,7 +91,7 @@ impl Actor for RaftGroup {
                 if let Some(error) = running.replica.machine.failure() {
                     // A new start would apply the same command again, and fail again. This group stays stopped; the node's other groups go
                     // on.
-                    tracing::error!(code = %error.code(), %error, "replica stays stopped");
+                    tracing::error!(code = %error.error_code(), %error, "replica stays stopped");
                     running.replica.trouble.send_replace(Some(error));
                     myself.stop(Some(why));
                     return Ok(());

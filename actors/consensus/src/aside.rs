@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use nbos_protocol::internal::Coded;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 
@@ -80,7 +81,7 @@ pub(crate) async fn mend(dir: &Path, log: &Log, owner: &Owner, copies: Copies) -
     });
     let place = moving.await.map_err(io::Error::other).flatten();
     let place = place.map_err(|why| file.damaged(&format!("{error}; it cannot be put aside: {why}")))?;
-    tracing::warn!(code = %error.code(), %error, place = %place.display(), "stored state of a replica is put aside");
+    tracing::warn!(code = %error.error_code(), %error, place = %place.display(), "stored state of a replica is put aside");
     if !is_enough {
         log.forget(owner).await?;
         mark.set(Loss::Entries).map_err(failed)?;

@@ -4,7 +4,8 @@ use std::io;
 use std::path::PathBuf;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
 
 use crate::id::{GroupId, ReplicaId};
 use crate::types::Voters;
@@ -56,42 +57,39 @@ pub enum Error {
     AlreadyRunning { group: GroupId },
 
     /// openraft or the supervisor refused an operation that always succeeds in a working group. Causes that are newer than this enum
-    /// are here too, because programs match it in full: their `why` begins with a [`Subcode`], which [`Error::subcode`] gives.
+    /// are here too, because programs match it in full: their `why` begins with a special code, which [`Error::subcode`] gives.
     #[error("{}", internal(.group, .why))]
     Internal { group: GroupId, why: String },
 }
 
-impl Error {
-    /// The stable code; its page is `docs/errors/CODE.md`.
-    pub fn code(&self) -> Code {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Error::LogDamaged { .. } => Code::LogDamaged,
-            Error::LogUnavailable { .. } => Code::LogUnavailable,
-            Error::LogFailed { .. } => Code::LogFailed,
-            Error::NoLeader { .. } => Code::NoLeader,
-            Error::Timeout { .. } => Code::OutcomeUnknown,
-            Error::NotMember { .. } => Code::NotAMember,
-            Error::Stopped { .. } => Code::ReplicaStopped,
-            Error::SnapshotDamaged { .. } => Code::SnapshotDamaged,
-            Error::MembersChanged { .. } => Code::MembersNotChanged,
-            Error::BadGroupId { .. } => Code::BadGroupName,
-            Error::TooLarge { .. } => Code::CommandTooLarge,
-            Error::AlreadyRunning { .. } => Code::GroupAlreadyRuns,
-            Error::Internal { .. } => self.subcode().map_or(Code::GroupFailed, Subcode::general),
-            Error::Recovering { .. } => Code::LogLost,
+            Error::LogDamaged { .. } => ErrorCode::LogDamaged,
+            Error::LogUnavailable { .. } => ErrorCode::LogUnavailable,
+            Error::LogFailed { .. } => ErrorCode::LogFailed,
+            Error::NoLeader { .. } => ErrorCode::NoLeader,
+            Error::Timeout { .. } => ErrorCode::OutcomeUnknown,
+            Error::NotMember { .. } => ErrorCode::NotAMember,
+            Error::Stopped { .. } => ErrorCode::ReplicaStopped,
+            Error::SnapshotDamaged { .. } => ErrorCode::SnapshotDamaged,
+            Error::MembersChanged { .. } => ErrorCode::MembersNotChanged,
+            Error::BadGroupId { .. } => ErrorCode::BadGroupName,
+            Error::TooLarge { .. } => ErrorCode::CommandTooLarge,
+            Error::AlreadyRunning { .. } => ErrorCode::GroupAlreadyRuns,
+            Error::Internal { why, .. } => {
+                CodedError::from_special(why).map_or(ErrorCode::GroupFailed, |cause| cause.code)
+            }
+            Error::Recovering { .. } => ErrorCode::LogLost,
         }
     }
+}
 
-    /// The special case of the code, if there is one.
-    pub fn subcode(&self) -> Option<Subcode> {
-        let Error::Internal { why, .. } = self else { return None };
-        Subcode::split(why).map(|(subcode, _)| subcode)
-    }
-
+impl Error {
     /// An entry or a snapshot has the right checksum, and the state machine cannot read it. The replica stays stopped.
     pub(crate) fn unreadable(group: &GroupId, what: &str, why: &str) -> Self {
         let why = format!("the replica of group {group} has stopped, because it cannot read {what}: {why}");
-        Self::special(Subcode::EntryUnreadable, group, &why)
+        Self::special(ErrorCode::EntryUnreadable, group, &why)
     }
 
     /// Nodes were restored from copies of different times, and the group has gone on without what this replica has applied.
@@ -100,13 +98,13 @@ impl Error {
             "replica {replica} of group {group} has applied entries that its group does not have; it starts again and learns the \
              group's state"
         );
-        Self::special(Subcode::LogWentBack, group, &why)
+        Self::special(ErrorCode::LogWentBack, group, &why)
     }
 
     /// The sender of a request has a log that contradicts what this replica has applied, and no majority for it.
     pub(crate) fn contradicts(group: &GroupId, sender: ReplicaId) -> Self {
         let why = format!("the log of replica {sender} of group {group} contradicts what the group has committed");
-        Self::special(Subcode::LogWentBack, group, &why)
+        Self::special(ErrorCode::LogWentBack, group, &why)
     }
 
     /// The control nodes of `cluster.toml` are not those with which the cluster was founded.
@@ -117,10 +115,10 @@ impl Error {
             "this cluster was founded with the control nodes {stored}, but cluster.toml names {wanted}. The file cannot change \
              them: give the role `control` to {stored} again, and use `nbos member add` and `nbos member remove`"
         );
-        Self::special(Subcode::ControlGroupDiffers, group, &why)
+        Self::special(ErrorCode::ControlGroupDiffers, group, &why)
     }
 
-    fn special(subcode: Subcode, group: &GroupId, why: &str) -> Self {
+    fn special(subcode: ErrorCode, group: &GroupId, why: &str) -> Self {
         Self::Internal {
             group: group.clone(),
             why: format!("{subcode}: {why}"),
@@ -130,7 +128,7 @@ impl Error {
 
 /// A subcode has to stay at the beginning of its message.
 fn internal(group: &GroupId, why: &str) -> String {
-    match Subcode::split(why) {
+    match CodedError::from_special(why) {
         Some(_) => why.to_owned(),
         None => format!("group {group} could not go on: {why}"),
     }
@@ -138,7 +136,7 @@ fn internal(group: &GroupId, why: &str) -> String {
 
 impl From<Error> for Refusal {
     fn from(error: Error) -> Self {
-        Self::new(error.code(), error.to_string())
+        error.refusal()
     }
 }
 

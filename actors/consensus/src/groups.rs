@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_mesh::{NodeName, codec};
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle};
 use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
@@ -378,11 +378,12 @@ impl Groups {
     /// # Errors
     /// `NB0307` when the replica that is addressed does not run here.
     pub async fn deliver(&self, node: &NodeName, body: &[u8]) -> Result<Bytes, CallError> {
-        let refused = |code: Code, message: String| CallError::Refused(Refusal::new(code, message));
+        let refused = |code: ErrorCode, message: String| CallError::Refused(code.refusal(message));
         let Ok(_permit) = self.inner.requests.try_acquire() else {
-            return Err(refused(Code::TooManyMessages, "too many requests at once".into()));
+            return Err(refused(ErrorCode::TooManyMessages, "too many requests at once".into()));
         };
-        let envelope: RpcEnvelope = codec::decode(body).map_err(|error| refused(error.code(), error.to_string()))?;
+        let envelope: RpcEnvelope =
+            codec::decode(body).map_err(|error| refused(error.error_code(), error.to_string()))?;
         self.inner.absences.summon(&envelope.group).await;
         let replica = self.inner.running.lock().get(&envelope.group).cloned();
         let is_for_any = matches!(envelope.ask, Ask::Rescue(_));
@@ -391,13 +392,13 @@ impl Groups {
                 group: envelope.group,
                 replica: envelope.to,
             };
-            return Err(refused(error.code(), error.to_string()));
+            return Err(refused(error.error_code(), error.to_string()));
         };
         let answer = match envelope.ask {
             Ask::Rescue(step) => replica.rescue(step).await,
             ask => replica.receive(node, envelope.from, ask).await,
         };
-        answer.map_err(|error| refused(error.code(), error.to_string()))
+        answer.map_err(|error| refused(error.error_code(), error.to_string()))
     }
 
     /// Tells the groups that a node is lost: every group that it led and that has a replica here elects a new leader when the lost leader's

@@ -36,6 +36,7 @@ mod quorum_loss_mute;
 mod recall;
 mod receive;
 mod recovery;
+mod released;
 mod replica;
 mod rescue;
 mod rollback;

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
+use nbos_protocol::internal::Coded;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
@@ -142,7 +143,7 @@ impl Inner {
         if self.state.blocking_lock().last < stored {
             return Err(error.into());
         }
-        tracing::warn!(code = %error.code(), %error, "snapshot is written again from memory");
+        tracing::warn!(code = %error.error_code(), %error, "snapshot is written again from memory");
         let _writing = self.writing.lock();
         let copy = self.copy()?;
         if copy.meta.last_log_id < *self.stored.lock() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use nbos_mesh::{Mesh, NodeName, PeerState, PeerStatus, Post};
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_supervision::{ChildSpec, Restart, SpawnTask as _, SupervisorHandle};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -64,9 +64,7 @@ impl Transport for MeshTransport {
                     nbos_mesh::Error::Busy(_)
                     | nbos_mesh::Error::NoSuchPath { .. }
                     | nbos_mesh::Error::Unreadable { .. }
-                    | nbos_mesh::Error::TooLarge { .. } => {
-                        CallError::Refused(Refusal::new(error.code(), error.to_string()))
-                    }
+                    | nbos_mesh::Error::TooLarge { .. } => CallError::Refused(error.refusal()),
                 })
         })
     }
@@ -103,7 +101,7 @@ impl Actor for Endpoint {
             let answer = groups.deliver(&delivery.from.node, &delivery.body).await;
             reply.send(answer.map_err(|error| match error {
                 CallError::Refused(refusal) => refusal,
-                CallError::Unreachable(_) | CallError::Timeout => Refusal::new(Code::OutcomeUnknown, error.to_string()),
+                CallError::Unreachable(_) | CallError::Timeout => ErrorCode::OutcomeUnknown.refusal(error.to_string()),
             }));
         });
         Ok(())

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_mesh::{NodeName, codec};
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 use nbos_supervision::BackOff;
 use openraft::RaftLogReader;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -183,7 +183,7 @@ impl Replica {
             if !warned && !unheard.is_empty() && began.elapsed() > PATIENCE {
                 warned = true;
                 let waits_for: Vec<_> = unheard.iter().map(|(_, node)| node.as_str()).collect();
-                tracing::warn!(code = %Code::LogLost, group = %self.group(), replica = %self.me(), ?waits_for,
+                tracing::warn!(code = %ErrorCode::LogLost, group = %self.group(), replica = %self.me(), ?waits_for,
                     "replica has no log and may have lost it, waits for what the others remember");
                 self.note_recovering();
             }
@@ -201,7 +201,7 @@ impl Replica {
             }
             // A founder that starts a moment after the others learns the log too, but has lost nothing, so there is nothing to warn of.
             if is_written(*upto) {
-                tracing::warn!(code = %Code::LogLost, group = %self.group(), replica = %self.me(), %floor, ?upto,
+                tracing::warn!(code = %ErrorCode::LogLost, group = %self.group(), replica = %self.me(), %floor, ?upto,
                     "replica has lost its log and learns it again");
                 self.note_recovering();
             }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_mesh::{Mesh, NodeName, codec};
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::RaftLogStorage;
@@ -86,10 +87,7 @@ pub(crate) async fn rescue_over(
         .into_iter()
         .max_by_key(|(node, survivor)| (survivor.last, *node));
     let Some((node, survivor)) = longest.filter(|(_, survivor)| !survivor.voters.is_empty()) else {
-        return Err(Refusal::new(
-            Code::LogLost,
-            format!("no survivor has the log of group {group}"),
-        ));
+        return Err(ErrorCode::LogLost.refusal(format!("no survivor has the log of group {group}")));
     };
     let mut voters = survivor.voters.clone();
     voters.retain(|_, node| !lost.contains(node));
@@ -121,12 +119,13 @@ async fn ask<A: DeserializeOwned>(
     };
     let answer = transport.call(node, codec::to_bytes(&envelope), 2 * ELECTED_WITHIN);
     let answer = answer.await.map_err(|error| match error {
-        CallError::Refused(refusal) => Refusal::new(refusal.code, format!("{node}: {}", refusal.message)),
-        CallError::Unreachable(_) | CallError::Timeout => {
-            Refusal::new(Code::OutcomeUnknown, format!("{node}: {error}"))
-        }
+        CallError::Refused(refusal) => refusal
+            .error_code()
+            .general()
+            .refusal(format!("{node}: {}", refusal.message)),
+        CallError::Unreachable(_) | CallError::Timeout => ErrorCode::OutcomeUnknown.refusal(format!("{node}: {error}")),
     })?;
-    codec::decode(&answer).map_err(|error| Refusal::new(error.code(), error.to_string()))
+    codec::decode(&answer).map_err(|error| error.refusal())
 }
 
 impl Replica {

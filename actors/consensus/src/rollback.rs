@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 use crate::error::Error;
 use crate::history::{Claims, Finding};
@@ -38,7 +38,7 @@ impl Replica {
             Finding::WentBack => {
                 if self.past.is_whole() {
                     self.doubt(raft, Loss::Entries).map_err(|error| self.internal(error))?;
-                    tracing::warn!(code = %Subcode::LogWentBack, %group, %replica,
+                    tracing::warn!(code = %ErrorCode::LogWentBack, %group, %replica,
                         "replica lacks entries that it had confirmed, as after a restore from a copy, and learns them again");
                 }
                 doubts.shown_by = Some(claims.vote);
@@ -47,7 +47,7 @@ impl Replica {
             Finding::Forked => {
                 self.doubt(raft, Loss::History).map_err(|error| self.internal(error))?;
                 let error = Error::forked(&group, replica);
-                tracing::warn!(code = %error.code(), %error, "replica is out of step");
+                tracing::warn!(code = %error.error_code(), %error, "replica is out of step");
                 self.trouble.send_replace(Some(error.clone()));
                 Err(error)
             }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use nbos_mesh::{Mesh, NodeName, codec};
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nbos_supervision::{Restart, SpawnTask as _};
 use ractor::ActorCell;
 use serde::de::DeserializeOwned;
@@ -118,7 +119,7 @@ impl<M: Handler> Actor for Service<M> {
     ) -> Result<(), ActorProcessingErr> {
         match (delivery.reply, Arc::clone(slots).try_acquire_owned()) {
             (None, _) => handler.hear(delivery.from.node, &delivery.body),
-            (Some(caller), Err(_)) => caller.send(Err(Refusal::new(Code::NodeBusy, "too many requests at once"))),
+            (Some(caller), Err(_)) => caller.send(Err(ErrorCode::NodeBusy.refusal("too many requests at once"))),
             (Some(caller), Ok(slot)) => {
                 let handler = Arc::clone(handler);
                 myself.spawn_task(async move {
@@ -178,10 +179,6 @@ macro_rules! named_service {
 /// # Errors
 /// `NB0606`.
 pub fn read<T: DeserializeOwned>(request: &[u8]) -> Result<T, Refusal> {
-    codec::decode(request).map_err(|error| {
-        Refusal::new(
-            Code::ControlRequestUnreadable,
-            format!("the request is not readable: {error}"),
-        )
-    })
+    codec::decode(request)
+        .map_err(|error| ErrorCode::ControlRequestUnreadable.refusal(format!("the request is not readable: {error}")))
 }

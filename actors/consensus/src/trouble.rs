@@ -1,6 +1,7 @@
 //! Why a replica does not count for its group at present.
 
-use nbos_protocol::{Code, Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_supervision::{Status, Tree};
 use tokio::sync::watch;
 
@@ -17,14 +18,14 @@ pub(crate) async fn show(mut trouble: watch::Receiver<Option<Error>>, tree: Tree
         match now {
             None => tree.forget(&path),
             Some(error) => {
-                let status = match error.code() {
-                    Code::LogLost => Status::Restarting,
+                let status = match error.error_code().general() {
+                    ErrorCode::LogLost => Status::Restarting,
                     _ => Status::Failed,
                 };
                 tree.note(&path, "log", status, Some(&Refusal::from(error.clone()).to_string()));
                 if matches!(
-                    error.subcode(),
-                    Some(Subcode::LogWentBack | Subcode::ControlGroupDiffers)
+                    error.error_code(),
+                    ErrorCode::LogWentBack | ErrorCode::ControlGroupDiffers
                 ) {
                     return error;
                 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_consensus::stored;
-use nbos_protocol::{KernelId, Refusal, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{KernelId, Refusal};
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -39,10 +40,10 @@ impl Copy {
     /// NB0180, NB0181.
     pub fn read(bytes: &[u8]) -> Result<Self, Refusal> {
         read(bytes).map(Self).map_err(|error| match error {
-            stored::Unreadable::Format { .. } => Subcode::BackupNewer.refusal(format!(
+            stored::Unreadable::Format { .. } => ErrorCode::BackupNewer.refusal(format!(
                 "the backup was made by a newer version of nbos than this cluster runs: {error}"
             )),
-            stored::Unreadable::Bytes(_) => Subcode::BackupDamaged.refusal(format!("the backup is damaged: {error}")),
+            stored::Unreadable::Bytes(_) => ErrorCode::BackupDamaged.refusal(format!("the backup is damaged: {error}")),
         })
     }
 
@@ -123,7 +124,7 @@ impl ControlState {
         if names(RESTORING) || kernels + tokens == 0 {
             return Ok(names(RESTORING) && names(RESTORED));
         }
-        Err(Subcode::RestoreRefused.refusal(format!(
+        Err(ErrorCode::RestoreRefused.refusal(format!(
             "a backup is restored into a new cluster, and this one has {kernels} kernels and {tokens} named tokens"
         )))
     }

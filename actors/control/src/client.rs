@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_policy::JournalPage;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{Code, EnvironmentSpec, KernelId, KernelSpec, NodeName, Refusal};
+use nbos_protocol::{EnvironmentSpec, KernelId, KernelSpec, NodeName, Refusal};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -39,8 +40,8 @@ impl ControlHandle {
                 Err(error) => error,
             };
             let passes = matches!(
-                error.code(),
-                Code::NoControlNode | Code::NoSuitableHosts | Code::HostsFull
+                error.error_code(),
+                ErrorCode::NoControlNode | ErrorCode::NoSuitableHosts | ErrorCode::HostsFull
             );
             if !passes || Instant::now() + CREATE_WITHIN > deadline {
                 return Err(error);

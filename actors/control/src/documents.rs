@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nbos_protocol::{Code, KernelSpec};
+use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ControlState, Outcome, refused};
@@ -112,7 +113,7 @@ impl ControlState {
     pub(crate) fn put_document(&mut self, name: String, text: Arc<str>, at_us: u64) -> Outcome {
         if size(&name, &text) > MAX_DOCUMENT + OVERHEAD {
             let why = format!("a document has at most {MAX_DOCUMENT} bytes, its name included");
-            return refused(Code::CommandTooLarge, why);
+            return refused(ErrorCode::CommandTooLarge, why);
         }
         self.documents.put(name, text, at_us);
         Outcome::Done

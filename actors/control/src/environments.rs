@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use nbos_protocol::{Code, EnvironmentSpec};
+use nbos_protocol::EnvironmentSpec;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::documents::{MAX_DOCUMENT, MAX_SHELF, size};
 use crate::state::{ControlState, KernelRecord, Outcome, refused};
@@ -34,14 +35,14 @@ impl ControlState {
             Some(kept) if kept.text == text => return Outcome::Done,
             Some(_) => {
                 let why = format!("there is an environment `{name}` with other content: remove it first");
-                return refused(Code::EnvironmentTaken, why);
+                return refused(ErrorCode::EnvironmentTaken, why);
             }
             None => {}
         }
         let size = size(&key, &text);
         if size > MAX_DOCUMENT || size + self.documents.taken(SHELF) > MAX_SHELF {
             let why = format!("all environments together may have {MAX_SHELF} bytes, and one {MAX_DOCUMENT}");
-            return refused(Code::EnvironmentsFull, why);
+            return refused(ErrorCode::EnvironmentsFull, why);
         }
         self.documents.put(key, text, at_us);
         Outcome::Done
@@ -50,7 +51,10 @@ impl ControlState {
     pub(crate) fn remove_environment(&mut self, name: &str) -> Outcome {
         let key = key(name);
         if self.documents.get(&key).is_none() {
-            return refused(Code::EnvironmentUnknown, format!("no environment `{name}` was added"));
+            return refused(
+                ErrorCode::EnvironmentUnknown,
+                format!("no environment `{name}` was added"),
+            );
         }
         let users: Vec<&KernelRecord> = self
             .kernels
@@ -67,7 +71,7 @@ impl ControlState {
                 "the environment `{name}` is used by {}{more}: shut them down first",
                 named.join(", ")
             );
-            return refused(Code::EnvironmentInUse, why);
+            return refused(ErrorCode::EnvironmentInUse, why);
         }
         self.documents.remove(&key);
         Outcome::Done
@@ -89,6 +93,7 @@ fn key(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Code;
     use nbos_protocol::{KernelId, KernelSpec};
 
     use super::*;

@@ -1,6 +1,7 @@
 //! What can go wrong when the control state is to be changed.
 
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 /// Every variant has a stable code with a page in `docs/errors`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,12 +14,12 @@ pub enum Error {
     NotMoved(String),
 }
 
-impl Error {
-    pub fn code(&self) -> Code {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Unreachable(_) => Code::NoControlNode,
-            Self::Refused(refusal) => refusal.code,
-            Self::NotMoved(_) => Code::ReplicaNotMoved,
+            Self::Unreachable(_) => ErrorCode::NoControlNode,
+            Self::Refused(refusal) => refusal.error_code(),
+            Self::NotMoved(_) => ErrorCode::ReplicaNotMoved,
         }
     }
 }

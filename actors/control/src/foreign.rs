@@ -3,7 +3,8 @@
 //! They stand among the kernels, with a single replica that never moves. When its host is lost they begin anew on another one.
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, KernelId, KernelSpec, Refusal};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{KernelId, KernelSpec, Refusal};
 
 use crate::state::{ControlState, Duty, KernelRecord, Outcome, Placement, refused};
 
@@ -21,14 +22,17 @@ impl ControlState {
     pub(crate) fn rehome(&mut self, kernel: KernelId, from: u64, to: NodeName) -> Outcome {
         let takes_it = self.hosts.get(&to).is_some_and(|host| host.duty == Duty::Serving);
         if !takes_it {
-            return refused(Code::NoHostForReplica, format!("host {to} takes no kernels"));
+            return refused(ErrorCode::NoHostForReplica, format!("host {to} takes no kernels"));
         }
         let record = self.kernels.get_mut(&kernel).filter(|_| self.foreign.contains(&kernel));
         let Some(record) = record else {
-            return refused(Code::KernelUnknown, format!("there is no foreign kernel {kernel}"));
+            return refused(ErrorCode::KernelUnknown, format!("there is no foreign kernel {kernel}"));
         };
         if record.replicas.iter().all(|placement| placement.replica != from) {
-            return refused(Code::ReplicaUnknown, format!("kernel {kernel} has no replica {from}"));
+            return refused(
+                ErrorCode::ReplicaUnknown,
+                format!("kernel {kernel} has no replica {from}"),
+            );
         }
         self.next_replica += 1;
         let placement = Placement {
@@ -47,13 +51,15 @@ impl ControlState {
                 "kernel {} ({}) is not replicated: it stays on {host} until it is shut down",
                 kernel.id, kernel.spec.name
             );
-            Refusal::new(Code::NotReplicated, why)
+            ErrorCode::NotReplicated.refusal(why)
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Code;
+
     use super::*;
     use crate::moves::Why;
     use crate::state::Command;

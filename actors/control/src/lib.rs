@@ -21,6 +21,7 @@ mod operating;
 mod operation;
 mod patient_drain;
 mod people;
+mod released;
 mod relocation;
 mod roster;
 mod scaled;

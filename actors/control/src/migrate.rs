@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_protocol::{Code, KernelId, NodeName};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{KernelId, NodeName};
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -43,8 +44,10 @@ impl ControlHandle {
             let moving = match begun {
                 Ok(moving) => moving,
                 Err(error)
-                    if matches!(error.code(), Code::AlreadyMoving | Code::TooManyMoves)
-                        && Instant::now() < deadline =>
+                    if matches!(
+                        error.error_code().general(),
+                        ErrorCode::AlreadyMoving | ErrorCode::TooManyMoves
+                    ) && Instant::now() < deadline =>
                 {
                     match self.wanted_move(kernel, from.as_ref(), to.as_ref()) {
                         // The answer to an earlier question was lost, or another caller wants the same move.
@@ -56,7 +59,7 @@ impl ControlHandle {
                         }
                     }
                 }
-                Err(error) if error.code() == Code::NoHostForReplica && Instant::now() < returns_by => {
+                Err(error) if error.has_code(ErrorCode::NoHostForReplica) && Instant::now() < returns_by => {
                     tokio::time::sleep(MOVE_PAUSE).await;
                     continue;
                 }

@@ -11,7 +11,8 @@
 //! who act on the same knowledge only the first changes anything.
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{CellSeq, Code, KernelId, Member, Membership, Replacement, ReplicaInfo};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{CellSeq, KernelId, Member, Membership, Replacement, ReplicaInfo};
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ControlState, Duty, KernelRecord, Outcome, Placement, refused};
@@ -203,14 +204,14 @@ impl ControlState {
         }
         let moving = self.moves().count();
         match self.hosts.get(&to) {
-            None => return refused(Code::NoHostForReplica, format!("host {to} is not registered")),
+            None => return refused(ErrorCode::NoHostForReplica, format!("host {to} is not registered")),
             Some(host) if host.duty == Duty::Draining => {
-                return refused(Code::NoHostForReplica, format!("host {to} is being drained"));
+                return refused(ErrorCode::NoHostForReplica, format!("host {to} is being drained"));
             }
             Some(_) => {}
         }
         let Some(record) = self.kernels.get_mut(&kernel) else {
-            return refused(Code::KernelUnknown, format!("kernel {kernel} does not exist"));
+            return refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"));
         };
         if let Some(moving) = &record.moving {
             // The same command once more: its first answer was lost.
@@ -219,13 +220,13 @@ impl ControlState {
                 return Outcome::Kernel(Box::new(record.clone()));
             }
             return refused(
-                Code::AlreadyMoving,
+                ErrorCode::AlreadyMoving,
                 format!("a replica of kernel {kernel} is moving already"),
             );
         }
         if record.replicas.iter().any(|placement| placement.host == to) {
             return refused(
-                Code::NoHostForReplica,
+                ErrorCode::NoHostForReplica,
                 format!("host {to} already has a replica of kernel {kernel}"),
             );
         }
@@ -235,10 +236,16 @@ impl ControlState {
         };
         let mut sources = record.replicas.iter().chain([&none]);
         let Some(from) = sources.find(|placement| placement.replica == from) else {
-            return refused(Code::ReplicaUnknown, format!("kernel {kernel} has no replica {from}"));
+            return refused(
+                ErrorCode::ReplicaUnknown,
+                format!("kernel {kernel} has no replica {from}"),
+            );
         };
         if moving >= MAX_MOVES {
-            return refused(Code::TooManyMoves, format!("{MAX_MOVES} replicas are moving already"));
+            return refused(
+                ErrorCode::TooManyMoves,
+                format!("{MAX_MOVES} replicas are moving already"),
+            );
         }
         self.next_replica += 1;
         record.moving = Some(Move {
@@ -258,12 +265,12 @@ impl ControlState {
     /// The next step of a move; `replica` names it.
     pub(crate) fn advance_move(&mut self, kernel: KernelId, replica: u64, step: Step) -> Outcome {
         let Some(record) = self.kernels.get_mut(&kernel) else {
-            return refused(Code::KernelUnknown, format!("kernel {kernel} does not exist"));
+            return refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"));
         };
         let current = record.moving.as_mut().filter(|moving| moving.to.replica == replica);
         let Some(moving) = current else {
             return refused(
-                Code::MoveNotAtStep,
+                ErrorCode::MoveNotAtStep,
                 format!("replica {replica} of kernel {kernel} is not moving"),
             );
         };
@@ -287,7 +294,7 @@ impl ControlState {
             | (Phase::Leaving | Phase::Undoing, Step::Leave)
             | (Phase::Undoing, Step::Undo { .. }) => {
                 return refused(
-                    Code::MoveNotAtStep,
+                    ErrorCode::MoveNotAtStep,
                     format!("replica {replica} of kernel {kernel} is at another step of its move"),
                 );
             }

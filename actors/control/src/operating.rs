@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::rules::{Change, Overrides};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{Code, Level, NodeName, NodeReport, REPORT_PATH, Refusal, Subcode, Versions};
+use nbos_protocol::{Level, NodeName, NodeReport, REPORT_PATH, Versions};
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -65,7 +66,7 @@ impl ControlHandle {
             let before = self.view().rules_text().cloned();
             let known = before.clone().map(|text| rules.parse(text)).unwrap_or_default();
             let next = known.after(change.clone(), &rules.file());
-            let next = next.map_err(|why| Error::Refused(Refusal::new(Code::BadRequest, why)))?;
+            let next = next.map_err(|why| Error::Refused(ErrorCode::BadRequest.refusal(why)))?;
             let text = serde_json::to_string(&next).expect("invariant: rules are JSON");
             let request = Request::SetRules(SetRules {
                 before: before.clone(),
@@ -73,7 +74,7 @@ impl ControlHandle {
                 at_us: now_us(),
             });
             let refusal = match self.ask(&request, deadline).await? {
-                Outcome::Refused(refusal) if refusal.subcode() != Some(Subcode::RulesChanged) => {
+                Outcome::Refused(refusal) if !refusal.has_code(ErrorCode::RulesChanged) => {
                     return Err(Error::Refused(refusal));
                 }
                 Outcome::Refused(refusal) => Some(refusal),
@@ -96,7 +97,7 @@ impl ControlHandle {
     /// `NB0615` when there is no such host.
     pub async fn pause(&self, host: &NodeName, within: Duration) -> Result<(), Error> {
         let view = self.view();
-        let unknown = || Refusal::new(Code::HostUnknown, format!("host {host} is not registered"));
+        let unknown = || ErrorCode::HostUnknown.refusal(format!("host {host} is not registered"));
         let record = view.hosts.get(host).ok_or_else(|| Error::Refused(unknown()))?;
         if view.is_paused(host) {
             return Ok(());
@@ -123,6 +124,6 @@ impl ControlHandle {
             nodes if nodes.is_empty() => return Err(Error::Unreachable("the level is not raised yet".to_owned())),
             nodes => format!("this needs level {level}, and these nodes are older, held back or down: {nodes}"),
         };
-        Err(Error::Refused(Subcode::LevelTooLow.refusal(why)))
+        Err(Error::Refused(ErrorCode::LevelTooLow.refusal(why)))
     }
 }

@@ -4,8 +4,9 @@
 
 use std::sync::Arc;
 
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::rules::Overrides;
-use nbos_protocol::{Level, NodeName, Subcode};
+use nbos_protocol::{Level, NodeName};
 use serde::{Deserialize, Serialize};
 
 use crate::state::{Command, ControlState, Outcome};
@@ -56,7 +57,7 @@ impl ControlState {
         // The second case is the same entry once more: its first answer was lost.
         if self.rules_text() != before.as_ref() && self.rules_text() != Some(&after) {
             let why = "another command changed the settings at the same time; try again";
-            return Outcome::Refused(Subcode::RulesChanged.refusal(why));
+            return Outcome::Refused(ErrorCode::RulesChanged.refusal(why));
         }
         let (name, text) = (RULES.to_owned(), after);
         self.apply_and_keep(Command::PutDocument { name, text, at_us })

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::users::{Access, Limit, UserRole};
-use nbos_protocol::{Code, KernelId, KernelSpec, Refusal};
+use nbos_protocol::{KernelId, KernelSpec, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ControlState, KernelRecord, Outcome, SessionRecord, refused};
@@ -106,11 +107,12 @@ impl ControlState {
         let mut used = limits.iter().map(|limit| (limit, self.kernels_under(limit)));
         let (limit, used) = used.find(|(limit, used)| *used >= limit.most)?;
         let why = format!("Resource Limit: {} run already; shut one down first", limit.share(used));
-        (!self.kernels.contains_key(&id)).then(|| Refusal::new(Code::LimitReached, why))
+        (!self.kernels.contains_key(&id)).then(|| ErrorCode::LimitReached.refusal(why))
     }
 
     pub(crate) fn change_people(&mut self, command: PeopleCommand) -> Outcome {
-        let full = |most: usize, what: &str| refused(Code::LimitReached, format!("there are {most} {what} already"));
+        let full =
+            |most: usize, what: &str| refused(ErrorCode::LimitReached, format!("there are {most} {what} already"));
         if command.is_in(self) {
             return Outcome::Done;
         }
@@ -131,7 +133,7 @@ impl ControlState {
                 session: SessionRecord { kernel, .. },
                 ..
             } if !self.kernels.contains_key(&kernel) => {
-                return refused(Code::KernelUnknown, format!("kernel {kernel} does not exist"));
+                return refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"));
             }
             PeopleCommand::Share {
                 kernel,

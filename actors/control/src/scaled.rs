@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ControlState, Outcome, refused};
@@ -72,13 +72,13 @@ impl ControlState {
                 let room = max.saturating_sub(ordered);
                 if count.min(room) == 0 {
                     return refused(
-                        Code::TooManyHosts,
+                        ErrorCode::TooManyHosts,
                         format!("{max} hosts were added, which is the maximum"),
                     );
                 }
                 for _ in 0..count.min(room) {
                     if !self.scaled.order(first) {
-                        return refused(Code::TooManyHosts, format!("no port is left above {first}"));
+                        return refused(ErrorCode::TooManyHosts, format!("no port is left above {first}"));
                     }
                 }
                 Outcome::Done
@@ -94,7 +94,7 @@ impl ControlState {
             ScaleCommand::Retire { host } => {
                 let placed = self.replicas_by_host().get(&host).copied().unwrap_or(0);
                 if placed > 0 {
-                    return refused(Code::HostHasReplicas, format!("host {host} has {placed} replicas"));
+                    return refused(ErrorCode::HostHasReplicas, format!("host {host} has {placed} replicas"));
                 }
                 let Some(record) = self.scaled.hosts.get_mut(&host) else {
                     return not_ordered(&host);
@@ -141,11 +141,15 @@ impl ScaledHosts {
 }
 
 fn not_ordered(host: &NodeName) -> Outcome {
-    refused(Code::HostNotScaled, format!("host {host} was not added by scaling"))
+    refused(
+        ErrorCode::HostNotScaled,
+        format!("host {host} was not added by scaling"),
+    )
 }
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Code;
     use nbos_protocol::{KernelId, KernelSpec};
 
     use super::*;

@@ -1,6 +1,7 @@
 //! Changes of Jupyter sessions. Pure.
 
-use nbos_protocol::{Code, KernelId};
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ControlState, Outcome, SessionRecord, refused};
@@ -33,14 +34,14 @@ impl SessionChange {
 impl ControlState {
     pub(crate) fn change_session(&mut self, id: &str, change: SessionChange) -> Outcome {
         if let Some(kernel) = change.kernel.filter(|kernel| !self.kernels.contains_key(kernel)) {
-            return refused(Code::KernelUnknown, format!("kernel {kernel} does not exist"));
+            return refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"));
         }
         match self.sessions.get_mut(id) {
             Some(session) => {
                 change.apply(session);
                 Outcome::Done
             }
-            None => refused(Code::SessionUnknown, format!("session {id} does not exist")),
+            None => refused(ErrorCode::SessionUnknown, format!("session {id} does not exist")),
         }
     }
 }

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nbos_mesh::NodeName;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::users::Limit;
-use nbos_protocol::{Code, KernelId, KernelSpec, Refusal};
+use nbos_protocol::{KernelId, KernelSpec, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::documents::Documents;
@@ -262,7 +263,7 @@ impl ControlState {
 
     fn register_host(&mut self, host: NodeName, incarnation: u64, gpus: u32) -> Outcome {
         if self.scaled.retires(&host) || self.has_removed(&host) {
-            return refused(Code::HostLeaving, format!("host {host} is being removed"));
+            return refused(ErrorCode::HostLeaving, format!("host {host} is being removed"));
         }
         // A host that is being drained stays so when its process starts anew.
         let duty = self.hosts.get(&host).map_or(Duty::Serving, |before| before.duty);
@@ -287,10 +288,10 @@ impl ControlState {
         }
         let distinct: BTreeSet<&NodeName> = hosts.iter().collect();
         if hosts.is_empty() || distinct.len() != hosts.len() {
-            return refused(Code::NoSuitableHosts, "a kernel needs distinct hosts".to_owned());
+            return refused(ErrorCode::NoSuitableHosts, "a kernel needs distinct hosts".to_owned());
         }
         if let Some(unknown) = hosts.iter().find(|host| !self.hosts.contains_key(*host)) {
-            return refused(Code::NoSuitableHosts, format!("host {unknown} is not registered"));
+            return refused(ErrorCode::NoSuitableHosts, format!("host {unknown} is not registered"));
         }
         let replicas: Vec<Placement> = hosts
             .into_iter()
@@ -326,7 +327,7 @@ impl ControlState {
                 self.tidy_people();
                 Outcome::Done
             }
-            None => refused(Code::KernelUnknown, format!("kernel {id} does not exist")),
+            None => refused(ErrorCode::KernelUnknown, format!("kernel {id} does not exist")),
         }
     }
 
@@ -342,13 +343,16 @@ impl ControlState {
                 record.duty = duty;
                 Outcome::Done
             }
-            None => refused(Code::HostUnknown, format!("host {host} is not registered")),
+            None => refused(ErrorCode::HostUnknown, format!("host {host} is not registered")),
         }
     }
 
     fn put_session(&mut self, session: SessionRecord) -> Outcome {
         if !self.kernels.contains_key(&session.kernel) {
-            return refused(Code::KernelUnknown, format!("kernel {} does not exist", session.kernel));
+            return refused(
+                ErrorCode::KernelUnknown,
+                format!("kernel {} does not exist", session.kernel),
+            );
         }
         self.sessions.insert(session.id.clone(), session);
         Outcome::Done
@@ -360,11 +364,11 @@ impl ControlState {
                 self.tidy_people();
                 Outcome::Done
             }
-            None => refused(Code::SessionUnknown, format!("session {id} does not exist")),
+            None => refused(ErrorCode::SessionUnknown, format!("session {id} does not exist")),
         }
     }
 }
 
-pub(crate) fn refused(code: Code, message: String) -> Outcome {
-    Outcome::Refused(Refusal::new(code, message))
+pub(crate) fn refused(code: ErrorCode, message: String) -> Outcome {
+    Outcome::Refused(code.refusal(message))
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nbos_protocol::{Code, KernelId};
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::ErrorCode;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -26,13 +27,13 @@ impl ControlState {
     /// Followers get the whole state, because no command has this effect.
     pub(crate) fn keep_survivors(&mut self, Survivors { kernel, replicas }: Survivors) -> Outcome {
         let Some(record) = self.kernels.get_mut(&kernel) else {
-            return refused(Code::KernelUnknown, format!("kernel {kernel} does not exist"));
+            return refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"));
         };
         let kept = record.placements().filter(|it| replicas.contains(&it.replica));
         let kept: Vec<_> = kept.cloned().collect();
         if kept.len() != replicas.len() || kept.is_empty() {
             return refused(
-                Code::ReplicaUnknown,
+                ErrorCode::ReplicaUnknown,
                 format!("kernel {kernel} has other replicas by now"),
             );
         }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use nbos_consensus::service::{AGREE_WITHIN, Answer, WATCH_PATIENCE};
 use nbos_consensus::{Group, stored};
 use nbos_mesh::{Mesh, NodeName, codec};
-use nbos_protocol::{Code, KernelId, KernelSpec, Level, Refusal};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{KernelId, KernelSpec, Level, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::handle::leader_silence;
@@ -84,17 +85,14 @@ pub async fn relocate(group: &Group, relocation: &Relocation) -> Result<Outcome,
 
 async fn propose_entry(group: &Group, entry: Bytes) -> Result<Outcome, Refusal> {
     let answer = group.propose(entry, AGREE_WITHIN).await?;
-    codec::decode(&answer).map_err(|error| Refusal::new(error.code(), error.to_string()))
+    codec::decode(&answer).map_err(|error| error.refusal())
 }
 
 /// Answers [`Request::Watch`] on a control node.
 pub async fn watch(mesh: &Mesh, group: &Group, mut view: View, position: Position) -> Answer {
     if leader_silence(mesh, &group.status()) > WATCH_PATIENCE {
         // The follower asks the next control node, whose view may be newer.
-        return Err(Refusal::new(
-            Code::NoLeader,
-            "this control node does not hear the leader",
-        ));
+        return Err(ErrorCode::NoLeader.refusal("this control node does not hear the leader"));
     }
     let newer = view.wait_for(|state| state.version > position.version);
     let update = match tokio::time::timeout(WATCH_PATIENCE, newer).await {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use nbos_mesh::{NodeName, Post};
 use nbos_objects::BlobId;
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::internal::ErrorCode;
 use nbos_supervision::{ChildSpec, Restart, SpawnTask as _};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde::{Deserialize, Serialize};
@@ -164,7 +164,7 @@ impl Actor for Collector {
             return Ok(());
         };
         let Ok(room) = Arc::clone(room).try_acquire_many_owned(1 + (piece.body.len() >> 20) as u32) else {
-            caller.send(Err(Refusal::new(Code::NodeBusy, "too many uploads at once")));
+            caller.send(Err(ErrorCode::NodeBusy.refusal("too many uploads at once")));
             return Ok(());
         };
         let collected = collect(piece);

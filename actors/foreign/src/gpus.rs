@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use nbos_accounts::{Meter, Metered};
 use nbos_gpu::{Gpus, Lease, LeaseRequest};
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::users::Person;
-use nbos_protocol::{Code, KernelId, Refusal};
+use nbos_protocol::{KernelId, Refusal};
 
 /// Three times within the ledger's term of ten seconds.
 const RENEW_EVERY: Duration = Duration::from_secs(3);
@@ -28,14 +29,14 @@ impl Wanted {
                 .ask(self.person.clone(), self.kernel, self.request.count, began.elapsed())
                 .await
             {
-                Err(why) if why.code != Code::LimitReached && began.elapsed() < self.request.within => {
+                Err(why) if !why.has_code(ErrorCode::LimitReached) && began.elapsed() < self.request.within => {
                     tokio::time::sleep(RENEW_EVERY).await
                 }
                 answer => break answer?,
             }
         };
         let lease = self.gpus.lease(self.request.clone()).await;
-        let lease = lease.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+        let lease = lease.map_err(|error| error.refusal())?;
         metered.lent(lease.devices.iter().map(|device| device.index));
         Ok(Held {
             gpus: self.gpus.clone(),
@@ -58,7 +59,7 @@ impl Held {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;
             if let Err(error @ nbos_gpu::Error::Refused(_)) = self.gpus.renew(self.lease.id).await {
-                return format!("its GPUs were taken back: {}: {error}", error.code());
+                return format!("its GPUs were taken back: {}: {error}", error.error_code());
             }
         }
     }

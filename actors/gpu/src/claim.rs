@@ -8,7 +8,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::Gpus;
 
@@ -54,5 +55,5 @@ pub fn lent_twice(uuid: &str, lender: &str) -> Refusal {
     let message = format!(
         "{lender} lends {uuid} already: run one node with `nvml = true` on a machine, or give each its own GPUs with CUDA_VISIBLE_DEVICES"
     );
-    Subcode::GpuLentTwice.refusal(message)
+    ErrorCode::GpuLentTwice.refusal(message)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 use crate::{LeaseId, checkpoint};
 
@@ -110,34 +110,32 @@ pub enum Error {
     Supervision(#[from] nbos_supervision::Error),
 }
 
-impl Refusal {
-    /// The stable code of this refusal.
-    pub fn code(&self) -> Code {
+impl Coded for Refusal {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Impossible { .. } => Code::GpusImpossible,
-            Self::NoRoom { .. } => Code::NoRoomForGpus,
-            Self::QueueFull { .. } => Code::GpuLineFull,
-            Self::StaleEpoch { .. } => Code::StaleEpoch,
-            Self::LeaseOver(_) => Code::LeaseOver,
-            Self::UserQueueFull { .. } => Code::UserGpuLineFull,
-            Self::DeviceFailed { .. } => Code::LeasedGpuFailed,
+            Self::Impossible { .. } => ErrorCode::GpusImpossible,
+            Self::NoRoom { .. } => ErrorCode::NoRoomForGpus,
+            Self::QueueFull { .. } => ErrorCode::GpuLineFull,
+            Self::StaleEpoch { .. } => ErrorCode::StaleEpoch,
+            Self::LeaseOver(_) => ErrorCode::LeaseOver,
+            Self::UserQueueFull { .. } => ErrorCode::UserGpuLineFull,
+            Self::DeviceFailed { .. } => ErrorCode::LeasedGpuFailed,
         }
     }
 }
 
-impl Error {
-    /// The stable code of this error.
-    pub fn code(&self) -> Code {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Refused(refusal) => refusal.code(),
-            Self::Silent => Code::LedgerSilent,
-            Self::NoDriver(_) => Code::DriverUnusable,
-            Self::NoneVisible(_) => Code::NoGpuVisible,
-            Self::Device { .. } => Code::GpuUnreadable,
-            Self::NotSimulated(_) => Code::GpuNotSimulated,
-            Self::NoDevice { .. } => Code::NoSuchGpu,
-            Self::Checkpoint(error) => error.code(),
-            Self::Supervision(error) => error.code(),
+            Self::Refused(refusal) => refusal.error_code(),
+            Self::Silent => ErrorCode::LedgerSilent,
+            Self::NoDriver(_) => ErrorCode::DriverUnusable,
+            Self::NoneVisible(_) => ErrorCode::NoGpuVisible,
+            Self::Device { .. } => ErrorCode::GpuUnreadable,
+            Self::NotSimulated(_) => ErrorCode::GpuNotSimulated,
+            Self::NoDevice { .. } => ErrorCode::NoSuchGpu,
+            Self::Checkpoint(error) => error.error_code(),
+            Self::Supervision(error) => error.error_code(),
         }
     }
 }

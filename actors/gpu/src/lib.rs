@@ -27,6 +27,7 @@ mod nvml;
 mod options;
 mod process;
 mod release;
+mod released;
 mod simulated;
 mod xid;
 

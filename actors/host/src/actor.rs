@@ -14,7 +14,8 @@ use nbos_control::ControlHandle;
 use nbos_foreign::Keeper;
 use nbos_kernel::{HostServices, Identity, ReplicaHandle};
 use nbos_mesh::{Delivery, Responder};
-use nbos_protocol::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, KernelSpec, Refusal};
+use nbos_protocol::internal::Coded;
+use nbos_protocol::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, KernelSpec};
 use nbos_supervision::{BackOff, ChildSpec, Restart, SpawnTask, Status, SupervisorHandle, Tree};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 
@@ -352,7 +353,7 @@ impl State {
                 tracing::warn!(gpu, ?fault, "fault injected in a simulated gpu, or ended");
                 HostReply::Done
             }
-            Err(error) => HostReply::Refused(Refusal::new(error.code(), error.to_string())),
+            Err(error) => HostReply::Refused(error.refusal()),
         }
     }
 
@@ -380,7 +381,7 @@ impl State {
             let name = services.mesh.local().clone();
             let gpus = match services.gpus.inventory().await {
                 Ok(gpus) => gpus,
-                Err(error) => return responder.send(Err(Refusal::new(error.code(), error.to_string()))),
+                Err(error) => return responder.send(Err(error.refusal())),
             };
             let placed: Vec<u64> = plan::placed(&view, &name).map(|it| it.spec.gpus.into()).collect();
             let wanted: u64 = placed.iter().sum();

@@ -6,7 +6,8 @@ use futures_util::future::join_all;
 use nbos_control::ControlHandle;
 use nbos_gpu::{Claim, Gpus, lent_twice};
 use nbos_mesh::{Mesh, PeerState};
-use nbos_protocol::{HOST_PATH, HostReply, HostRequest, Refusal, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{HOST_PATH, HostReply, HostRequest, Refusal};
 
 /// A host that does not answer is asked so often. If it is down, it asks this one when it starts.
 const ATTEMPTS: u32 = 10;
@@ -34,7 +35,7 @@ impl Lender {
                 .unwrap_or(false)
         {
             let why = "/dev/nvidia-uvm is missing, and isolated kernels cannot load its module: run `nvidia-modprobe -u -c=0` as root";
-            return Err(Subcode::UvmMissing.refusal(why));
+            return Err(ErrorCode::UvmMissing.refusal(why));
         }
         Ok(Self {
             mesh: mesh.clone(),

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use nbos_mesh::{Mesh, Post};
-use nbos_protocol::{Code, NODE_PATH, NodeReply, NodeRequest, Refusal};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{NODE_PATH, NodeReply, NodeRequest};
 use nbos_supervision::{ChildSpec, Restart, Tree};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -47,11 +48,10 @@ impl Actor for NodeActor {
                 nbos_supervision::spawn(async move {
                     let reply = match tokio::time::timeout(RESTART_WITHIN, tree.restart(&path)).await {
                         Ok(Ok(())) => NodeReply::Done,
-                        Ok(Err(error)) => NodeReply::Refused(Refusal::new(error.code(), error.to_string())),
-                        Err(_) => NodeReply::Refused(Refusal::new(
-                            Code::ActorNotRestarted,
-                            format!("{path} did not come up in time"),
-                        )),
+                        Ok(Err(error)) => NodeReply::Refused(error.refusal()),
+                        Err(_) => NodeReply::Refused(
+                            ErrorCode::ActorNotRestarted.refusal(format!("{path} did not come up in time")),
+                        ),
                     };
                     responder.answer(&reply);
                 });

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_protocol::internal::Coded;
 use ractor::ActorRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -95,7 +96,7 @@ fn report(shared: &Shared, log: &parking_lot::Mutex<LogGate>, address: SocketAdd
         return;
     }
     if let Some(unlogged) = log.lock().pass(shared.now()) {
-        tracing::warn!(%address, code = %error.code(), %error, unlogged, "mesh connection refused");
+        tracing::warn!(%address, code = %error.error_code(), %error, unlogged, "mesh connection refused");
     }
 }
 

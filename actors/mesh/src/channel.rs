@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::Coded;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -30,7 +30,7 @@ pub struct Channel {
 #[error("{reason} ({code})")]
 pub struct ChannelError {
     /// Stable code, as for links.
-    pub code: Code,
+    pub code: nbos_protocol::Code,
     /// What went wrong.
     pub reason: String,
 }
@@ -38,7 +38,7 @@ pub struct ChannelError {
 impl From<handshake::Error> for ChannelError {
     fn from(error: handshake::Error) -> Self {
         Self {
-            code: error.code(),
+            code: error.error_code().into(),
             reason: error.to_string(),
         }
     }

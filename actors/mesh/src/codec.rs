@@ -2,8 +2,10 @@
 //!
 //! [`decode`] is bounded and never panics, whatever the bytes are.
 
+pub(crate) mod extensible;
+
 use bytes::Bytes;
-use nbos_protocol::Code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -17,10 +19,9 @@ pub const ALWAYS_READABLE: usize = MAX_MESSAGE / 16;
 #[error("{0}")]
 pub struct Error(String);
 
-impl Error {
-    /// The stable code of this error.
-    pub fn code(&self) -> Code {
-        Code::MessageUnreadable
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
+        ErrorCode::MessageUnreadable
     }
 }
 

@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -33,7 +34,7 @@ impl Delivery {
         match codec::decode(&self.body) {
             Ok(question) => Some((question, responder)),
             Err(error) => {
-                responder.send(Err(Refusal::new(error.code(), error.to_string())));
+                responder.send(Err(error.refusal()));
                 None
             }
         }
@@ -146,7 +147,7 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        self.finish(Err(Refusal::new(Code::EndpointSilent, "the endpoint did not answer")));
+        self.finish(Err(ErrorCode::EndpointSilent.refusal("the endpoint did not answer")));
     }
 }
 
@@ -158,6 +159,8 @@ impl fmt::Debug for Responder {
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Code;
+
     use super::*;
 
     #[test]

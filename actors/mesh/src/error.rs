@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 use crate::{NodeName, codec};
 
@@ -59,17 +60,16 @@ pub enum Error {
     },
 }
 
-impl Error {
-    /// The stable code of this error. A remote fault has its own code as well.
-    pub fn code(&self) -> Code {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Unreachable(_) => Code::NodeUnreachable,
-            Self::Timeout { .. } => Code::NodeSilent,
-            Self::Busy(_) => Code::NodeBusy,
-            Self::NoSuchPath { .. } => Code::NoSuchPath,
-            Self::Remote(_) => Code::RemoteFailure,
-            Self::Unreadable { why, .. } => why.code(),
-            Self::TooLarge { .. } => Code::MessageTooLarge,
+            Self::Unreachable(_) => ErrorCode::NodeUnreachable,
+            Self::Timeout { .. } => ErrorCode::NodeSilent,
+            Self::Busy(_) => ErrorCode::NodeBusy,
+            Self::NoSuchPath { .. } => ErrorCode::NoSuchPath,
+            Self::Remote(_) => ErrorCode::RemoteFailure,
+            Self::Unreadable { why, .. } => why.error_code(),
+            Self::TooLarge { .. } => ErrorCode::MessageTooLarge,
         }
     }
 }
@@ -101,14 +101,13 @@ pub enum StartError {
     Supervision(#[from] nbos_supervision::Error),
 }
 
-impl StartError {
-    /// The stable code of this error.
-    pub fn code(&self) -> Code {
+impl Coded for StartError {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Bind { .. } => Code::MeshAddressUnusable,
-            Self::Config(_) => Code::MeshConfig,
-            Self::Tls { .. } => Code::MeshTls,
-            Self::Supervision(error) => error.code(),
+            Self::Bind { .. } => ErrorCode::MeshAddressUnusable,
+            Self::Config(_) => ErrorCode::MeshConfig,
+            Self::Tls { .. } => ErrorCode::MeshTls,
+            Self::Supervision(error) => error.error_code(),
         }
     }
 }

@@ -11,7 +11,8 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nbos_protocol::{Code, Levels, Subcode};
+use nbos_protocol::Levels;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -114,26 +115,28 @@ pub(crate) enum Error {
     Io(#[from] io::Error),
 }
 
-impl Error {
-    pub(crate) fn code(&self) -> Code {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Garbage => Code::MeshStrangeConnection,
-            Self::WrongSecret => Code::MeshWrongSecret,
-            Self::Version(_) | Self::Levels { .. } => Code::MeshVersionMismatch,
-            Self::TooMany => Code::MeshTooManyHandshakes,
-            Self::TooLate => Code::MeshHandshakeLate,
-            Self::Stranger(_) => Code::MeshNotAPeer,
-            Self::Tls(_) | Self::Plain => Code::MeshTls,
-            Self::Refused(_) | Self::Closed | Self::Io(_) => Code::MeshConnectionFailed,
+            Self::Garbage => ErrorCode::MeshStrangeConnection,
+            Self::WrongSecret => ErrorCode::MeshWrongSecret,
+            Self::Version(_) | Self::Levels { .. } => ErrorCode::MeshVersionMismatch,
+            Self::TooMany => ErrorCode::MeshTooManyHandshakes,
+            Self::TooLate => ErrorCode::MeshHandshakeLate,
+            Self::Stranger(_) => ErrorCode::MeshNotAPeer,
+            Self::Tls(_) | Self::Plain => ErrorCode::MeshTls,
+            Self::Refused(_) | Self::Closed | Self::Io(_) => ErrorCode::MeshConnectionFailed,
         }
     }
+}
 
+impl Error {
     /// The line that the other side is told, if any.
     pub(crate) fn line(&self) -> Option<String> {
         match self {
             Self::Refused(_) | Self::Closed | Self::Io(_) => None,
             // The details that rustls found are for this node's log only.
-            Self::Tls(_) => Some(format!("{} this port needs TLS\n", self.code())),
+            Self::Tls(_) => Some(format!("{} this port needs TLS\n", self.error_code())),
             Self::Garbage
             | Self::WrongSecret
             | Self::Version(_)
@@ -141,7 +144,7 @@ impl Error {
             | Self::Plain
             | Self::TooMany
             | Self::TooLate
-            | Self::Stranger(_) => Some(format!("{} {self}\n", self.code())),
+            | Self::Stranger(_) => Some(format!("{} {self}\n", self.error_code())),
         }
     }
 }
@@ -253,7 +256,7 @@ async fn accept_on(shared: &Shared, stream: &mut dyn Duplex, binding: &[u8]) -> 
     // The names are checked after the proof, so that strangers do not learn them.
     let cluster = shared.membership.lock().cluster.clone();
     if let Some((ours, other)) = cluster.zip(theirs.cluster).filter(|(ours, other)| ours != other) {
-        let (code, dialer) = (Subcode::OtherCluster, &theirs.from.node);
+        let (code, dialer) = (ErrorCode::OtherCluster, &theirs.from.node);
         return Err(Error::Stranger(format!(
             "{code}: node `{dialer}` belongs to cluster {other}, and this node to {ours}"
         )));

@@ -158,7 +158,13 @@ async fn strangers_and_mistaken_addresses_are_refused() {
     ] {
         let (dialed, accepted) = meet(&near, &far, to).await;
         assert!(matches!(accepted, Err(Error::Stranger(_))));
-        assert!(dialed.err().unwrap().to_string().contains(Code::MeshNotAPeer.as_str()));
+        assert!(
+            dialed
+                .err()
+                .unwrap()
+                .to_string()
+                .contains(ErrorCode::MeshNotAPeer.as_str())
+        );
     }
 }
 
@@ -191,7 +197,7 @@ async fn garbage_gets_one_line_with_its_code() {
             "{bytes:?}: {answer:?}"
         );
         assert_eq!(answer.lines().count(), 1);
-        assert_eq!(error.code().as_str(), code.trim());
+        assert_eq!(error.error_code().as_str(), code.trim());
     }
 }
 
@@ -249,6 +255,6 @@ async fn a_proof_for_one_purpose_opens_no_connection_for_another() {
         accept(&far, stream, LINK).await
     };
     let (dialed, accepted) = tokio::join!(dialing, accepting);
-    assert_eq!(accepted.err().unwrap().code(), Code::MeshWrongSecret);
+    assert_eq!(accepted.err().unwrap().error_code(), ErrorCode::MeshWrongSecret);
     assert!(dialed.is_err());
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::internal::ErrorCode;
 use parking_lot::Mutex;
 
 use crate::Delivery;
@@ -56,7 +56,7 @@ impl Drop for Hold {
         {
             for delivery in held.waiting.into_inner() {
                 if let Err(delivery) = self.shared.pass(&self.path, delivery) {
-                    refuse(delivery, Code::NoSuchPath, "the endpoint has not come back");
+                    refuse(delivery, ErrorCode::NoSuchPath, "the endpoint has not come back");
                 }
             }
         }
@@ -72,19 +72,20 @@ impl Held {
         if waiting.len() < MOST {
             waiting.push(delivery);
         } else {
-            refuse(delivery, Code::NodeBusy, "too many messages wait for the endpoint");
+            refuse(delivery, ErrorCode::NodeBusy, "too many messages wait for the endpoint");
         }
     }
 }
 
-fn refuse(delivery: Delivery, code: Code, why: &str) {
+fn refuse(delivery: Delivery, code: ErrorCode, why: &str) {
     if let Some(reply) = delivery.reply {
-        reply.send(Err(Refusal::new(code, why)));
+        reply.send(Err(code.refusal(why)));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Code;
     use ractor::{Actor, ActorProcessingErr, ActorRef};
     use tokio::sync::{mpsc, oneshot};
 

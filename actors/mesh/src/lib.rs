@@ -34,6 +34,7 @@ mod peer;
 mod presence;
 mod probe;
 mod reassembly;
+mod released;
 mod router;
 mod send;
 mod shared;
@@ -60,3 +61,9 @@ pub use probe::Readiness;
 pub use socket::Duplex;
 pub use timing::{Permit, Timing};
 pub use wire::MAX_MESSAGE;
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::codec::extensible::Extensible;
+}

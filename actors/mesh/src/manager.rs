@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nbos_protocol::internal::Coded;
 use nbos_supervision::SpawnTask;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use ractor_cluster::node::NodeServerSessionInformation;
@@ -395,7 +396,7 @@ async fn dial(
     match (log, refused) {
         // While a cluster starts, its nodes are not all there yet, so this is no warning.
         (true, true) => tracing::debug!(%node, %address, "peer is not there"),
-        (true, false) => tracing::warn!(%node, %address, code = %error.code(), %error, "peer cannot be linked"),
+        (true, false) => tracing::warn!(%node, %address, code = %error.error_code(), %error, "peer cannot be linked"),
         (false, _) => {}
     }
     let failure = look(beside).await;

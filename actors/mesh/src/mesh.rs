@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use nbos_protocol::Code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_supervision::{SupervisorHandle, Tree};
 use ractor::DerivedActorRef;
 use serde::Serialize;
@@ -337,12 +337,12 @@ impl Mesh {
     fn read(&self, node: &NodeName, path: &str, answer: Option<Answer>) -> Result<Bytes, Error> {
         match answer {
             Some(Ok(body)) => Ok(body),
-            Some(Err(refusal)) => Err(match refusal.code {
-                Code::NoSuchPath => Error::NoSuchPath {
+            Some(Err(refusal)) => Err(match refusal.error_code().general() {
+                ErrorCode::NoSuchPath => Error::NoSuchPath {
                     node: node.clone(),
                     path: path.to_owned(),
                 },
-                Code::NodeBusy => Error::Busy(node.clone()),
+                ErrorCode::NodeBusy => Error::Busy(node.clone()),
                 _ => Error::Remote(refusal),
             }),
             None => Err(Error::Unreachable(node.clone())),

@@ -1,3 +1,4 @@
+use nbos_protocol::Code;
 use nbos_supervision::{ChildSpec, Restart, Supervisor};
 use ractor::{Actor, ActorProcessingErr, ActorRef, pg};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::internal::ErrorCode;
 use ractor::message::{BoxedDowncastErr, SerializedMessage};
 use ractor::{Actor, ActorProcessingErr, ActorRef, pg};
 
@@ -151,7 +151,7 @@ impl Shared {
             tracing::debug!(peer = %link.peer, path = request.path, "a message came after its deadline");
             fail(
                 reply,
-                Code::MessageExpired,
+                ErrorCode::MessageExpired,
                 "the message arrived after its deadline".to_owned(),
             );
             return;
@@ -163,7 +163,7 @@ impl Shared {
         };
         if let Err(delivery) = self.deliver(&request.path, delivery) {
             let text = format!("nothing is registered at `{}` on node `{}`", request.path, self.me.node);
-            fail(delivery.reply, Code::NoSuchPath, text);
+            fail(delivery.reply, ErrorCode::NoSuchPath, text);
         }
     }
 
@@ -186,17 +186,17 @@ impl Shared {
                     id,
                     expires,
                 };
-                fail(Some(Responder::new(route)), Code::NodeBusy, text);
+                fail(Some(Responder::new(route)), ErrorCode::NodeBusy, text);
             }
             Large::Request(_) => {}
-            Large::Reply { id } => link.answer(id, Err(Refusal::new(Code::NodeBusy, text))),
+            Large::Reply { id } => link.answer(id, Err(ErrorCode::NodeBusy.refusal(text))),
         }
     }
 }
 
-fn fail(reply: Option<Responder>, code: Code, message: String) {
+fn fail(reply: Option<Responder>, code: ErrorCode, message: String) {
     if let Some(reply) = reply {
-        reply.send(Err(Refusal::new(code, message)));
+        reply.send(Err(code.refusal(message)));
     }
 }
 

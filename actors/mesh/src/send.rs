@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::internal::{Coded, ErrorCode};
 use ractor::MessagingErr;
 use tokio::time::Instant;
 
@@ -52,7 +52,7 @@ impl Shared {
             kind,
         };
         let envelope = wire::pack(&header, body).map_err(|error: codec::Error| {
-            tracing::error!(code = %error.code(), %error, "an envelope could not be written");
+            tracing::error!(code = %error.error_code(), %error, "an envelope could not be written");
             Refused::Gone
         })?;
         debug_assert!(
@@ -149,10 +149,9 @@ impl Shared {
     /// Answers a call. An answer that does not fit the budget now is sent in the background until the caller's deadline.
     pub(crate) fn reply(self: &Arc<Self>, link: &Arc<Link>, id: u64, expires: u64, answer: Answer) {
         let answer = match answer {
-            Ok(body) if body.len() > MAX_MESSAGE => Err(Refusal::new(
-                Code::MessageTooLarge,
-                format!("the answer of {} bytes is over the limit", body.len()),
-            )),
+            Ok(body) if body.len() > MAX_MESSAGE => {
+                Err(ErrorCode::MessageTooLarge.refusal(format!("the answer of {} bytes is over the limit", body.len())))
+            }
             other => other.map_err(trimmed),
         };
         let (refusal, body) = match answer {

@@ -3,7 +3,7 @@
 use std::sync::Weak;
 
 use nbos_mesh::{Delivery, Mesh, Post, codec};
-use nbos_protocol::Refusal;
+use nbos_protocol::internal::Coded;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::node::Node;
@@ -52,7 +52,7 @@ impl Actor for ObjectsActor {
         if let Err(error) = &answer {
             tracing::warn!(%from, %error, "unreadable question about chunks");
         }
-        caller.send(answer.map_err(|error| Refusal::new(error.code(), error.to_string())));
+        caller.send(answer.map_err(|error| error.refusal()));
         Ok(())
     }
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::users::Limit;
-use nbos_protocol::{Code, Refusal, Replicating};
+use nbos_protocol::{Refusal, Replicating};
 use nbos_supervision::{BackOff, spawn};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
@@ -184,10 +185,7 @@ impl Chunks {
             progress.bytes + bytes
         };
         if let Some(limit) = self.limit.as_ref().filter(|limit| total > limit.most) {
-            return Err(Refusal::new(
-                Code::LimitReached,
-                format!("this would be at least {}", limit.share(total)),
-            ));
+            return Err(ErrorCode::LimitReached.refusal(format!("this would be at least {}", limit.share(total))));
         }
         let (deadline, mut refused) = (Instant::now() + self.within, None);
         loop {
@@ -439,7 +437,7 @@ async fn patiently<T>(
         if let Ok(done) = tokio::time::timeout(STALLED, &mut write).await {
             return Ok(done);
         }
-        let stalled = Refusal::new(Code::ChunkLate, "a write to this host's disk has not ended yet");
+        let stalled = ErrorCode::ChunkLate.refusal("a write to this host's disk has not ended yet");
         if Instant::now() >= deadline {
             return Err(stalled);
         }
@@ -453,5 +451,5 @@ fn majority(peers: &[NodeName]) -> usize {
 }
 
 fn failure(error: &Error) -> Refusal {
-    Refusal::new(error.code(), error.to_string())
+    error.refusal()
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_mesh::{Mesh, Post};
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_supervision::{ChildSpec, Restart, ScopedTask, SpawnTask};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde::{Deserialize, Serialize};
@@ -110,7 +111,7 @@ impl Actor for DepotActor {
             Ok(DepotRequest::Get { id }) => drop(myself.spawn_task(async move {
                 answer(read(&objects, id).await.map_err(refusal));
             })),
-            Err(error) => answer(Err(Refusal::new(error.code(), error.to_string()))),
+            Err(error) => answer(Err(error.refusal())),
         }
         Ok(())
     }
@@ -121,7 +122,7 @@ impl State {
         self.holds.retain(|_, (_, task)| !task.is_finished());
         if self.holds.len() >= MAX_HOLDS {
             let why = "too many forks, exports and imports are under way; try again";
-            return Err(Refusal::new(Code::TooManyPending, why));
+            return Err(ErrorCode::TooManyPending.refusal(why));
         }
         let (hold, renewal) = (self.objects.hold_for_reading(chunks), Arc::new(Notify::new()));
         let renewed = Arc::clone(&renewal);
@@ -150,5 +151,5 @@ async fn read(objects: &Objects, id: BlobId) -> Result<Bytes, Error> {
 }
 
 fn refusal(error: Error) -> Refusal {
-    Refusal::new(error.code(), error.to_string())
+    error.refusal()
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nbos_mesh::{Duplex, Mesh, NodeName, PeerState, codec};
+use nbos_protocol::internal::Coded;
 
 use crate::wire::{PATH, PURPOSE, Port, Question};
 
@@ -23,8 +24,8 @@ pub(crate) trait Dial: Send + Sync {
 impl Dial for Mesh {
     fn dial<'a>(&'a self, to: &'a NodeName) -> BoxFuture<'a, Result<Box<dyn Duplex>, String>> {
         Box::pin(async move {
-            let mesh = |error: nbos_mesh::Error| format!("{}, {error}", error.code());
-            let codec = |error: codec::Error| format!("{}, {error}", error.code());
+            let mesh = |error: nbos_mesh::Error| format!("{}, {error}", error.error_code());
+            let codec = |error: codec::Error| format!("{}, {error}", error.error_code());
             let question = codec::encode(&Question::WhichPort).map_err(codec)?;
             let answer = self.call(to, PATH, question, ASK_PORT).await.map_err(mesh)?;
             let Port(port) = codec::decode(&answer).map_err(codec)?;

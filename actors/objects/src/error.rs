@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 use crate::BlobId;
 
@@ -70,19 +70,18 @@ pub enum Error {
     Supervision(#[source] Arc<nbos_supervision::Error>),
 }
 
-impl Error {
-    /// The stable code of this error.
-    pub fn code(&self) -> Code {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::NotFound(_) => Code::ChunkMissing,
-            Self::NoSpace { .. } => Code::ChunkDiskFull,
-            Self::Corrupt(_) => Code::ChunkDamaged,
-            Self::NotEnough { .. } => Code::ChunkCopiesMissing,
-            Self::Storage { .. } => Code::ChunkStoreUnusable,
-            Self::TooLarge { .. } => Code::ChunkTooLarge,
-            Self::Late { .. } => Code::ChunkLate,
-            Self::Cold(_) => Code::ColdStoreUnusable,
-            Self::Supervision(error) => error.code(),
+            Self::NotFound(_) => ErrorCode::ChunkMissing,
+            Self::NoSpace { .. } => ErrorCode::ChunkDiskFull,
+            Self::Corrupt(_) => ErrorCode::ChunkDamaged,
+            Self::NotEnough { .. } => ErrorCode::ChunkCopiesMissing,
+            Self::Storage { .. } => ErrorCode::ChunkStoreUnusable,
+            Self::TooLarge { .. } => ErrorCode::ChunkTooLarge,
+            Self::Late { .. } => ErrorCode::ChunkLate,
+            Self::Cold(_) => ErrorCode::ColdStoreUnusable,
+            Self::Supervision(error) => error.error_code(),
         }
     }
 }

@@ -9,7 +9,8 @@ mod reader;
 mod tests;
 
 use bytes::Bytes;
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::BlobId;
 
@@ -77,5 +78,5 @@ fn header(name: &str, size: usize) -> [u8; BLOCK] {
 }
 
 fn damaged(why: impl std::fmt::Display) -> Refusal {
-    Subcode::ExportDamaged.refusal(format!("the file is damaged, or is no export of a session: {why}"))
+    ErrorCode::ExportDamaged.refusal(format!("the file is damaged, or is no export of a session: {why}"))
 }

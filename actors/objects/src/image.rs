@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use nbos_mesh::codec;
-use nbos_protocol::internal::Gaps;
-use nbos_protocol::{Pinned, Refusal, Subcode};
+use nbos_protocol::internal::{ErrorCode, Gaps};
+use nbos_protocol::{Pinned, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::{BlobId, Group};
@@ -76,7 +76,7 @@ impl Image {
         let encoded = codec::encode(self).ok().filter(|bytes| bytes.len() <= MAX_IMAGE);
         encoded.ok_or_else(|| {
             let most = MAX_IMAGE >> 20;
-            Subcode::ImageTooLarge.refusal(format!("the list of the session's variables has more than {most} MiB"))
+            ErrorCode::ImageTooLarge.refusal(format!("the list of the session's variables has more than {most} MiB"))
         })
     }
 
@@ -160,6 +160,8 @@ fn is_output(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Subcode;
+
     use super::*;
 
     /// Each word is a group: its key, or its variables with commas between them.

@@ -36,6 +36,7 @@ mod push;
 mod push_connection;
 mod push_queue;
 mod receive;
+mod released;
 mod serve;
 mod settle;
 mod stats;

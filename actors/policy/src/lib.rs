@@ -17,6 +17,7 @@ mod patience;
 mod poisson;
 mod ratio;
 mod refusal;
+mod released;
 mod rest;
 mod vrams;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use serde::{Deserialize, Serialize};
 
 use crate::event::Need;
@@ -31,6 +31,16 @@ pub struct NotPlaced {
     pub(crate) reasons: BTreeMap<Reason, usize>,
 }
 
+impl Coded for NotPlaced {
+    fn error_code(&self) -> ErrorCode {
+        if self.by_limit_alone() {
+            ErrorCode::HostsFull
+        } else {
+            ErrorCode::NoSuitableHosts
+        }
+    }
+}
+
 impl NotPlaced {
     /// The refusal of a kernel with so many replicas, of which `fitting` hosts could take one. `reasons` counts the other hosts.
     pub fn new(need: Need, replicas: usize, limit: Ratio, fitting: usize, reasons: BTreeMap<Reason, usize>) -> Self {
@@ -40,15 +50,6 @@ impl NotPlaced {
             limit,
             fitting,
             reasons,
-        }
-    }
-
-    /// Stable code; `NB0620` when nothing but the limit of subscription stands in the way.
-    pub fn code(&self) -> Code {
-        if self.by_limit_alone() {
-            Code::HostsFull
-        } else {
-            Code::NoSuitableHosts
         }
     }
 

@@ -5,7 +5,6 @@
 pub mod admin;
 #[doc(hidden)]
 pub mod backup;
-mod code;
 mod environment;
 mod events;
 mod extension;
@@ -26,14 +25,13 @@ mod message;
 mod meta;
 mod node;
 mod port;
-mod refusal;
+mod released;
 mod replica;
 mod report;
 pub mod rules;
 mod search;
 mod session;
 mod spec;
-mod subcode;
 pub mod table;
 pub mod time;
 mod tree;
@@ -41,7 +39,6 @@ pub mod usage;
 pub mod users;
 mod wish;
 
-pub use code::Code;
 pub use environment::{
     EnvironmentInfo, EnvironmentSpec, EnvironmentState, NAME_MAX, Package, is_name, is_python_version,
 };
@@ -59,7 +56,7 @@ pub use message::{HeaderFields, JupyterMessage, execution_state};
 pub use meta::{LentDevice, ReplyMeta, RequestMeta};
 pub use node::NodeName;
 pub use port::{KernelPort, PortReply};
-pub use refusal::Refusal;
+pub use released::*;
 pub use replica::{
     Channel, Known, Listener, Origin, ReplicaReply, ReplicaRequest, SUBSCRIPTION_LEASE, SUBSCRIPTION_RENEWAL,
     ShownCell, replica_path,
@@ -68,6 +65,5 @@ pub use report::{NodeReport, REPORT_PATH, Versions};
 pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
 pub use session::{SessionReply, SessionRequest};
 pub use spec::KernelSpec;
-pub use subcode::Subcode;
 pub use tree::{Status, TreeNode};
 pub use wish::{GpuKind, GpuWish};

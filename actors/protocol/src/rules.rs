@@ -6,8 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::internal::ErrorCode;
 use crate::users::{GROUP_RULE, LimitTable, NAME_RULE, Users, is_group_name, is_user_name};
-use crate::{NodeName, Refusal, Subcode};
+use crate::{NodeName, Refusal};
 
 /// The `[prices]` table of `cluster.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -105,7 +106,7 @@ impl Rules {
     /// A setting that works, but that an admin is unlikely to want.
     pub fn warning(&self) -> Option<Refusal> {
         let why = "with 2 replicas a kernel stops when either of its hosts is down; use 1, or 3 with a witness";
-        (self.replicas == 2).then(|| Subcode::TwoReplicas.refusal(why))
+        (self.replicas == 2).then(|| ErrorCode::TwoReplicas.refusal(why))
     }
 }
 

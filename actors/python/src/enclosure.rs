@@ -7,7 +7,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use nbos_isolation::{Access, Helper, Job, Level, Links, Start, Tenant, View};
-use nbos_protocol::{Code, KernelSpec};
+use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::options::Options;
 use crate::process::Program;
@@ -196,5 +197,5 @@ fn close(homes: &Path) -> io::Result<()> {
 }
 
 fn not_isolated(why: &str) -> String {
-    format!("{}: it cannot be isolated: {why}", Code::NotIsolated)
+    format!("{}: it cannot be isolated: {why}", ErrorCode::NotIsolated)
 }

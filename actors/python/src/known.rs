@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nbos_objects::{BlobId, Chunks};
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use parking_lot::Mutex;
 
 /// So many names are kept without a look at the store: half a megabyte.
@@ -40,7 +41,7 @@ impl Known {
         let names = self.0.lock();
         match ids.into_iter().find(|id| !names.ids.contains(id)) {
             Some(id) => {
-                Err(Subcode::ChunkNotSent.refusal(format!("the process names chunk {id} without having sent it")))
+                Err(ErrorCode::ChunkNotSent.refusal(format!("the process names chunk {id} without having sent it")))
             }
             None => Ok(()),
         }

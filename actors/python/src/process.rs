@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use nbos_isolation::{Cgroup, Job, JobHandle, Offence, OutOfMemory, lineage};
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -297,18 +297,18 @@ fn describe(status: Option<ExitStatus>, memory: Option<OutOfMemory>) -> String {
         || "its host had no more".to_owned(),
         |bytes| format!("all your kernels on a host may have {} MiB", bytes >> 20),
     );
-    format!("{}: it ran out of memory{had}; {limit}", Code::OutOfMemory)
+    format!("{}: it ran out of memory{had}; {limit}", ErrorCode::OutOfMemory)
 }
 
 fn describe_offence(offence: Offence) -> String {
     match offence {
         Offence::NoLease { gpu } => format!(
             "{}: it used GPU {gpu} without a lease; ask for GPUs with %%gpu",
-            Code::GpuWithoutLease
+            ErrorCode::GpuWithoutLease
         ),
         Offence::FilledDisk { room } => format!(
             "{}: it was filling the disk, and the last {} MiB are kept for other users; delete files",
-            Code::DiskReserveTaken,
+            ErrorCode::DiskReserveTaken,
             room >> 20
         ),
     }

@@ -12,10 +12,11 @@ use nbos_control::wire::{self, CONTROL_PATH, Request};
 use nbos_control::{Command, ControlState, Duty, KernelRecord, Outcome, Why};
 use nbos_mesh::codec::to_bytes;
 use nbos_mesh::{Mesh, NodeName, PeerState};
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::rules::Rules;
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::{Limit, Resource, Users};
-use nbos_protocol::{Code, KernelId, KernelSpec, Refusal, ReplicaInfo};
+use nbos_protocol::{KernelId, KernelSpec, Refusal, ReplicaInfo};
 use nbos_supervision::SpawnTask as _;
 use ractor::{Actor, ActorCell, ActorProcessingErr};
 use tokio::sync::watch;
@@ -97,14 +98,14 @@ impl Arguments {
                 "the request is of level {}, which this node cannot read",
                 request.level()
             );
-            return Err(Refusal::new(Code::ControlRequestUnreadable, why));
+            return Err(ErrorCode::ControlRequestUnreadable.refusal(why));
         }
         let outcome = match request {
             Request::Create { id, spec } => self.create(id, spec).await?,
             Request::CreateForeign { id, spec } => self.create_foreign(id, spec).await?,
             // The leader places kernels, so a host counts only when the leader has a link to it.
             Request::Change(Command::RegisterHost { .. }) if !self.leads() => {
-                return Err(Refusal::new(Code::NoLeader, "only the leader registers hosts"));
+                return Err(ErrorCode::NoLeader.refusal("only the leader registers hosts"));
             }
             Request::Change(command) => self.propose(command).await?,
             Request::Move { kernel, from, to } => self.begin_move(kernel, (from, to), When::Ever, Why::Asked).await?,
@@ -117,7 +118,7 @@ impl Arguments {
             Request::Journal(request) if self.leads() => return Ok(to_bytes(&self.planner.journal(&request))),
             Request::Journal(_) => {
                 let why = "only the leading control node keeps a journal of its policy";
-                return Err(Refusal::new(Code::NoLeader, why));
+                return Err(ErrorCode::NoLeader.refusal(why));
             }
             Request::Watch(position) => return wire::watch(&self.mesh, &self.group, self.view.clone(), position).await,
         };
@@ -131,7 +132,7 @@ impl Arguments {
         }
         if !self.leads() {
             // Two who place at once would choose alike. The client asks the next control node.
-            return Err(Refusal::new(Code::NoLeader, "only the leader places kernels"));
+            return Err(ErrorCode::NoLeader.refusal("only the leader places kernels"));
         }
         // The log decides in the end; this keeps the policy from placing a kernel that will not come.
         if let Some(refusal) = state.one_too_many(id, &self.kernel_limits(&spec)) {
@@ -144,7 +145,7 @@ impl Arguments {
         let mut hosts = match beside.map_or_else(|| self.planner.place(self, &state, id, &spec), Ok) {
             Ok(hosts) => hosts,
             // Hosts that are missing may be on their way: who asks is told why not now, and asks again.
-            Err(why) => return Ok(Outcome::Refused(Refusal::new(why.code(), why.to_string()))),
+            Err(why) => return Ok(Outcome::Refused(why.refusal())),
         };
         // The order is the preference as executor.
         let witnesses = self.rules().witnesses;
@@ -187,10 +188,7 @@ impl Arguments {
     ) -> Attempt {
         let state = self.state();
         let Some(record) = state.kernels.get(&kernel) else {
-            return Err(Refusal::new(
-                Code::KernelUnknown,
-                format!("kernel {kernel} is not known here"),
-            ));
+            return Err(ErrorCode::KernelUnknown.refusal(format!("kernel {kernel} is not known here")));
         };
         let infos = self.infos_of(record).await;
         let newest = infos.iter().max_by_key(|info| info.epoch);

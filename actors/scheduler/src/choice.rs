@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use nbos_control::{ControlState, Duty, GpuModel, HostLoad, KernelRecord, Placement};
 use nbos_mesh::NodeName;
 use nbos_policy::Need;
-use nbos_protocol::{Code, KernelSpec, Refusal};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{KernelSpec, Refusal};
 
 /// What is known of the cluster.
 pub(crate) struct Cluster<'a> {
@@ -78,7 +79,7 @@ pub(crate) fn choose(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) 
     }
     if kernel.moving.is_some() {
         let why = format!("a replica of kernel {} is moving already", kernel.id);
-        return Err(Refusal::new(Code::AlreadyMoving, why));
+        return Err(ErrorCode::AlreadyMoving.refusal(why));
     }
     let replica = replica(cluster, kernel, wish)?;
     let target = target(cluster, kernel, wish).or_else(|refusal| {
@@ -118,16 +119,14 @@ fn replica(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<
         .filter(|placement| wish.from.as_ref().is_none_or(|from| placement.host == *from))
         .min_by_key(rank);
     match chosen {
-        Some(placement) if wish.is_optional && wish.pinned.contains(&placement.host) => Err(Refusal::new(
-            Code::WorkLeftBehind,
-            format!(
+        Some(placement) if wish.is_optional && wish.pinned.contains(&placement.host) => Err(ErrorCode::WorkLeftBehind
+            .refusal(format!(
                 "the session has pinned variables or background work on {}",
                 placement.host
-            ),
-        )),
+            ))),
         Some(placement) => Ok(placement.replica),
         None => Err(Refusal {
-            code: Code::ReplicaUnknown,
+            code: ErrorCode::ReplicaUnknown.into(),
             message: match &wish.from {
                 Some(from) => format!("host {from} has no replica of kernel {}", kernel.id),
                 None => format!("kernel {} has no replicas", kernel.id),
@@ -161,7 +160,7 @@ fn target(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<N
     fit.into_iter().min_by_key(rank).cloned().ok_or_else(|| {
         let (id, reasons) = (kernel.id, reasons.join(", "));
         let why = format!("no host can take a replica of kernel {id}: {reasons}");
-        Refusal::new(Code::NoHostForReplica, why)
+        ErrorCode::NoHostForReplica.refusal(why)
     })
 }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use nbos_control::{Duty, KernelRecord, RemainingReplica};
-use nbos_protocol::{NodeName, Subcode};
+use nbos_protocol::NodeName;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::choice::{Cluster, Wish, choose, need};
 
@@ -23,7 +24,7 @@ pub(crate) fn left(cluster: &Cluster<'_>, host: &NodeName) -> BTreeMap<nbos_prot
                 Ok(_) => RemainingReplica::Waits,
                 Err(_) if is_spared(cluster, kernel) => {
                     let why = "every host has a replica of the kernel, so this one stays as a standby";
-                    RemainingReplica::Stays(Subcode::StandbyStays.refusal(why))
+                    RemainingReplica::Stays(ErrorCode::StandbyStays.refusal(why))
                 }
                 Err(refusal) => RemainingReplica::Stays(refusal),
             },

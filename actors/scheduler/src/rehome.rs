@@ -5,8 +5,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nbos_control::{Command, ControlState, Duty, KernelRecord, Outcome};
 use nbos_mesh::{NodeName, PeerState};
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::now_us;
-use nbos_protocol::{Code, HOST_PATH, HostReply, HostRequest, KernelId, KernelSpec, Refusal};
+use nbos_protocol::{HOST_PATH, HostReply, HostRequest, KernelId, KernelSpec, Refusal};
 
 use crate::actor::{Arguments, Attempt};
 use crate::planner::Standing;
@@ -113,7 +114,7 @@ impl Arguments {
                 "no host that takes kernels has the kernelspec `{}` and {} GPUs",
                 spec.name, spec.gpus
             );
-            Refusal::new(Code::NoSuitableHosts, why)
+            ErrorCode::NoSuitableHosts.refusal(why)
         })
     }
 }

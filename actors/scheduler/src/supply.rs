@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use nbos_control::{Duty, GpuModel, KernelRecord};
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, GpuWish, Refusal};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{GpuWish, Refusal};
 
 use crate::choice::Cluster;
 
@@ -33,10 +34,7 @@ impl Cluster<'_> {
             true => "no GPU works now".to_owned(),
             false => format!("a host has at most {}", each.collect::<Vec<_>>().join(", or ")),
         };
-        Err(Refusal::new(
-            Code::GpusImpossible,
-            format!("no host has {wish}; {there}"),
-        ))
+        Err(ErrorCode::GpusImpossible.refusal(format!("no host has {wish}; {there}")))
     }
 
     /// The host that should get a replica of a kernel whose cell waits: one where such GPUs are free, or else, if none of the kernel's hosts

@@ -1,6 +1,6 @@
 //! What a supervisor's user can be told.
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use ractor::SpawnErr;
 
 /// Why a supervision request failed. Codes are documented in `docs/errors/`.
@@ -40,16 +40,15 @@ pub enum Error {
     },
 }
 
-impl Error {
-    /// The stable code of this error.
-    pub fn code(&self) -> Code {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Start { .. } => Code::ActorNotStarted,
-            Self::AlreadyThere(_) => Code::ActorAlreadyThere,
-            Self::BadName(_) => Code::ActorBadName,
-            Self::NoSuchChild(_) => Code::NoSuchActor,
-            Self::Gone(_) => Code::SupervisorSilent,
-            Self::TooManyRestarts { .. } => Code::SupervisorGaveUp,
+            Self::Start { .. } => ErrorCode::ActorNotStarted,
+            Self::AlreadyThere(_) => ErrorCode::ActorAlreadyThere,
+            Self::BadName(_) => ErrorCode::ActorBadName,
+            Self::NoSuchChild(_) => ErrorCode::NoSuchActor,
+            Self::Gone(_) => ErrorCode::SupervisorSilent,
+            Self::TooManyRestarts { .. } => ErrorCode::SupervisorGaveUp,
         }
     }
 }

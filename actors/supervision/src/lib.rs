@@ -12,6 +12,7 @@ mod child;
 mod error;
 mod handle;
 mod policy;
+mod released;
 mod step;
 mod supervisor;
 mod task;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use nbos_protocol::internal::Coded;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SpawnErr, SupervisionEvent};
 
 use crate::handle::join;
@@ -343,7 +344,7 @@ impl Running {
             window: self.options.intensity.window,
             last_error: format!("`{}`: {}", self.last_failed, self.last_error),
         };
-        tracing::error!(path = self.path, code = %error.code(), %error, "supervisor gives up");
+        tracing::error!(path = self.path, code = %error.error_code(), %error, "supervisor gives up");
         self.tree.down(&self.path, Status::Failed, Some(error.to_string()));
         error
     }

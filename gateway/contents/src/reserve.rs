@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::internal::ErrorCode;
 use nbos_web::Error;
 use parking_lot::Mutex;
 
@@ -67,7 +67,7 @@ impl Contents {
             "{path} is not written: the last {} MiB of the disk are kept for other users; delete files, also those in .Trash",
             room >> 20
         );
-        Err(Error::Refused(Refusal::new(Code::DiskReserveTaken, why)))
+        Err(Error::Refused(ErrorCode::DiskReserveTaken.refusal(why)))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
@@ -67,7 +67,7 @@ impl ServerParts {
         let mut modules = files.prefix.as_deref().map(enabled).unwrap_or_default();
         for unusable in &UNUSABLE {
             if unusable.front_ends.iter().copied().any(has) {
-                let (code, package) = (Subcode::ExtensionLeftOut, unusable.package);
+                let (code, package) = (ErrorCode::ExtensionLeftOut, unusable.package);
                 tracing::warn!(%code, package, "an extension cannot work with nbos and is left out");
             }
             modules.retain(|module| module != unusable.server_part);

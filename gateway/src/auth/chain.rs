@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use actix_web::HttpRequest;
 use actix_web::http::header::ORIGIN;
+use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::users::{NAME_RULE, Person, Users, is_group_name, is_user_name};
-use nbos_protocol::{KernelSpec, Subcode};
 use nbos_web::{Caller, Error, Proof};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -152,5 +153,5 @@ fn forwarded_for(request: Credentials<'_>) -> Option<IpAddr> {
 }
 
 pub(super) fn silent() -> Error {
-    Error::Refused(Subcode::AuthenticatorSilent.refusal("an authenticator did not say who you are; try again"))
+    Error::Refused(ErrorCode::AuthenticatorSilent.refusal("an authenticator did not say who you are; try again"))
 }

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use nbos_control::ControlHandle;
 use nbos_mesh::{Mesh, NodeName, PeerState, codec};
+use nbos_protocol::internal::Coded;
 use nbos_protocol::{
-    Channel, HeaderFields, JupyterMessage, KernelEvent, KernelId, Refusal, ReplicaReply, ReplicaRequest, replica_path,
+    Channel, HeaderFields, JupyterMessage, KernelEvent, KernelId, ReplicaReply, ReplicaRequest, replica_path,
 };
 use nbos_supervision::SpawnTask;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -385,9 +386,7 @@ fn answer(host: &NodeName, result: Result<ReplicaReply, nbos_mesh::Error>) -> An
         Ok(reply) => Answer::Reply(reply),
         Err(nbos_mesh::Error::NoSuchPath { .. }) => Answer::Absent,
         Err(nbos_mesh::Error::Busy(_)) => Answer::Busy,
-        Err(error @ nbos_mesh::Error::TooLarge { .. }) => {
-            Answer::Reply(ReplicaReply::Refused(Refusal::new(error.code(), error.to_string())))
-        }
+        Err(error @ nbos_mesh::Error::TooLarge { .. }) => Answer::Reply(ReplicaReply::Refused(error.refusal())),
         Err(error @ nbos_mesh::Error::Unreadable { .. }) => {
             tracing::warn!(%error, "a replica's answer is lost");
             Answer::Lost

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::now_us;
-use nbos_protocol::{Code, KernelId, Refusal};
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle};
 use nbos_web::Error;
 use parking_lot::Mutex;
@@ -132,7 +133,7 @@ impl Bridges {
         if let Some(bridge) = self.context.registry.get(kernel) {
             return Ok(bridge);
         }
-        let failed = |why: &dyn ToString| Error::Refused(Refusal::new(Code::KernelUnreachable, why.to_string()));
+        let failed = |why: &dyn ToString| Error::Refused(ErrorCode::KernelUnreachable.refusal(why.to_string()));
         let (name, context) = (format!("bridge-{kernel}"), self.context.clone());
         // A bridge keeps what it has not delivered in memory: a fresh one could not go on where it ended, so clients connect
         // again instead.

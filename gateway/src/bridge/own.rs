@@ -4,6 +4,7 @@
 //! have not handled yet of the old one.
 
 use bytes::Bytes;
+use nbos_protocol::internal::Coded;
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::{Channel, JupyterMessage, Refusal};
 use nbos_web::Error;
@@ -105,7 +106,7 @@ fn describe(failure: &Failure) -> (&'static str, String) {
         }
         Failure::TooManyPending => {
             let error = Error::TooManyPending;
-            ("TooManyPending", format!("[{}] {error}", error.code()))
+            ("TooManyPending", format!("[{}] {error}", error.error_code()))
         }
         Failure::Refused(Refusal { code, message }) => ("Refused", format!("[{code}] {message}")),
     }

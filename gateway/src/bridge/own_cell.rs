@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 use nbos_protocol::time::{iso8601, now_us};
-use nbos_protocol::{Channel, Code, HeaderFields, JupyterMessage, KernelId, Refusal, Subcode};
+use nbos_protocol::{Channel, HeaderFields, JupyterMessage, KernelId, Refusal};
 use nbos_web::Error;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -68,7 +69,7 @@ impl Visit {
                 Next::End(End::Deleted) => return Err(Error::NoSuchKernel(self.kernel.to_string())),
                 Next::End(End::Overflow | End::Restarting) | Next::Replaced => {
                     let why = "the gateway has lost its way to the kernel; the request may have been carried out";
-                    return Err(Error::Refused(Refusal::new(Code::KernelUnreachable, why)));
+                    return Err(Error::Refused(ErrorCode::KernelUnreachable.refusal(why)));
                 }
             }
         }
@@ -117,12 +118,7 @@ fn read_output(output: &JupyterMessage, text: &mut String) -> bool {
 /// An aborted cell has no error: a cell before it has failed, or the kernel was restarted.
 fn refusal(evalue: Option<&str>) -> Refusal {
     let Some(evalue) = evalue else {
-        return Subcode::SessionBusy.refusal("another request came between, so nothing was done; try again");
+        return ErrorCode::SessionBusy.refusal("another request came between, so nothing was done; try again");
     };
-    if let Some((subcode, why)) = Subcode::split(evalue) {
-        return subcode.refusal(why);
-    }
-    let coded = evalue.split_once(": ");
-    let coded = coded.and_then(|(code, why)| Some(Refusal::new(Code::parse(code)?, why)));
-    coded.unwrap_or_else(|| Refusal::new(Code::UnknownReason, evalue))
+    CodedError::from_text(evalue).map_or_else(|| ErrorCode::UnknownReason.refusal(evalue), Refusal::from)
 }

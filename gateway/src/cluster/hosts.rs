@@ -6,9 +6,8 @@ use futures_util::future::join_all;
 use nbos_control::internal::LongCells;
 use nbos_control::{Duty, HostPhase, JournalPage, JournalRequest, RemainingReplica};
 use nbos_mesh::PeerState;
-use nbos_protocol::{
-    Code, GpuFault, GpuInfo, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, NodeName, Refusal, admin,
-};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{GpuFault, GpuInfo, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, NodeName, admin};
 use nbos_web::Error;
 use serde_json::Value;
 
@@ -22,8 +21,8 @@ impl Cluster {
             self.control.resume(&name, CONTROL_WITHIN).await?;
         }
         let left = self.control.drain(name, duty, CONTROL_WITHIN).await;
-        left.map_err(|error| match error.code() {
-            Code::HostUnknown => Error::NoSuchHost(host.to_owned()),
+        left.map_err(|error| match error.error_code().general() {
+            ErrorCode::HostUnknown => Error::NoSuchHost(host.to_owned()),
             _ => error.into(),
         })
     }
@@ -149,7 +148,7 @@ impl Cluster {
             Ok(HostReply::Done) => Ok(()),
             Ok(HostReply::Refused(refusal)) => Err(Error::Refused(refusal)),
             Ok(_) => Err(unexpected_answer()),
-            Err(error) => Err(Error::Refused(Refusal::new(error.code(), error.to_string()))),
+            Err(error) => Err(Error::Refused(error.refusal())),
         }
     }
 

@@ -7,7 +7,8 @@ use futures_util::future::join_all;
 use nbos_control::{Duty, KernelRecord};
 use nbos_mesh::{Mesh, codec};
 use nbos_objects::{BlobId, DEPOT_PATH, DepotRequest, Image};
-use nbos_protocol::{Code, KernelId, NodeName, Refusal, SessionReply, SessionRequest, Subcode};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{KernelId, NodeName, Refusal, SessionReply, SessionRequest};
 use nbos_web::Error;
 use uuid::Uuid;
 
@@ -42,7 +43,7 @@ impl Cluster {
     pub(crate) async fn read_image(&self, record: &KernelRecord, at: Option<String>) -> Result<Image, Error> {
         if self.view().foreign.contains(&record.id) {
             let why = "the variables of a kernel in another language cannot be copied";
-            return Err(Error::Refused(Subcode::NoImage.refusal(why)));
+            return Err(Error::Refused(ErrorCode::NoImage.refusal(why)));
         }
         match self
             .ask_session(record, &SessionRequest::Image { at }, READ_WITHIN)
@@ -114,7 +115,7 @@ impl Cluster {
         };
         let request = DepotRequest::Hold { hold, chunks };
         let answers = join_all(held.hosts.iter().map(|host| held.ask(host, &request, HOLD_WITHIN))).await;
-        let none = || Err(Refusal::new(Code::NoSuitableHosts, "no host answers"));
+        let none = || Err(ErrorCode::NoSuitableHosts.refusal("no host answers"));
         let best = answers.into_iter().min_by_key(Result::is_err).unwrap_or_else(none);
         best.map(|_| held).map_err(Error::Refused)
     }
@@ -130,7 +131,7 @@ impl Held {
             }
         }
         let why = "the hosts that had the session's data no longer give it";
-        Err(Error::Refused(Subcode::OriginGone.refusal(why)))
+        Err(Error::Refused(ErrorCode::OriginGone.refusal(why)))
     }
 
     pub(crate) async fn put(&self, id: BlobId, chunk: Bytes, user: &str) -> Result<(), Error> {
@@ -167,7 +168,7 @@ impl Held {
 
     async fn ask(&self, host: &NodeName, request: &DepotRequest, within: Duration) -> Result<Bytes, Refusal> {
         let answer = self.mesh.call(host, DEPOT_PATH, codec::to_bytes(request), within).await;
-        answer.map_err(|error| Refusal::new(error.code(), error.to_string()))
+        answer.map_err(|error| error.refusal())
     }
 }
 

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use nbos_control::KernelRecord;
-use nbos_protocol::internal::{GapsReply, GapsRequest};
+use nbos_protocol::internal::{Coded, ErrorCode, GapsReply, GapsRequest};
 use nbos_protocol::time::now_us;
 use nbos_protocol::{
-    Code, HostReply, HostRequest, KernelId, NodeName, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest, Role,
-    SessionReply, SessionRequest, ShownCell, replica_path,
+    HostReply, HostRequest, KernelId, NodeName, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, SessionReply,
+    SessionRequest, ShownCell, replica_path,
 };
 use nbos_supervision::BackOff;
 use nbos_web::Error;
@@ -64,7 +64,7 @@ impl Cluster {
                 let _ = tokio::time::timeout(VIEW_WITHIN, gone).await;
                 Ok(())
             }
-            Err(error) if error.code() == Code::KernelUnknown => Err(Error::NoSuchKernel(id.to_string())),
+            Err(error) if error.has_code(ErrorCode::KernelUnknown) => Err(Error::NoSuchKernel(id.to_string())),
             Err(error) => Err(error.into()),
         }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nbos_control::internal::Registrar;
 use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::users::METRICS_READER;
 use nbos_web::Error;
 
@@ -60,5 +60,5 @@ impl Cluster {
 fn not_checkable() -> Error {
     let why =
         "this gateway has lost the control nodes and cannot check named tokens; try again, or use another gateway";
-    Error::Refused(Subcode::TokenNotCheckable.refusal(why))
+    Error::Refused(ErrorCode::TokenNotCheckable.refusal(why))
 }

@@ -7,7 +7,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use nbos_control::KernelRecord;
 use nbos_mesh::Duplex;
-use nbos_protocol::{KernelPort, NodeName, PortReply, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{KernelPort, NodeName, PortReply};
 use nbos_web::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
@@ -42,8 +43,8 @@ impl Cluster {
         }
         found.ok_or_else(|| {
             Error::Refused(match trouble {
-                Some(why) => Subcode::AppSilent.refusal(why),
-                None => Subcode::NoApp.refusal(format!("no process of this kernel listens on port {port}")),
+                Some(why) => ErrorCode::AppSilent.refusal(why),
+                None => ErrorCode::NoApp.refusal(format!("no process of this kernel listens on port {port}")),
             })
         })
     }

@@ -8,8 +8,9 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use nbos_consensus::{GroupId, rescue};
 use nbos_control::{KernelRecord, MemberChange};
+use nbos_protocol::NodeName;
 use nbos_protocol::backup::Fate;
-use nbos_protocol::{Code, NodeName, Refusal, Subcode};
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_web::{CONTROL_WITHIN, Error};
 use tokio::time::Instant;
 
@@ -28,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 impl Cluster {
     /// Returns the groups of the control nodes that had no majority. The lost nodes are no members afterwards.
     pub(crate) async fn recover_control(&self, lost: &[NodeName]) -> Result<Vec<String>, Error> {
-        let refuse = |why: String| Error::BadRequest(Subcode::RecoveryRefused.refusal(why).message);
+        let refuse = |why: String| Error::BadRequest(ErrorCode::RecoveryRefused.refusal(why).message);
         let state = self.view();
         let roster = state.roster();
         let roster =
@@ -58,7 +59,7 @@ impl Cluster {
         for name in GROUPS {
             match rescue(&self.mesh, &group(name), &survivors, lost).await {
                 Ok(rescued) => groups.extend(rescued.was_needed.then(|| name.to_owned())),
-                Err(refusal) if name == "files" && refusal.code == Code::NotAMember => {}
+                Err(refusal) if name == "files" && refusal.has_code(ErrorCode::NotAMember) => {}
                 Err(refusal) => return Err(refuse(format!("group {name} cannot go on: {refusal}"))),
             }
             // The roster follows at once: it keeps the lost nodes out, and lets a survivor start with other voters than its file names.
@@ -123,7 +124,7 @@ impl Cluster {
                 return Ok(Some(Fate::GoesOn { execution_count, lacks }));
             } else if Instant::now() >= deadline {
                 let why = "its group goes on, but its host does not say how far it is";
-                return Err(Error::Refused(Refusal::new(Code::KernelUnreachable, why)));
+                return Err(Error::Refused(ErrorCode::KernelUnreachable.refusal(why)));
             }
             tokio::time::sleep(PAUSE).await;
         }

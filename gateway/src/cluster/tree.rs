@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nbos_protocol::{Code, NODE_PATH, NodeName, NodeReply, NodeRequest, Refusal, Status, TreeNode};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{NODE_PATH, NodeName, NodeReply, NodeRequest, Refusal, Status, TreeNode};
 use nbos_web::Error;
 
 use super::{ANSWER_DOES_NOT_FIT, ASK_HOST_WITHIN, Cluster, unexpected_answer};
@@ -44,7 +45,7 @@ impl Cluster {
             Ok(NodeReply::Done) => Ok(()),
             Ok(NodeReply::Refused(refusal)) => Err(Error::Refused(refusal)),
             Ok(NodeReply::Tree(_)) => Err(unexpected_answer()),
-            Err(error) => Err(Error::Refused(Refusal::new(error.code(), error.to_string()))),
+            Err(error) => Err(Error::Refused(error.refusal())),
         }
     }
 
@@ -53,10 +54,10 @@ impl Cluster {
             .mesh
             .ask(node, NODE_PATH, &NodeRequest::Tree, ASK_HOST_WITHIN)
             .await;
-        match asked.map_err(|error| Refusal::new(error.code(), error.to_string()))? {
+        match asked.map_err(|error| error.refusal())? {
             NodeReply::Tree(tree) => Ok(*tree),
             NodeReply::Refused(refusal) => Err(refusal),
-            NodeReply::Done => Err(Refusal::new(Code::UnexpectedAnswer, ANSWER_DOES_NOT_FIT)),
+            NodeReply::Done => Err(ErrorCode::UnexpectedAnswer.refusal(ANSWER_DOES_NOT_FIT)),
         }
     }
 }

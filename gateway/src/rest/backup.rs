@@ -16,7 +16,8 @@ use nbos_files::internal::{restore_own_directory, staying_elsewhere};
 use nbos_files::{Files, Folders};
 use nbos_objects::BlobId;
 use nbos_protocol::backup::{KernelName, Overview, Piece, join, split};
-use nbos_protocol::{Code, KernelId, KernelSpec, Level, Refusal, Subcode};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{KernelId, KernelSpec, Level, Refusal};
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -90,7 +91,7 @@ pub(super) async fn read(
             let id = BlobId::from_hex(&id).ok_or_else(|| Error::BadRequest("this is no chunk's name".to_owned()))?;
             index(&app)?.copy_chunk(id).await.map_err(|error| match error {
                 nbos_objects::Error::NotFound(id) => Error::NoSuchFile(id.to_string()),
-                error => Error::Refused(Refusal::new(error.code(), error.to_string())),
+                error => Error::Refused(error.refusal()),
             })?
         }
         "folder" => {
@@ -157,7 +158,7 @@ pub(super) async fn write(
         }
         "chunk" => {
             let stored = index(&app)?.restore_chunk(BlobId::of(&body), body).await;
-            stored.map_err(|error| Error::Refused(Refusal::new(error.code(), error.to_string())))?;
+            stored.map_err(|error| Error::Refused(error.refusal()))?;
         }
         "people" => {
             let ((overview, copy), state) = (copy_of(&app, &body)?, control.newest().await?);
@@ -220,11 +221,11 @@ fn copy_of(app: &App, body: &Bytes) -> Result<(Overview, Copy), Error> {
     let (overview, bytes): (Overview, _) = parts(body)?;
     if overview.level > Level::NEWEST.0 {
         let why = "the backup was made by a newer version of nbos than this cluster runs";
-        return Err(refused(Subcode::BackupNewer.refusal(why)));
+        return Err(refused(ErrorCode::BackupNewer.refusal(why)));
     }
     let (there, here) = (&overview.notebooks, notebooks(app));
     if *there != here {
-        return Err(refused(Subcode::RestoreRefused.refusal(format!(
+        return Err(refused(ErrorCode::RestoreRefused.refusal(format!(
             "the backup's sessions and packages know their notebooks in {there}, and this cluster has them in {here}; set `[gateway] notebooks = {there:?}`"
         ))));
     }
@@ -283,12 +284,12 @@ fn parts<T: DeserializeOwned>(body: &Bytes) -> Result<(T, Bytes), Error> {
 
 /// A refusal with a code of its own is final, so its status must not invite the client to try again.
 pub(super) fn refused(refusal: Refusal) -> Error {
-    match refusal.subcode() {
-        Some(_) => Error::BadRequest(refusal.message),
-        None => Error::Refused(refusal),
+    match refusal.error_code().is_special() {
+        true => Error::BadRequest(refusal.message),
+        false => Error::Refused(refusal),
     }
 }
 
 fn unanswered(why: String) -> Error {
-    Error::Refused(Refusal::new(Code::NoControlNode, why))
+    Error::Refused(ErrorCode::NoControlNode.refusal(why))
 }

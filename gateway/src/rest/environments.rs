@@ -1,7 +1,8 @@
 //! `/api/cluster/environments`: kernelspecs that come and go while the cluster runs.
 
 use actix_web::{HttpResponse, web};
-use nbos_protocol::{Code, EnvironmentSpec, Refusal, is_name};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{EnvironmentSpec, is_name};
 use nbos_web::{Body, CONTROL_WITHIN, Error};
 
 use super::kernelspecs;
@@ -25,7 +26,7 @@ pub(super) async fn add(name: web::Path<String>, app: web::Data<App>, body: Body
     let view = app.cluster.current_view().await?;
     if *name == kernelspecs::DEFAULT || app.options.kernelspecs.contains_key(name.as_str()) {
         let why = format!("the kernelspec `{name}` belongs to the cluster's configuration");
-        return Err(Error::Refused(Refusal::new(Code::EnvironmentTaken, why)));
+        return Err(Error::Refused(ErrorCode::EnvironmentTaken.refusal(why)));
     }
     let is_new = view.environment(&name).is_none();
     let control = &app.cluster.control;

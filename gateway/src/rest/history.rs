@@ -7,7 +7,8 @@ use std::time::Duration;
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::KernelRecord;
 use nbos_protocol::history::{Report, VariablesQuery};
-use nbos_protocol::{Level, SessionReply, SessionRequest, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Level, SessionReply, SessionRequest};
 use nbos_web::{Body, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -89,7 +90,7 @@ pub(super) async fn gaps(
 ) -> Result<HttpResponse, Error> {
     if app.cluster.view().level() < Level::GAPS {
         let why = format!("the gaps of a session are known from level {} on", Level::GAPS);
-        return Err(Error::Refused(Subcode::LevelTooLow.refusal(why)));
+        return Err(Error::Refused(ErrorCode::LevelTooLow.refusal(why)));
     }
     let kernel = replicated(&app, &id).await?;
     let gaps = app.cluster.ask_gaps(&kernel, query.0.at, READ_WITHIN).await?;
@@ -183,7 +184,7 @@ async fn refuse_while_busy(app: &App, kernel: &KernelRecord, msg_id: &str) -> Re
         return Ok(());
     }
     let why = "a cell of this kernel runs or waits; let it end, or interrupt it";
-    Err(Error::Refused(Subcode::SessionBusy.refusal(why)))
+    Err(Error::Refused(ErrorCode::SessionBusy.refusal(why)))
 }
 
 /// A kernel in another language has no stored state.

@@ -8,8 +8,9 @@ use std::time::Duration;
 use actix_web::{HttpRequest, HttpResponse, web};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use nbos_objects::export::{Index, Part, Reader};
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::users::{Person, Resource};
-use nbos_protocol::{Code, KernelId, KernelSpec, Refusal, Subcode};
+use nbos_protocol::{KernelId, KernelSpec, Refusal};
 use nbos_web::{Caller, Error};
 use serde::Deserialize;
 use serde_json::json;
@@ -81,7 +82,7 @@ async fn receive(
     if !asked.trust {
         let why =
             "an import runs the code of the file's author with your rights; confirm with `--trust` or `trust=true`";
-        return Err(bad(Subcode::ImportNotTrusted.refusal(why)));
+        return Err(bad(ErrorCode::ImportNotTrusted.refusal(why)));
     }
     if asked.restore && !caller.is_admin {
         return Err(Error::Forbidden("a restore needs the role admin".to_owned()));
@@ -164,7 +165,7 @@ fn check_limits(app: &App, person: &Person, index: &Index) -> Result<(), Error> 
         .tightest(person, Resource::StoredBytes)
         .filter(|limit| bytes > limit.most);
     let refusal =
-        exceeded.map(|limit| Refusal::new(Code::LimitReached, format!("this would be {}", limit.share(bytes))));
+        exceeded.map(|limit| ErrorCode::LimitReached.refusal(format!("this would be {}", limit.share(bytes))));
     let refusal = refusal.or_else(|| app.cluster.view().one_too_many(KernelId::random(), &kernels));
     refusal.map_or(Ok(()), |refusal| Err(Error::Refused(refusal)))
 }

@@ -5,7 +5,8 @@
 use actix_web::http::header::{AUTHORIZATION, CACHE_CONTROL, LOCATION, SET_COOKIE};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
-use nbos_protocol::{Level, Subcode};
+use nbos_protocol::Level;
+use nbos_protocol::internal::ErrorCode;
 use nbos_web::{Caller, Error, Proof};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::Deserialize;
@@ -311,7 +312,7 @@ fn forbidden(mut page: HttpResponse) -> HttpResponse {
 fn failed(app: &App, why: &str, next: &str) -> HttpResponse {
     page(
         app,
-        Some(&format!("{}: the login has failed: {why}", Subcode::LoginFailed)),
+        Some(&format!("{}: the login has failed: {why}", ErrorCode::LoginFailed)),
         next,
     )
 }

@@ -5,8 +5,9 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::internal::{JoinRole, open_tokens, restrict_token, withdraw_token};
 use nbos_control::{Duty, JoinKey, Member, MemberChange, Roster};
 use nbos_protocol::admin::{ClusterMember, JoinToken, Members, Removal};
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::{iso8601, now_us};
-use nbos_protocol::{Code, Level, NodeName, Refusal};
+use nbos_protocol::{Level, NodeName};
 use nbos_web::{Body, CONTROL_WITHIN, Caller, Error};
 use serde::Deserialize;
 use serde_json::json;
@@ -42,7 +43,7 @@ struct WantedMember {
 }
 
 pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
-    let not_yet = || Refusal::new(Code::NoControlNode, "the cluster has not listed its members yet");
+    let not_yet = || ErrorCode::NoControlNode.refusal("the cluster has not listed its members yet");
     let roster = app.cluster.current_view().await?.roster();
     let roster = roster.ok_or_else(|| Error::Refused(not_yet()))?;
     Ok(HttpResponse::Ok().json(describe(&app, &roster)))
@@ -88,10 +89,9 @@ pub(super) async fn list_tokens(app: web::Data<App>) -> Result<HttpResponse, Err
 pub(super) async fn remove_token(id: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let state = app.cluster.control.newest().await?;
     if open_tokens(&state, 0).iter().all(|token| token.id != *id) {
-        return Err(Error::Refused(Refusal::new(
-            Code::TokenUnknown,
-            "no join token has this id",
-        )));
+        return Err(Error::Refused(
+            ErrorCode::TokenUnknown.refusal("no join token has this id"),
+        ));
     }
     withdraw_token(&app.cluster.control, id.into_inner(), CONTROL_WITHIN).await?;
     Ok(HttpResponse::NoContent().finish())

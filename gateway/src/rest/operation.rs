@@ -2,8 +2,9 @@
 
 use actix_web::{HttpResponse, web};
 use nbos_control::MAX_REPLICAS;
+use nbos_protocol::NodeName;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::rules::Change;
-use nbos_protocol::{Code, NodeName};
 use nbos_web::{Body, CONTROL_WITHIN, Error};
 
 use crate::app::App;
@@ -17,8 +18,8 @@ pub(super) async fn change_settings(app: web::Data<App>, body: Body) -> Result<H
     let change = body.json().await?;
     check(&app, &change).await?;
     let changed = app.cluster.control.change_rules(&app.rules, change, CONTROL_WITHIN);
-    let overrides = changed.await.map_err(|error| match error.code() {
-        Code::BadRequest | Code::CommandTooLarge => Error::BadRequest(error.to_string()),
+    let overrides = changed.await.map_err(|error| match error.error_code().general() {
+        ErrorCode::BadRequest | ErrorCode::CommandTooLarge => Error::BadRequest(error.to_string()),
         _ => error.into(),
     })?;
     Ok(HttpResponse::Ok().json(overrides.shown(&app.rules.file())))
@@ -34,7 +35,7 @@ pub(super) async fn pause(name: web::Path<String>, app: web::Data<App>) -> Resul
     let host = NodeName::from(name.as_str());
     match app.cluster.control.pause(&host, CONTROL_WITHIN).await {
         Ok(()) => Ok(HttpResponse::NoContent().finish()),
-        Err(error) if error.code() == Code::HostUnknown => Err(Error::NoSuchHost(name.into_inner())),
+        Err(error) if error.has_code(ErrorCode::HostUnknown) => Err(Error::NoSuchHost(name.into_inner())),
         Err(error) => Err(error.into()),
     }
 }

@@ -10,8 +10,9 @@ use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
 use futures_util::future::join_all;
 use nbos_control::KernelRecord;
 use nbos_mesh::Duplex;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::now_us;
-use nbos_protocol::{KernelId, Level, Subcode};
+use nbos_protocol::{KernelId, Level};
 use nbos_web::{Caller, Error, forward, is_upgrade, query_without_token};
 use tokio::io::{DuplexStream, copy, sink, split};
 
@@ -70,9 +71,9 @@ pub(super) async fn of_caller(
             "several of your kernels listen on port {port}; open {}",
             addresses.join(" or ")
         );
-        return Err(Error::Refused(Subcode::SeveralApps.refusal(why)));
+        return Err(Error::Refused(ErrorCode::SeveralApps.refusal(why)));
     }
-    let none = || Error::Refused(Subcode::NoApp.refusal(format!("none of your kernels listens on port {port}")));
+    let none = || Error::Refused(ErrorCode::NoApp.refusal(format!("none of your kernels listens on port {port}")));
     let (kernel, tunnel) = found.pop().ok_or_else(none)?;
     audit::concerns(&request, kernel);
     let ticket = issue(&request, &app, &caller, kernel, port);
@@ -163,7 +164,7 @@ async fn pass(
     let answer = forward(request, payload, path, &added, guarded(tunnel, app, text));
     let answer = tokio::time::timeout(ANSWER_WITHIN, answer).await;
     let mut response = answer.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
-        Error::Refused(Subcode::AppSilent.refusal(format!("port {port} has not answered with HTTP: {error}")))
+        Error::Refused(ErrorCode::AppSilent.refusal(format!("port {port} has not answered with HTTP: {error}")))
     })?;
     if let Some(location) = response.headers_mut().get_mut(LOCATION)
         && let Some(path) = location.to_str().ok().and_then(|it| path_in_app(it, port, &prefix))
@@ -229,7 +230,7 @@ fn port(request: &HttpRequest) -> Result<u16, Error> {
 
 fn invalid() -> Error {
     let why = "this address of a web app is not valid any more; open the app again from its notebook";
-    Error::Refused(Subcode::TicketInvalid.refusal(why))
+    Error::Refused(ErrorCode::TicketInvalid.refusal(why))
 }
 
 fn now() -> u64 {

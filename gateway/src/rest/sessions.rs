@@ -6,6 +6,7 @@ use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_contents::{ApiPath, Disk};
 use nbos_control::{KernelRecord, PeopleCommand, SessionChange, SessionRecord};
+use nbos_protocol::internal::Coded;
 use nbos_protocol::users::{Access, Person};
 use nbos_protocol::{KernelId, KernelSpec};
 use nbos_web::{Body, Caller, Error};
@@ -312,7 +313,7 @@ fn no_such_spec(name: &str) -> HttpResponse {
         "message": format!("The '{name}' kernel is not available. {error}"),
         "short_message": format!("The '{name}' kernel is not available."),
         "reason": "Not Implemented",
-        "code": error.code(),
+        "code": error.error_code().general().as_str(),
         "traceback": "",
     }))
 }

@@ -3,10 +3,11 @@
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
+use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::usage::NamedToken;
 use nbos_protocol::users::{METRICS_READER, NAME_RULE, UserRole, is_user_name};
-use nbos_protocol::{Code, KernelSpec, Refusal};
 use nbos_web::{Body, Error, token_id};
 use serde::Deserialize;
 use serde_json::json;
@@ -84,10 +85,9 @@ pub(super) async fn remove(name: web::Path<String>, app: web::Data<App>) -> Resu
     });
     let hashes: Vec<TokenHash> = meant.map(|(hash, _)| *hash).collect();
     if hashes.is_empty() {
-        return Err(Error::Refused(Refusal::new(
-            Code::TokenUnknown,
-            "no token has this id or user",
-        )));
+        return Err(Error::Refused(
+            ErrorCode::TokenUnknown.refusal("no token has this id or user"),
+        ));
     }
     app.cluster.change_people(PeopleCommand::RemoveTokens(hashes)).await?;
     Ok(HttpResponse::NoContent().finish())

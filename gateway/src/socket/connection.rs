@@ -10,9 +10,9 @@ use actix_web::error::PayloadError;
 use actix_web::http::header::{SEC_WEBSOCKET_PROTOCOL, UPGRADE, USER_AGENT};
 use actix_web::{FromRequest, HttpRequest, HttpResponse, dev, web};
 use actix_ws::{AggregatedMessage, CloseCode, CloseReason, ProtocolError, Session};
-use nbos_protocol::internal::split_code;
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::{Coded, CodedError};
 use nbos_protocol::users::Access;
-use nbos_protocol::{KernelId, Subcode};
 use nbos_web::{Caller, Error};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -289,9 +289,9 @@ fn reason_for(error: &ProtocolError, limit: usize) -> Option<CloseReason> {
 }
 
 fn reason(code: CloseCode, error: &Error) -> CloseReason {
-    let message = error.to_string();
-    let why = split_code(&message).map_or(message.as_str(), |(_, why)| why);
-    named(code, &format!("{} {why}", Subcode::shown(error.code(), &message)))
+    let error = error.coded();
+    let shown = CodedError::from_special(&error.message).unwrap_or(error);
+    named(code, &format!("{} {}", shown.code, shown.message))
 }
 
 fn named(code: CloseCode, description: &str) -> CloseReason {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use nbos_control::{ControlState, KernelRecord};
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::users::Access;
-use nbos_protocol::{Channel, Code, KernelId, Refusal};
+use nbos_protocol::{Channel, KernelId};
 use nbos_web::{Caller, Error};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -49,7 +50,7 @@ fn marks_or_forgets(inbound: &Inbound) -> bool {
 /// A refused cell ends with the reason; other messages have no place to show one.
 pub(super) fn refuse(inbound: &Inbound, why: &str, kernel: KernelId, queue: &ClientQueue) {
     if inbound.fields.msg_type == "execute_request" {
-        let refusal = Refusal::new(Code::Forbidden, why);
+        let refusal = ErrorCode::Forbidden.refusal(why);
         for (channel, message) in own::failed_execute(&kernel.to_string(), &inbound.message, &Failure::Refused(refusal))
         {
             queue.push(channel, message, Importance::Needed);

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_control::internal::Standing;
-use nbos_protocol::{KernelSpec, Subcode};
+use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ErrorCode;
 use nbos_python::{Enclosure, Owner, Process, ProcessDir, Program};
 use nbos_web::ControlView;
 use serde_json::json;
@@ -46,7 +47,7 @@ impl Life {
         let (_enclosure, dir, mut process) = match Box::pin(self.start()).await {
             Ok(running) => running,
             Err(why) => {
-                tracing::warn!(code = %Subcode::UserServerUnusable, user, why, "a user's jupyter server did not start");
+                tracing::warn!(code = %ErrorCode::UserServerUnusable, user, why, "a user's jupyter server did not start");
                 started.send_replace(Some(Err(why)));
                 return sleep(FAILURE_KEPT).await;
             }

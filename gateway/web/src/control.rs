@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use nbos_control::{ControlHandle, ControlState};
 use nbos_mesh::{Mesh, NodeName};
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::internal::ErrorCode;
 
 use crate::Error;
 
@@ -43,10 +43,10 @@ impl ControlView {
         let current = states.wait_for(|state| is_current(state, node, incarnation, self.began.elapsed()));
         match tokio::time::timeout(CURRENT_WITHIN, current).await {
             Ok(Ok(state)) => Ok(Arc::clone(&state)),
-            Ok(Err(_)) | Err(_) => Err(Error::Refused(Refusal::new(
-                Code::KernelUnreachable,
-                "this node has not heard from the control nodes since it started; try again",
-            ))),
+            Ok(Err(_)) | Err(_) => Err(Error::Refused(
+                ErrorCode::KernelUnreachable
+                    .refusal("this node has not heard from the control nodes since it started; try again"),
+            )),
         }
     }
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use actix_web::HttpResponse;
 use actix_web::ResponseError;
 use actix_web::http::StatusCode;
-use nbos_protocol::{Code, Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
 use serde_json::json;
 
 /// Most levels of arrays and objects in a part of a message, as in the bodies of REST requests. Python cannot read about a thousand levels,
@@ -118,54 +119,57 @@ pub enum FrameError {
     TooDeep(&'static str),
 }
 
-impl Error {
-    /// The stable code of this error.
-    pub fn code(&self) -> Code {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         self.code_and_status().0
     }
+}
 
+impl Error {
     /// An error that a retry can cure has the HTTP status 503: JupyterLab then asks again instead of giving the kernel up.
-    fn code_and_status(&self) -> (Code, StatusCode) {
+    fn code_and_status(&self) -> (ErrorCode, StatusCode) {
         match self {
-            Self::Bind { .. } => (Code::GatewayAddressUnusable, StatusCode::INTERNAL_SERVER_ERROR),
-            Self::Unauthorized => (Code::Unauthorized, StatusCode::UNAUTHORIZED),
-            Self::Forbidden(_) => (Code::Forbidden, StatusCode::FORBIDDEN),
-            Self::HubSilent => (Code::HubSilent, StatusCode::SERVICE_UNAVAILABLE),
-            Self::PlainHttp(_) => (Code::PlainHttp, StatusCode::FORBIDDEN),
-            Self::Tls { .. } => (Code::GatewayTls, StatusCode::INTERNAL_SERVER_ERROR),
-            Self::ForeignOrigin(_) => (Code::ForeignOrigin, StatusCode::FORBIDDEN),
-            Self::BadRequest(_) => (Code::BadRequest, StatusCode::BAD_REQUEST),
-            Self::BodyTooLarge { .. } => (Code::BodyTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
-            Self::NoSuchKernel(_) => (Code::NoSuchKernel, StatusCode::NOT_FOUND),
-            Self::NoSuchKernelSpec(_) => (Code::NoSuchKernelSpec, StatusCode::NOT_FOUND),
-            Self::NoSuchSession(_) => (Code::NoSuchSession, StatusCode::NOT_FOUND),
-            Self::NoSuchPage(_) => (Code::NoSuchPage, StatusCode::NOT_FOUND),
-            Self::NoLab => (Code::NoLab, StatusCode::SERVICE_UNAVAILABLE),
-            Self::MethodNotAllowed { .. } => (Code::MethodNotAllowed, StatusCode::METHOD_NOT_ALLOWED),
-            Self::KernelUnreachable { .. } => (Code::KernelUnreachable, StatusCode::SERVICE_UNAVAILABLE),
-            Self::TooManyPending => (Code::TooManyPending, StatusCode::SERVICE_UNAVAILABLE),
-            Self::Malformed(_) => (Code::WebSocketMessageMalformed, StatusCode::BAD_REQUEST),
-            Self::MessageTooLarge { .. } => (Code::WebSocketMessageTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
-            Self::BadEnvironment { .. } => (Code::BadEnvironment, StatusCode::BAD_REQUEST),
-            Self::TooManyKernels { .. } => (Code::TooManyKernels, StatusCode::FORBIDDEN),
-            Self::NoSuchHost(_) => (Code::NoSuchNode, StatusCode::NOT_FOUND),
-            Self::SlowClient => (Code::SlowClient, StatusCode::SERVICE_UNAVAILABLE),
-            Self::NotWebSocket(_) => (Code::NotWebSocket, StatusCode::BAD_REQUEST),
-            Self::KernelGone(_) => (Code::KernelGone, StatusCode::GONE),
-            Self::Server(_) => (Code::HttpServerEnded, StatusCode::INTERNAL_SERVER_ERROR),
-            Self::NoJournal { .. } => (Code::NoJournal, StatusCode::GONE),
-            Self::NoSuchFile(_) => (Code::NoSuchFile, StatusCode::NOT_FOUND),
-            Self::FileExists(_) => (Code::FileExists, StatusCode::CONFLICT),
-            Self::FileDenied(_) => (Code::FileDenied, StatusCode::FORBIDDEN),
-            Self::FileFailed { source, .. } if is_full(source) => (Code::FileFailed, StatusCode::INSUFFICIENT_STORAGE),
-            Self::FileFailed { .. } => (Code::FileFailed, StatusCode::INTERNAL_SERVER_ERROR),
-            Self::FileTooLarge { .. } => (Code::FileTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
-            Self::NotebookUnreadable { .. } => (Code::NotebookUnreadable, StatusCode::BAD_REQUEST),
-            Self::NoNotebooks(_) => (Code::NoNotebooks, StatusCode::SERVICE_UNAVAILABLE),
-            Self::NotDiscarded { .. } => (Code::FileNotDiscarded, StatusCode::BAD_REQUEST),
-            Self::DiskSilent(_) => (Code::DiskSilent, StatusCode::SERVICE_UNAVAILABLE),
-            Self::NoRoom => (Code::NoRoomForFile, StatusCode::SERVICE_UNAVAILABLE),
-            Self::Refused(refusal) => (refusal.code, status_of_code(refusal.code)),
+            Self::Bind { .. } => (ErrorCode::GatewayAddressUnusable, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::Unauthorized => (ErrorCode::Unauthorized, StatusCode::UNAUTHORIZED),
+            Self::Forbidden(_) => (ErrorCode::Forbidden, StatusCode::FORBIDDEN),
+            Self::HubSilent => (ErrorCode::HubSilent, StatusCode::SERVICE_UNAVAILABLE),
+            Self::PlainHttp(_) => (ErrorCode::PlainHttp, StatusCode::FORBIDDEN),
+            Self::Tls { .. } => (ErrorCode::GatewayTls, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::ForeignOrigin(_) => (ErrorCode::ForeignOrigin, StatusCode::FORBIDDEN),
+            Self::BadRequest(_) => (ErrorCode::BadRequest, StatusCode::BAD_REQUEST),
+            Self::BodyTooLarge { .. } => (ErrorCode::BodyTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
+            Self::NoSuchKernel(_) => (ErrorCode::NoSuchKernel, StatusCode::NOT_FOUND),
+            Self::NoSuchKernelSpec(_) => (ErrorCode::NoSuchKernelSpec, StatusCode::NOT_FOUND),
+            Self::NoSuchSession(_) => (ErrorCode::NoSuchSession, StatusCode::NOT_FOUND),
+            Self::NoSuchPage(_) => (ErrorCode::NoSuchPage, StatusCode::NOT_FOUND),
+            Self::NoLab => (ErrorCode::NoLab, StatusCode::SERVICE_UNAVAILABLE),
+            Self::MethodNotAllowed { .. } => (ErrorCode::MethodNotAllowed, StatusCode::METHOD_NOT_ALLOWED),
+            Self::KernelUnreachable { .. } => (ErrorCode::KernelUnreachable, StatusCode::SERVICE_UNAVAILABLE),
+            Self::TooManyPending => (ErrorCode::TooManyPending, StatusCode::SERVICE_UNAVAILABLE),
+            Self::Malformed(_) => (ErrorCode::WebSocketMessageMalformed, StatusCode::BAD_REQUEST),
+            Self::MessageTooLarge { .. } => (ErrorCode::WebSocketMessageTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
+            Self::BadEnvironment { .. } => (ErrorCode::BadEnvironment, StatusCode::BAD_REQUEST),
+            Self::TooManyKernels { .. } => (ErrorCode::TooManyKernels, StatusCode::FORBIDDEN),
+            Self::NoSuchHost(_) => (ErrorCode::NoSuchNode, StatusCode::NOT_FOUND),
+            Self::SlowClient => (ErrorCode::SlowClient, StatusCode::SERVICE_UNAVAILABLE),
+            Self::NotWebSocket(_) => (ErrorCode::NotWebSocket, StatusCode::BAD_REQUEST),
+            Self::KernelGone(_) => (ErrorCode::KernelGone, StatusCode::GONE),
+            Self::Server(_) => (ErrorCode::HttpServerEnded, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::NoJournal { .. } => (ErrorCode::NoJournal, StatusCode::GONE),
+            Self::NoSuchFile(_) => (ErrorCode::NoSuchFile, StatusCode::NOT_FOUND),
+            Self::FileExists(_) => (ErrorCode::FileExists, StatusCode::CONFLICT),
+            Self::FileDenied(_) => (ErrorCode::FileDenied, StatusCode::FORBIDDEN),
+            Self::FileFailed { source, .. } if is_full(source) => {
+                (ErrorCode::FileFailed, StatusCode::INSUFFICIENT_STORAGE)
+            }
+            Self::FileFailed { .. } => (ErrorCode::FileFailed, StatusCode::INTERNAL_SERVER_ERROR),
+            Self::FileTooLarge { .. } => (ErrorCode::FileTooLarge, StatusCode::PAYLOAD_TOO_LARGE),
+            Self::NotebookUnreadable { .. } => (ErrorCode::NotebookUnreadable, StatusCode::BAD_REQUEST),
+            Self::NoNotebooks(_) => (ErrorCode::NoNotebooks, StatusCode::SERVICE_UNAVAILABLE),
+            Self::NotDiscarded { .. } => (ErrorCode::FileNotDiscarded, StatusCode::BAD_REQUEST),
+            Self::DiskSilent(_) => (ErrorCode::DiskSilent, StatusCode::SERVICE_UNAVAILABLE),
+            Self::NoRoom => (ErrorCode::NoRoomForFile, StatusCode::SERVICE_UNAVAILABLE),
+            Self::Refused(refusal) => (refusal.error_code(), status_of_code(refusal.error_code().general())),
         }
     }
 }
@@ -176,30 +180,30 @@ fn is_full(error: &io::Error) -> bool {
 
 /// Status for a code of another room. The control group without a leader, or hosts that are not there yet, pass by
 /// themselves.
-fn status_of_code(code: Code) -> StatusCode {
+fn status_of_code(code: ErrorCode) -> StatusCode {
     match code {
-        Code::KernelUnknown
-        | Code::ReplicaUnknown
-        | Code::SessionUnknown
-        | Code::NoSuchActor
-        | Code::NoSuchGpu
-        | Code::NoSuchPage
-        | Code::TokenUnknown
-        | Code::UnknownNode
-        | Code::EnvironmentUnknown => StatusCode::NOT_FOUND,
-        Code::ReplicaLeaving
-        | Code::AlreadyMoving
-        | Code::MembersNotChanged
-        | Code::NoHostForReplica
-        | Code::ReplicaNotMoved
-        | Code::EnvironmentTaken
-        | Code::EnvironmentInUse
-        | Code::NotReplicated
-        | Code::FileExists
-        | Code::GpuNotSimulated => StatusCode::CONFLICT,
-        Code::BadRequest => StatusCode::BAD_REQUEST,
-        Code::LimitReached => StatusCode::FORBIDDEN,
-        Code::EnvironmentsFull | Code::DiskReserveTaken => StatusCode::INSUFFICIENT_STORAGE,
+        ErrorCode::KernelUnknown
+        | ErrorCode::ReplicaUnknown
+        | ErrorCode::SessionUnknown
+        | ErrorCode::NoSuchActor
+        | ErrorCode::NoSuchGpu
+        | ErrorCode::NoSuchPage
+        | ErrorCode::TokenUnknown
+        | ErrorCode::UnknownNode
+        | ErrorCode::EnvironmentUnknown => StatusCode::NOT_FOUND,
+        ErrorCode::ReplicaLeaving
+        | ErrorCode::AlreadyMoving
+        | ErrorCode::MembersNotChanged
+        | ErrorCode::NoHostForReplica
+        | ErrorCode::ReplicaNotMoved
+        | ErrorCode::EnvironmentTaken
+        | ErrorCode::EnvironmentInUse
+        | ErrorCode::NotReplicated
+        | ErrorCode::FileExists
+        | ErrorCode::GpuNotSimulated => StatusCode::CONFLICT,
+        ErrorCode::BadRequest => StatusCode::BAD_REQUEST,
+        ErrorCode::LimitReached => StatusCode::FORBIDDEN,
+        ErrorCode::EnvironmentsFull | ErrorCode::DiskReserveTaken => StatusCode::INSUFFICIENT_STORAGE,
         _ if code.is_of_replica() => StatusCode::CONFLICT,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     }
@@ -207,7 +211,7 @@ fn status_of_code(code: Code) -> StatusCode {
 
 impl From<nbos_control::Error> for Error {
     fn from(error: nbos_control::Error) -> Self {
-        Self::Refused(Refusal::new(error.code(), error.to_string()))
+        Self::Refused(error.refusal())
     }
 }
 
@@ -220,10 +224,11 @@ impl ResponseError for Error {
     fn error_response(&self) -> HttpResponse {
         let status = self.status_code();
         let reason = status.canonical_reason().unwrap_or("Error");
+        let shown = CodedError::from_special(&self.to_string()).map_or_else(|| self.error_code(), |cause| cause.code);
         HttpResponse::build(status).json(json!({
             "message": self.to_string(),
             "reason": reason,
-            "code": Subcode::shown(self.code(), &self.to_string()),
+            "code": shown.as_str(),
             "traceback": "",
         }))
     }

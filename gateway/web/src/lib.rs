@@ -6,6 +6,7 @@ mod caller;
 mod control;
 mod error;
 mod forward;
+mod released;
 
 pub use body::{Body, BodyLimit};
 pub use caller::{Caller, Proof, token_id};

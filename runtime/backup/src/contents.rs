@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use nbos_objects::BlobId;
 use nbos_protocol::backup::{File, KernelName, Overview};
-use nbos_protocol::{Level, Refusal, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Level, Refusal};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A change that an older version would misread needs a new number.
@@ -78,7 +79,7 @@ impl Head {
         let is_above = |field: &str, known: u64| value[field].as_u64().is_some_and(|found| found > known);
         if is_above("format", FORMAT.into()) || is_above("level", Level::NEWEST.0.into()) {
             let why = format!("backup {name} was made by a newer version of nbos; use that version, or a later one");
-            return Err(Subcode::BackupNewer.refusal(why));
+            return Err(ErrorCode::BackupNewer.refusal(why));
         }
         let head: Self = serde_json::from_value(value).map_err(unreadable)?;
         head.contents.ok_or_else(|| damaged(name, "its head names no contents"))
@@ -106,7 +107,7 @@ impl Backup {
 }
 
 pub(crate) fn damaged(name: &str, why: impl std::fmt::Display) -> Refusal {
-    Subcode::BackupDamaged.refusal(format!("backup {name} is damaged: {why}"))
+    ErrorCode::BackupDamaged.refusal(format!("backup {name} is damaged: {why}"))
 }
 
 impl Serialize for Id {
@@ -125,6 +126,8 @@ impl<'de> Deserialize<'de> for Id {
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Subcode;
+
     use super::*;
 
     #[test]

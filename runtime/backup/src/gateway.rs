@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use nbos_client::internal::special_refusal;
 use nbos_client::{Client, Error};
-use nbos_protocol::{Code, Refusal, Subcode, backup};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{Refusal, backup};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -44,8 +46,8 @@ pub(crate) async fn get(client: &Client, part: &str) -> Result<Bytes, Error> {
 /// A refusal with a code of its own is shown with that code.
 pub(crate) async fn put(client: &Client, part: &str, body: Bytes) -> anyhow::Result<Bytes> {
     let answer = patiently(|| client.restore_part(part, body.clone())).await;
-    answer.map_err(|error| match Subcode::split(reason(&error)) {
-        Some((subcode, why)) => subcode.refusal(why).into(),
+    answer.map_err(|error| match special_refusal(&error) {
+        Some(special) => special.refusal().into(),
         None => error.into(),
     })
 }
@@ -70,7 +72,7 @@ pub(crate) fn refusal(error: anyhow::Error) -> anyhow::Result<Error> {
 pub(crate) fn split<T: DeserializeOwned>(answer: &Bytes) -> Result<(T, Bytes), Refusal> {
     backup::split(answer).map_err(|error| {
         let why = format!("the gateway's answer is not in the expected form: {error}");
-        Refusal::new(Code::AnswerNotUnderstood, why)
+        ErrorCode::AnswerNotUnderstood.refusal(why)
     })
 }
 

@@ -12,7 +12,8 @@ use std::num::NonZeroUsize;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use nbos_objects::BlobId;
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use parking_lot::Mutex;
 
 use crate::contents::{Backup, Head, Id, damaged};
@@ -149,7 +150,7 @@ impl Repository {
     /// A backup with the chunk that lists it; none if that list is damaged.
     pub(crate) async fn readable(&self, name: &str) -> Result<Option<(Id, Backup)>, Refusal> {
         match self.read(name).await {
-            Err(refusal) if refusal.subcode() == Some(Subcode::BackupDamaged) => Ok(None),
+            Err(refusal) if refusal.has_code(ErrorCode::BackupDamaged) => Ok(None),
             read => read.map(Some),
         }
     }
@@ -247,11 +248,12 @@ fn chunk_key(id: Id) -> String {
 }
 
 fn unusable(name: &str, why: &dyn std::fmt::Display) -> Refusal {
-    Subcode::BackupPlaceUnusable.refusal(format!("{name} cannot be used for backups: {why}"))
+    ErrorCode::BackupPlaceUnusable.refusal(format!("{name} cannot be used for backups: {why}"))
 }
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Subcode;
     use std::fs;
 
     use super::*;

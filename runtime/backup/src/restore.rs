@@ -11,8 +11,9 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use nbos_client::{Client, ImportOptions};
 use nbos_objects::export::{self, Index};
+use nbos_protocol::Refusal;
 use nbos_protocol::backup::{self, Overview, PIECE, Piece};
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::internal::ErrorCode;
 
 use crate::contents::{Backup, Id, Session};
 use crate::gateway::{self, patiently, quoted, shown};
@@ -103,7 +104,7 @@ pub async fn restore_kernel(
     kernel: &str,
     progress: Progress<'_>,
 ) -> anyhow::Result<String> {
-    let refused = |why: String| Subcode::RestoreRefused.refusal(why).into();
+    let refused = |why: String| ErrorCode::RestoreRefused.refusal(why).into();
     let meant = backup.sessions.iter().filter(|it| it.kernel.id.starts_with(kernel));
     let meant: Vec<&Session> = meant.collect();
     let [session] = meant[..] else {

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use nbos_client::{Client, Error};
 use nbos_objects::export::Index;
+use nbos_protocol::Level;
 use nbos_protocol::backup::{KernelName, Overview};
 use nbos_protocol::internal::{ErrorCode, Gaps};
 use nbos_protocol::time::{iso8601, now_us};
-use nbos_protocol::{Code, Level, Refusal, Subcode};
 
 use crate::contents::{Backup, Id, Part, Session};
 use crate::gateway::{self, patiently};
@@ -58,7 +58,7 @@ pub async fn take(
     };
     if overview.level > Level::NEWEST.0 {
         let why = "the cluster runs a newer version of nbos; take the backup with that version";
-        return Err(Subcode::BackupNewer.refusal(why).into());
+        return Err(ErrorCode::BackupNewer.refusal(why).into());
     }
     let writer = repository.writer()?;
     if reuse == Reuse::Unchanged {
@@ -134,7 +134,7 @@ async fn sessions(
 }
 
 fn is_shut_down(error: &Error) -> bool {
-    error.status() == Some(404) && gateway::reason(error).contains(Code::NoSuchKernel.as_str())
+    error.status() == Some(404) && gateway::reason(error).contains(ErrorCode::NoSuchKernel.as_str())
 }
 
 async fn session(client: &Client, writer: &Writer<'_>, kernel: &KernelName) -> anyhow::Result<(Part, Gaps)> {
@@ -195,7 +195,9 @@ where
     let copy = |id: Id| async move {
         match writer.put(read(id).await?).await? == id {
             true => anyhow::Ok(()),
-            false => Err(Refusal::new(Code::AnswerNotUnderstood, format!("chunk {} came damaged", id.0)).into()),
+            false => Err(ErrorCode::AnswerNotUnderstood
+                .refusal(format!("chunk {} came damaged", id.0))
+                .into()),
         }
     };
     let missing = chunks.iter().copied().filter(|id| !writer.has(id));

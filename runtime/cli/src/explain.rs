@@ -35,15 +35,13 @@ fn without_links(page: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use nbos_protocol::Code;
-    use nbos_protocol::internal::special_codes;
+    use nbos_protocol::internal::ErrorCode;
 
     use super::*;
 
     #[test]
     fn every_code_has_its_page_in_the_program() {
-        let codes = Code::ALL.iter().map(|it| it.as_str());
-        for code in codes.chain(special_codes()) {
+        for code in ErrorCode::ALL.iter().map(|it| it.as_str()) {
             let page = page(code).unwrap_or_else(|| panic!("write docs/errors/{code}.md"));
             assert!(
                 page.starts_with(&format!("# {code}: ")) && !page.contains("]("),

@@ -13,7 +13,7 @@ mod yaml;
 
 use std::path::{Path, PathBuf};
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::client::{DisplayUpdate, Outputs};
@@ -62,11 +62,11 @@ impl Error {
 
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Unreadable { .. } => Code::NotebookUnreadable.as_str(),
-            Self::Unwritable { .. } => Code::NotebookUnwritable.as_str(),
-            Self::Parameters(_) => Code::ParametersUnusable.as_str(),
-            Self::Place { .. } => Code::RunPlaceUnusable.as_str(),
-            Self::NotStarted(_) => Code::KernelNotInTime.as_str(),
+            Self::Unreadable { .. } => ErrorCode::NotebookUnreadable.as_str(),
+            Self::Unwritable { .. } => ErrorCode::NotebookUnwritable.as_str(),
+            Self::Parameters(_) => ErrorCode::ParametersUnusable.as_str(),
+            Self::Place { .. } => ErrorCode::RunPlaceUnusable.as_str(),
+            Self::NotStarted(_) => ErrorCode::KernelNotInTime.as_str(),
         }
     }
 }

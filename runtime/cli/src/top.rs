@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::{BoxFuture, FutureExt, pending};
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event};
 use tokio::sync::mpsc;
@@ -29,7 +29,7 @@ const WAITING_KEYS: usize = 64;
 pub(crate) async fn run(client: Client) -> anyhow::Result<()> {
     if !std::io::stdout().is_terminal() {
         let why = "`nbos top` needs a terminal; scripts can read `nbos status --json`";
-        return Err(Subcode::BadCommandLine.refusal(why).into());
+        return Err(ErrorCode::BadCommandLine.refusal(why).into());
     }
     // A wrong address or token is an error like that of any command.
     let screen = Screen::new(look(&client, List::Hosts, None).await?);

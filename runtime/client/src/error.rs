@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -36,11 +36,13 @@ pub enum Error {
 impl Error {
     pub fn code(&self) -> &'static str {
         match self {
-            Self::BadUrl { .. } => Code::BadGatewayAddress.as_str(),
-            Self::Unreachable { .. } | Self::Timeout { .. } | Self::Broken { .. } => Code::GatewayUnreachable.as_str(),
-            Self::Refused { .. } => Code::GatewayRefused.as_str(),
-            Self::Unexpected { .. } | Self::Malformed(_) => Code::AnswerNotUnderstood.as_str(),
-            Self::Lost { .. } => Code::ConnectionLost.as_str(),
+            Self::BadUrl { .. } => ErrorCode::BadGatewayAddress.as_str(),
+            Self::Unreachable { .. } | Self::Timeout { .. } | Self::Broken { .. } => {
+                ErrorCode::GatewayUnreachable.as_str()
+            }
+            Self::Refused { .. } => ErrorCode::GatewayRefused.as_str(),
+            Self::Unexpected { .. } | Self::Malformed(_) => ErrorCode::AnswerNotUnderstood.as_str(),
+            Self::Lost { .. } => ErrorCode::ConnectionLost.as_str(),
         }
     }
 
@@ -57,4 +59,12 @@ impl Error {
             | Self::Malformed(_) => None,
         }
     }
+}
+
+/// The gateway's reason, if it has refused with a special code.
+pub fn special_refusal(error: &Error) -> Option<CodedError> {
+    let Error::Refused { message, .. } = error else {
+        return None;
+    };
+    CodedError::from_special(message)
 }

@@ -62,5 +62,6 @@ pub use nbos_protocol::users::{Access, Resource, UserRole};
 /// Items for the other crates of nbos. They are no part of a release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::error::special_refusal;
     pub use crate::http::client_without_gateways;
 }

@@ -8,6 +8,7 @@ use anyhow::Context;
 use nbos_consensus::{Error, Group, GroupId, GroupOptions, Groups, LogOptions, ReplicaId, StateMachine};
 use nbos_control::Roster;
 use nbos_mesh::{Mesh, NodeName};
+use nbos_protocol::internal::Coded;
 use nbos_supervision::{SupervisorHandle, Tree};
 use tokio::task::JoinSet;
 
@@ -53,7 +54,7 @@ impl ControlGroups {
                 let damaged = dir.to_owned();
                 let place = tokio::task::spawn_blocking(move || nbos_consensus::put_log_aside(&damaged)).await?;
                 let place = place.context(error.clone())?;
-                tracing::warn!(code = %error.code(), %error, place = %place.display(),
+                tracing::warn!(code = %error.error_code(), %error, place = %place.display(),
                     "the log is put aside, and its replicas learn their state again from the other nodes");
                 open().await?
             }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::fs;
 use std::io;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::config::ClusterConfig;
 use crate::state_dir::{Error, StateDir, write_private};
@@ -74,7 +74,7 @@ impl Secret {
         }
         Ok(Some(format!(
             "{}: {weak}; it works only while every gateway listens on loopback",
-            Code::SecretWeak
+            ErrorCode::SecretWeak
         )))
     }
 }

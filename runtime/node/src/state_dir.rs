@@ -19,7 +19,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 
 /// How often a lock that is expected to come free is tried again.
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -58,10 +58,10 @@ pub enum Error {
 impl Error {
     pub fn code(&self) -> &'static str {
         match self {
-            Self::InUse { .. } => Code::StateInUse.as_str(),
-            Self::Io { .. } => Code::StateUnusable.as_str(),
-            Self::NoSecret { .. } => Code::SecretMissing.as_str(),
-            Self::WeakSecret { .. } => Code::SecretWeak.as_str(),
+            Self::InUse { .. } => ErrorCode::StateInUse.as_str(),
+            Self::Io { .. } => ErrorCode::StateUnusable.as_str(),
+            Self::NoSecret { .. } => ErrorCode::SecretMissing.as_str(),
+            Self::WeakSecret { .. } => ErrorCode::SecretWeak.as_str(),
         }
     }
 }

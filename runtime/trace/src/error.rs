@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -30,6 +30,6 @@ pub enum Error {
 
 impl Error {
     pub fn code(&self) -> &'static str {
-        Code::TraceUnreadable.as_str()
+        ErrorCode::TraceUnreadable.as_str()
     }
 }

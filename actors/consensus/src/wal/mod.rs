@@ -36,7 +36,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
-use nbos_protocol::Code;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -85,15 +84,6 @@ pub enum Health {
 }
 
 impl Health {
-    /// The code of what is wrong, if something is; its page is `docs/errors/CODE.md`.
-    pub fn code(&self) -> Option<Code> {
-        match self {
-            Health::Good => None,
-            Health::Full => Some(Code::LogDiskFull),
-            Health::Failed(_) => Some(Code::LogFailed),
-        }
-    }
-
     fn recover(&mut self) -> bool {
         let was_full = *self == Health::Full;
         if was_full {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use super::frame;
@@ -333,7 +333,7 @@ impl Writer {
                 }
                 Err(error) if is_full(&error) && !self.requests.is_closed() => {
                     if self.health.send_if_modified(|health| health.fill_up()) {
-                        tracing::error!(code = %Code::LogDiskFull, %error, dir = %self.dir.display(), "disk is full, nothing is acknowledged");
+                        tracing::error!(code = %ErrorCode::LogDiskFull, %error, dir = %self.dir.display(), "disk is full, nothing is acknowledged");
                     }
                     thread::sleep(FULL_RETRY);
                 }
@@ -346,7 +346,7 @@ impl Writer {
     /// the system takes the pages for clean. So the log stays failed until a new process opens it and writes its end again.
     fn fail(&self, what: &str, error: &io::Error) -> Error {
         let why = format!("{what} of {}: {error}", self.current.path.display());
-        tracing::error!(code = %Code::LogFailed, %why, "log failed");
+        tracing::error!(code = %ErrorCode::LogFailed, %why, "log failed");
         self.health.send_replace(Health::Failed(why.as_str().into()));
         Error::LogFailed { why }
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use nbos_mesh::{Address, NodeName};
-use nbos_protocol::{Refusal, Subcode, is_name};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Refusal, is_name};
 use serde::{Deserialize, Serialize};
 
 use super::{JoinKey, JoinProof, JoinToken, Member, Roster, Seat};
@@ -146,7 +147,7 @@ impl Roster {
             if known.is_some() {
                 let why =
                     format!("the cluster has a node {name} already; choose another name, or remove that node first");
-                return Err(Subcode::MemberNotAdded.refusal(why));
+                return Err(ErrorCode::MemberNotAdded.refusal(why));
             }
         }
         self.place(name, applicant.mesh)?;
@@ -162,7 +163,7 @@ impl Roster {
 
     /// Makes a node a member that stays, at this address.
     fn place(&mut self, name: &NodeName, mesh: Address) -> Result<(), Refusal> {
-        let refuse = |why: String| Err(Subcode::MemberNotAdded.refusal(why));
+        let refuse = |why: String| Err(ErrorCode::MemberNotAdded.refusal(why));
         if !is_name(name.as_str()) || name.as_str().starts_with(NAME_PREFIX) {
             return refuse(format!(
                 "a node's name has letters, digits, `-` and `_`, and does not begin with `{NAME_PREFIX}`"
@@ -193,7 +194,7 @@ impl Roster {
         }
         if self.seats().count() >= MAX_SEATS {
             let why = format!("a cluster has at most {MAX_SEATS} control nodes; remove one first");
-            return Err(Subcode::MemberNotAdded.refusal(why));
+            return Err(ErrorCode::MemberNotAdded.refusal(why));
         }
         self.last_replica += 1;
         self.has_new_seats = true;
@@ -204,7 +205,8 @@ impl Roster {
 
     /// Checks that the members that stay can do the jobs of one that leaves.
     fn check_spare(&self, name: &NodeName, now: &Circumstances) -> Result<(), Refusal> {
-        let refuse = |why: String| Err(Subcode::MemberNeeded.refusal(format!("node {name} cannot be removed: {why}")));
+        let refuse =
+            |why: String| Err(ErrorCode::MemberNeeded.refusal(format!("node {name} cannot be removed: {why}")));
         let leaves = |name: &NodeName| self.members.get(name).is_some_and(|member| member.is_leaving);
         let seats: Vec<_> = self
             .seats()
@@ -233,7 +235,7 @@ impl Roster {
     }
 
     fn member(&mut self, name: &NodeName) -> Result<&mut Member, Refusal> {
-        let unknown = || Subcode::MemberUnknown.refusal(format!("the cluster has no member {:?}", name.as_str()));
+        let unknown = || ErrorCode::MemberUnknown.refusal(format!("the cluster has no member {:?}", name.as_str()));
         self.members.get_mut(name).ok_or_else(unknown)
     }
 }

@@ -17,8 +17,9 @@ use std::sync::Arc;
 
 use nbos_consensus::ReplicaId;
 use nbos_mesh::{Address, NodeName};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::now_us;
-use nbos_protocol::{Code, Refusal, Subcode};
 use serde::{Deserialize, Serialize};
 
 pub use self::change::{Applicant, MemberChange};
@@ -151,7 +152,7 @@ impl Roster {
     /// `NB0226`.
     pub fn check_not_removed(&self, name: &NodeName) -> Result<(), Refusal> {
         if self.removed.contains(name) {
-            return Err(Subcode::NodeRemoved.refusal(format!("node {name} has been removed from the cluster")));
+            return Err(ErrorCode::NodeRemoved.refusal(format!("node {name} has been removed from the cluster")));
         }
         Ok(())
     }
@@ -192,19 +193,25 @@ impl ControlState {
     /// Takes a roster only in place of the one that it was made from, so that no change is lost when two are made at once.
     pub(crate) fn put_roster(&mut self, text: Arc<str>, at_us: u64) -> Outcome {
         let Some(new) = Roster::from_json(&text) else {
-            return refused(Code::ControlRequestUnreadable, "this is no list of members".to_owned());
+            return refused(
+                ErrorCode::ControlRequestUnreadable,
+                "this is no list of members".to_owned(),
+            );
         };
         match self.roster() {
             Some(old) if old == new => return Outcome::Done,
             Some(old) if old.id != new.id || old.revision + 1 != new.revision => {
-                return refused(Code::MembersNotChanged, "the members have changed meanwhile".to_owned());
+                return refused(
+                    ErrorCode::MembersNotChanged,
+                    "the members have changed meanwhile".to_owned(),
+                );
             }
             Some(_) | None => {}
         }
         let replicas = self.replicas_by_host();
         let has_replicas = |name: &&NodeName| replicas.get(*name).is_some_and(|count| *count > 0);
         if let Some(host) = new.removed.iter().find(has_replicas) {
-            return refused(Code::HostHasReplicas, format!("host {host} has replicas"));
+            return refused(ErrorCode::HostHasReplicas, format!("host {host} has replicas"));
         }
         for name in &new.removed {
             self.hosts.remove(name);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::{iso8601, now_us};
-use nbos_protocol::{Level, Refusal, Subcode};
+use nbos_protocol::{Level, Refusal};
 use serde::{Deserialize, Serialize};
 
 use super::{Applicant, JoinKey};
@@ -69,7 +69,7 @@ pub async fn restrict_token(
     }
     if control.view().documents.shelf(SHELF).count() >= MAX_KEPT {
         let why = "too many join tokens were made in the last hour; make one for several machines";
-        return Err(Error::Refused(Subcode::MemberNotAdded.refusal(why)));
+        return Err(Error::Refused(ErrorCode::MemberNotAdded.refusal(why)));
     }
     let text = serde_json::to_string(roles).expect("invariant: names are JSON");
     control.put_document(document(&key.id()), text.into(), within).await
@@ -85,7 +85,7 @@ pub async fn withdraw_token(control: &ControlHandle, id: String, within: Duratio
 pub(super) fn check_roles(state: &ControlState, key: &JoinKey, applicant: &Applicant) -> Result<(), Refusal> {
     let given = roles_of(state, key);
     if given.is_empty() {
-        return Err(Subcode::JoinTokenWrong.refusal("this join token was withdrawn; make one with `nbos join-token`"));
+        return Err(ErrorCode::JoinTokenWrong.refusal("this join token was withdrawn; make one with `nbos join-token`"));
     }
     for (is_wanted, role, name) in [
         (applicant.is_control, JoinRole::Control, "control"),

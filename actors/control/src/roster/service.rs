@@ -9,8 +9,9 @@ use nbos_consensus::Group;
 use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, Service, read};
 use nbos_mesh::codec::to_bytes;
 use nbos_mesh::{Mesh, NodeName, PeerState};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::now_us;
-use nbos_protocol::{Code, Refusal};
 use nbos_supervision::ChildSpec;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -81,7 +82,7 @@ impl MemberService {
     async fn change(&self, change: MemberChange) -> Result<Result<Roster, Refusal>, Refusal> {
         self.control.linearize(AGREE_WITHIN).await?;
         let state = self.state();
-        let not_yet = || Refusal::new(Code::NoLeader, "the cluster has not listed its members yet");
+        let not_yet = || ErrorCode::NoLeader.refusal("the cluster has not listed its members yet");
         let old = state.roster().ok_or_else(not_yet)?;
         let replicas = state.kernels.values().map(|kernel| kernel.replicas.len());
         let now = Circumstances {
@@ -108,7 +109,7 @@ impl MemberService {
         let new = match old.changed(change, &now) {
             Ok(new) if new.to_json().len() > MAX_DOCUMENT => {
                 let why = "the list of members is full; remove nodes that are gone";
-                return Ok(Err(nbos_protocol::Subcode::MemberNotAdded.refusal(why)));
+                return Ok(Err(ErrorCode::MemberNotAdded.refusal(why)));
             }
             Ok(new) => self.store(&old, new).await?,
             Err(refusal) => return Ok(Err(refusal)),

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::iso8601;
-use nbos_protocol::{Refusal, Subcode};
 use serde::{Deserialize, Serialize};
 
 use super::Roster;
@@ -71,7 +72,7 @@ impl JoinToken {
     pub(super) fn use_once(&mut self, now_us: u64) -> Result<(), Refusal> {
         if self.uses_left == 0 {
             let why = "the join token is used up; make another one with `nbos join-token`";
-            return Err(Subcode::JoinTokenUsedUp.refusal(why));
+            return Err(ErrorCode::JoinTokenUsedUp.refusal(why));
         }
         self.check_time(now_us)?;
         self.uses_left -= 1;
@@ -84,7 +85,7 @@ impl JoinToken {
         }
         let end = iso8601(self.expires_us);
         let why = format!("the join token expired at {end}; make another one with `nbos join-token`");
-        Err(Subcode::JoinTokenExpired.refusal(why))
+        Err(ErrorCode::JoinTokenExpired.refusal(why))
     }
 }
 
@@ -100,7 +101,7 @@ impl Roster {
     pub(super) fn place_of(&self, proof: &JoinProof, session: &[u8]) -> Result<usize, Refusal> {
         let is_proved = |token: &JoinToken| token.key.applicants_proof(session).matches(proof);
         self.tokens.iter().position(is_proved).ok_or_else(|| {
-            Subcode::JoinTokenWrong.refusal("this cluster has no such join token; make one with `nbos join-token`")
+            ErrorCode::JoinTokenWrong.refusal("this cluster has no such join token; make one with `nbos join-token`")
         })
     }
 
@@ -113,7 +114,7 @@ impl Roster {
             let Some(oldest) = self.tokens.iter().position(is_spent) else {
                 let why =
                     format!("the cluster has {MAX_TOKENS} unused join tokens; use one, or wait until one expires");
-                return Err(Subcode::MemberNotAdded.refusal(why));
+                return Err(ErrorCode::MemberNotAdded.refusal(why));
             };
             self.tokens.remove(oldest);
         }

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use nbos_gpu::{LeaseRequest, Terms};
 use nbos_mesh::codec::to_bytes;
-use nbos_protocol::{Code, ExecutionState, Refusal, ReplicaReply};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{ExecutionState, ReplicaReply};
 use nbos_python::{ChildEvent, ChildId, Driver};
 use nbos_supervision::Status;
 
@@ -134,7 +135,7 @@ impl State {
         self.note(Status::Failed, Some(&why));
         self.process = None;
         self.status = ExecutionState::Dead;
-        let refusal = Refusal::new(Code::ForeignNotStarted, format!("the kernel cannot be started: {why}"));
+        let refusal = ErrorCode::ForeignNotStarted.refusal(format!("the kernel cannot be started: {why}"));
         for waiting in std::mem::take(&mut self.restarting) {
             waiting.send(Ok(to_bytes(&ReplicaReply::Refused(refusal.clone()))));
         }

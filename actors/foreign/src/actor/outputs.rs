@@ -1,8 +1,9 @@
 //! Messages for the kernel's clients: those of the process, and those that the node writes in its place.
 
 use bytes::Bytes;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::{iso8601, now_us};
-use nbos_protocol::{Channel, Code, EventBody, ExecutionState, JupyterMessage, execution_state};
+use nbos_protocol::{Channel, EventBody, ExecutionState, JupyterMessage, execution_state};
 use serde_json::{Value, json};
 
 use super::State;
@@ -30,7 +31,7 @@ impl State {
         if let Some(why) = self.notice.take_if(|_| begins && is_cell) {
             let text = format!(
                 "[{}] {why}. This kernel is not replicated: it has begun anew on {}, without the variables of earlier cells\n",
-                Code::ForeignKernelLost,
+                ErrorCode::ForeignKernelLost,
                 self.arguments.services.host.mesh.local()
             );
             self.publish(&asked, parent, "stream", &json!({"name": "stderr", "text": text}));
@@ -54,8 +55,8 @@ impl State {
     pub(super) fn fail_cells(&mut self) {
         let why = self.failure.clone().unwrap_or_default();
         let code = match self.status {
-            ExecutionState::Dead => Code::ForeignNotStarted,
-            _ => Code::ForeignKernelLost,
+            ExecutionState::Dead => ErrorCode::ForeignNotStarted,
+            _ => ErrorCode::ForeignKernelLost,
         };
         let text = format!("[{code}] {why}");
         let error = json!({"ename": "KernelDied", "evalue": text, "traceback": [format!("KernelDied: {text}")]});

@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use nbos_mesh::Delivery;
 use nbos_mesh::codec::{self, to_bytes};
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::now_us;
 use nbos_protocol::{
-    CellSeq, Channel, Code, ExecutionState, HeaderFields, JupyterMessage, Origin, Refusal, ReplicaInfo, ReplicaReply,
-    ReplicaRequest, Role,
+    CellSeq, Channel, ExecutionState, HeaderFields, JupyterMessage, Origin, ReplicaInfo, ReplicaReply, ReplicaRequest,
+    Role,
 };
 use nbos_python::ChildHandle;
 use serde_json::json;
@@ -61,16 +62,13 @@ impl State {
             Ok(ReplicaRequest::Place) => ReplicaReply::Place(None),
             // A foreign kernel keeps no outputs for notebooks without an open page.
             Ok(ReplicaRequest::Cells { .. }) => ReplicaReply::Cells(Vec::new()),
-            Ok(_) => ReplicaReply::Refused(Refusal::new(
-                Code::NotReplicated,
-                format!(
-                    "kernel {} is one process on this host: it cannot move",
-                    self.arguments.identity.kernel
-                ),
-            )),
+            Ok(_) => ReplicaReply::Refused(ErrorCode::NotReplicated.refusal(format!(
+                "kernel {} is one process on this host: it cannot move",
+                self.arguments.identity.kernel
+            ))),
             Err(error) => {
                 let why = format!("the request is not readable: {error}");
-                return responder.send(Err(Refusal::new(Code::RequestUnreadable, why)));
+                return responder.send(Err(ErrorCode::RequestUnreadable.refusal(why)));
             }
         };
         responder.send(Ok(to_bytes(&reply)));

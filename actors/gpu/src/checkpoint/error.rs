@@ -1,6 +1,6 @@
 //! What can go wrong as a process is suspended or resumed.
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 use super::course::{ProcessState, Step, Why};
 
@@ -43,6 +43,17 @@ pub enum Error {
     BadUuid(String),
 }
 
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
+        match self {
+            Self::Unavailable(_) => ErrorCode::CheckpointUnavailable,
+            Self::Failed { .. } => ErrorCode::CheckpointFailed,
+            Self::Silent { .. } => ErrorCode::CheckpointSilent,
+            Self::Fixed { .. } | Self::BadUuid(_) => ErrorCode::CheckpointFixedDevice,
+        }
+    }
+}
+
 impl Error {
     /// After a process was to be suspended: whether it goes on using its devices.
     pub fn left_running(&self) -> bool {
@@ -50,16 +61,6 @@ impl Error {
             Self::Failed { left, .. } => *left == Some(ProcessState::Running),
             Self::Unavailable(_) | Self::Fixed { .. } | Self::BadUuid(_) => true,
             Self::Silent { .. } => false,
-        }
-    }
-
-    /// The stable code of this error.
-    pub fn code(&self) -> Code {
-        match self {
-            Self::Unavailable(_) => Code::CheckpointUnavailable,
-            Self::Failed { .. } => Code::CheckpointFailed,
-            Self::Silent { .. } => Code::CheckpointSilent,
-            Self::Fixed { .. } | Self::BadUuid(_) => Code::CheckpointFixedDevice,
         }
     }
 }

@@ -3,7 +3,8 @@
 //! With `later`, a cell that has chunks ends in the log without its change, which follows beside the next cells
 //! (`process/passes/postponed.rs`). The record [`Behind`] says meanwhile which cell is the last safe one.
 
-use nbos_protocol::{CellSeq, JupyterMessage, ReplyMeta, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{CellSeq, JupyterMessage, ReplyMeta};
 use nbos_python::{Group, RawDelta};
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +48,7 @@ impl Asked {
                 ["durable", "now"] => Self::Choice(Durable { later: false }),
                 ["durable", "later"] => Self::Choice(Durable { later: true }),
                 _ => {
-                    let code = Subcode::MagicNotUnderstood;
+                    let code = ErrorCode::MagicNotUnderstood;
                     return Err(format!(
                         "{code}: `{line}`: write `%nbos durable`, `%nbos durable now` or `%nbos durable later`"
                     ));

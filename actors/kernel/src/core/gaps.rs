@@ -4,7 +4,7 @@
 //! the next cell, because it was written for the state after them. Other gaps are a notice on the next cell's stderr.
 
 use nbos_protocol::internal::{ErrorCode, Gaps};
-use nbos_protocol::{JupyterMessage, Level, Refusal, Subcode};
+use nbos_protocol::{JupyterMessage, Level, Refusal};
 use nbos_python::RawDelta;
 
 use super::{Core, Micros};
@@ -138,12 +138,12 @@ impl Core {
     /// The sentences of an error for a client whose session has lost cells.
     pub(super) fn loss_for(&self, asker: Option<&Asker>) -> String {
         let gaps = self.untold(|notice| asker.map_or_else(|| notice.is_new(), |asker| notice.is_for(asker)));
-        format!("{}: {gaps}", Subcode::SessionWentBack)
+        format!("{}: {gaps}", ErrorCode::SessionWentBack)
     }
 
     /// The error of a cut cell may have told of the loss.
     pub(super) fn note_loss_told(&mut self, aborted: &CellAborted) {
-        let names_it = || String::from_utf8_lossy(&aborted.reply.content).contains(Subcode::SessionWentBack.as_str());
+        let names_it = || String::from_utf8_lossy(&aborted.reply.content).contains(ErrorCode::SessionWentBack.as_str());
         if self.lost_cells().is_some() && names_it() {
             self.note_told(Some(Asker::notebook(&aborted.reply.parent_fields().session)));
         }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use nbos_mesh::Permit;
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 
 use super::turn::{Cell, Phase};
 use super::{Core, Micros, micros};
@@ -126,7 +126,7 @@ impl Core {
         }
         // A node that has stood still asks for its permit only now, and gets it at once.
         let since = self.permit.until.max(self.permit.asked_at.unwrap_or(now));
-        let code = Subcode::HostSilent;
+        let code = ErrorCode::HostSilent;
         if is_paused && !self.permit.told && now >= since + TELL_AFTER_US && !self.stood_still() {
             self.permit.told = true;
             let host = self.members.host();

@@ -4,7 +4,8 @@
 //! run on any host.
 
 use bytes::Bytes;
-use nbos_protocol::{CellSeq, Epoch, JupyterMessage, Origin, RequestMeta, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{CellSeq, Epoch, JupyterMessage, Origin, RequestMeta};
 use serde_json::{Value, json};
 
 use super::gpus::code_of;
@@ -97,7 +98,7 @@ impl Core {
         if !is_same && !says_resume(&queued.message) {
             return Ok(());
         }
-        let refusal = |why: &str| format!("{}: {why}", Subcode::NotResumable);
+        let refusal = |why: &str| format!("{}: {why}", ErrorCode::NotResumable);
         let point = point.ok_or_else(|| refusal("no cell of this session was cut after a save point"))?;
         let obstacle = || refusal(&format!("the cut cell cannot go on by itself: {}", point.obstacle));
         let rest = point.rest.as_ref().ok_or_else(obstacle)?;
@@ -129,7 +130,7 @@ impl Core {
         } else {
             String::new()
         };
-        let (code, host) = (Subcode::Resumed, self.members.host());
+        let (code, host) = (ErrorCode::Resumed, self.members.host());
         self.tell(&format!(
             "[{code}] the cell goes on from its save point {}, on {host}{cause}\n",
             point.place

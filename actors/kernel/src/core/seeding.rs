@@ -3,7 +3,8 @@
 
 use nbos_mesh::NodeName;
 use nbos_objects::Image;
-use nbos_protocol::{KernelSpec, Refusal, SessionReply, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{KernelSpec, Refusal, SessionReply};
 
 use super::gpus::Needs;
 use super::turn::Cell;
@@ -117,5 +118,5 @@ impl Core {
 }
 
 pub(super) fn origin_missing() -> Refusal {
-    Subcode::OriginMissing.refusal("this kernel is a fork or an import, and has not received its session")
+    ErrorCode::OriginMissing.refusal("this kernel is a fork or an import, and has not received its session")
 }

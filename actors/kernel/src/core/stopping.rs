@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{JupyterMessage, Refusal, ReplicaReply, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{JupyterMessage, Refusal, ReplicaReply};
 use serde_json::Value;
 
 use super::turn::Phase;
@@ -141,7 +142,7 @@ impl Core {
 
     /// Why this replica does not become the executor.
     pub(super) fn refuse_stopping(&self) -> Option<ReplicaReply> {
-        let refusal: Refusal = Subcode::PlannedStop.refusal(format!("{} is being stopped", self.members.host()));
+        let refusal: Refusal = ErrorCode::PlannedStop.refusal(format!("{} is being stopped", self.members.host()));
         self.is_stopping().then_some(ReplicaReply::Refused(refusal))
     }
 
@@ -220,7 +221,7 @@ impl Core {
         stopping.stage.0 = Stage::Ending;
         let mut content = serde_json::from_slice::<Value>(&message.content).unwrap_or_default();
         if content["ename"] == "KeyboardInterrupt" {
-            let (code, what) = (Subcode::PlannedStop, self.what_happens());
+            let (code, what) = (ErrorCode::PlannedStop, self.what_happens());
             let text = format!("{code}: the cell was interrupted, because {what}; its changes up to here are kept");
             if let Some(lines) = content["traceback"].as_array_mut() {
                 lines.push(text.clone().into());
@@ -282,7 +283,7 @@ impl Core {
             (&Phase::Ready { seq }, _) if now >= grace_ends => return self.cut_cell(seq, AbortReason::Stopped, None),
             _ if stopping.plan.grace == ENDLESS => return,
             (Phase::Running { .. }, Stage::Untold) if now >= (stopping.idle_at + NOTICE_US).min(grace_ends) => {
-                let (code, what) = (Subcode::PlannedStop, self.what_happens());
+                let (code, what) = (ErrorCode::PlannedStop, self.what_happens());
                 let left = grace_ends.saturating_sub(now).div_ceil(1_000_000);
                 self.tell(&format!(
                     "[{code}] {what}. The cell has {left} s to end, and is interrupted then\n"

@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use nbos_protocol::{Channel, Code, ExecutionState, JupyterMessage, RequestMeta};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Channel, ExecutionState, JupyterMessage, RequestMeta};
 
 use super::gpus::{Needs, for_python};
 use super::process::{Process, Subshells};
@@ -206,7 +207,7 @@ impl Core {
         let (ename, now) = ("SubshellLost", self.step.now);
         let evalue = format!(
             "{}: the session went on in another Python process before this cell had ended; it may have run, and is not run again",
-            Code::SubshellCellCut
+            ErrorCode::SubshellCellCut
         );
         let [error, reply] = self.clients.failure(&header, ename, &evalue, now);
         Clients::publish(None, error, &mut self.step);

@@ -3,9 +3,7 @@
 use nbos_protocol::history::{History, Point as ShownPoint, PointCell, Variable, VariablesQuery};
 use nbos_protocol::internal::{ErrorCode, GapsReply};
 use nbos_protocol::time::iso8601;
-use nbos_protocol::{
-    Channel, ExecutionState, JupyterMessage, Origin, Refusal, SessionReply, SessionRequest, Subcode, Version,
-};
+use nbos_protocol::{Channel, ExecutionState, JupyterMessage, Origin, Refusal, SessionReply, SessionRequest, Version};
 
 use super::history::words_of;
 use super::role::Acting;
@@ -123,12 +121,12 @@ fn query_of(state: &KernelState, words: &[String]) -> Result<VariablesQuery, Ref
     match (words[0].as_str(), &words[1..]) {
         ("%vars", []) => {}
         ("%vars", [point]) => query.at = Some(point.clone()),
-        ("%vars", _) => return Err(Subcode::HistoryMisused.refusal("write `%vars [POINT]`")),
+        ("%vars", _) => return Err(ErrorCode::HistoryMisused.refusal("write `%vars [POINT]`")),
         (_, []) => {
             // A mark changes nothing, so the point before it counts.
             let mut points = state.history().points().rev();
             let newest = points.find(|(_, point)| point.cause != Cause::Mark);
-            let (version, _) = newest.ok_or_else(|| Subcode::PointUnknown.refusal("the history is empty"))?;
+            let (version, _) = newest.ok_or_else(|| ErrorCode::PointUnknown.refusal("the history is empty"))?;
             query.since = Some(Point::name(version));
         }
         (_, [point]) => match point.parse() {
@@ -136,7 +134,7 @@ fn query_of(state: &KernelState, words: &[String]) -> Result<VariablesQuery, Ref
             Err(_) => query.since = Some(point.clone()),
         },
         (_, [since, at]) => (query.since, query.at) = (Some(since.clone()), Some(at.clone())),
-        _ => return Err(Subcode::HistoryMisused.refusal("write `%changes [CELL | POINT [POINT]]`")),
+        _ => return Err(ErrorCode::HistoryMisused.refusal("write `%changes [CELL | POINT [POINT]]`")),
     }
     Ok(query)
 }
@@ -167,6 +165,6 @@ fn around(state: &KernelState, cell: u64) -> Result<(Option<Version>, Option<Ver
         Some((after, point)) if point.parent == Some(before) => Ok((Some(before), Some(after))),
         None if history.head() == Some(before) => Ok((Some(before), None)),
         // Any later state would show the work of other cells too.
-        _ => Err(Subcode::PointUnknown.refusal(format!("the state after cell [{cell}] is not kept"))),
+        _ => Err(ErrorCode::PointUnknown.refusal(format!("the state after cell [{cell}] is not kept"))),
     }
 }

@@ -3,7 +3,8 @@
 //! An executor that is known to have ended is replaced at once. Any other one may still run the cell until its permit is over, and is given
 //! the permit's patience to come back. The user can end that wait, but not the permit.
 
-use nbos_protocol::{Refusal, ReplicaRequest, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Refusal, ReplicaRequest};
 
 use super::role::Acting;
 use super::turn::Cell;
@@ -126,7 +127,7 @@ impl Core {
             )
         };
         // Without a majority the wait has no end of its own.
-        (left > 0 && self.members.quorum_is_up()).then(|| Subcode::HostSilent.refusal(text))
+        (left > 0 && self.members.quorum_is_up()).then(|| ErrorCode::HostSilent.refusal(text))
     }
 
     fn waits_until(&self, granted: Granted) -> Micros {

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use nbos_consensus::{Group, GroupId, GroupOptions, ReplicaId};
 use nbos_gpu::Release;
 use nbos_mesh::{Delivery, NodeName, PeerState, Responder, codec};
-use nbos_protocol::{Channel, Code, GpuKind, Member, Refusal, ReplicaReply, ReplicaRequest, Role, replica_path};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{Channel, GpuKind, Member, ReplicaReply, ReplicaRequest, Role, replica_path};
 use nbos_python::{ChildEvent, ChildHandle, ChildId, Chunks, FetchPriority, Peers};
 use nbos_supervision::{ScopedTask, SpawnTask, StartFuture, Status, Tree};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
@@ -152,7 +153,7 @@ impl Actor for Replica {
         } else {
             groups.start(id, replica, machine, GroupOptions::kernel()).await
         };
-        let group = group.map_err(|error| format!("{}: {error}", error.code()))?;
+        let group = group.map_err(|error| format!("{}: {error}", error.error_code()))?;
         services
             .mesh
             .register(&replica_path(identity.kernel), myself.get_derived());
@@ -324,7 +325,7 @@ impl State {
                     return self.take_question(question, responder);
                 }
                 let why = format!("the request is not readable: {error}");
-                return responder.send(Err(Refusal::new(Code::RequestUnreadable, why)));
+                return responder.send(Err(ErrorCode::RequestUnreadable.refusal(why)));
             }
         };
         match request {

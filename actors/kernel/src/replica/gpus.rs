@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use nbos_accounts::Metered;
 use nbos_gpu::{Device, Gpus, LeaseId, LeaseRequest, Terms};
-use nbos_protocol::{Code, GpuWish, LentDevice, Place, Refusal};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{GpuWish, LentDevice, Place, Refusal};
 use nbos_supervision::{ScopedTask, SpawnTask};
 
 use super::actor::{State, now};
@@ -107,10 +108,10 @@ impl State {
                 }
                 let lease = match (gpus.lease_among(request, Some(among)).await, elsewhere) {
                     (Ok(lease), _) => lease,
-                    (Err(error), Some(elsewhere)) if error.code() == Code::GpusImpossible => {
+                    (Err(error), Some(elsewhere)) if error.has_code(ErrorCode::GpusImpossible) => {
                         return Err(elsewhere.await);
                     }
-                    (Err(error), _) => return Err(Refusal::new(error.code(), error.to_string())),
+                    (Err(error), _) => return Err(error.refusal()),
                 };
                 // A conditional lease counts once the cell has come to it.
                 if !on_condition {
@@ -214,7 +215,7 @@ impl State {
     /// The ledger refused to renew a lease. When it was given back meanwhile, the core has nothing to hear.
     pub(super) fn lease_lost(&mut self, lease: LeaseId, error: &nbos_gpu::Error) {
         if self.leases.held.remove(&lease).is_some() {
-            let why = format!("{}: {error}", error.code());
+            let why = format!("{}: {error}", error.error_code());
             self.step(Event::LeaseLost { lease, why });
         }
     }

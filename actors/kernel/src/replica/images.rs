@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use nbos_mesh::{NodeName, Responder, codec};
 use nbos_objects::{BlobId, Chunks, Error, FetchPriority, Image, Objects, Peers};
-use nbos_protocol::{Code, KernelSpec, Refusal, SessionReply, Subcode};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{KernelSpec, Refusal, SessionReply};
 use nbos_supervision::ScopedTask;
 
 use super::actor::State;
@@ -25,7 +26,7 @@ impl State {
                 let (ticket, seed) = (self.ticket(caller), Box::new(Seed { image, from, is_asleep }));
                 self.step(Event::Seed { ticket, seed });
             }
-            Err(error) => caller.send(Err(Refusal::new(Code::RequestUnreadable, error.to_string()))),
+            Err(error) => caller.send(Err(ErrorCode::RequestUnreadable.refusal(error.to_string()))),
         }
     }
 
@@ -100,9 +101,9 @@ async fn fetch(objects: &Objects, chunks: &[BlobId], from: &[NodeName]) -> Resul
             Ok(()) => return Ok(()),
             Err(Error::Late { .. }) if has_moved.load(Ordering::Relaxed) => {}
             Err(Error::NotFound(_) | Error::Late { .. }) => {
-                return Err(Subcode::OriginGone.refusal("the hosts that had the session's data no longer give it"));
+                return Err(ErrorCode::OriginGone.refusal("the hosts that had the session's data no longer give it"));
             }
-            Err(error) => return Err(Refusal::new(error.code(), error.to_string())),
+            Err(error) => return Err(error.refusal()),
         }
     }
 }

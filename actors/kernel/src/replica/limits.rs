@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use nbos_protocol::CellSeq;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::users::{Limit, Person, Resource};
-use nbos_protocol::{CellSeq, Code};
 
 use super::actor::State;
 use super::message::Message;
@@ -24,7 +25,7 @@ impl State {
             limits.extend(memory);
         }
         for (limit, used) in limits.iter().filter(|(limit, used)| limit.is_near(*used)) {
-            let warning = format!("[{}] {} are in use\n", Code::LimitNear, limit.share(*used));
+            let warning = format!("[{}] {} are in use\n", ErrorCode::LimitNear, limit.share(*used));
             let _ = self.myself.cast(Message::Event(Event::Warning(warning)));
         }
     }

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use nbos_consensus::{Group, Newcomers, ReplicaId, Shape};
 use nbos_mesh::codec::to_bytes;
 use nbos_mesh::{NodeName, Responder};
-use nbos_protocol::{Known, Member, Refusal, ReplicaReply};
+use nbos_protocol::internal::Coded;
+use nbos_protocol::{Known, Member, ReplicaReply};
 use nbos_supervision::{SpawnTask, Tree};
 use ractor::ActorRef;
 
@@ -104,7 +105,7 @@ impl State {
         self.myself.spawn_task(async move {
             caller.answer(&match group.reshape(shape, within).await {
                 Ok(()) => ReplicaReply::Done,
-                Err(error) => ReplicaReply::Refused(Refusal::new(error.code(), error.to_string())),
+                Err(error) => ReplicaReply::Refused(error.refusal()),
             });
         });
     }

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use nbos_mesh::NodeName;
 use nbos_mesh::codec::{self, to_bytes};
-use nbos_protocol::{
-    Code, ElectionId, GpuKind, GpuReservation, LentCell, Refusal, ReplicaReply, ReplicaRequest, replica_path,
-};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{ElectionId, GpuKind, GpuReservation, LentCell, ReplicaReply, ReplicaRequest, replica_path};
 use serde::Serialize;
 
 use super::actor::State;
@@ -52,7 +51,7 @@ impl State {
             msg_id,
             done: matches!(reply, Ok(ReplicaReply::Done)),
             ended: match reply {
-                Ok(ReplicaReply::Refused(refusal)) => refusal.code == Code::PinnedHomeEnded,
+                Ok(ReplicaReply::Refused(refusal)) => refusal.has_code(ErrorCode::PinnedHomeEnded),
                 Ok(_) => false,
                 Err(silence) => silence == Silence::NoReplica,
             },
@@ -80,7 +79,7 @@ impl State {
             let result = match reply {
                 Ok(ReplicaReply::Done) => Ok(()),
                 Ok(ReplicaReply::Refused(refusal)) => Err(refusal),
-                _ => Err(Refusal::new(Code::GpusNotHeld, "the replica did not answer")),
+                _ => Err(ErrorCode::GpusNotHeld.refusal("the replica did not answer")),
             };
             Event::Reserved { election, host, result }
         });

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use nbos_protocol::{KernelSpec, Subcode};
+use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ErrorCode;
 use nbos_python::Group;
 use serde_json::{Value, json};
 
@@ -67,6 +68,6 @@ pub(super) fn group(told: &Value) -> Group {
 }
 
 pub(super) fn notice(gone: &Path) -> String {
-    let (code, gone) = (Subcode::FolderGone, gone.display());
+    let (code, gone) = (ErrorCode::FolderGone, gone.display());
     format!("{code}: the folder '{gone}' is gone, so this kernel works in another one: see os.getcwd()")
 }

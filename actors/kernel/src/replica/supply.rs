@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nbos_mesh::codec::to_bytes;
-use nbos_protocol::{Code, GpuWish, RELOCATE_PATH, Refusal, Relocate};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{GpuWish, RELOCATE_PATH, Refusal, Relocate};
 
 use super::actor::State;
 use super::cuda::Place;
@@ -36,12 +37,12 @@ impl State {
                     .ask::<_, Result<(), Refusal>>(node, RELOCATE_PATH, &question, ANSWER_WITHIN)
                     .await
                 {
-                    Ok(Ok(())) => return Refusal::new(Code::GpusNotHeld, lacks),
+                    Ok(Ok(())) => return ErrorCode::GpusNotHeld.refusal(lacks),
                     Ok(Err(refusal)) => return refusal,
                     Err(error) => tracing::debug!(%error, %node, "a control node does not say which gpus there are"),
                 }
             }
-            Refusal::new(Code::GpusImpossible, lacks)
+            ErrorCode::GpusImpossible.refusal(lacks)
         }
     }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use nbos_gpu::checkpoint::Checkpointer;
 use nbos_gpu::{Gpus, LeaseId, Release};
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nbos_python::{ChildHandle, ChildId, Order};
 
 use super::actor::State;
@@ -140,7 +141,7 @@ impl State {
     }
 
     fn result_of(&self, lease: LeaseId) -> Result<LeaseId, Refusal> {
-        let is_over = || Refusal::new(Code::LeaseOver, "the lease ended before the process was on its GPUs");
+        let is_over = || ErrorCode::LeaseOver.refusal("the lease ended before the process was on its GPUs");
         self.lent(lease).map(|_| lease).ok_or_else(is_over)
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 
 /// A shorter rest is ordinary: libraries are imported, data is read.
 const TOLD_AFTER: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ impl Waste {
         is_due.then(|| {
             format!(
                 "[{}] this cell has held a GPU for a minute without using it; to run such a cell without one, begin it with `%%gpu 0`\n",
-                Subcode::GpusUnused
+                ErrorCode::GpusUnused
             )
         })
     }

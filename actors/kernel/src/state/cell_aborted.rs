@@ -1,6 +1,7 @@
 //! `CellAborted`: a cell that was cut in mid-run ends with an error; the session stays as of the cell before.
 
-use nbos_protocol::{CellSeq, Code, Epoch, JupyterMessage, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{CellSeq, Epoch, JupyterMessage};
 use serde::{Deserialize, Serialize};
 
 use super::{Applied, Executor, KernelState, NumberedOutput, Outcome};
@@ -58,12 +59,12 @@ impl AbortReason {
     pub(crate) fn code(self) -> &'static str {
         match self {
             Self::ExecutorLost | Self::Silent | Self::CutOff | Self::GpusLost | Self::ReplicaRestarted => {
-                Code::ExecutorLost.as_str()
+                ErrorCode::ExecutorLost.as_str()
             }
-            Self::Stopped => Subcode::PlannedStop.as_str(),
-            Self::KernelDied => Code::KernelDied.as_str(),
-            Self::NotStored => Code::StateNotStored.as_str(),
-            Self::Outdated => Subcode::DeltaOutdated.as_str(),
+            Self::Stopped => ErrorCode::PlannedStop.as_str(),
+            Self::KernelDied => ErrorCode::KernelDied.as_str(),
+            Self::NotStored => ErrorCode::StateNotStored.as_str(),
+            Self::Outdated => ErrorCode::DeltaOutdated.as_str(),
         }
     }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use nbos_protocol::{KernelId, KernelSpec, Pinned, Refusal, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{KernelId, KernelSpec, Pinned, Refusal};
 use serde::{Deserialize, Serialize};
 
 use super::damaged;
@@ -96,7 +97,7 @@ impl Index {
     pub fn from_json(bytes: &[u8]) -> Result<Self, Refusal> {
         let Version { format, nbos } = serde_json::from_slice(bytes).map_err(damaged)?;
         if format > FORMAT {
-            return Err(Subcode::ExportNewer.refusal(format!(
+            return Err(ErrorCode::ExportNewer.refusal(format!(
                 "nbos {nbos:.40} has written this session in format {format}, and this version reads up to format {FORMAT}"
             )));
         }

@@ -1,4 +1,4 @@
-use nbos_protocol::{KernelId, KernelSpec};
+use nbos_protocol::{KernelId, KernelSpec, Subcode};
 
 use super::*;
 use crate::{Buffer, Group, Image};

@@ -1,65 +1,387 @@
-//! The error codes that the released enums lack. Each works as a [`Subcode`] does, and has a page in `docs/errors`.
+//! Every error code. Each has a page in `docs/errors`.
 
 use std::fmt;
 
-use crate::subcode::subcodes;
-use crate::{Code, Refusal, Subcode};
+macro_rules! error_codes {
+    ($($name:ident = $text:literal $(of $general:ident)?,)+) => {
+        /// A stable error code: users look it up, and decisions compare it.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum ErrorCode {
+            $($name,)+
+        }
 
-subcodes! {
-    ErrorCode:
-    /// An embedded node cannot tell from which file its configuration comes.
+        impl ErrorCode {
+            /// All codes, in the order of their numbers.
+            pub const ALL: &'static [Self] = &[$(Self::$name,)+];
+
+            /// The code as users see it: `NB0603`.
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$name => $text,)+
+                }
+            }
+
+            /// The code of which this one is a special case, or itself. The HTTP status follows from it.
+            pub const fn general(self) -> Self {
+                match self {
+                    $($(Self::$name => Self::$general,)?)+
+                    general => general,
+                }
+            }
+        }
+    };
+}
+
+// A new code names its general code with `of`, so that programs and nodes that do not know it can still act on it.
+error_codes! {
+    ConfigUnreadable = "NB0101",
+    ConfigUnknownKey = "NB0102",
+    ConfigBadValue = "NB0103",
+    ConfigNoNodes = "NB0104",
+    ConfigBadName = "NB0105",
+    ConfigDuplicateName = "NB0106",
+    ConfigUnknownRole = "NB0107",
+    ConfigBadAddress = "NB0108",
+    ConfigDuplicateAddress = "NB0109",
+    ConfigControlCount = "NB0110",
+    ConfigTooManyReplicas = "NB0111",
+    ConfigGatewayAddress = "NB0112",
+    PortUnusable = "NB0120",
+    StateInUse = "NB0121",
+    StateUnusable = "NB0122",
+    ClusterNotReady = "NB0123",
+    UnknownNode = "NB0124",
+    SecretMissing = "NB0125",
+    SecretWeak = "NB0126",
+    ControlGroupDiffers = "NB0127" of MembersNotChanged,
+    NoClusterRuns = "NB0130",
+    BadGatewayAddress = "NB0131",
+    GatewayUnreachable = "NB0132",
+    GatewayRefused = "NB0133",
+    AnswerNotUnderstood = "NB0134",
+    ConnectionLost = "NB0135",
+    NoSingleKernel = "NB0136",
+    TraceUnreadable = "NB0137",
+    LoadImpossible = "NB0138",
+    LoadResultsUnwritable = "NB0139",
+    NotebookUnreadable = "NB0140",
+    NotebookUnwritable = "NB0141",
+    LoadJournalBrokeOff = "NB0142",
+    ParametersUnusable = "NB0143",
+    KernelNotInTime = "NB0144",
+    SimulationImpossible = "NB0145",
+    SimulationResultsUnwritable = "NB0146",
+    JournalNotReplayable = "NB0147",
+    RunPlaceUnusable = "NB0148",
+    ConnectionFileUnusable = "NB0150",
+    KernelspecUnusable = "NB0151",
+    HelperNotStarted = "NB0160",
+    HelperUnreachable = "NB0161",
+    BadCommandLine = "NB0170" of BadRequest,
+    CodeUnknown = "NB0171" of BadRequest,
+    LocalFileFailed = "NB0172" of FileFailed,
+    CommandFailed = "NB0173" of UnknownReason,
+    CellTooLong = "NB0174" of KernelNotInTime,
+    KernelExited = "NB0175" of BadRequest,
+    VariableNotPassed = "NB0176" of BadRequest,
     KeysIgnored = "NB0177" of ConfigUnknownKey,
-    /// the join token is not for this role
+    BackupDamaged = "NB0180" of FileFailed,
+    BackupNewer = "NB0181" of FileFailed,
+    BackupPlaceUnusable = "NB0182" of FileFailed,
+    BackupIncomplete = "NB0183" of FileFailed,
+    RestoreRefused = "NB0184" of BadRequest,
+    RecoveryRefused = "NB0185" of BadRequest,
+    MeshAddressUnusable = "NB0201",
+    MeshStrangeConnection = "NB0202",
+    MeshWrongSecret = "NB0203",
+    MeshVersionMismatch = "NB0204",
+    MeshTooManyHandshakes = "NB0205",
+    MeshHandshakeLate = "NB0206",
+    MeshNotAPeer = "NB0207",
+    MeshTls = "NB0208",
+    MeshConnectionFailed = "NB0209",
+    NodeUnreachable = "NB0210",
+    NodeSilent = "NB0211",
+    NodeBusy = "NB0212",
+    NoSuchPath = "NB0213",
+    RemoteFailure = "NB0214",
+    MessageTooLarge = "NB0215",
+    EndpointSilent = "NB0216",
+    MessageExpired = "NB0217",
+    MeshConfig = "NB0218",
+    MessageUnreadable = "NB0219",
+    UnknownReason = "NB0220",
+    JoinTokenWrong = "NB0221" of MembersNotChanged,
+    JoinTokenExpired = "NB0222" of MembersNotChanged,
+    JoinTokenUsedUp = "NB0223" of MembersNotChanged,
+    MemberNotAdded = "NB0224" of MembersNotChanged,
+    MemberNeeded = "NB0225" of MembersNotChanged,
+    NodeRemoved = "NB0226" of MembersNotChanged,
+    OtherCluster = "NB0227" of MeshNotAPeer,
+    JoinFailed = "NB0228" of MeshConnectionFailed,
+    MemberUnknown = "NB0229" of UnknownNode,
     JoinRoleRefused = "NB0230" of MembersNotChanged,
-    /// a session's state lacks something that has happened in it
+    LevelTooLow = "NB0240" of MeshVersionMismatch,
+    LevelUnsupported = "NB0241" of MeshVersionMismatch,
+    UpgradeStopped = "NB0242" of ClusterNotReady,
+    NotReloaded = "NB0243" of ConfigUnreadable,
+    FilesDiffer = "NB0244" of ConfigBadValue,
+    TwoReplicas = "NB0245" of ConfigBadValue,
+    StandbyStays = "NB0246" of NoHostForReplica,
+    RulesChanged = "NB0247" of OutcomeUnknown,
+    ActorNotStarted = "NB0280",
+    ActorAlreadyThere = "NB0281",
+    ActorBadName = "NB0282",
+    NoSuchActor = "NB0283",
+    SupervisorSilent = "NB0284",
+    SupervisorGaveUp = "NB0285",
+    GuardMissing = "NB0286" of ActorNotStarted,
+    LogDamaged = "NB0301",
+    LogUnavailable = "NB0302",
+    LogFailed = "NB0303",
+    LogDiskFull = "NB0304",
+    NoLeader = "NB0305",
+    OutcomeUnknown = "NB0306",
+    NotAMember = "NB0307",
+    ReplicaStopped = "NB0308",
+    SnapshotDamaged = "NB0309",
+    MembersNotChanged = "NB0310",
+    BadGroupName = "NB0311",
+    CommandTooLarge = "NB0312",
+    GroupAlreadyRuns = "NB0313",
+    GroupFailed = "NB0314",
+    TooManyMessages = "NB0315",
+    LogLost = "NB0316",
+    EntryUnreadable = "NB0317" of GroupFailed,
+    LogWentBack = "NB0318" of LogLost,
+    ExecutorLost = "NB0401",
+    KernelDied = "NB0402",
+    OutcomeForgotten = "NB0403",
+    RequestUnreadable = "NB0404",
+    HandoverLate = "NB0405",
+    PythonNotStarted = "NB0406",
+    GpuRequestUnanswered = "NB0407",
+    NoExecutorYet = "NB0408",
+    StateNotStored = "NB0409",
+    LateChangeNotStored = "NB0410",
+    PinnedHomeEnded = "NB0411",
+    GpusNotFreeInTime = "NB0412",
+    GpusNotHeld = "NB0413",
+    GpuCountUnclear = "NB0414",
+    SubshellCellCut = "NB0415",
+    DeltaOutdated = "NB0416" of StateNotStored,
+    SessionLoading = "NB0417" of HandoverLate,
+    HostSilent = "NB0418" of NoExecutorYet,
+    PlannedStop = "NB0419" of ExecutorLost,
+    GpuMemoryLeft = "NB0420",
+    WorkLeftBehind = "NB0421",
+    ProcessNotSuspended = "NB0422",
+    GpusUnused = "NB0423" of GpuMemoryLeft,
+    ForeignKernelLost = "NB0430",
+    ForeignNotStarted = "NB0431",
+    OutOfMemory = "NB0440",
+    NotIsolated = "NB0441",
+    GpuWithoutLease = "NB0442",
+    DiskReserveTaken = "NB0443",
+    PointUnknown = "NB0450" of BadRequest,
+    HistoryMisused = "NB0451" of BadRequest,
+    CheckoutNeedsForce = "NB0452" of WorkLeftBehind,
+    MarkRefused = "NB0453" of LimitReached,
+    PointNotRestored = "NB0454" of StateNotStored,
+    SessionBusy = "NB0460" of HandoverLate,
+    NoImage = "NB0465" of NotReplicated,
+    OriginMissing = "NB0466" of StateNotStored,
+    OriginGone = "NB0467" of StateNotStored,
+    ExportDamaged = "NB0468" of BadRequest,
+    ExportNewer = "NB0469" of BadRequest,
+    ImageTooLarge = "NB0470" of StateNotStored,
+    ImportNotTrusted = "NB0471" of BadRequest,
+    SessionWentBack = "NB0480" of ExecutorLost,
+    MagicNotUnderstood = "NB0481" of BadRequest,
     StateHasGaps = "NB0482" of StateNotStored,
-    /// this page belongs to another login
+    GatewayAddressUnusable = "NB0501",
+    Unauthorized = "NB0502",
+    ForeignOrigin = "NB0503",
+    BadRequest = "NB0504",
+    BodyTooLarge = "NB0505",
+    NoSuchKernel = "NB0506",
+    NoSuchKernelSpec = "NB0507",
+    NoSuchSession = "NB0508",
+    NoSuchPage = "NB0509",
+    MethodNotAllowed = "NB0510",
+    KernelUnreachable = "NB0511",
+    TooManyPending = "NB0512",
+    WebSocketMessageMalformed = "NB0513",
+    WebSocketMessageTooLarge = "NB0514",
+    OutputLost = "NB0515",
+    BadEnvironment = "NB0516",
+    TooManyKernels = "NB0517",
+    NoSuchNode = "NB0518",
+    SlowClient = "NB0519",
+    NotWebSocket = "NB0520",
+    KernelGone = "NB0521",
+    HttpServerEnded = "NB0522",
+    OutputNotPassedOn = "NB0523",
+    NoLab = "NB0524",
+    ReplicaNotMoved = "NB0530",
+    NoJournal = "NB0531",
+    NoSuchFile = "NB0540",
+    FileExists = "NB0541",
+    FileDenied = "NB0542",
+    FileFailed = "NB0543",
+    FileTooLarge = "NB0544",
+    NoNotebooks = "NB0545",
+    FileNotDiscarded = "NB0546",
+    DiskSilent = "NB0547",
+    NoRoomForFile = "NB0548",
+    Forbidden = "NB0550",
+    HubSilent = "NB0551",
+    PlainHttp = "NB0552",
+    GatewayTls = "NB0553",
+    TokenNotCheckable = "NB0554" of NoControlNode,
+    AuthenticatorSilent = "NB0555" of HubSilent,
+    LoginFailed = "NB0556" of Unauthorized,
     LoginChanged = "NB0557" of Forbidden,
-    /// an admin has blocked this user
     UserBlocked = "NB0558" of Forbidden,
-    /// this name belongs to another account of the provider
     NameTaken = "NB0559" of Forbidden,
-    /// the gateway has an older version of a file
+    NoApp = "NB0560" of NoSuchPage,
+    AppSilent = "NB0561" of KernelUnreachable,
+    TicketInvalid = "NB0562" of NoSuchPage,
+    SeveralApps = "NB0563" of BadRequest,
+    UserServerUnusable = "NB0565" of HttpServerEnded,
+    ExtensionLeftOut = "NB0566" of NoLab,
+    ReloadNeeded = "NB0570" of PythonLacksPackages,
+    ServerPartInProject = "NB0571" of PythonLacksPackages,
+    FolderGone = "NB0574" of NoSuchFile,
     GatewayHasOlderFile = "NB0575" of FileExists,
-    /// the gateway does not have the newest files yet
     GatewayLacksFiles = "NB0576" of NoNotebooks,
-    /// a piece does not belong to the upload
     UploadBroken = "NB0577" of BadRequest,
-    /// a piece does not reach the gateway that collects the upload
     UploadStuck = "NB0578" of NoNotebooks,
-    /// an upload has taken the place of an unfinished one
-    UploadOverlapped = "NB0582" of FileExists,
-    /// every account of the provider may log in
     LoginOpen = "NB0580" of ConfigBadValue,
-    /// some groups of a user are not known
     GroupsMissing = "NB0581" of Forbidden,
-    /// the cell's host has an older version of a file
+    UploadOverlapped = "NB0582" of FileExists,
+    NoControlNode = "NB0601",
+    NoSuitableHosts = "NB0602",
+    KernelUnknown = "NB0603",
+    ReplicaUnknown = "NB0604",
+    SessionUnknown = "NB0605",
+    ControlRequestUnreadable = "NB0606",
+    UnexpectedAnswer = "NB0607",
+    ActorNotRestarted = "NB0608",
+    ReplicaLeaving = "NB0610",
+    AlreadyMoving = "NB0611",
+    NoHostForReplica = "NB0612",
+    TooManyMoves = "NB0613",
+    MoveNotAtStep = "NB0614",
+    HostUnknown = "NB0615",
+    HostsFull = "NB0620",
+    TooManyHosts = "NB0621",
+    HostHasReplicas = "NB0622",
+    HostNotScaled = "NB0623",
+    HostLeaving = "NB0624",
+    EnvironmentUnknown = "NB0630",
+    EnvironmentTaken = "NB0631",
+    EnvironmentInUse = "NB0632",
+    EnvironmentsFull = "NB0633",
+    NotReplicated = "NB0634",
+    LimitReached = "NB0640",
+    LimitInUse = "NB0641",
+    LimitNear = "NB0642",
+    TokenUnknown = "NB0643",
+    GpusImpossible = "NB0701",
+    NoRoomForGpus = "NB0702",
+    GpuLineFull = "NB0703",
+    StaleEpoch = "NB0704",
+    LeaseOver = "NB0705",
+    LedgerSilent = "NB0706",
+    DriverUnusable = "NB0707",
+    GpuUnreadable = "NB0708",
+    NoGpuVisible = "NB0709",
+    CheckpointUnavailable = "NB0710",
+    CheckpointFailed = "NB0711",
+    CheckpointSilent = "NB0712",
+    CheckpointFixedDevice = "NB0713",
+    UserGpuLineFull = "NB0714",
+    LeasedGpuFailed = "NB0715",
+    GpuNotSimulated = "NB0716",
+    NoSuchGpu = "NB0717",
+    GpuLentTwice = "NB0718" of GpuUnreadable,
+    UvmMissing = "NB0719" of DriverUnusable,
+    ChunkMissing = "NB0801",
+    ChunkDiskFull = "NB0802",
+    ChunkDamaged = "NB0803",
+    ChunkCopiesMissing = "NB0804",
+    ChunkStoreUnusable = "NB0805",
+    ChunkTooLarge = "NB0807",
+    ChunkLate = "NB0809",
+    ColdStoreUnusable = "NB0810",
+    ChunkNotSent = "NB0811" of ChunkMissing,
+    VariablePinned = "NB0901",
+    NodeLost = "NB0902",
+    SideChannelFrame = "NB0903",
+    CaptureFailed = "NB0904",
+    AuditDiffers = "NB0905",
+    ReplicationInterrupted = "NB0906",
+    VariableNotHere = "NB0907",
+    TensorHistoryGone = "NB0908" of VariableNotHere,
+    TensorsDoNotFit = "NB0910",
+    CudaHasOtherGpus = "NB0911",
+    NoSuchSimulatedGpu = "NB0912",
+    CellHasNoGpu = "NB0913",
+    FileStays = "NB0914",
+    FileNotHere = "NB0915",
+    PackageStays = "NB0916",
+    PackageNotHere = "NB0917",
+    FileChangedTwice = "NB0918",
+    CudaFaulted = "NB0919" of KernelDied,
+    NoPython = "NB0921",
+    NoVirtualEnvironment = "NB0922",
+    PackagesNotInstalled = "NB0923",
+    PythonLacksPackages = "NB0924",
+    PythonTooOld = "NB0925",
+    PythonDirectoryUnusable = "NB0926",
+    PythonDoesNotRun = "NB0927",
+    FunctionOfAnotherPython = "NB0930",
+    ScriptBlockUnreadable = "NB0931",
+    NotebookNeedsAnotherPython = "NB0932",
+    NotebookPackageNotInstalled = "NB0933",
+    NotResumable = "NB0934" of StateNotStored,
+    SaveFailed = "NB0935" of StateNotStored,
+    Resumed = "NB0936" of ExecutorLost,
+    LibraryLacksName = "NB0937" of PythonLacksPackages,
     CellHasOlderFile = "NB0938" of FileExists,
-    /// an open file was changed or replaced since its variable was stored
     OpenFileChanged = "NB0939" of FileExists,
 }
 
-/// The codes with which a message can begin.
-pub fn special_codes() -> impl Iterator<Item = &'static str> {
-    let released = Subcode::ALL.iter().map(|code| code.as_str());
-    released.chain(ErrorCode::ALL.iter().map(|code| code.as_str()))
+impl ErrorCode {
+    /// The code with this text, if this version has it.
+    pub fn parse(text: &str) -> Option<Self> {
+        let found = Self::ALL.binary_search_by_key(&text, |code| code.as_str());
+        found.ok().map(|at| Self::ALL[at])
+    }
+
+    pub fn is_special(self) -> bool {
+        self != self.general()
+    }
+
+    /// Whether a kernel's replica gave it: `NB04xx`.
+    pub fn is_of_replica(self) -> bool {
+        (Self::ExecutorLost..=Self::NotIsolated).contains(&self.general())
+    }
 }
 
-/// The code with which a message begins, and the rest of the message.
-pub fn split_code(message: &str) -> Option<(&'static str, &str)> {
-    let (text, rest) = message.split_once(": ")?;
-    Some((special_codes().find(|code| *code == text)?, rest))
+impl fmt::Display for ErrorCode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]
-    fn no_number_is_given_twice() {
-        let mut given: BTreeSet<_> = Code::ALL.iter().map(|code| code.as_str()).collect();
-        assert_eq!(special_codes().find(|code| !given.insert(code)), None);
+    fn numbers_ascend_and_none_is_given_twice() {
+        assert!(ErrorCode::ALL.is_sorted_by(|a, b| a.as_str() < b.as_str()));
     }
 }

@@ -1,6 +1,6 @@
 //! Kernels that are not replicated: their processes do not know what an earlier one had, so a cell is never sent to a second one.
 
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::internal::ErrorCode;
 
 use super::{Action, Core, Failure};
 
@@ -16,7 +16,7 @@ impl Core {
                        you run it again";
             self.fail(
                 request,
-                Failure::Refused(Refusal::new(Code::ForeignKernelLost, why)),
+                Failure::Refused(ErrorCode::ForeignKernelLost.refusal(why)),
                 actions,
             );
         }

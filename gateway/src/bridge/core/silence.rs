@@ -1,7 +1,8 @@
 //! Clients wait longer than their patience while a cell of theirs can still go on, and they are told why.
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Epoch, Refusal, Subcode};
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
+use nbos_protocol::{Epoch, Refusal};
 
 use super::Core;
 use crate::bridge::event::{Action, Millis, Notice};
@@ -22,7 +23,11 @@ pub(super) struct Silence {
 impl Core {
     /// A standby has refused a subscription. It may be waiting for the silent host of the running cell, and that wait has an end.
     pub(super) fn standby_says(&mut self, now: Millis, refusal: &Refusal, actions: &mut Vec<Action>) {
-        let Some((code @ Subcode::HostSilent, text)) = Subcode::split(&refusal.message) else {
+        let CodedError {
+            code: code @ ErrorCode::HostSilent,
+            message: text,
+        } = refusal.coded()
+        else {
             return;
         };
         self.pending.excuse_all(now);
@@ -39,7 +44,7 @@ impl Core {
     pub(super) fn silence_ends(&mut self, host: &NodeName, epoch: Epoch, actions: &mut Vec<Action>) {
         let is_back = self.silence.since.take().is_some_and(|(_, silent)| silent == epoch);
         if self.silence.told.take().is_some() && is_back {
-            self.tell(&format!("[{}] {host} answers again\n", Subcode::HostSilent), actions);
+            self.tell(&format!("[{}] {host} answers again\n", ErrorCode::HostSilent), actions);
         }
     }
 

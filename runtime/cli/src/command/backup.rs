@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use nbos_backup::{Repository, Reuse};
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use tokio::time::MissedTickBehavior;
 
 use super::describe;
@@ -82,7 +82,7 @@ impl Backup {
             return Ok(());
         }
         let why = format!("backup {} lacks the parts above, and has all else", backup.name);
-        Err(Subcode::BackupIncomplete.refusal(why).into())
+        Err(ErrorCode::BackupIncomplete.refusal(why).into())
     }
 }
 

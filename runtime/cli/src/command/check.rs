@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use nbos_protocol::{Code, Level, Subcode};
+use nbos_protocol::Level;
+use nbos_protocol::internal::ErrorCode;
 
 use super::start::environment;
 use crate::config::{ClusterConfig, FoundPorts, Loaded, Parts, Ports, Role, Settings, Source, load, load_here};
@@ -32,7 +33,7 @@ impl Check {
         let (config, settings) = (&loaded.config, loaded.settings());
         if settings.newest_level() < Level::OLDEST {
             let why = format!("`[upgrade] hold_level` must be at least {}", Level::OLDEST);
-            return Err(Subcode::LevelUnsupported.refusal(why).into());
+            return Err(ErrorCode::LevelUnsupported.refusal(why).into());
         }
         let mut lines = warnings(config, &settings);
         lines.extend(remark);
@@ -81,7 +82,7 @@ fn warnings(config: &ClusterConfig, settings: &Settings) -> Vec<String> {
         if !config.node(name).is_some_and(|node| node.has(Role::Host)) {
             warnings.push(format!(
                 "{}: the witness {name:?} is no host of this file",
-                Code::UnknownNode
+                ErrorCode::UnknownNode
             ));
         }
     }

@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use nbos_protocol::{Level, Subcode};
+use nbos_protocol::Level;
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
 use serde_json::{Value, json};
 
 use super::departure::Departure;
@@ -77,7 +78,7 @@ impl Drain {
                 "--no-interrupt needs level {}; until the upgrade is over, use --pause",
                 Level::GAPS
             );
-            return Err(Subcode::LevelTooLow.refusal(why).into());
+            return Err(ErrorCode::LevelTooLow.refusal(why).into());
         }
         let (answer, drained) = emptied(&client, &self.host, &json!({"no_interrupt": self.no_interrupt})).await?;
         let is_done = drained.left.iter().all(is_standby);
@@ -143,8 +144,8 @@ async fn cells_have_left(client: &Client, host: &str) -> anyhow::Result<()> {
 
 /// Whether a replica stays because the cluster has no spare host.
 fn is_standby(left: &Left) -> bool {
-    let subcode = left.why.as_deref().and_then(Subcode::split);
-    matches!(subcode, Some((Subcode::StandbyStays, _)))
+    let why = left.why.as_deref().and_then(CodedError::from_special);
+    why.is_some_and(|why| why.has_code(ErrorCode::StandbyStays))
 }
 
 pub(super) fn is_final(error: &Error) -> bool {

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use nbos_protocol::{Code, EnvironmentSpec, Refusal, Subcode};
+use nbos_protocol::EnvironmentSpec;
+use nbos_protocol::internal::ErrorCode;
 
 use super::target::Target;
 use crate::client::{Client, Environment as Record};
@@ -127,7 +128,7 @@ async fn followed(client: &Client, name: &str) -> anyhow::Result<Record> {
                 failures = 0;
                 let Some(record) = all.into_iter().find(|record| record.name == name) else {
                     let why = format!("the environment `{name}` was removed while it was being built");
-                    return Err(Refusal::new(Code::EnvironmentUnknown, why).into());
+                    return Err(ErrorCode::EnvironmentUnknown.refusal(why).into());
                 };
                 let is_over = |state: &str| matches!(state, "ready" | "failed");
                 if !record.hosts.is_empty() && record.hosts.iter().all(|host| is_over(&host.state)) {
@@ -148,5 +149,5 @@ fn absolute(path: &Path) -> anyhow::Result<String> {
     let path = std::path::absolute(path)?;
     let text = path.to_str().map(str::to_owned);
     let why = || format!("the path {} is not valid UTF-8", path.display());
-    Ok(text.ok_or_else(|| Subcode::BadCommandLine.refusal(why()))?)
+    Ok(text.ok_or_else(|| ErrorCode::BadCommandLine.refusal(why()))?)
 }

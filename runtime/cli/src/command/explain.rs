@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 
 /// Explain an error code: what happened, why, and what to do
 #[derive(Debug, clap::Args)]
@@ -20,7 +20,7 @@ impl Explain {
                 "{:?} is not an error code of this version; codes look like NB0401",
                 self.code
             );
-            Subcode::CodeUnknown.refusal(why)
+            ErrorCode::CodeUnknown.refusal(why)
         })?;
         match std::io::stdout().write_all(page.as_bytes()) {
             // A pager or `head` has seen enough.

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use nbos_protocol::internal::ErrorCode;
 
 use super::target::Target;
 use crate::client::{Client, FileModel};
@@ -155,7 +156,7 @@ impl Put {
         let file = File::open(&self.file).with_context(cannot)?;
         let name = self.file.file_name().and_then(|name| name.to_str());
         let name = name.ok_or_else(|| {
-            nbos_protocol::Subcode::BadCommandLine.refusal(format!("{} has no file name in UTF-8", self.file.display()))
+            ErrorCode::BadCommandLine.refusal(format!("{} has no file name in UTF-8", self.file.display()))
         })?;
         let client = self.target.client()?;
         let upload = client.begin_upload(&inside(&client, &self.to, name).await?);

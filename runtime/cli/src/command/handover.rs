@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 use super::kernel_id;
 use super::target::Target;
@@ -57,7 +57,7 @@ impl Handover {
 }
 
 fn is_loading(error: &Error) -> bool {
-    matches!(error, Error::Refused { message, .. } if message.contains(Subcode::SessionLoading.as_str()))
+    nbos_client::internal::special_refusal(error).is_some_and(|why| why.has_code(ErrorCode::SessionLoading))
 }
 
 /// What the hand-over waits for. Without `to` the cluster takes the first standby by name.

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use nbos_isolation::helper::{Options, enter, serve};
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nix::unistd::{Group, User};
 
 use super::start::log_to_stderr;
@@ -57,7 +58,7 @@ impl Helper {
             uids: self.uids,
             groups: self.groups,
         })
-        .map_err(|error| Refusal::new(Code::HelperNotStarted, format!("{:#}", anyhow::Error::new(error))))?;
+        .map_err(|error| ErrorCode::HelperNotStarted.refusal(format!("{:#}", anyhow::Error::new(error))))?;
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -69,12 +70,8 @@ pub(super) async fn expect(config: &ClusterConfig) -> Result<(), Refusal> {
     }
     let socket = config.kernel.helper.clone();
     let greeted = nbos_isolation::Helper { socket }.greet().await;
-    greeted.map_err(|why| {
-        Refusal::new(
-            Code::HelperUnreachable,
-            format!("[kernel] isolation needs `nbos helper`: {why}"),
-        )
-    })
+    greeted
+        .map_err(|why| ErrorCode::HelperUnreachable.refusal(format!("[kernel] isolation needs `nbos helper`: {why}")))
 }
 
 fn account(text: &str) -> Result<Account, &'static str> {

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use nbos_mesh::Address;
 use nbos_node::membership::{Joining, joined_config};
-use nbos_protocol::{GpuOptions, Subcode};
+use nbos_protocol::GpuOptions;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::state_dir::StateDir;
 
@@ -62,7 +63,7 @@ fn token() -> anyhow::Result<String> {
     }
     if token.trim().is_empty() {
         let why = format!("no join token was given; make one with `nbos join-token`, and put it into {TOKEN_VARIABLE}");
-        return Err(Subcode::JoinTokenWrong.refusal(why).into());
+        return Err(ErrorCode::JoinTokenWrong.refusal(why).into());
     }
     Ok(token.trim().to_owned())
 }

@@ -1,7 +1,8 @@
 //! Kernels as people name them: by their notebook, or by the beginning of their id.
 
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::table::printable;
-use nbos_protocol::{Code, KernelId, Refusal};
+use nbos_protocol::{KernelId, Refusal};
 
 use crate::client::{Client, Kernel};
 
@@ -45,7 +46,7 @@ fn choose(name: &str, here: Option<&str>, kernels: &[Kernel]) -> Result<String, 
             fitting.iter().map(describe).collect::<Vec<_>>().join(", ")
         ),
     };
-    Err(Refusal::new(Code::NoSingleKernel, why))
+    Err(ErrorCode::NoSingleKernel.refusal(why))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use serde_json::json;
 
 use super::target::Target;
@@ -109,7 +109,7 @@ async fn remove(client: &Client, name: &str) -> anyhow::Result<()> {
                 };
                 if moved.elapsed() > patience {
                     let why = format!("node {name} is not removed yet, and the cluster goes on trying: {why}");
-                    return Err(Subcode::MemberNeeded.refusal(why).into());
+                    return Err(ErrorCode::MemberNeeded.refusal(why).into());
                 }
                 progress.say(format!("replicas still on {name}: {}; {why}", removal.left.len()));
             }

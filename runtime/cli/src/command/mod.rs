@@ -58,8 +58,8 @@ mod user;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use nbos_protocol::internal::split_code;
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 
 /// The exit code for a command line that is not valid, as clap has it.
 const USAGE: u8 = 2;
@@ -136,7 +136,7 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => match error.to_string().strip_prefix("error: ") {
             Some(why) => {
-                eprint!("error {}: {why}", Subcode::BadCommandLine);
+                eprint!("error {}: {why}", ErrorCode::BadCommandLine);
                 return ExitCode::from(USAGE);
             }
             // Help and the version come this way too.
@@ -146,7 +146,7 @@ pub fn main() -> ExitCode {
     cli.run().unwrap_or_else(|error| {
         let told = describe(&error);
         eprintln!("{told}");
-        let code = crate::explain::code_in(&told).filter(|_| !told.contains(Subcode::CodeUnknown.as_str()));
+        let code = crate::explain::code_in(&told).filter(|_| !told.contains(ErrorCode::CodeUnknown.as_str()));
         if let Some(code) = code {
             eprintln!("For more, run `nbos explain {code}`.");
         }
@@ -169,7 +169,7 @@ impl Cli {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()
-            .map_err(|error| Subcode::CommandFailed.refusal(format!("cannot start threads: {error}")))?;
+            .map_err(|error| ErrorCode::CommandFailed.refusal(format!("cannot start threads: {error}")))?;
         let outcome = runtime.block_on(command.run());
         // A blocked thread (standard input, a name look-up) must not hold up the end.
         runtime.shutdown_background();
@@ -253,12 +253,12 @@ pub fn describe(error: &anyhow::Error) -> String {
         }
     }
     match error.chain().find_map(code) {
-        Some(_) if split_code(&told).is_some() => format!("error {told}"),
+        Some(_) if CodedError::from_special(&told).is_some() => format!("error {told}"),
         Some(code) => format!("error {code}: {told}"),
         None if error.chain().any(|cause| cause.is::<std::io::Error>()) => {
-            format!("error {}: {told}", Subcode::LocalFileFailed)
+            format!("error {}: {told}", ErrorCode::LocalFileFailed)
         }
-        None => format!("error {}: {told}", Subcode::CommandFailed),
+        None => format!("error {}: {told}", ErrorCode::CommandFailed),
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nbos_mesh::Address;
 use nbos_node::membership::joined_config;
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 use super::join::JoinOptions;
 use super::start::{environment, fetch_pages, log_to_stderr, python};
@@ -69,7 +69,7 @@ impl Node {
         let loaded = load(&source, &environment(), Ports::AsWritten)?;
         let (settings, mut config) = (loaded.settings(), loaded.config);
         if let Some(mesh) = self.mesh.filter(|_| config.node(&self.name).is_none()) {
-            let needs_ip = || Subcode::BadCommandLine.refusal("--mesh takes a host name only with --join");
+            let needs_ip = || ErrorCode::BadCommandLine.refusal("--mesh takes a host name only with --join");
             config.add_host(&self.name, mesh.numeric().ok_or_else(needs_ip)?);
         }
         let table = config.node_called(&self.name)?;
@@ -124,8 +124,8 @@ impl Node {
 /// Replaces the process by a new one of the same node when a group of the control nodes has another history than this node has applied
 /// (`NB0318`). Every part of the node has followed that history, and the next start puts it aside.
 fn start_again_if_forked(error: anyhow::Error) -> anyhow::Error {
-    let subcode = error.downcast_ref().and_then(nbos_consensus::Error::subcode);
-    let (Some(nbos_protocol::Subcode::LogWentBack), Ok(program)) = (subcode, crate::program::program()) else {
+    let code = error.downcast_ref::<nbos_consensus::Error>().map(Coded::error_code);
+    let (Some(ErrorCode::LogWentBack), Ok(program)) = (code, crate::program::program()) else {
         return error;
     };
     let mut arguments = std::env::args_os();

@@ -2,12 +2,10 @@
 
 use std::process::ExitCode;
 
-use nbos_protocol::Subcode;
 use nbos_protocol::backup::{Fate, Recovered};
-use nbos_protocol::internal::split_code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 use super::target::Target;
-use crate::client::Error;
 use crate::show::backup::recovered;
 use crate::show::{Output, understood};
 
@@ -37,11 +35,11 @@ impl Recover {
                 "this gives up all that only {} had, and makes two clusters if they still run somewhere; if they are lost for good, add --yes",
                 self.lost.join(" and ")
             );
-            return Err(Subcode::RecoveryRefused.refusal(why).into());
+            return Err(ErrorCode::RecoveryRefused.refusal(why).into());
         }
         let answer = match self.target.client()?.recover(&self.lost).await {
-            Err(Error::Refused { message, .. }) if split_code(&message).is_some() => {
-                return Err(nbos_protocol::Refusal::new(Subcode::RecoveryRefused.general(), message).into());
+            Err(error) if let Some(why) = nbos_client::internal::special_refusal(&error) => {
+                return Err(why.refusal().into());
             }
             answer => answer?,
         };
@@ -50,7 +48,7 @@ impl Recover {
             .print(answer, |outcome: &Recovered| recovered(&self.lost, outcome))?;
         if outcome.kernels.iter().any(|it| matches!(it.fate, Fate::Failed(_))) {
             let why = "some kernels do not go on yet; run the command again when their hosts answer";
-            return Err(Subcode::RecoveryRefused.refusal(why).into());
+            return Err(ErrorCode::RecoveryRefused.refusal(why).into());
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use nbos_backup::{Repository, restore, restore_kernel};
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 
 use super::target::Target;
 use crate::show::backup::{Spinner, restored};
@@ -43,6 +43,6 @@ impl Restore {
         }
         let why =
             "the cluster did not take the parts above, and has all else; remove the causes and run the command again";
-        Err(Subcode::RestoreRefused.refusal(why).into())
+        Err(ErrorCode::RestoreRefused.refusal(why).into())
     }
 }

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use nbos_protocol::internal::ErrorCode;
 
 use self::cells::{Cells, Ended, Rules};
 use self::parameters::ParameterOptions;
@@ -440,7 +441,7 @@ impl Run {
                 ExitCode::SUCCESS
             }
             Ended::KernelGone { number } => {
-                let code = nbos_protocol::Subcode::KernelExited;
+                let code = ErrorCode::KernelExited;
                 eprintln!(
                     "error {code}: cell {number} of {cells} ended its kernel; to end a run early, use sys.exit(0)"
                 );
@@ -450,7 +451,7 @@ impl Run {
             Ended::TimedOut { number, source, error } => {
                 error.iter().for_each(show_traceback);
                 let limit = self.execution_timeout.unwrap_or_default().as_secs_f64();
-                let code = nbos_protocol::Subcode::CellTooLong;
+                let code = ErrorCode::CellTooLong;
                 eprintln!(
                     "error {code}: cell {number} of {cells} ran longer than {limit} s and was interrupted: {source}"
                 );

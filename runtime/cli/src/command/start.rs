@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use nbos_gpu::GpuOptions;
-use nbos_protocol::{Code, Subcode};
+use nbos_protocol::internal::ErrorCode;
 
 use crate::config::{ClusterConfig, Error, FoundPorts, Loaded, Ports, PythonTable, Source, load_here};
 use crate::program::program;
@@ -44,7 +44,7 @@ impl ClusterRequest<'_> {
                 "nodes {} and {} would lend the same GPUs of this machine: keep `nvml = true` for one node, best with `replicas = 1`",
                 first.name, second.name
             );
-            return Err(Subcode::GpuLentTwice.refusal(why).into());
+            return Err(ErrorCode::GpuLentTwice.refusal(why).into());
         }
         if let Some(token) = self.token {
             // A token that is refused must not replace the kept one.
@@ -120,7 +120,7 @@ pub(super) fn fetch_pages(state: &StateDir, python: &PythonEnv) {
                 let last = why.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
                 eprintln!(
                     "{}: JupyterLab's pages could not be fetched, all else works: {}",
-                    Code::NoLab,
+                    ErrorCode::NoLab,
                     last.trim()
                 );
             }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -45,7 +45,7 @@ impl Stop {
         while processes().iter().any(|pid| asked.contains(pid)) {
             if began.elapsed() > ENDS_WITHIN {
                 let why = "it has not ended within ten minutes; run `nbos stop` again to end its cells";
-                return Err(Subcode::CommandFailed.refusal(why).into());
+                return Err(ErrorCode::CommandFailed.refusal(why).into());
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }

@@ -3,7 +3,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 
 use super::start::token;
 use crate::client::Client;
@@ -43,7 +44,7 @@ impl Target {
         let mut connection = Connection::find(&state)?.ok_or_else(|| no_cluster(&self.state_dir))?;
         if connection.urls.is_empty() {
             let why = "the node on this machine is no gateway and knows none; name one with --url, and set NBOS_TOKEN";
-            return Err(Refusal::new(Code::NoClusterRuns, why).into());
+            return Err(ErrorCode::NoClusterRuns.refusal(why).into());
         }
         // A host has no token among its secrets.
         let own = Some(connection.token).filter(|own| self.token.is_none() && !own.is_empty());
@@ -90,5 +91,5 @@ pub(super) fn no_cluster(state_dir: &Path) -> Refusal {
         "no cluster runs on the state directory {}; start one with `nbos up` or `nbos node`, or name one with --state-dir or --url",
         state_dir.display()
     );
-    Refusal::new(Code::NoClusterRuns, why)
+    ErrorCode::NoClusterRuns.refusal(why)
 }

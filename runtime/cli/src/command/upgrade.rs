@@ -4,7 +4,8 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use nbos_node::internal::reported_version;
-use nbos_protocol::{Level, NodeName, NodeReport, Subcode, Versions};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Level, NodeName, NodeReport, Versions};
 use serde_json::json;
 
 use super::departure::Departure;
@@ -203,5 +204,5 @@ fn lacking(kernels: &[Kernel], node: &NodeName) -> Option<String> {
 }
 
 fn stopped(why: &str) -> anyhow::Error {
-    Subcode::UpgradeStopped.refusal(why).into()
+    ErrorCode::UpgradeStopped.refusal(why).into()
 }

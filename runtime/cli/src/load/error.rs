@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::client;
 
@@ -28,10 +28,10 @@ impl Error {
     pub fn code(&self) -> &'static str {
         match self {
             Self::Speed(_) | Self::Minutes { .. } | Self::NothingToDo(_) | Self::NoHost => {
-                Code::LoadImpossible.as_str()
+                ErrorCode::LoadImpossible.as_str()
             }
-            Self::Unwritable { .. } | Self::Undrawable { .. } => Code::LoadResultsUnwritable.as_str(),
-            Self::Journal { .. } => Code::LoadJournalBrokeOff.as_str(),
+            Self::Unwritable { .. } | Self::Undrawable { .. } => ErrorCode::LoadResultsUnwritable.as_str(),
+            Self::Journal { .. } => ErrorCode::LoadJournalBrokeOff.as_str(),
         }
     }
 }

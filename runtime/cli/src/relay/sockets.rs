@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use nbos_protocol::{Code, JupyterMessage, Refusal};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{JupyterMessage, Refusal};
 use nbos_python::Signer;
 use nbos_supervision::{ScopedTask, spawn_scoped};
 use serde::Deserialize;
@@ -53,7 +54,7 @@ impl ConnectionFile {
     fn read(path: &Path) -> Result<Self, Refusal> {
         let unusable = |why: String| {
             let why = format!("{} is not a connection file of Jupyter: {why}", path.display());
-            Refusal::new(Code::ConnectionFileUnusable, why)
+            ErrorCode::ConnectionFileUnusable.refusal(why)
         };
         let text = fs::read(path).map_err(|error| unusable(error.to_string()))?;
         let file: Self = serde_json::from_slice(&text).map_err(|error| unusable(error.to_string()))?;
@@ -83,12 +84,8 @@ impl ConnectionFile {
         let endpoint = self.endpoint(port);
         let mut socket = S::new();
         let bound = socket.bind(&endpoint).await;
-        bound.map_err(|why| {
-            Refusal::new(
-                Code::ConnectionFileUnusable,
-                format!("cannot listen on {endpoint}: {why}"),
-            )
-        })?;
+        bound
+            .map_err(|why| ErrorCode::ConnectionFileUnusable.refusal(format!("cannot listen on {endpoint}: {why}")))?;
         Ok(socket)
     }
 }

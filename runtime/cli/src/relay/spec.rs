@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 use serde_json::json;
 
 use crate::state_dir::write_private;
@@ -25,7 +25,7 @@ pub(crate) enum Error {
 
 impl Error {
     pub(crate) fn code(&self) -> &'static str {
-        Code::KernelspecUnusable.as_str()
+        ErrorCode::KernelspecUnusable.as_str()
     }
 }
 

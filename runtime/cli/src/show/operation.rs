@@ -1,7 +1,8 @@
 //! The cluster's settings, and the versions of its nodes.
 
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::rules::ShownRules;
-use nbos_protocol::{NodeName, Subcode, Versions};
+use nbos_protocol::{NodeName, Versions};
 use serde_json::json;
 
 use super::table::{printable, table};
@@ -56,7 +57,7 @@ pub(crate) fn versions(versions: &Versions) -> String {
         .filter_map(|(node, it)| Some((node, it.as_ref()?)));
     if let Some((first, theirs)) = reports.next() {
         for (node, report) in reports.filter(|(_, report)| !report.differences(theirs).is_empty()) {
-            let (code, parts) = (Subcode::FilesDiffer, report.differences(theirs).join(", "));
+            let (code, parts) = (ErrorCode::FilesDiffer, report.differences(theirs).join(", "));
             text += &printable(&format!("{code}: the files of {first} and {node} differ in {parts}"));
             text.push('\n');
         }

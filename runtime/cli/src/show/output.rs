@@ -4,7 +4,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -43,6 +44,6 @@ pub(crate) fn print(text: &str) -> anyhow::Result<ExitCode> {
 pub(crate) fn understood<T: DeserializeOwned>(answer: Value) -> Result<T, Refusal> {
     serde_json::from_value(answer).map_err(|error| {
         let why = format!("the gateway's answer is not in the expected form: {error}");
-        Refusal::new(Code::AnswerNotUnderstood, why)
+        ErrorCode::AnswerNotUnderstood.refusal(why)
     })
 }

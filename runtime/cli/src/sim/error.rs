@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -43,9 +43,9 @@ impl Error {
             | Self::NoValue(_)
             | Self::Policy(_)
             | Self::Cost(_)
-            | Self::Price(_) => Code::SimulationImpossible.as_str(),
-            Self::Unwritable { .. } | Self::Undrawable { .. } => Code::SimulationResultsUnwritable.as_str(),
-            Self::Unreadable { .. } | Self::Journal { .. } => Code::JournalNotReplayable.as_str(),
+            | Self::Price(_) => ErrorCode::SimulationImpossible.as_str(),
+            Self::Unwritable { .. } | Self::Undrawable { .. } => ErrorCode::SimulationResultsUnwritable.as_str(),
+            Self::Unreadable { .. } | Self::Journal { .. } => ErrorCode::JournalNotReplayable.as_str(),
         }
     }
 }

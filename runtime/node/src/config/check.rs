@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use nbos_gateway::{BaseUrl, LoginOptions};
-use nbos_protocol::{Code, NAME_MAX, is_name};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{NAME_MAX, is_name};
 use nbos_scheduler::{NAME_PREFIX, Provider, is_command};
 
 use super::error::Problem;
@@ -16,13 +17,17 @@ pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem>
     let mut problems = Vec::new();
     if !is_name(&config.cluster.name) {
         problems.push(Problem::new(
-            Code::ConfigBadName,
+            ErrorCode::ConfigBadName,
             "[cluster], key `name`",
             name_rule(&config.cluster.name),
         ));
     }
     if config.nodes.is_empty() {
-        problems.push(Problem::new(Code::ConfigNoNodes, "", "the cluster has no [[node]]"));
+        problems.push(Problem::new(
+            ErrorCode::ConfigNoNodes,
+            "",
+            "the cluster has no [[node]]",
+        ));
         return problems;
     }
     for node in &config.nodes {
@@ -42,7 +47,7 @@ pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem>
 }
 
 fn check_gateway(settings: &Settings, problems: &mut Vec<Problem>) {
-    let mut refuse = |place: &str, why: String| problems.push(Problem::new(Code::ConfigBadValue, place, why));
+    let mut refuse = |place: &str, why: String| problems.push(Problem::new(ErrorCode::ConfigBadValue, place, why));
     if let Some(Err(why)) = settings.gateway.base_url.as_deref().map(str::parse::<BaseUrl>) {
         refuse("[gateway], key `base_url`", why);
     }
@@ -53,7 +58,7 @@ fn check_gateway(settings: &Settings, problems: &mut Vec<Problem>) {
 
 fn check_isolation(config: &ClusterConfig, problems: &mut Vec<Problem>) {
     let kernel = &config.kernel;
-    let mut refuse = |place: &str, why: &str| problems.push(Problem::new(Code::ConfigBadValue, place, why));
+    let mut refuse = |place: &str, why: &str| problems.push(Problem::new(ErrorCode::ConfigBadValue, place, why));
     if let Err(why) = kernel.limits(None).check() {
         refuse("[kernel]", &why);
     }
@@ -76,36 +81,36 @@ fn check_node(node: &NodeTable, problems: &mut Vec<Problem>) {
     let place = |key: &str| format!("[[node]] {}, key `{key}`", node.name);
     if !is_name(&node.name) {
         problems.push(Problem::new(
-            Code::ConfigBadName,
+            ErrorCode::ConfigBadName,
             "[[node]], key `name`",
             name_rule(&node.name),
         ));
     }
     if node.roles.is_empty() {
         problems.push(Problem::new(
-            Code::ConfigBadValue,
+            ErrorCode::ConfigBadValue,
             place("roles"),
             "a node needs at least one role",
         ));
     }
     if node.mesh == no_address() {
         let message = "it is missing, and the other nodes have to know it; only `nbos up` finds a port by itself";
-        problems.push(Problem::new(Code::ConfigBadValue, place("mesh"), message));
+        problems.push(Problem::new(ErrorCode::ConfigBadValue, place("mesh"), message));
     }
     match (node.has(Role::Gateway), node.gateway) {
         (true, None) => {
             let message = "the role `gateway` needs an address, for example `127.0.0.1:8888`";
-            problems.push(Problem::new(Code::ConfigGatewayAddress, place("gateway"), message));
+            problems.push(Problem::new(ErrorCode::ConfigGatewayAddress, place("gateway"), message));
         }
         (false, Some(_)) => {
             let message = "an address for Jupyter clients, but `roles` does not name `gateway`";
-            problems.push(Problem::new(Code::ConfigGatewayAddress, place("gateway"), message));
+            problems.push(Problem::new(ErrorCode::ConfigGatewayAddress, place("gateway"), message));
         }
         (true, Some(_)) | (false, None) => {}
     }
     if node.gpus.is_some() && !node.has(Role::Host) {
         problems.push(Problem::new(
-            Code::ConfigBadValue,
+            ErrorCode::ConfigBadValue,
             place("gpus"),
             "only a node with the role `host` has GPUs",
         ));
@@ -119,7 +124,7 @@ fn check_names(config: &ClusterConfig, problems: &mut Vec<Problem>) {
     }
     for (name, times) in times.into_iter().filter(|(_, times)| *times > 1) {
         problems.push(Problem::new(
-            Code::ConfigDuplicateName,
+            ErrorCode::ConfigDuplicateName,
             "[[node]], key `name`",
             format!("{times} nodes are called `{name}`"),
         ));
@@ -142,7 +147,7 @@ fn check_addresses(config: &ClusterConfig, settings: &Settings, problems: &mut V
             let taken = (host, address.port());
             if let Some(owner) = owners.get(&taken) {
                 problems.push(Problem::new(
-                    Code::ConfigDuplicateAddress,
+                    ErrorCode::ConfigDuplicateAddress,
                     place,
                     format!("{address} is taken by {owner}"),
                 ));
@@ -157,7 +162,11 @@ fn check_counts(config: &ClusterConfig, problems: &mut Vec<Problem>) {
     let control = config.with_role(Role::Control).count();
     if !matches!(control, 1 | 3 | 5) {
         let message = format!("{control} nodes have the role `control`; a Raft group of 1, 3 or 5 is needed");
-        problems.push(Problem::new(Code::ConfigControlCount, "[[node]], key `roles`", message));
+        problems.push(Problem::new(
+            ErrorCode::ConfigControlCount,
+            "[[node]], key `roles`",
+            message,
+        ));
     }
     let hosts = config.with_role(Role::Host).count();
     let replicas = config.cluster.replicas;
@@ -166,7 +175,7 @@ fn check_counts(config: &ClusterConfig, problems: &mut Vec<Problem>) {
             "{replicas} replicas of a kernel need as many hosts (at least 1); {hosts} nodes have the role `host`"
         );
         problems.push(Problem::new(
-            Code::ConfigTooManyReplicas,
+            ErrorCode::ConfigTooManyReplicas,
             "[cluster], key `replicas`",
             message,
         ));
@@ -174,7 +183,7 @@ fn check_counts(config: &ClusterConfig, problems: &mut Vec<Problem>) {
     if config.with_role(Role::Gateway).next().is_none() {
         let message = "no node has the role `gateway`: Jupyter clients could not reach the cluster";
         problems.push(Problem::new(
-            Code::ConfigGatewayAddress,
+            ErrorCode::ConfigGatewayAddress,
             "[[node]], key `roles`",
             message,
         ));
@@ -184,8 +193,13 @@ fn check_counts(config: &ClusterConfig, problems: &mut Vec<Problem>) {
 /// Hosts that scaling orders share names and addresses with no other node.
 fn check_scaling(config: &ClusterConfig, settings: &Settings, problems: &mut Vec<Problem>) {
     let hosts = &config.scheduler.hosts;
-    let mut refuse =
-        |message: String| problems.push(Problem::new(Code::ConfigBadValue, "[scheduler], key `hosts`", message));
+    let mut refuse = |message: String| {
+        problems.push(Problem::new(
+            ErrorCode::ConfigBadValue,
+            "[scheduler], key `hosts`",
+            message,
+        ))
+    };
     let commands = [("start", &hosts.start), ("stop", &hosts.stop)];
     for (key, command) in commands {
         match (hosts.provider, command) {

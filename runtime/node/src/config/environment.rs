@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use nbos_protocol::{Code, EnvironmentSpec, is_name, is_python_version};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{EnvironmentSpec, is_name, is_python_version};
 use serde::Deserialize;
 
 use super::error::Problem;
@@ -42,19 +43,19 @@ pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
             let why = format!(
                 "`{name}` cannot be the name of an environment: use letters, digits, `-` and `_`, and not `{TAKEN}`"
             );
-            problems.push(Problem::new(Code::ConfigBadName, place.clone(), why));
+            problems.push(Problem::new(ErrorCode::ConfigBadName, place.clone(), why));
         }
         let made = !table.packages.is_empty() || table.requirements.is_some() || table.python.is_some();
         if made == table.interpreter.is_some() {
             let why =
                 "say either `interpreter`, or what a new environment is to have: `packages`, `requirements`, `python`";
-            problems.push(Problem::new(Code::ConfigBadValue, place.clone(), why));
+            problems.push(Problem::new(ErrorCode::ConfigBadValue, place.clone(), why));
         }
         if let Some(version) = &table.python
             && !is_python_version(version)
         {
             let why = format!("`{version}` is not a version of Python: write for example `python = \"3.12\"`");
-            problems.push(Problem::new(Code::ConfigBadValue, place, why));
+            problems.push(Problem::new(ErrorCode::ConfigBadValue, place, why));
         }
     }
     problems

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -21,10 +21,10 @@ impl Error {
     /// Code of the first problem.
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Unreadable { .. } => Code::ConfigUnreadable.as_str(),
+            Self::Unreadable { .. } => ErrorCode::ConfigUnreadable.as_str(),
             Self::Invalid { problems, .. } => problems
                 .first()
-                .map_or(Code::ConfigBadValue.as_str(), |problem| problem.code),
+                .map_or(ErrorCode::ConfigBadValue.as_str(), |problem| problem.code),
         }
     }
 }
@@ -39,7 +39,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub(super) fn new(code: Code, place: impl Into<String>, message: impl Into<String>) -> Self {
+    pub(super) fn new(code: ErrorCode, place: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
             code: code.as_str(),
             place: place.into(),
@@ -56,15 +56,15 @@ impl Problem {
 
     /// Finds the code of what serde refused: our own deserializers begin their message with theirs.
     pub(super) fn of_serde(place: String, message: &str) -> Self {
-        for own in [Code::ConfigUnknownRole, Code::ConfigBadAddress] {
+        for own in [ErrorCode::ConfigUnknownRole, ErrorCode::ConfigBadAddress] {
             if let Some((_, rest)) = message.split_once(&format!("{own}: ")) {
                 return Self::new(own, place, rest);
             }
         }
         let code = if message.contains("unknown field") {
-            Code::ConfigUnknownKey
+            ErrorCode::ConfigUnknownKey
         } else {
-            Code::ConfigBadValue
+            ErrorCode::ConfigBadValue
         };
         Self::new(code, place, message.replace("unknown field", "unknown key"))
     }

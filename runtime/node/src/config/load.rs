@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use config::{Config, Environment, File, FileFormat};
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 use toml::Table;
 
 use super::check::check;
@@ -182,7 +182,7 @@ fn overridden(text: &str, environment: &BTreeMap<String, String>) -> Result<Tabl
         .add_source(environment)
         .build()
         .and_then(Config::try_deserialize)
-        .map_err(|error| Problem::new(Code::ConfigBadValue, "", error.to_string()))
+        .map_err(|error| Problem::new(ErrorCode::ConfigBadValue, "", error.to_string()))
 }
 
 fn in_file(text: &str, error: &toml::de::Error) -> Problem {
@@ -191,7 +191,7 @@ fn in_file(text: &str, error: &toml::de::Error) -> Problem {
     match is_toml {
         true => Problem::of_serde(place, error.message()),
         false => Problem::new(
-            Code::ConfigUnreadable,
+            ErrorCode::ConfigUnreadable,
             place,
             format!("not valid TOML: {}", error.message()),
         ),

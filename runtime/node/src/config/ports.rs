@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 use nbos_scheduler::Hosts;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
@@ -46,8 +46,13 @@ pub(super) fn set(table: &mut Table, ports: Ports) -> Result<(), Problem> {
         Ports::GatewaysFrom(first) => {
             let gateways = nodes(table).filter_map(|node| node.get_mut("gateway"));
             for (offset, gateway) in (0u32..).zip(gateways) {
-                let port = u16::try_from(u32::from(first) + offset)
-                    .map_err(|_| Problem::new(Code::ConfigBadValue, "--port", "leaves no port for the last gateway"))?;
+                let port = u16::try_from(u32::from(first) + offset).map_err(|_| {
+                    Problem::new(
+                        ErrorCode::ConfigBadValue,
+                        "--port",
+                        "leaves no port for the last gateway",
+                    )
+                })?;
                 if let Some(address) = parsed(gateway) {
                     *gateway = text(SocketAddr::new(address.ip(), port));
                 }
@@ -171,7 +176,7 @@ fn first_mesh(number: u16) -> SocketAddr {
 
 fn none_free(key: &str, ip: IpAddr) -> Problem {
     Problem::new(
-        Code::ConfigBadValue,
+        ErrorCode::ConfigBadValue,
         format!("key `{key}`"),
         format!("no free port on {ip}"),
     )

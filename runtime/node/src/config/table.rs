@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use nbos_protocol::{Code, GpuOptions, Refusal};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{GpuOptions, Refusal};
 use serde::{Deserialize, Deserializer};
 
 use super::environment::EnvironmentTable;
@@ -72,7 +73,7 @@ impl ClusterConfig {
             let known: Vec<_> = self.nodes.iter().map(|node| node.name.as_str()).collect();
             let known = known.join(", ");
             let why = format!("the configuration has no [[node]] called `{name}`; it has {known}");
-            Refusal::new(Code::UnknownNode, why)
+            ErrorCode::UnknownNode.refusal(why)
         })
     }
 
@@ -163,7 +164,7 @@ impl TryFrom<String> for Role {
             "gateway" => Ok(Self::Gateway),
             other => Err(format!(
                 "{}: unknown role `{other}`, expected `control`, `host` or `gateway`",
-                Code::ConfigUnknownRole
+                ErrorCode::ConfigUnknownRole
             )),
         }
     }
@@ -210,7 +211,7 @@ pub(super) fn no_address() -> SocketAddr {
 fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
     let text = String::deserialize(deserializer)?;
     let refuse = |why: &str| {
-        let code = Code::ConfigBadAddress;
+        let code = ErrorCode::ConfigBadAddress;
         let message = format!("{code}: `{text}` is not an address: {why}, for example `127.0.0.1:7601`");
         serde::de::Error::custom(message)
     };

@@ -1,6 +1,6 @@
 //! What serde cannot see in `[users]` and `[prices]`.
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::users::{GROUP_RULE, NAME_RULE, Users, is_group_name, is_user_name};
 
 use super::error::Problem;
@@ -10,7 +10,7 @@ use crate::client::Client;
 
 pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem> {
     let (users, mut problems) = (&config.users, Vec::new());
-    let mut bad = |place: &str, message: String| problems.push(Problem::new(Code::ConfigBadValue, place, message));
+    let mut bad = |place: &str, message: String| problems.push(Problem::new(ErrorCode::ConfigBadValue, place, message));
     if let Some(Err(error)) = users.hub.as_ref().map(|hub| Client::at(hub, "")) {
         bad("[users], key `hub`", error.to_string());
     }
@@ -62,7 +62,7 @@ pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem>
         .map(|name| (name, GROUP_RULE));
     for (name, rule) in names.chain(groups) {
         problems.push(Problem::new(
-            Code::ConfigBadName,
+            ErrorCode::ConfigBadName,
             "[users]",
             format!("`{name}` is not a name: {rule}"),
         ));
@@ -77,7 +77,7 @@ pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem>
         open.filter(|_| (*users != Users::default() || settings.login.is_some()) && !config.gateway.is_protected())
     {
         let error = nbos_gateway::Error::PlainHttp(address);
-        problems.push(Problem::new(error.code(), "[gateway]", error.to_string()));
+        problems.push(Problem::new(error.error_code(), "[gateway]", error.to_string()));
     }
     problems
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use nbos_control::{Applicant, JoinKey};
 use nbos_mesh::{Address, Guest};
-use nbos_protocol::{Code, GpuOptions, Refusal, Subcode};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{GpuOptions, Refusal};
 use tokio::time::{Instant, sleep, timeout};
 use toml::{Table, Value};
 
@@ -60,7 +61,7 @@ impl Joining {
                 "{} has the state of a node already; join with an empty --state-dir",
                 other.path().display()
             );
-            return Err(Subcode::JoinFailed.refusal(why).into());
+            return Err(ErrorCode::JoinFailed.refusal(why).into());
         }
         let (key, deadline) = (JoinKey::of(token), Instant::now() + PATIENCE);
         loop {
@@ -73,7 +74,7 @@ impl Joining {
             if Instant::now() >= deadline {
                 let why =
                     format!("no node of a cluster has answered at {address}, which has to be a mesh address: {error}");
-                return Err(Subcode::JoinFailed.refusal(why).into());
+                return Err(ErrorCode::JoinFailed.refusal(why).into());
             }
             sleep(PAUSE).await;
         }
@@ -101,9 +102,9 @@ impl Joining {
             }
             Ok(_) => {
                 let why = format!("the program at {address} does not know the join token, so it is not the cluster");
-                Ok(Err(Subcode::JoinFailed.refusal(why).into()))
+                Ok(Err(ErrorCode::JoinFailed.refusal(why).into()))
             }
-            Err(refusal) if refusal.code == Code::NoControlNode => Err(io::Error::other(refusal.message)),
+            Err(refusal) if refusal.has_code(ErrorCode::NoControlNode) => Err(io::Error::other(refusal.message)),
             Err(mut refusal) => {
                 // The other end has proved nothing, so its text must not steer the terminal.
                 refusal.message.retain(|letter| !letter.is_control());
@@ -120,7 +121,7 @@ impl Joining {
             .into_iter()
             .flatten()
         {
-            let unusable = |error| Refusal::new(Code::PortUnusable, format!("cannot listen on {address}: {error}"));
+            let unusable = |error| ErrorCode::PortUnusable.refusal(format!("cannot listen on {address}: {error}"));
             TcpListener::bind(address).map_err(unusable)?;
         }
         let file = state.node_dir(&self.name)?.join("join-attempt");

@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use nbos_control::{Applicant, ControlHandle, JoinProof, MemberChange};
 use nbos_mesh::{Guest, Mesh};
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use toml::{Table, Value};
@@ -111,7 +112,7 @@ impl Reception {
         } else if !secrets.contains_key("token") {
             let why =
                 "a gateway needs the clients' token, which this node lacks; join at a node with the role `gateway`";
-            return Err(Subcode::MemberNotAdded.refusal(why));
+            return Err(ErrorCode::MemberNotAdded.refusal(why));
         }
         let change = MemberChange::Admit {
             applicant,
@@ -119,7 +120,7 @@ impl Reception {
             session: session.clone(),
         };
         let roster = self.control.change_members(change, ADMIT_WITHIN).await;
-        let roster = roster.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+        let roster = roster.map_err(|error| error.refusal())?;
         Ok(Welcome {
             proof: roster.key_for(&proof, &session)?.clusters_proof(&session),
             secrets,

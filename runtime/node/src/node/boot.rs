@@ -8,7 +8,7 @@ use nbos_control::{ControlState, Roster};
 use nbos_files::{Files, SharedDirectoryProbe};
 use nbos_host::{Lender, NodeActor, PlannedStops};
 use nbos_mesh::{Mesh, MeshOptions, NodeName};
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use nbos_python::Guard;
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle, Tree};
 
@@ -111,7 +111,7 @@ impl Boot<'_> {
                 "{} has no readable members.json; copy that file from the directory of another node",
                 self.paths.dir.display()
             );
-            return Err(Subcode::JoinFailed.refusal(why).into());
+            return Err(ErrorCode::JoinFailed.refusal(why).into());
         }
         let options = MeshOptions {
             local,

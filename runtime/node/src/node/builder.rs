@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nbos_supervision::ChildSpec;
 use tokio::sync::{oneshot, watch};
 
@@ -157,7 +158,7 @@ impl Builder {
             (None, [only]) => only.name.clone(),
             (None, _) => {
                 let why = "the configuration has several nodes; choose one with `Builder::name`";
-                return Err(Refusal::new(Code::UnknownNode, why).into());
+                return Err(ErrorCode::UnknownNode.refusal(why).into());
             }
         };
         let _only_node = OnlyNode::claim()?;
@@ -200,7 +201,7 @@ impl OnlyNode {
     fn claim() -> Result<Self, Refusal> {
         if IS_CLAIMED.swap(true, Ordering::AcqRel) {
             let why = "this process runs a node already; stop that one first, or start another process";
-            return Err(Refusal::new(Code::StateInUse, why));
+            return Err(ErrorCode::StateInUse.refusal(why));
         }
         Ok(Self)
     }

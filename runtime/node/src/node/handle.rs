@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use nbos_control::ControlHandle;
 use nbos_mesh::{Mesh, NodeName, PeerState};
-use nbos_protocol::{Code, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nbos_supervision::Tree;
 use tokio::sync::watch;
 
@@ -134,10 +135,7 @@ impl Context {
         };
         tokio::time::timeout(READY_WITHIN, enough).await.map_err(|_| {
             let (up, seconds) = (self.hosts_up(), READY_WITHIN.as_secs());
-            Refusal::new(
-                Code::ClusterNotReady,
-                format!("{up} of {} hosts are up after {seconds} s", self.replicas),
-            )
+            ErrorCode::ClusterNotReady.refusal(format!("{up} of {} hosts are up after {seconds} s", self.replicas))
         })
     }
 

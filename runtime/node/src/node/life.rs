@@ -7,7 +7,8 @@ use anyhow::Context as _;
 use futures_util::future::BoxFuture;
 use nbos_consensus::Health;
 use nbos_host::PlannedStops;
-use nbos_protocol::{Code, Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use nbos_python::Guard;
 use nbos_supervision::{Options, Supervisor, Tree};
 
@@ -47,7 +48,7 @@ impl Plan {
             let guard = crate::program::program()
                 .and_then(|program| Guard::start(&program, sockets.path()))
                 .map_err(|error| {
-                    Subcode::GuardMissing.refusal(format!("the guard process cannot be started: {error}"))
+                    ErrorCode::GuardMissing.refusal(format!("the guard process cannot be started: {error}"))
                 })?;
             let tree = Tree::new(&self.name);
             let root = Supervisor::start(&tree, None, "", Options::one_for_one()).await?;
@@ -83,9 +84,9 @@ async fn serve(boot: &Boot<'_>, guard: &Guard, on_started: OnStarted) -> anyhow:
         () = boot.root.ended() => Err(gave_up(boot.tree).into()),
         Some(refusal) = async { parts.lender.as_ref()?.find_rival().await } => Err(refusal.into()),
         Some(refusal) = outgrown(&parts.control, boot.operation.levels.newest) => Err(refusal.into()),
-        () = guard.lost() => Err(Subcode::GuardMissing.refusal("the guard process ended, and a node runs no cells without it").into()),
+        () = guard.lost() => Err(ErrorCode::GuardMissing.refusal("the guard process ended, and a node runs no cells without it").into()),
         error = Box::pin(boot.keep_seat(&parts.roster, &mut parts.consensus)) => Err(error),
-        why = log_failed(parts.health) => Err(Refusal::new(Code::LogFailed, format!("a write to the log failed: {why}")).into()),
+        why = log_failed(parts.health) => Err(ErrorCode::LogFailed.refusal(format!("a write to the log failed: {why}")).into()),
     };
     if let Some(gateway) = parts.gateway {
         gateway.stop().await?;
@@ -109,10 +110,7 @@ async fn wind_down(stop: &Stop, stops: Option<&PlannedStops>, settings: &Setting
 /// The reason for which the node's top supervisor has ended.
 fn gave_up(tree: &Tree) -> Refusal {
     let why = tree.snapshot().last_error;
-    Refusal::new(
-        Code::SupervisorGaveUp,
-        why.unwrap_or_else(|| "the node's supervisor has ended".into()),
-    )
+    ErrorCode::SupervisorGaveUp.refusal(why.unwrap_or_else(|| "the node's supervisor has ended".into()))
 }
 
 /// Returns when a write or sync of the log failed: after that only a new process may read it (a failed fsync may have dropped

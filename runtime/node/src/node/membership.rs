@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use nbos_control::{ControlHandle, MemberService, Roster};
 use nbos_files::IndexClient;
 use nbos_mesh::Mesh;
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use nbos_supervision::ChildSpec;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -115,7 +115,7 @@ impl Boot<'_> {
             }
             (Some(held), given) if given != Some(held) && !roster.removed.contains(name) => {
                 let why = "the control nodes have changed since this node last ran; start it again";
-                return Err(Subcode::ControlGroupDiffers.refusal(why).into());
+                return Err(ErrorCode::ControlGroupDiffers.refusal(why).into());
             }
             _ => {}
         }

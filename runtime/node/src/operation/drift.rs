@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use nbos_control::ControlHandle;
 use nbos_mesh::{Incarnation, Mesh, NodeName, PeerState};
-use nbos_protocol::{NodeReport, Subcode};
+use nbos_protocol::NodeReport;
+use nbos_protocol::internal::ErrorCode;
 use tokio::sync::watch;
 
 use super::Operation;
@@ -46,7 +47,7 @@ pub(super) async fn keep_comparing(
             compared.insert(node.clone(), incarnation);
             let differences = ours.differences(&theirs).join(", ");
             if !differences.is_empty() {
-                let code = Subcode::FilesDiffer;
+                let code = ErrorCode::FilesDiffer;
                 tracing::warn!(%code, %node, differences, "another node has another cluster.toml");
             }
         }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use nbos_control::ControlHandle;
 use nbos_mesh::Mesh;
-use nbos_protocol::{Level, Levels, Refusal, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Level, Levels, Refusal};
 
 use super::Operation;
 
@@ -93,7 +94,7 @@ fn unsupported(level: Level, newest: Level) -> Refusal {
         false => "start a newer version of nbos",
     };
     let why = format!("the cluster is at level {level}, and this node works up to level {newest}: {cure}");
-    Subcode::LevelUnsupported.refusal(why)
+    ErrorCode::LevelUnsupported.refusal(why)
 }
 
 /// The version in the report of a node of this program that works up to `level`.

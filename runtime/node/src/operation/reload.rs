@@ -6,7 +6,7 @@ use std::sync::Arc;
 use nbos_control::ControlHandle;
 use nbos_gateway::Reloader;
 use nbos_mesh::Mesh;
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Mutex;
 
@@ -58,7 +58,7 @@ impl Reloading {
             match outcome.unwrap_or_else(|panic| Err(panic.into())) {
                 Ok(()) => tracing::info!("files read again"),
                 Err(error) => {
-                    let (code, error) = (Subcode::NotReloaded, format!("{error:#}"));
+                    let (code, error) = (ErrorCode::NotReloaded, format!("{error:#}"));
                     tracing::error!(%code, error, "files not read again, the node goes on as before");
                 }
             }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::ErrorCode;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -45,13 +45,13 @@ const MIN_PYTHON: &str = "3.10";
 impl Error {
     pub fn code(&self) -> &'static str {
         match self {
-            Self::NoPython | Self::NoSuchVersion(_) => Code::NoPython.as_str(),
-            Self::NoVenv { .. } => Code::NoVirtualEnvironment.as_str(),
-            Self::InstallFailed { .. } => Code::PackagesNotInstalled.as_str(),
-            Self::Unsupported { .. } => Code::PythonLacksPackages.as_str(),
-            Self::TooOld { .. } => Code::PythonTooOld.as_str(),
-            Self::Io { .. } => Code::PythonDirectoryUnusable.as_str(),
-            Self::DoesNotRun { .. } => Code::PythonDoesNotRun.as_str(),
+            Self::NoPython | Self::NoSuchVersion(_) => ErrorCode::NoPython.as_str(),
+            Self::NoVenv { .. } => ErrorCode::NoVirtualEnvironment.as_str(),
+            Self::InstallFailed { .. } => ErrorCode::PackagesNotInstalled.as_str(),
+            Self::Unsupported { .. } => ErrorCode::PythonLacksPackages.as_str(),
+            Self::TooOld { .. } => ErrorCode::PythonTooOld.as_str(),
+            Self::Io { .. } => ErrorCode::PythonDirectoryUnusable.as_str(),
+            Self::DoesNotRun { .. } => ErrorCode::PythonDoesNotRun.as_str(),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use nbos_protocol::Code;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -33,9 +33,9 @@ pub enum Error {
 impl Error {
     pub fn code(&self) -> &'static str {
         match self {
-            Self::PortUnusable { .. } => Code::PortUnusable.as_str(),
-            Self::NotReady { .. } => Code::ClusterNotReady.as_str(),
-            Self::Gateway(error) => error.code().as_str(),
+            Self::PortUnusable { .. } => ErrorCode::PortUnusable.as_str(),
+            Self::NotReady { .. } => ErrorCode::ClusterNotReady.as_str(),
+            Self::Gateway(error) => error.error_code().as_str(),
             Self::State(error) => error.code(),
         }
     }

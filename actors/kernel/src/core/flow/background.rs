@@ -2,8 +2,9 @@
 //! the process stays while they work, unless something needs it to go; and the user hears once what ended or stayed behind.
 
 use nbos_mesh::NodeName;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::time::iso8601;
-use nbos_protocol::{Code, Refusal, ReplicaReply, Work, WorkItem};
+use nbos_protocol::{ReplicaReply, Work, WorkItem};
 
 use crate::core::{Core, Liveness};
 use crate::state::{Applied, Executor};
@@ -29,7 +30,7 @@ impl Core {
         let is_there = executor.as_str() == work.host && self.members.is_up(executor);
         is_there.then(|| {
             let message = format!("the session has background work on {executor}: {}", names(&work));
-            ReplicaReply::Refused(Refusal::new(Code::WorkLeftBehind, message))
+            ReplicaReply::Refused(ErrorCode::WorkLeftBehind.refusal(message))
         })
     }
 
@@ -55,7 +56,7 @@ impl Core {
             .split_once('.')
             .map_or(seen.as_str(), |(seconds, _)| seconds)
             .replace('T', " ");
-        let code = Code::WorkLeftBehind;
+        let code = ErrorCode::WorkLeftBehind;
         self.tell(&format!(
             "[{code}] background work {what_became}: {} (last seen at work {seen} UTC)\n",
             names(&work)

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use nbos_protocol::{Refusal, ReplicaReply, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Refusal, ReplicaReply};
 use nbos_python::{Captured, ChildEvent, Group, LeftOnDevice, RawDelta};
 
 use crate::core::process::{After, Found, Pressure, Process, Wanted, delta_of, keys_of, pass_takes_us};
@@ -138,7 +139,7 @@ impl Core {
             self.tell_busy();
             self.tell(&format!(
                 "[{}] the Python process on {} is still loading this session's modules and variables; the cell runs when that is done\n",
-                Subcode::SessionLoading,
+                ErrorCode::SessionLoading,
                 self.members.host()
             ));
         }
@@ -202,7 +203,7 @@ impl Core {
             // the process will not report it again.
             let why = format!(
                 "{}: it changed a state that the session has left behind",
-                Subcode::DeltaOutdated
+                ErrorCode::DeltaOutdated
             );
             self.step.push(Action::NoteKill { why });
             self.kill_child();

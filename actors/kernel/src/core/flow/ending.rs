@@ -1,7 +1,7 @@
 //! How a cell ends on its executor: its change is stored and committed, or it is cut, refused or void; then its clients hear.
 
-use nbos_protocol::internal::{is_failure, stops_on_error};
-use nbos_protocol::{CellSeq, Channel, ExecutionState, JupyterMessage, Refusal, Subcode};
+use nbos_protocol::internal::{ErrorCode, is_failure, stops_on_error};
+use nbos_protocol::{CellSeq, Channel, ExecutionState, JupyterMessage, Refusal};
 use nbos_python::Group;
 
 use crate::core::process::complete_pinned;
@@ -77,7 +77,10 @@ impl Core {
     /// The log has refused the change of the cell at hand, because its process held an older version.
     pub(in crate::core) fn cell_outdated(&mut self, seq: CellSeq) {
         if self.turn.phase() == Some(&Phase::Committing { seq }) {
-            self.end_child(&format!("{}: it ran a cell on an older state", Subcode::DeltaOutdated));
+            self.end_child(&format!(
+                "{}: it ran a cell on an older state",
+                ErrorCode::DeltaOutdated
+            ));
             self.cut_cell(seq, AbortReason::Outdated, None);
         }
     }

@@ -5,7 +5,8 @@
 //! this replica then ends that cell without running it. A replica that is yet to become the executor cannot speak to clients: it
 //! takes no requests, and their gateway tells them.
 
-use nbos_protocol::{CellSeq, Code, Refusal, ReplicaReply};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{CellSeq, ReplicaReply};
 
 use crate::core::gpus::Needs;
 use crate::core::role::Acting;
@@ -100,7 +101,7 @@ impl Core {
         let is_old = |since: Micros| self.step.now >= since + PATIENCE_US;
         if !self.log.is_restarting() && self.restarts.due_since().is_some_and(is_old) {
             let why = "most of this kernel's hosts do not answer; it was not restarted";
-            let reply = ReplicaReply::Refused(Refusal::new(Code::KernelUnreachable, why));
+            let reply = ReplicaReply::Refused(ErrorCode::KernelUnreachable.refusal(why));
             self.restarts.settle(&reply, &mut self.step);
         }
     }

@@ -1,8 +1,9 @@
 //! What gateways ask of a replica.
 
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::{
-    Channel, Code, ExecutionState, GpuKind, HeaderFields, JupyterMessage, Origin, Refusal, ReplicaInfo, ReplicaReply,
-    ReplicaRequest, RequestMeta, Role,
+    Channel, ExecutionState, GpuKind, HeaderFields, JupyterMessage, Origin, ReplicaInfo, ReplicaReply, ReplicaRequest,
+    RequestMeta, Role,
 };
 use serde_json::Value;
 
@@ -88,7 +89,7 @@ impl Core {
                     let why = "the executor is lost; a request makes this replica take over";
                     let refusal = self
                         .tell_vigil()
-                        .unwrap_or_else(|| Refusal::new(Code::NoExecutorYet, why));
+                        .unwrap_or_else(|| ErrorCode::NoExecutorYet.refusal(why));
                     self.step.answer(ticket, ReplicaReply::Refused(refusal));
                 }
             },
@@ -139,10 +140,9 @@ impl Core {
         message: JupyterMessage,
     ) -> ReplicaReply {
         if fields.msg_id.is_empty() {
-            return ReplicaReply::Refused(Refusal::new(
-                Code::RequestUnreadable,
-                "the message has no header with a msg_id",
-            ));
+            return ReplicaReply::Refused(
+                ErrorCode::RequestUnreadable.refusal("the message has no header with a msg_id"),
+            );
         }
         self.clients.note_activity(self.step.now);
         self.asked_at = self.step.now;

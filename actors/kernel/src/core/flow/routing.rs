@@ -300,7 +300,7 @@ impl Core {
             self.gpus.cancel(&mut self.step);
             return self
                 .step
-                .answer(ticket, ReplicaReply::Refused(Refusal::new(NOT_READY, message)));
+                .answer(ticket, ReplicaReply::Refused(NOT_READY.refusal(message)));
         }
         self.asked_at = self.step.now;
         // This replica may run the kernel's next cell, which needs a process.

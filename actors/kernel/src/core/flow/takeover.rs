@@ -1,6 +1,7 @@
 //! When this replica steps in for the kernel, and how it takes the role over.
 
-use nbos_protocol::{Code, LentCell, Refusal, ReplicaReply};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{LentCell, ReplicaReply};
 
 use super::ending::Cut;
 use crate::core::process::pass_takes_us;
@@ -84,16 +85,16 @@ impl Core {
     /// The executor says that a cell's GPUs wait here; or that it touches what is pinned here, which lives in the Python process: a
     /// new one does not have it.
     pub(in crate::core) fn take_cell_over(&mut self, ticket: Ticket, msg_id: String, lent: Option<Box<LentCell>>) {
-        let refused = |code: Code, message: &str| ReplicaReply::Refused(Refusal::new(code, message));
+        let refused = |code: ErrorCode, message: &str| ReplicaReply::Refused(code.refusal(message));
         let reply = match lent {
             Some(lent) if self.gpus.claim(&msg_id, &mut self.step) => {
                 let lent = Some(lent);
                 return self.hand_over(ticket, Wanted::LentCell { msg_id, lent });
             }
-            Some(_) => refused(Code::GpusNotHeld, "the GPUs are no longer held for the cell"),
+            Some(_) => refused(ErrorCode::GpusNotHeld, "the GPUs are no longer held for the cell"),
             None if self.process.pid().is_some() => return self.hand_over(ticket, Wanted::PinnedCell { msg_id }),
             None => refused(
-                Code::PinnedHomeEnded,
+                ErrorCode::PinnedHomeEnded,
                 "the Python process that held the pinned variables has ended",
             ),
         };
@@ -221,7 +222,7 @@ impl Core {
     fn refuse_without_child(&self) -> Option<ReplicaReply> {
         self.process.failure().map(|why| {
             let why = format!("the Python process cannot be started: {why}");
-            ReplicaReply::Refused(Refusal::new(Code::PythonNotStarted, why))
+            ReplicaReply::Refused(ErrorCode::PythonNotStarted.refusal(why))
         })
     }
 

@@ -13,7 +13,8 @@ mod tests;
 
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
-use nbos_protocol::{Awaited, Code, ElectionId, Epoch, Place, Refusal};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Awaited, ElectionId, Epoch, Place, Refusal};
 
 use super::{Action, Micros, Step};
 use reservation::Reservation;
@@ -25,7 +26,7 @@ pub(crate) use preference::KEY as PREFERENCE_KEY;
 pub(super) use preference::Preference;
 
 /// A replica's code for "not here, or not now".
-pub(super) const NOT_READY: Code = Code::GpusNotHeld;
+pub(super) const NOT_READY: ErrorCode = ErrorCode::GpusNotHeld;
 
 pub(super) struct Gpus {
     host: NodeName,

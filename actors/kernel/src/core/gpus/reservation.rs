@@ -99,7 +99,7 @@ impl Gpus {
                 step.push(Action::LeaveLine);
                 step.answer(
                     ticket,
-                    ReplicaReply::Refused(Refusal::new(NOT_READY, "the cell no longer waits here")),
+                    ReplicaReply::Refused(NOT_READY.refusal("the cell no longer waits here")),
                 );
             }
             Some(Stage::Held { lease, .. }) => step.push(Action::ReleaseLease(lease)),

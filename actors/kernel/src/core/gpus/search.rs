@@ -13,7 +13,8 @@
 use std::collections::BTreeMap;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Awaited, Code, ElectionId, GpuReservation, GpuWish, Place, Refusal};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{Awaited, ElectionId, GpuReservation, GpuWish, Place, Refusal};
 
 use super::{NOT_READY, Needs, Neighbour, Scope};
 use crate::core::{Action, Micros, Step};
@@ -46,10 +47,10 @@ const ASK_PLACES_AFTER_US: Micros = 1_500_000;
 const ASK_PLACES_EVERY_US: Micros = 2_000_000;
 
 /// The ledger's code for "this host does not have such devices". From this replica's own host it means that no host has.
-const IMPOSSIBLE: Code = Code::GpusImpossible;
+const IMPOSSIBLE: ErrorCode = ErrorCode::GpusImpossible;
 
 /// The ledger's code for "no GPU became free in time".
-const NO_ROOM: Code = Code::NoRoomForGpus;
+const NO_ROOM: ErrorCode = ErrorCode::NoRoomForGpus;
 
 /// The search for the GPUs of one cell.
 pub(super) struct Search {
@@ -128,8 +129,12 @@ impl Search {
 
     /// This host has no room. The first time, that sends the cell into the lines of all hosts.
     pub(super) fn refused_here(&mut self, now: Micros, patience: Micros, why: Refusal) {
-        self.limit = matches!(why.code, Code::LimitReached | Code::LimitInUse).then(|| why.clone());
-        if matches!(why.code, IMPOSSIBLE | NOT_READY) {
+        self.limit = matches!(
+            why.error_code().general(),
+            ErrorCode::LimitReached | ErrorCode::LimitInUse
+        )
+        .then(|| why.clone());
+        if matches!(why.error_code().general(), IMPOSSIBLE | NOT_READY) {
             self.scope = Scope::AnyHost;
         }
         match &mut self.lines {
@@ -185,7 +190,7 @@ impl Search {
             return Some(too_late(gpus, patience, &lines.here));
         }
         if let Some(limit) = &self.limit {
-            if limit.code == Code::LimitReached {
+            if limit.has_code(ErrorCode::LimitReached) {
                 return Some(limit.to_string());
             }
             if lines.here.is_due(now) {
@@ -286,7 +291,7 @@ impl Lines {
 
     /// How long to leave a host alone that has refused.
     fn pause_for(&mut self, host: &NodeName, why: &Refusal) -> Micros {
-        if why.code != NOT_READY {
+        if !why.has_code(NOT_READY) {
             return ASK_AGAIN_US;
         }
         let next = self.not_ready.entry(host.clone()).or_insert(NOT_READY_AGAIN_US);
@@ -322,7 +327,7 @@ impl Line {
 
     /// No wait helps.
     fn is_hopeless(&self) -> bool {
-        matches!(self, Self::Out { why, .. } if why.code == IMPOSSIBLE)
+        matches!(self, Self::Out { why, .. } if why.has_code(IMPOSSIBLE))
     }
 
     /// The host is to be asked again.
@@ -375,7 +380,7 @@ fn too_late(gpus: u32, waited: Micros, here: &Line) -> String {
     let text = format!("NB0412: {gpus} {noun} did not come free on any of the kernel's hosts in {seconds} s");
     match here {
         // The cell was not even let into the line.
-        Line::Out { why, .. } if why.code != NO_ROOM => format!("{text}; {}: {}", why.code, why.message),
+        Line::Out { why, .. } if !why.has_code(NO_ROOM) => format!("{text}; {}: {}", why.code, why.message),
         Line::Out { .. } | Line::Waiting => text,
     }
 }
@@ -394,6 +399,8 @@ fn ordinal(number: u32) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Code;
+
     use super::*;
 
     fn place(position: u32) -> Place {
@@ -438,7 +445,7 @@ mod tests {
         let out = |code: Code, message: &str| Line::out(Refusal::new(code, message), 0);
         let plain = "NB0412: 1 GPU did not come free on any of the kernel's hosts in 4 s";
         assert_eq!(too_late(1, 4_000_000, &Line::Waiting), plain);
-        assert_eq!(too_late(1, 4_000_000, &out(NO_ROOM, "no")), plain);
+        assert_eq!(too_late(1, 4_000_000, &out(NO_ROOM.into(), "no")), plain);
         let full = too_late(
             1,
             4_000_000,

@@ -51,7 +51,7 @@ fn a_cell_that_touches_what_is_pinned_here_waits_for_this_host_if_it_has_such_gp
             |action: &Action| matches!(action, Action::ReserveGpus { .. } | Action::AskRelocation { .. });
         step.end().iter().any(is_elsewhere)
     };
-    let codes = [Code::NoRoomForGpus, Code::GpusImpossible, NOT_READY];
+    let codes = [Code::NoRoomForGpus, Code::GpusImpossible, NOT_READY.into()];
     assert_eq!(codes.map(looks_elsewhere), [false, true, true]);
 }
 
@@ -112,7 +112,7 @@ fn released(step: &mut Step) -> Vec<LeaseId> {
 
 #[test]
 fn a_member_that_is_not_ready_is_asked_again_soon_then_less_and_less() {
-    let times = asked(NOT_READY, 5_000_000);
+    let times = asked(NOT_READY.into(), 5_000_000);
     let millis: Vec<Micros> = times.iter().map(|at| at / 1_000).collect();
     assert_eq!(millis, [0, 50, 150, 350, 750, 1_550, 2_550, 3_550, 4_550]);
 }

@@ -1,7 +1,8 @@
 //! Which points are made, and when the oldest ones go: at the admin's bounds, at a quota, on a full disk, and when the session falls asleep.
 
 use nbos_objects::CHUNK_BYTES;
-use nbos_protocol::{Code, Refusal, Version};
+use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::{Refusal, Version};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -69,7 +70,7 @@ impl Keeper {
 
     /// A change waits for this reason.
     pub(in crate::core) fn hear_obstacle(&mut self, failure: &Refusal) {
-        self.trims.is_short_of_room |= failure.code == Code::ChunkDiskFull;
+        self.trims.is_short_of_room |= failure.has_code(ErrorCode::ChunkDiskFull);
     }
 }
 

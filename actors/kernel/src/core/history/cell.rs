@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use nbos_objects::{BlobId, CHUNK_BYTES};
-use nbos_protocol::{CellSeq, Refusal, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{CellSeq, Refusal};
 use nbos_python::FetchFailure;
 
 use super::Keeper;
@@ -271,5 +272,5 @@ impl Core {
 
 fn not_restored(why: &str, cause: &str) -> Refusal {
     let why = format!("the point cannot be restored, because {why} ({cause}); nothing was changed");
-    Subcode::PointNotRestored.refusal(why)
+    ErrorCode::PointNotRestored.refusal(why)
 }

@@ -1,6 +1,7 @@
 //! Reads the cells that consist of one magic of the history.
 
-use nbos_protocol::{JupyterMessage, Refusal, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{JupyterMessage, Refusal};
 
 use crate::core::gpus::code_of;
 use crate::state::Point;
@@ -51,7 +52,7 @@ impl Magic {
         let misused = || {
             let usage = USAGE.iter().find(|(magic, _)| words.first() == Some(magic));
             let (magic, arguments) = usage.copied().unwrap_or_default();
-            Subcode::HistoryMisused.refusal(format!("write `{magic}{arguments}`"))
+            ErrorCode::HistoryMisused.refusal(format!("write `{magic}{arguments}`"))
         };
         let is_forced = words.contains(&"--force");
         let checkout = |to| Ok(Self::Checkout { to, is_forced });
@@ -80,7 +81,7 @@ impl Magic {
             && name.chars().all(|it| it.is_alphanumeric() || "_-.".contains(it))
             && name.chars().count() <= LONGEST_NAME;
         if !is_word || Point::version_in(name).is_some() {
-            return Err(Subcode::HistoryMisused.refusal(format!(
+            return Err(ErrorCode::HistoryMisused.refusal(format!(
                 "the name of a mark begins with a letter, has at most {LONGEST_NAME} letters, digits, `_`, `-` and `.`, \
                  and is not like `v12`, which names a point"
             )));
@@ -104,6 +105,7 @@ pub(in crate::core) fn words_of(request: &JupyterMessage, magics: &[&str]) -> Op
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::Subcode;
     use serde_json::json;
 
     use super::*;

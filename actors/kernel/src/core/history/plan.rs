@@ -2,7 +2,8 @@
 
 use nbos_consensus::MAX_COMMAND;
 use nbos_objects::BlobId;
-use nbos_protocol::{Refusal, Subcode, Version};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Refusal, Version};
 use serde_json::{Value, json};
 
 use super::magic::{Forget, Target};
@@ -38,7 +39,7 @@ pub(super) enum Leave {
 
 impl Plan {
     pub(super) fn checkout(state: &KernelState, to: &Target, leave: Leave, now: Micros) -> Result<Self, Refusal> {
-        let unknown = |why: &str| Subcode::PointUnknown.refusal(why);
+        let unknown = |why: &str| ErrorCode::PointUnknown.refusal(why);
         let mut redo = state.history().redo();
         let point = match to {
             Target::Undo(cells) => state
@@ -55,7 +56,7 @@ impl Plan {
             difference.checkout.redo = redo;
         }
         if difference.weight() > LARGEST_DELTA {
-            return Err(Subcode::PointNotRestored.refusal(format!(
+            return Err(ErrorCode::PointNotRestored.refusal(format!(
                 "the small variables that would go back have more than {} MiB together; nothing was changed",
                 LARGEST_DELTA >> 20
             )));
@@ -67,7 +68,7 @@ impl Plan {
             let mut ends: Vec<String> = alive.map(|it| format!("`{}`", it.name)).collect();
             ends.extend((leave == Leave::MissingForWork).then(|| texts::work(state)));
             if !ends.is_empty() {
-                return Err(Subcode::CheckoutNeedsForce.refusal(texts::needs_force(state, report, &ends)));
+                return Err(ErrorCode::CheckoutNeedsForce.refusal(texts::needs_force(state, report, &ends)));
             }
         }
         Ok(Self {
@@ -89,7 +90,7 @@ impl Plan {
         let history = state.history();
         let point = point.map_or_else(|| Ok(state.version()), |text| history.find(text))?;
         let before = history.marks().get(name).filter(|before| **before != point);
-        let refused = |why: String| Subcode::MarkRefused.refusal(format!("{why}; `%forget NAME` removes a mark"));
+        let refused = |why: String| ErrorCode::MarkRefused.refusal(format!("{why}; `%forget NAME` removes a mark"));
         if !history.marks().contains_key(name) {
             if history.marks().len() >= most as usize {
                 return Err(refused(format!("a session may have {most} marks")));

@@ -1,6 +1,7 @@
 //! The outputs and the reply of a cell that the replica answers itself.
 
-use nbos_protocol::{CellSeq, ExecutionState, JupyterMessage, Refusal, ReplyMeta, Subcode};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{CellSeq, ExecutionState, JupyterMessage, Refusal, ReplyMeta};
 use serde_json::Value;
 
 use super::plan::{Plan, no_change};
@@ -117,7 +118,7 @@ impl Core {
     pub(in crate::core) fn tell_not_restored(&mut self, failed: &[String]) {
         if let Some(owed) = &self.keeper.owed {
             for failure in failed {
-                let text = format!("[{}] not restored: {failure}\n", Subcode::PointNotRestored);
+                let text = format!("[{}] not restored: {failure}\n", ErrorCode::PointNotRestored);
                 self.clients
                     .warn(Some(owed.cell.header().clone()), &text, &mut self.step);
             }

@@ -2,7 +2,8 @@
 //! pass finds is not lost. It goes on with its cells for as long as this replica's process is loading the session.
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, Epoch, LentCell, Refusal, ReplicaReply, Subcode, Version};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Epoch, LentCell, Refusal, ReplicaReply, Version};
 
 use crate::core::{Action, Micros, Step, Ticket};
 
@@ -85,7 +86,7 @@ pub(in crate::core) enum Obstacle {
 
 impl Obstacle {
     fn refusal(self) -> Refusal {
-        let (loading, late) = (Subcode::SessionLoading.as_str(), Code::HandoverLate.as_str());
+        let (loading, late) = (ErrorCode::SessionLoading.as_str(), ErrorCode::HandoverLate.as_str());
         let (code, why) = match self {
             Self::Loading => (
                 loading,
@@ -109,7 +110,7 @@ impl Obstacle {
             ),
         };
         // A client gets only the message, and asks again when it finds the code of a process that is loading in it.
-        Refusal::new(Code::HandoverLate, format!("{code}: {why}"))
+        ErrorCode::HandoverLate.refusal(format!("{code}: {why}"))
     }
 }
 

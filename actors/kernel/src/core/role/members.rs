@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, Member, Membership, Refusal, ReplicaReply};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Member, Membership, ReplicaReply};
 
 use crate::core::event::Liveness;
 use crate::state::{Executor, KernelState, ReplicaNumber};
@@ -159,7 +160,7 @@ impl Members {
     pub(in crate::core) fn refuse_leaving(&self) -> Option<ReplicaReply> {
         let why = "this replica is moving to another host and takes no role any more";
         self.is_leaving()
-            .then(|| ReplicaReply::Refused(Refusal::new(Code::ReplicaLeaving, why)))
+            .then(|| ReplicaReply::Refused(ErrorCode::ReplicaLeaving.refusal(why)))
     }
 
     fn leaves(&self, replica: ReplicaNumber) -> bool {

@@ -17,7 +17,8 @@ mod trim;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nbos_protocol::{Pinned, Refusal, Subcode, Version};
+use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::{Pinned, Refusal, Version};
 use serde::{Deserialize, Serialize};
 
 use super::manifest::Entry;
@@ -102,7 +103,7 @@ impl History {
         let found = self.marks.get(text).copied().or(by_name).or_else(before_cell);
         found.ok_or_else(|| {
             let why = format!("the history has no point {text:.80}; `%timeline` lists its points");
-            Subcode::PointUnknown.refusal(why)
+            ErrorCode::PointUnknown.refusal(why)
         })
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -112,7 +112,7 @@ impl Cells<'_> {
             // The kernel's own errors quote the code, with the values.
             let is_ours = crate::explain::code_in(&error.evalue).is_some_and(|code| error.evalue.starts_with(code));
             let why = if is_ours { error.evalue } else { error.ename };
-            return Err(Subcode::VariableNotPassed
+            return Err(ErrorCode::VariableNotPassed
                 .refusal(format!("the kernel has not taken the environment variables: {why}"))
                 .into());
         }

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use nbos_protocol::{Refusal, Subcode};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use serde_json::json;
 
 use crate::client::{Client, Execute, Silent};
@@ -59,7 +60,7 @@ impl VariableOptions {
 }
 
 fn asked(word: &str) -> Result<(String, String), Refusal> {
-    let refuse = |why: &str| Subcode::VariableNotPassed.refusal(why);
+    let refuse = |why: &str| ErrorCode::VariableNotPassed.refusal(why);
     let (name, value) = word
         .split_once('=')
         .map_or((word, None), |(name, value)| (name, Some(value)));
@@ -100,9 +101,9 @@ impl Variables {
         let Some(language) = Language::named(&name) else {
             let why = format!("environment variables reach kernels for Python, R and bash, but not for `{name}`");
             if !self.asked.is_empty() {
-                return Err(Subcode::VariableNotPassed.refusal(why).into());
+                return Err(ErrorCode::VariableNotPassed.refusal(why).into());
             }
-            eprintln!("{}: {why}", Subcode::VariableNotPassed);
+            eprintln!("{}: {why}", ErrorCode::VariableNotPassed);
             return Ok(None);
         };
         let mut cell = Execute::new(language.exports(&all.into_iter().collect::<Vec<_>>()));

@@ -5,8 +5,10 @@ use std::fmt;
 use serde::de::{Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::internal::ErrorCode;
+
 macro_rules! codes {
-    ($($(#[doc = $title:literal])+ $name:ident = $text:literal,)+) => {
+    ($($(#[doc = $title:literal])+ $name:ident,)+) => {
         /// A stable error code: users look it up, programs compare it. It travels and is stored as its text.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Code {
@@ -20,15 +22,27 @@ macro_rules! codes {
             /// As users see it: `NB0603`.
             pub const fn as_str(self) -> &'static str {
                 match self {
-                    $(Self::$name => $text,)+
+                    $(Self::$name => ErrorCode::$name.as_str(),)+
                 }
             }
 
             /// The code with this text, if this version has it.
             pub fn parse(text: &str) -> Option<Self> {
-                match text {
-                    $($text => Some(Self::$name),)+
-                    _ => None,
+                Self::ALL.iter().copied().find(|code| code.as_str() == text)
+            }
+
+            pub(super) fn working(self) -> ErrorCode {
+                match self {
+                    $(Self::$name => ErrorCode::$name,)+
+                }
+            }
+        }
+
+        impl From<ErrorCode> for Code {
+            fn from(code: ErrorCode) -> Self {
+                match code.general() {
+                    $(ErrorCode::$name => Self::$name,)+
+                    _ => Self::UnknownReason,
                 }
             }
         }
@@ -37,465 +51,465 @@ macro_rules! codes {
 
 codes! {
     /// `cluster.toml` cannot be read or is not TOML
-    ConfigUnreadable = "NB0101",
+    ConfigUnreadable,
     /// unknown key in `cluster.toml`
-    ConfigUnknownKey = "NB0102",
+    ConfigUnknownKey,
     /// a key of `cluster.toml` has an unusable value
-    ConfigBadValue = "NB0103",
+    ConfigBadValue,
     /// the cluster has no nodes
-    ConfigNoNodes = "NB0104",
+    ConfigNoNodes,
     /// a name has characters that cannot be used
-    ConfigBadName = "NB0105",
+    ConfigBadName,
     /// two nodes have the same name
-    ConfigDuplicateName = "NB0106",
+    ConfigDuplicateName,
     /// unknown role
-    ConfigUnknownRole = "NB0107",
+    ConfigUnknownRole,
     /// not an address
-    ConfigBadAddress = "NB0108",
+    ConfigBadAddress,
     /// two listeners have the same address
-    ConfigDuplicateAddress = "NB0109",
+    ConfigDuplicateAddress,
     /// wrong number of control nodes
-    ConfigControlCount = "NB0110",
+    ConfigControlCount,
     /// more replicas than hosts
-    ConfigTooManyReplicas = "NB0111",
+    ConfigTooManyReplicas,
     /// gateway role and gateway address do not fit together
-    ConfigGatewayAddress = "NB0112",
+    ConfigGatewayAddress,
     /// a port cannot be used
-    PortUnusable = "NB0120",
+    PortUnusable,
     /// the state directory is in use
-    StateInUse = "NB0121",
+    StateInUse,
     /// the state directory cannot be used
-    StateUnusable = "NB0122",
+    StateUnusable,
     /// the cluster did not become ready
-    ClusterNotReady = "NB0123",
+    ClusterNotReady,
     /// no such node
-    UnknownNode = "NB0124",
+    UnknownNode,
     /// a node has no secrets
-    SecretMissing = "NB0125",
+    SecretMissing,
     /// a secret protects nothing
-    SecretWeak = "NB0126",
+    SecretWeak,
     /// no cluster is running there
-    NoClusterRuns = "NB0130",
+    NoClusterRuns,
     /// not a gateway's address
-    BadGatewayAddress = "NB0131",
+    BadGatewayAddress,
     /// a gateway cannot be reached
-    GatewayUnreachable = "NB0132",
+    GatewayUnreachable,
     /// a gateway refused a request
-    GatewayRefused = "NB0133",
+    GatewayRefused,
     /// an answer was not understood
-    AnswerNotUnderstood = "NB0134",
+    AnswerNotUnderstood,
     /// the connection to a kernel was lost
-    ConnectionLost = "NB0135",
+    ConnectionLost,
     /// no single kernel fits
-    NoSingleKernel = "NB0136",
+    NoSingleKernel,
     /// the trace cannot be read
-    TraceUnreadable = "NB0137",
+    TraceUnreadable,
     /// this load cannot be run
-    LoadImpossible = "NB0138",
+    LoadImpossible,
     /// the results of a load cannot be written
-    LoadResultsUnwritable = "NB0139",
+    LoadResultsUnwritable,
     /// a notebook cannot be read
-    NotebookUnreadable = "NB0140",
+    NotebookUnreadable,
     /// a notebook cannot be written
-    NotebookUnwritable = "NB0141",
+    NotebookUnwritable,
     /// the journal of a load broke off
-    LoadJournalBrokeOff = "NB0142",
+    LoadJournalBrokeOff,
     /// the parameters of a notebook cannot be used
-    ParametersUnusable = "NB0143",
+    ParametersUnusable,
     /// the kernel of a notebook's run has not started in time
-    KernelNotInTime = "NB0144",
+    KernelNotInTime,
     /// this simulation cannot be run
-    SimulationImpossible = "NB0145",
+    SimulationImpossible,
     /// the results of a simulation cannot be written
-    SimulationResultsUnwritable = "NB0146",
+    SimulationResultsUnwritable,
     /// the journal cannot be replayed
-    JournalNotReplayable = "NB0147",
+    JournalNotReplayable,
     /// a file or directory that a notebook's run was given cannot be used
-    RunPlaceUnusable = "NB0148",
+    RunPlaceUnusable,
     /// a connection file cannot be used
-    ConnectionFileUnusable = "NB0150",
+    ConnectionFileUnusable,
     /// a kernelspec cannot be installed or removed
-    KernelspecUnusable = "NB0151",
+    KernelspecUnusable,
     /// the helper for isolation cannot start
-    HelperNotStarted = "NB0160",
+    HelperNotStarted,
     /// the helper for isolation does not serve this node
-    HelperUnreachable = "NB0161",
+    HelperUnreachable,
     /// the mesh cannot listen on its address
-    MeshAddressUnusable = "NB0201",
+    MeshAddressUnusable,
     /// something that is no cluster node connected to the mesh port
-    MeshStrangeConnection = "NB0202",
+    MeshStrangeConnection,
     /// the cluster secret does not match
-    MeshWrongSecret = "NB0203",
+    MeshWrongSecret,
     /// two nodes speak different mesh protocol versions
-    MeshVersionMismatch = "NB0204",
+    MeshVersionMismatch,
     /// too many connections are waiting to prove themselves
-    MeshTooManyHandshakes = "NB0205",
+    MeshTooManyHandshakes,
     /// the mesh handshake was not over in time
-    MeshHandshakeLate = "NB0206",
+    MeshHandshakeLate,
     /// the node is no peer of this one
-    MeshNotAPeer = "NB0207",
+    MeshNotAPeer,
     /// TLS on the mesh does not work
-    MeshTls = "NB0208",
+    MeshTls,
     /// a connection to a peer failed
-    MeshConnectionFailed = "NB0209",
+    MeshConnectionFailed,
     /// the node cannot be reached
-    NodeUnreachable = "NB0210",
+    NodeUnreachable,
     /// the node did not answer in time
-    NodeSilent = "NB0211",
+    NodeSilent,
     /// too much is under way to the node
-    NodeBusy = "NB0212",
+    NodeBusy,
     /// nothing is registered at the path
-    NoSuchPath = "NB0213",
+    NoSuchPath,
     /// the other node answered with a failure
-    RemoteFailure = "NB0214",
+    RemoteFailure,
     /// the message is too large
-    MessageTooLarge = "NB0215",
+    MessageTooLarge,
     /// the endpoint did not answer
-    EndpointSilent = "NB0216",
+    EndpointSilent,
     /// the message arrived after its deadline
-    MessageExpired = "NB0217",
+    MessageExpired,
     /// the mesh configuration cannot work
-    MeshConfig = "NB0218",
+    MeshConfig,
     /// a message between nodes could not be read
-    MessageUnreadable = "NB0219",
+    MessageUnreadable,
     /// another node refused for a reason that this version does not know
-    UnknownReason = "NB0220",
+    UnknownReason,
     /// an actor could not be started
-    ActorNotStarted = "NB0280",
+    ActorNotStarted,
     /// something of that name is already supervised
-    ActorAlreadyThere = "NB0281",
+    ActorAlreadyThere,
     /// a child's name is not usable
-    ActorBadName = "NB0282",
+    ActorBadName,
     /// there is nothing to restart at the path
-    NoSuchActor = "NB0283",
+    NoSuchActor,
     /// the supervisor does not answer
-    SupervisorSilent = "NB0284",
+    SupervisorSilent,
     /// a supervisor gave up
-    SupervisorGaveUp = "NB0285",
+    SupervisorGaveUp,
     /// a log segment is damaged
-    LogDamaged = "NB0301",
+    LogDamaged,
     /// the log directory cannot be opened
-    LogUnavailable = "NB0302",
+    LogUnavailable,
     /// the log failed and accepts nothing
-    LogFailed = "NB0303",
+    LogFailed,
     /// the disk of the log is full
-    LogDiskFull = "NB0304",
+    LogDiskFull,
     /// no leader answered in time
-    NoLeader = "NB0305",
+    NoLeader,
     /// no answer in time, the outcome is unknown
-    OutcomeUnknown = "NB0306",
+    OutcomeUnknown,
     /// the replica is not a member, or does not run here
-    NotAMember = "NB0307",
+    NotAMember,
     /// the replica is stopped
-    ReplicaStopped = "NB0308",
+    ReplicaStopped,
     /// a snapshot is damaged
-    SnapshotDamaged = "NB0309",
+    SnapshotDamaged,
     /// the members of the group were not changed
-    MembersNotChanged = "NB0310",
+    MembersNotChanged,
     /// not a group name
-    BadGroupName = "NB0311",
+    BadGroupName,
     /// a command is too large
-    CommandTooLarge = "NB0312",
+    CommandTooLarge,
     /// the group already runs on this node
-    GroupAlreadyRuns = "NB0313",
+    GroupAlreadyRuns,
     /// a group could not go on
-    GroupFailed = "NB0314",
+    GroupFailed,
     /// too many messages at once
-    TooManyMessages = "NB0315",
+    TooManyMessages,
     /// a replica has lost its log
-    LogLost = "NB0316",
+    LogLost,
     /// ExecutorLost: a cell's executor was lost while it ran
-    ExecutorLost = "NB0401",
+    ExecutorLost,
     /// KernelDied: the Python process died while it ran a cell
-    KernelDied = "NB0402",
+    KernelDied,
     /// OutcomeForgotten: the reply of a cell that was sent again is no longer kept
-    OutcomeForgotten = "NB0403",
+    OutcomeForgotten,
     /// A request to a replica is not readable
-    RequestUnreadable = "NB0404",
+    RequestUnreadable,
     /// A hand-over did not finish in time
-    HandoverLate = "NB0405",
+    HandoverLate,
     /// The Python process of a kernel cannot be started
-    PythonNotStarted = "NB0406",
+    PythonNotStarted,
     /// No answer to a request for GPUs
-    GpuRequestUnanswered = "NB0407",
+    GpuRequestUnanswered,
     /// the executor is lost and no other replica has taken over yet
-    NoExecutorYet = "NB0408",
+    NoExecutorYet,
     /// StateNotStored: what a cell changed could not be stored in time
-    StateNotStored = "NB0409",
+    StateNotStored,
     /// A change that was found after a cell could not be stored
-    LateChangeNotStored = "NB0410",
+    LateChangeNotStored,
     /// The Python process that held pinned variables has ended
-    PinnedHomeEnded = "NB0411",
+    PinnedHomeEnded,
     /// GPUs did not come free in time
-    GpusNotFreeInTime = "NB0412",
+    GpusNotFreeInTime,
     /// GPUs are not held for a cell at this replica
-    GpusNotHeld = "NB0413",
+    GpusNotHeld,
     /// a cell does not say how many GPUs it needs
-    GpuCountUnclear = "NB0414",
+    GpuCountUnclear,
     /// A cell of a subshell was cut
-    SubshellCellCut = "NB0415",
+    SubshellCellCut,
     /// memory stays on GPUs that a cell has given back
-    GpuMemoryLeft = "NB0420",
+    GpuMemoryLeft,
     /// background work of a session ended, or stayed on another host
-    WorkLeftBehind = "NB0421",
+    WorkLeftBehind,
     /// a session could not leave GPUs as it was, or could not go back to them
-    ProcessNotSuspended = "NB0422",
+    ProcessNotSuspended,
     /// a kernel that is not replicated has lost its process
-    ForeignKernelLost = "NB0430",
+    ForeignKernelLost,
     /// a kernel in another language cannot be started
-    ForeignNotStarted = "NB0431",
+    ForeignNotStarted,
     /// a kernel's process ran out of memory
-    OutOfMemory = "NB0440",
+    OutOfMemory,
     /// a kernel's process cannot be isolated
-    NotIsolated = "NB0441",
+    NotIsolated,
     /// a kernel used a GPU without a lease
-    GpuWithoutLease = "NB0442",
+    GpuWithoutLease,
     /// a user was filling the disk of the homes
-    DiskReserveTaken = "NB0443",
+    DiskReserveTaken,
     /// the gateway cannot listen on its address
-    GatewayAddressUnusable = "NB0501",
+    GatewayAddressUnusable,
     /// token missing or wrong
-    Unauthorized = "NB0502",
+    Unauthorized,
     /// a foreign page asked without a token
-    ForeignOrigin = "NB0503",
+    ForeignOrigin,
     /// the request body or query is not usable
-    BadRequest = "NB0504",
+    BadRequest,
     /// the request body is too large
-    BodyTooLarge = "NB0505",
+    BodyTooLarge,
     /// no such kernel
-    NoSuchKernel = "NB0506",
+    NoSuchKernel,
     /// no such kernelspec
-    NoSuchKernelSpec = "NB0507",
+    NoSuchKernelSpec,
     /// no such session
-    NoSuchSession = "NB0508",
+    NoSuchSession,
     /// no such page
-    NoSuchPage = "NB0509",
+    NoSuchPage,
     /// method not allowed
-    MethodNotAllowed = "NB0510",
+    MethodNotAllowed,
     /// no replica of the kernel could take the request in time
-    KernelUnreachable = "NB0511",
+    KernelUnreachable,
     /// too many requests of this kernel are waiting
-    TooManyPending = "NB0512",
+    TooManyPending,
     /// malformed WebSocket message
-    WebSocketMessageMalformed = "NB0513",
+    WebSocketMessageMalformed,
     /// WebSocket message too large
-    WebSocketMessageTooLarge = "NB0514",
+    WebSocketMessageTooLarge,
     /// output lost
-    OutputLost = "NB0515",
+    OutputLost,
     /// environment variable refused
-    BadEnvironment = "NB0516",
+    BadEnvironment,
     /// too many kernels
-    TooManyKernels = "NB0517",
+    TooManyKernels,
     /// no such host or node
-    NoSuchNode = "NB0518",
+    NoSuchNode,
     /// the client does not read
-    SlowClient = "NB0519",
+    SlowClient,
     /// WebSocket connections only
-    NotWebSocket = "NB0520",
+    NotWebSocket,
     /// the session's kernel is gone
-    KernelGone = "NB0521",
+    KernelGone,
     /// the HTTP server ended
-    HttpServerEnded = "NB0522",
+    HttpServerEnded,
     /// output that jupyter_server cannot pass on
-    OutputNotPassedOn = "NB0523",
+    OutputNotPassedOn,
     /// JupyterLab's pages are not on this machine
-    NoLab = "NB0524",
+    NoLab,
     /// The replica was not moved
-    ReplicaNotMoved = "NB0530",
+    ReplicaNotMoved,
     /// There is no journal to read
-    NoJournal = "NB0531",
+    NoJournal,
     /// no such file or directory
-    NoSuchFile = "NB0540",
+    NoSuchFile,
     /// a file of that name exists
-    FileExists = "NB0541",
+    FileExists,
     /// the cluster's account may not use a file
-    FileDenied = "NB0542",
+    FileDenied,
     /// a file cannot be read or written
-    FileFailed = "NB0543",
+    FileFailed,
     /// a file is too large to be shown
-    FileTooLarge = "NB0544",
+    FileTooLarge,
     /// the directory of the notebooks cannot be used
-    NoNotebooks = "NB0545",
+    NoNotebooks,
     /// a file cannot be moved to the trash
-    FileNotDiscarded = "NB0546",
+    FileNotDiscarded,
     /// the disk of the notebooks does not answer
-    DiskSilent = "NB0547",
+    DiskSilent,
     /// too many large files are opened and saved at once
-    NoRoomForFile = "NB0548",
+    NoRoomForFile,
     /// the user may not do this
-    Forbidden = "NB0550",
+    Forbidden,
     /// JupyterHub does not answer
-    HubSilent = "NB0551",
+    HubSilent,
     /// people's tokens would cross the network unencrypted
-    PlainHttp = "NB0552",
+    PlainHttp,
     /// the gateway's certificate or key cannot be used
-    GatewayTls = "NB0553",
+    GatewayTls,
     /// No control node answered in time
-    NoControlNode = "NB0601",
+    NoControlNode,
     /// No suitable hosts for a kernel
-    NoSuitableHosts = "NB0602",
+    NoSuitableHosts,
     /// The kernel does not exist
-    KernelUnknown = "NB0603",
+    KernelUnknown,
     /// A replica does not exist
-    ReplicaUnknown = "NB0604",
+    ReplicaUnknown,
     /// The session does not exist
-    SessionUnknown = "NB0605",
+    SessionUnknown,
     /// A control request is not readable
-    ControlRequestUnreadable = "NB0606",
+    ControlRequestUnreadable,
     /// A host or node did not answer as expected
-    UnexpectedAnswer = "NB0607",
+    UnexpectedAnswer,
     /// A restarted actor did not come up in time
-    ActorNotRestarted = "NB0608",
+    ActorNotRestarted,
     /// The replica is on its way out
-    ReplicaLeaving = "NB0610",
+    ReplicaLeaving,
     /// A replica of the kernel is moving already
-    AlreadyMoving = "NB0611",
+    AlreadyMoving,
     /// No host can take the replica
-    NoHostForReplica = "NB0612",
+    NoHostForReplica,
     /// Too many replicas are moving
-    TooManyMoves = "NB0613",
+    TooManyMoves,
     /// The move is not at that step
-    MoveNotAtStep = "NB0614",
+    MoveNotAtStep,
     /// No such host
-    HostUnknown = "NB0615",
+    HostUnknown,
     /// Every host that fits is subscribed up to the limit
-    HostsFull = "NB0620",
+    HostsFull,
     /// The cluster has as many hosts as it may have
-    TooManyHosts = "NB0621",
+    TooManyHosts,
     /// A host with replicas cannot be removed
-    HostHasReplicas = "NB0622",
+    HostHasReplicas,
     /// Not a host that scaling added
-    HostNotScaled = "NB0623",
+    HostNotScaled,
     /// The host is being removed
-    HostLeaving = "NB0624",
+    HostLeaving,
     /// no such environment was added
-    EnvironmentUnknown = "NB0630",
+    EnvironmentUnknown,
     /// an environment has that name already
-    EnvironmentTaken = "NB0631",
+    EnvironmentTaken,
     /// kernels use the environment
-    EnvironmentInUse = "NB0632",
+    EnvironmentInUse,
     /// there is no room for another environment
-    EnvironmentsFull = "NB0633",
+    EnvironmentsFull,
     /// the kernel is not replicated and cannot move
-    NotReplicated = "NB0634",
+    NotReplicated,
     /// a limit of the user or their group is reached
-    LimitReached = "NB0640",
+    LimitReached,
     /// other cells hold the GPUs that a limit allows
-    LimitInUse = "NB0641",
+    LimitInUse,
     /// a limit is nearly reached
-    LimitNear = "NB0642",
+    LimitNear,
     /// no such token
-    TokenUnknown = "NB0643",
+    TokenUnknown,
     /// this host can never give that many GPUs
-    GpusImpossible = "NB0701",
+    GpusImpossible,
     /// no GPUs came free in time
-    NoRoomForGpus = "NB0702",
+    NoRoomForGpus,
     /// too many requests wait for this host's GPUs
-    GpuLineFull = "NB0703",
+    GpuLineFull,
     /// the request comes from an epoch that is over
-    StaleEpoch = "NB0704",
+    StaleEpoch,
     /// the GPU lease is over
-    LeaseOver = "NB0705",
+    LeaseOver,
     /// the GPU ledger does not answer
-    LedgerSilent = "NB0706",
+    LedgerSilent,
     /// the NVIDIA driver cannot be used
-    DriverUnusable = "NB0707",
+    DriverUnusable,
     /// a GPU cannot be read
-    GpuUnreadable = "NB0708",
+    GpuUnreadable,
     /// the node was started for none of the machine's GPUs
-    NoGpuVisible = "NB0709",
+    NoGpuVisible,
     /// the CUDA driver cannot suspend processes
-    CheckpointUnavailable = "NB0710",
+    CheckpointUnavailable,
     /// a process could not be taken off its GPUs or brought back
-    CheckpointFailed = "NB0711",
+    CheckpointFailed,
     /// the CUDA driver does not answer
-    CheckpointSilent = "NB0712",
+    CheckpointSilent,
     /// a suspended process cannot move to other GPUs
-    CheckpointFixedDevice = "NB0713",
+    CheckpointFixedDevice,
     /// too many requests of one user wait for this host's GPUs
-    UserGpuLineFull = "NB0714",
+    UserGpuLineFull,
     /// a GPU of the lease failed
-    LeasedGpuFailed = "NB0715",
+    LeasedGpuFailed,
     /// faults can be injected in simulated GPUs only
-    GpuNotSimulated = "NB0716",
+    GpuNotSimulated,
     /// the host has no GPU of this number
-    NoSuchGpu = "NB0717",
+    NoSuchGpu,
     /// a chunk is nowhere to be found
-    ChunkMissing = "NB0801",
+    ChunkMissing,
     /// no space left for a chunk
-    ChunkDiskFull = "NB0802",
+    ChunkDiskFull,
     /// a copy of a chunk is damaged
-    ChunkDamaged = "NB0803",
+    ChunkDamaged,
     /// a chunk did not reach enough peers in time
-    ChunkCopiesMissing = "NB0804",
+    ChunkCopiesMissing,
     /// the chunk store's files cannot be used
-    ChunkStoreUnusable = "NB0805",
+    ChunkStoreUnusable,
     /// a chunk is too large
-    ChunkTooLarge = "NB0807",
+    ChunkTooLarge,
     /// a chunk did not arrive in time
-    ChunkLate = "NB0809",
+    ChunkLate,
     /// the store of cold copies cannot be used
-    ColdStoreUnusable = "NB0810",
+    ColdStoreUnusable,
     /// a variable cannot be replicated and lives on one host
-    VariablePinned = "NB0901",
+    VariablePinned,
     /// the Python process lost its node
-    NodeLost = "NB0902",
+    NodeLost,
     /// the side channel carried something that is not a frame
-    SideChannelFrame = "NB0903",
+    SideChannelFrame,
     /// a cell's changes could not be captured
-    CaptureFailed = "NB0904",
+    CaptureFailed,
     /// another host would have a variable wrong
-    AuditDiffers = "NB0905",
+    AuditDiffers,
     /// a variable was not replicated because its replication was interrupted
-    ReplicationInterrupted = "NB0906",
+    ReplicationInterrupted,
     /// a variable has not arrived on this host yet
-    VariableNotHere = "NB0907",
+    VariableNotHere,
     /// the session's tensors do not fit on the GPUs of the cell
-    TensorsDoNotFit = "NB0910",
+    TensorsDoNotFit,
     /// CUDA runs in this process with other GPUs
-    CudaHasOtherGpus = "NB0911",
+    CudaHasOtherGpus,
     /// the cell has no such simulated GPU
-    NoSuchSimulatedGpu = "NB0912",
+    NoSuchSimulatedGpu,
     /// the cell has no GPU, and its code has looked for one
-    CellHasNoGpu = "NB0913",
+    CellHasNoGpu,
     /// a file stays on its host
-    FileStays = "NB0914",
+    FileStays,
     /// a file of the session is not on this host
-    FileNotHere = "NB0915",
+    FileNotHere,
     /// an installed package stays on its host
-    PackageStays = "NB0916",
+    PackageStays,
     /// a package of the project is not on this host
-    PackageNotHere = "NB0917",
+    PackageNotHere,
     /// two hosts changed a file at once
-    FileChangedTwice = "NB0918",
+    FileChangedTwice,
     /// no Python was found
-    NoPython = "NB0921",
+    NoPython,
     /// Python cannot make a private environment
-    NoVirtualEnvironment = "NB0922",
+    NoVirtualEnvironment,
     /// the kernel's packages could not be installed
-    PackagesNotInstalled = "NB0923",
+    PackagesNotInstalled,
     /// the interpreter lacks what kernels need
-    PythonLacksPackages = "NB0924",
+    PythonLacksPackages,
     /// Python is too old
-    PythonTooOld = "NB0925",
+    PythonTooOld,
     /// the Python environment's directory cannot be used
-    PythonDirectoryUnusable = "NB0926",
+    PythonDirectoryUnusable,
     /// not a Python interpreter
-    PythonDoesNotRun = "NB0927",
+    PythonDoesNotRun,
     /// a function was compiled by another version of Python, and its source is lost
-    FunctionOfAnotherPython = "NB0930",
+    FunctionOfAnotherPython,
     /// what a notebook says of its packages cannot be read
-    ScriptBlockUnreadable = "NB0931",
+    ScriptBlockUnreadable,
     /// the notebook needs another version of Python
-    NotebookNeedsAnotherPython = "NB0932",
+    NotebookNeedsAnotherPython,
     /// a package that the notebook names cannot be installed
-    NotebookPackageNotInstalled = "NB0933",
+    NotebookPackageNotInstalled,
 }
 
 impl Code {
     /// Whether a kernel's replica gave it: `NB04xx`.
     pub fn is_of_replica(self) -> bool {
-        (Self::ExecutorLost..=Self::NotIsolated).contains(&self)
+        self.working().is_of_replica()
     }
 }
 
