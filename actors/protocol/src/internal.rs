@@ -4,10 +4,14 @@ mod code;
 mod error;
 mod gaps;
 mod queue;
+mod role;
+mod spec;
 
 pub use code::ErrorCode;
 pub use error::{Coded, CodedError};
 pub use gaps::{Gaps, GapsReply, GapsRequest, LostCells, Unfinished};
 pub use queue::{QueueMeta, is_failure, stops_on_error};
+pub use role::{ADMIN, TokenRole};
+pub use spec::Specification;
 
 pub use crate::meta::set_meta;

@@ -18,7 +18,7 @@ impl Level {
     pub const FIRST: Self = Self(1);
     /// Commands set the cluster's [`Rules`](crate::rules::Rules), and sessions gain replicas.
     pub const RULES: Self = Self(2);
-    /// A session's state records what it lacks.
+    /// A session's state records what it lacks, and stored and sent values can gain fields.
     pub const GAPS: Self = Self(3);
 
     /// The lowest level at which this program can work with others.

@@ -31,7 +31,6 @@ mod report;
 pub mod rules;
 mod search;
 mod session;
-mod spec;
 pub mod table;
 pub mod time;
 mod tree;
@@ -64,6 +63,5 @@ pub use replica::{
 pub use report::{NodeReport, REPORT_PATH, Versions};
 pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
 pub use session::{SessionReply, SessionRequest};
-pub use spec::KernelSpec;
 pub use tree::{Status, TreeNode};
 pub use wish::{GpuKind, GpuWish};

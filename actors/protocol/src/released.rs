@@ -2,8 +2,11 @@
 
 mod code;
 mod refusal;
+pub(crate) mod role;
+mod spec;
 mod subcode;
 
 pub use code::Code;
 pub use refusal::Refusal;
+pub use spec::KernelSpec;
 pub use subcode::Subcode;

@@ -6,16 +6,14 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::KernelSpec;
+use crate::internal::ADMIN;
+pub use crate::released::role::{METRICS_READER, UserRole};
 
 /// Longest name of a user; it becomes the name of a directory.
 const NAME_MAX: usize = 64;
 
 /// What [`is_user_name`] takes, for messages.
 pub const NAME_RULE: &str = "use at most 64 letters, digits and `._@+-`, beginning with a letter or digit";
-
-/// The beginning of the stored name of a token that can only read metrics. [`UserRole`] cannot gain a variant, and no user's name has a colon.
-pub const METRICS_READER: &str = "metrics:";
 
 /// Whether a user may be called so. Mail addresses pass, since many logins are those.
 pub fn is_user_name(name: &str) -> bool {
@@ -33,29 +31,6 @@ pub const GROUP_RULE: &str =
 pub fn is_group_name(name: &str) -> bool {
     let is_allowed = |letter: char| letter.is_alphanumeric() || " ._@+-/:#&()".contains(letter);
     name.len() <= 255 && name.starts_with(char::is_alphanumeric) && name.chars().all(is_allowed)
-}
-
-/// What a token allows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum UserRole {
-    /// The user's own kernels and files.
-    #[default]
-    User,
-    /// Also the cluster, and all kernels.
-    Admin,
-    /// A proxy that has logged its users in, and names them in `X-Forwarded-User`.
-    Proxy,
-}
-
-impl UserRole {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::User => "user",
-            Self::Admin => "admin",
-            Self::Proxy => "proxy",
-        }
-    }
 }
 
 /// What a user may do with a kernel; each includes those before it.
@@ -218,7 +193,7 @@ impl Users {
             let mut tables = tables.filter(|table| table.group.is_none() && table.user.as_deref() == user);
             tables.find_map(|table| table.most(resource))
         };
-        let own = of(Some(&person.name)).or_else(|| of(None).filter(|_| person.name != KernelSpec::ADMIN));
+        let own = of(Some(&person.name)).or_else(|| of(None).filter(|_| person.name != ADMIN));
         let own = own.map(|most| Limit {
             resource,
             most,
