@@ -20,13 +20,13 @@ lint:
 
 # writes docs/reference from the code: commands, configuration, HTTP API, metrics, the index of errors
 reference:
-    NBOS_WRITE_REFERENCE=1 cargo test --workspace --test scenarios t04_reference::
+    NBOS_WRITE_REFERENCE=1 cargo test --workspace --test scenarios reference::comparison::
 
 # unit tests of every crate, seconds
 unit:
     cargo nextest run --workspace --exclude nbos-integration
 
-# scenarios across real processes, minutes; `just scenarios t30` picks some
+# scenarios across real processes, minutes; `just scenarios faults::failover` picks some
 scenarios filter="":
     cargo build -p nbos --bins --examples
     cargo nextest run -p nbos-integration {{filter}}
@@ -40,7 +40,7 @@ files:
 # scenarios of lost and moved sessions, on nodes that have disks of their own; needs root
 disks:
     cargo build -p nbos
-    NBOS_DISKS=1 cargo nextest run -p nbos-integration -E 'test(t30_failover::) | test(t52_migration::)'
+    NBOS_DISKS=1 cargo nextest run -p nbos-integration -E 'test(faults::failover::) | test(scheduling::migration::)'
 
 # times of one user's cells beside another user's worst ones, on a cluster held to one processor, or to NBTEST_CAP=150 hundredths; needs root and cgroups
 worst-cell:
@@ -50,18 +50,18 @@ worst-cell:
 # the fault scenarios with ten runs of the main one, and its figures
 faults:
     cargo build -p nbos
-    NBOS_RUNS=10 cargo nextest run -p nbos-integration --no-capture -E 'test(t30_failover::) | test(t40_restart::) | test(t45_sigstop::)'
+    NBOS_RUNS=10 cargo nextest run -p nbos-integration --no-capture -E 'test(faults::failover::) | test(faults::restart::) | test(faults::sigstop::)'
 
 # moves of a small and of a 1 GiB session, and their times
 migration:
     cargo build --release -p nbos
-    NBOS_MIB=1024 cargo test --release -p nbos-integration --test scenarios t52_migration:: -- --nocapture --test-threads=1
+    NBOS_MIB=1024 cargo test --release -p nbos-integration --test scenarios scheduling::migration:: -- --nocapture --test-threads=1
 
 # who holds which GPU, watched under load through two hundred random kills: a quarter of an hour
 leases kills="200":
     cargo build --release -p nbos
-    NBOS_RUNS={{kills}} cargo test --release -p nbos-integration --test scenarios t56_leases:: -- --nocapture
-    NBOS_CELLS={{kills}} cargo test --release -p nbos-integration --test scenarios t58_gpu_turns:: -- --nocapture --test-threads=1
+    NBOS_RUNS={{kills}} cargo test --release -p nbos-integration --test scenarios gpus::leases:: -- --nocapture
+    NBOS_CELLS={{kills}} cargo test --release -p nbos-integration --test scenarios gpus::turns:: -- --nocapture --test-threads=1
 
 # seeded schedules of elections, leases, hand-overs and faults in the simulator; NBOS_SEED=k begins at k
 model seeds="10000":
@@ -70,24 +70,24 @@ model seeds="10000":
 # random cells, file changes and faults on real processes against a model; as root also disks and networks; h1 is not ended in the first rounds
 campaign minutes="60" spared="0":
     cargo build -p nbos
-    NBOS_MINUTES={{minutes}} NBOS_SPARED={{spared}} cargo test -p nbos-integration --test scenarios t49_campaign:: -- --nocapture
+    NBOS_MINUTES={{minutes}} NBOS_SPARED={{spared}} cargo test -p nbos-integration --test scenarios faults::campaign:: -- --nocapture
 
 # Jupyter's public suites and programs against a gateway, with all their cases: three minutes
 suites:
     .ci/python --for-scenarios
     cargo build -p nbos
-    SUITES_WHOLE=1 cargo test -p nbos-integration --test scenarios t26_suites:: -- --nocapture
+    SUITES_WHOLE=1 cargo test -p nbos-integration --test scenarios jupyter::suites:: -- --nocapture
 
 # the browser loses its host, its gateway and its page, so many times in a row; pictures in target/screenshots
 browser runs="10":
     .ci/python --for-scenarios
     cargo build -p nbos
-    for run in $(seq {{runs}}); do cargo test -p nbos-integration --test scenarios t23_pages::a_page_shows -- --nocapture || exit; done
+    for run in $(seq {{runs}}); do cargo test -p nbos-integration --test scenarios jupyter::pages::heavy_a_page_shows -- --nocapture || exit; done
 
 # a gigabyte of output towards a client that reads 10 kB/s: the nodes' memory, and the time of another kernel's cells
 flood:
     cargo build --release -p nbos
-    NBOS_MB=1000 cargo test --release -p nbos-integration --test scenarios t28_slow_reader:: -- --nocapture
+    NBOS_MB=1000 cargo test --release -p nbos-integration --test scenarios jupyter::slow_reader:: -- --nocapture
 
 # the quick tier of the Python shim's tests, in an environment of their own
 python:
@@ -99,7 +99,7 @@ cold-copies:
     cargo build -p nbos --features s3
     env -u AWS_CA_BUNDLE NBOS_S3_SERVER=$PWD/target/s3-server/bin/moto_server AWS_ACCESS_KEY_ID=any AWS_SECRET_ACCESS_KEY=any \
         cargo nextest run -p nbos-objects -p nbos-integration --features nbos-objects/s3,nbos-integration/s3 \
-        -E 'binary(t40_cold) | test(t19_cold_copies::)'
+        -E 'binary(t40_cold) | test(state::cold_copies::)'
 
 # measures the main job beside jupyter_server, in a release build; writes docs/internals/results/main-job.md
 bench:
@@ -157,7 +157,7 @@ bench-scheduling trace:
 corpus filter="":
     .ci/python -q
     cargo build -p nbos
-    NBOS_CORPUS_ALL=1 NBOS_CORPUS={{filter}} cargo test -p nbos-integration --test scenarios t70_corpus:: -- --nocapture --test-threads=1
+    NBOS_CORPUS_ALL=1 NBOS_CORPUS={{filter}} cargo test -p nbos-integration --test scenarios corpus::moves:: -- --nocapture --test-threads=1
 
 # what a kernel does with a real GPU between cells: writes docs/internals/results/gpu.md; without an NVIDIA GPU it says so and rehearses
 gpu:

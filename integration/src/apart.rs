@@ -25,7 +25,7 @@ const WANTED: &str = "NBOS_DISKS";
 const SERVES: &str = "NBTEST_SERVES";
 
 /// The test that does.
-const TEST: &str = "t32_files::nodes_have_disks_of_their_own";
+const TEST: &str = "files::replication::nodes_have_disks_of_their_own";
 
 /// What sessions write, below the state directory.
 const DISKS: &str = "projects environments";

@@ -3,9 +3,7 @@
 //! [`Cluster`] runs the `nbos` program with a state directory and ports of its own; [`Kernel`], [`Cells`] and [`Notebook`] are a
 //! user at a front end; [`Node`] is a machine that can be killed or frozen; [`Ledger`], [`Trace`] and [`failover`] know what must be
 //! true afterwards. A step that does not end panics with what it waited for, and a failed scenario shows the end of every
-//! node's log. The scenarios are in `tests/scenarios`: t00 the repository itself, t01 and t41 what released versions
-//! promised (`released/`), t10 to t14 a session and its front ends, t15 to t19 its state, t20 the command line, t29 embedding, t30 to t49 faults, t50 to t59, t61 and t64 GPUs,
-//! moves, hosts, loads and starts, t60 bad input, t62 and t63 isolation, t70 the corpus, t90 regressions. The simulator is in `actors/kernel/src/core/tests`.
+//! node's log. The scenarios are in `tests/scenarios`, in folders by subject. The simulator is in `actors/kernel/src/core/tests`.
 
 #![allow(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
 
@@ -61,7 +59,7 @@ pub use ledger::Ledger;
 pub use network::{Barrier, Isolation, Network};
 pub use oracle::{assert_distinct_hosts, whole};
 pub use person::Person;
-pub use process::{MARK, Process, is_alive, kill_9, listening_ports, marked, memory_kib, pause_all};
+pub use process::{MARK, Process, is_alive, kill_9, listening_ports, marked, memory_kib, pause_all, this_test};
 pub use raw::{Answer, Closed, Http, RawSocket};
 pub use resnet::{Kill, ResNet, Run};
 pub use sample::{Sample, facts, millis, root, write_results};

@@ -113,3 +113,8 @@ pub async fn pause_all(mark: &str, time: std::time::Duration) {
     tokio::time::sleep(time).await;
     all.iter().for_each(|process| signal(process.pid, Signal::SIGCONT));
 }
+
+/// The full name of the calling test, with which it can run itself again in another process. The harness names a test's thread so.
+pub fn this_test() -> String {
+    std::thread::current().name().expect("the thread of a test").to_owned()
+}

@@ -1,4 +1,4 @@
-"""The same notebooks and command lines through papermill and through `nbos run`. The scenario t86 starts the cluster.
+"""The same notebooks and command lines through papermill and through `nbos run`. `cli::papermill` starts the cluster.
 
 Every difference that is expected here stands in docs/guide/run.md.
 """

@@ -1,4 +1,4 @@
-"""A terminal and the notebooks of its folder have one Python. The scenario t86 starts the cluster, which serves this directory."""
+"""A terminal and the notebooks of its folder have one Python. `cli::papermill` starts the cluster, which serves this directory."""
 
 from __future__ import annotations
 

@@ -135,7 +135,7 @@ impl Costs {
             // Not measured yet: the GPUs of load.md are simulated, and nothing has to come back to them.
             restore_us: 0,
             transfer_us: 0,
-            // Assumed from what scenario t50 prints: a cell whose host is full starts some 50 ms later at another replica.
+            // Assumed from what `gpus::lending` prints: a cell whose host is full starts some 50 ms later at another replica.
             takeover_us: 50 * MS,
             // migration.md: the median of a small session.
             migration_us: 110 * MS,

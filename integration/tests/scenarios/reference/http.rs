@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::Page;
 use super::shape::{Field, Presence, Shape, Sources};
-use crate::t00_tidy::root;
+use crate::repository::tidy::root;
 
 const DESCRIPTIONS: &str = "gateway/src/rest/routes.toml";
 

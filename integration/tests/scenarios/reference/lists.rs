@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::Page;
-use crate::t00_tidy::files;
+use crate::repository::tidy::files;
 
 /// The first two digits of a code, and the part of nbos that reports it.
 const AREAS: [(&str, &str); 9] = [

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
-use crate::t00_tidy::files;
+use crate::repository::tidy::files;
 
 #[derive(Default)]
 pub(crate) struct Document {

@@ -1,6 +1,7 @@
-//! The pages of `docs/reference`, made from the code. `just reference` writes them, and `t04_reference` compares them.
+//! The pages of `docs/reference`, made from the code. `just reference` writes them, and `comparison` compares them.
 
 pub(crate) mod commands;
+mod comparison;
 pub(crate) mod configuration;
 pub(crate) mod http;
 pub(crate) mod lists;

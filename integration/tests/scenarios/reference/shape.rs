@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use syn::{Attribute, Expr, Fields, GenericArgument, Item, Lit, Meta, PathArguments, Type};
 
-use crate::t00_tidy::files;
+use crate::repository::tidy::files;
 
 #[derive(Clone)]
 pub(super) enum Shape {

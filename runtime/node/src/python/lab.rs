@@ -13,7 +13,7 @@ use super::error::Error;
 use super::{PythonEnv, venv};
 use crate::state_dir::StateDir;
 
-/// The newest release that `t23` has tried in a browser.
+/// The newest release that `jupyter::pages` has tried in a browser.
 const VERSION: &str = "4.7.0";
 /// The release of Jupyter Notebook that is built on it.
 const NOTEBOOK_VERSION: &str = "7.7.0";

@@ -1,0 +1,6 @@
+//! The command line, with `nbos run`.
+
+pub(crate) mod commands;
+mod error_codes;
+mod papermill;
+mod run;

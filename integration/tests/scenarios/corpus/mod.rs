@@ -1,0 +1,3 @@
+//! The sequences of `integration/corpus` on real clusters.
+
+pub(crate) mod moves;

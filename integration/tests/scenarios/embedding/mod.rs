@@ -1,0 +1,3 @@
+//! Programs that use nbos as a library.
+
+mod node;

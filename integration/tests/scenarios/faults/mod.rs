@@ -1,0 +1,11 @@
+//! Hosts that die, hang, slow down or lose their network or their data.
+
+mod campaign;
+mod damage;
+mod failover;
+mod networks;
+mod restart;
+mod returning_hosts;
+mod sigstop;
+pub(crate) mod silence;
+mod slow;

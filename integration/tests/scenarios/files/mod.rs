@@ -1,0 +1,8 @@
+//! The files of projects, at gateways and on hosts.
+
+mod changes;
+mod contents;
+mod copies;
+mod renaming;
+pub(crate) mod replication;
+mod unusual;

@@ -1,0 +1,9 @@
+//! Kernels from their start to their sleep, with their Pythons and packages.
+
+mod environments;
+mod foreign;
+mod hibernation;
+pub(crate) mod packages;
+mod python_upgrade;
+mod sleep;
+mod start;

@@ -1,0 +1,6 @@
+//! The manual's links, examples and instructions.
+
+mod admin_pages;
+mod guide;
+mod pages;
+mod protocol_page;

@@ -1,0 +1,5 @@
+//! Replicas that move, and hosts that come and go with the load.
+
+mod load;
+mod migration;
+mod scaling;

@@ -1,0 +1,12 @@
+//! Logins, secrets, limits, and users who do not trust each other.
+
+mod bad_input;
+mod guards;
+mod isolation;
+mod limits;
+mod links;
+mod logins;
+mod secrets;
+mod tokens;
+mod users;
+mod worst_cell;

@@ -1,0 +1,12 @@
+//! The variables of a session and their copies.
+
+mod cold_copies;
+mod durable;
+mod full_disks;
+mod gaps;
+mod large;
+mod many_variables;
+mod objects;
+mod reading;
+mod variables;
+mod writing;

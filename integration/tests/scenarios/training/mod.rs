@@ -1,0 +1,5 @@
+//! Long trainings with the real libraries.
+
+mod checkpoints;
+mod notebooks;
+mod save_points;
