@@ -17,7 +17,7 @@ use std::sync::Arc;
 use actix_web::http::header::{AUTHORIZATION, HeaderMap};
 use actix_web::http::{Method, Uri};
 use actix_web::web;
-use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ADMIN;
 use nbos_web::{Error, Proof};
 use serde::Deserialize;
 use subtle::ConstantTimeEq;
@@ -93,7 +93,7 @@ impl Authenticator for Token {
         let is_shown = request.token().is_some_and(|token| self.matches(token));
         Box::pin(ready(Ok(is_shown.then(|| Identity {
             is_admin: true,
-            ..Identity::by_token(KernelSpec::ADMIN, Proof::Cluster)
+            ..Identity::by_token(ADMIN, Proof::Cluster)
         }))))
     }
 }

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use nbos_control::{ControlHandle, ControlState};
 use nbos_mesh::{Mesh, PeerState};
-use nbos_protocol::NodeName;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ErrorCode, Specification};
+use nbos_protocol::{KernelId, NodeName};
 use nbos_web::{CONTROL_WITHIN, ControlView, Error};
 use tokio::sync::watch;
 
@@ -38,6 +38,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    pub(crate) fn spec(&self, kernel: KernelId) -> Option<Arc<Specification>> {
+        let state = self.view();
+        state.kernels.get(&kernel).map(|record| state.spec_of(record))
+    }
+
     pub(crate) fn new(mesh: Mesh, control: ControlHandle) -> Self {
         Self {
             control: ControlView::new(mesh.clone(), control),

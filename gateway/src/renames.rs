@@ -14,8 +14,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nbos_contents::{ApiPath, Homes, RenameListener};
-use nbos_control::{ControlState, KernelRecord, Relocation, SessionRecord};
-use nbos_protocol::KernelSpec;
+use nbos_control::internal::ControlCommand;
+use nbos_control::{ControlState, KernelRecord, SessionRecord};
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::Specification;
 use nbos_protocol::time::now_us;
 use nbos_web::{CONTROL_WITHIN, Error};
 use parking_lot::Mutex;
@@ -105,11 +107,15 @@ impl Renames {
                 .await;
             seen.lock().await.note(&notebook, is_there.unwrap_or(false));
         }
-        let record = self.cluster.view().kernels.get(&session.kernel).cloned();
-        if let Some((record, file)) = record.filter(|record| record.spec.owner() == user).zip(file) {
-            let mut spec = record.spec.clone();
-            plan::set_notebook(&mut spec, &record.spec, file);
-            self.change(&record, spec).await;
+        if let Some((before, file)) = self
+            .cluster
+            .spec(session.kernel)
+            .filter(|it| it.owner() == user)
+            .zip(file)
+        {
+            let mut spec = Specification::clone(&before);
+            plan::set_notebook(&mut spec, &before, file);
+            Box::pin(self.change(session.kernel, &before, spec)).await;
         }
     }
 
@@ -117,11 +123,14 @@ impl Renames {
     pub(crate) async fn before_restart(&self, record: &KernelRecord) {
         let user = record.spec.owner();
         self.look(user).await;
-        let record = self.cluster.view().kernels.get(&record.id).cloned();
-        let Some(record) = record.filter(|record| plan::folder_to_join(&record.spec).is_some()) else {
+        let Some(before) = self
+            .cluster
+            .spec(record.id)
+            .filter(|it| plan::folder_to_join(it).is_some())
+        else {
             return;
         };
-        let (disk, mut spec) = (self.homes.of(user), record.spec.clone());
+        let (disk, mut spec) = (self.homes.of(user), Specification::clone(&before));
         let joined = disk.run_now(move |contents| {
             let before = spec.directory().and_then(|directory| contents.path_of(directory));
             if let Some(before) = before {
@@ -130,17 +139,15 @@ impl Renames {
             Ok(spec)
         });
         if let Ok(spec) = joined.await {
-            self.change(&record, spec).await;
+            Box::pin(self.change(record.id, &before, spec)).await;
         }
     }
 
-    async fn change(&self, record: &KernelRecord, spec: KernelSpec) {
-        let mut relocation = Relocation::default();
-        relocation
-            .kernels
-            .extend((spec != record.spec).then_some((record.id, spec)));
-        if let Err(error) = self.record(relocation).await {
-            tracing::warn!(%error, kernel = %record.id, "a kernel does not follow its notebook");
+    async fn change(&self, kernel: KernelId, before: &Specification, spec: Specification) {
+        if spec != *before
+            && let Err(error) = self.record(vec![plan::respecify(kernel, spec)]).await
+        {
+            tracing::warn!(%error, %kernel, "a kernel does not follow its notebook");
         }
     }
 
@@ -161,7 +168,7 @@ impl Renames {
         let specs = state.kernels.values().map(|kernel| &kernel.spec);
         let directories = specs
             .filter(|spec| spec.owner() == user)
-            .filter_map(KernelSpec::directory);
+            .filter_map(|spec| spec.directory());
         let directories: BTreeSet<PathBuf> = directories.map(Path::to_owned).collect();
         let (has_copies, mut now) = (disk.has_copies(), Seen::default());
         if !directories.is_empty() {
@@ -221,11 +228,7 @@ impl Renames {
                     self.follow(user, &was, folder).await?;
                     disk.share(&[&was, folder]).await;
                 }
-                None => {
-                    let mut relocation = Relocation::default();
-                    relocation.commands.push(projects.set(&place, &tag.project, now_us()));
-                    self.record(relocation).await?;
-                }
+                None => self.record(vec![projects.set(&place, &tag.project, now_us())]).await?,
             }
             project = tag.project;
         }
@@ -252,13 +255,13 @@ impl Renames {
         let [from, to] = &rename.real;
         // Another gateway on the same disk may have recorded it already.
         if is_used && tag.is_none_or(|tag| tag.project != projects.of(to)) {
-            relocation.commands.extend(projects.rename(from, to, now_us()));
+            relocation.extend(projects.rename(from, to, now_us()));
         }
         self.record(relocation).await
     }
 
-    async fn record(&self, relocation: Relocation) -> Result<(), Error> {
-        Ok(Box::pin(self.cluster.control.relocate(relocation, CONTROL_WITHIN)).await?)
+    async fn record(&self, commands: Vec<ControlCommand>) -> Result<(), Error> {
+        Ok(Box::pin(self.cluster.control.change_together(commands, CONTROL_WITHIN)).await?)
     }
 
     fn projects<'a>(&'a self, state: &'a ControlState) -> Projects<'a> {

@@ -14,8 +14,7 @@ use actix_web::http::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::TokenHash;
 use nbos_lab::ServerParts;
-use nbos_protocol::KernelSpec;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ErrorCode, Specification};
 use nbos_python::Guard;
 use nbos_web::{Caller, ControlView, Error, Proof};
 use parking_lot::Mutex;
@@ -109,7 +108,7 @@ impl UserServers {
         request: &HttpRequest,
         payload: web::Payload,
         caller: &Caller,
-        owner: &KernelSpec,
+        owner: &Specification,
         home: PathBuf,
     ) -> Result<HttpResponse, Error> {
         let options = self
@@ -142,7 +141,12 @@ impl UserServers {
         Ok(answer)
     }
 
-    fn server_of(&self, options: &UserServerOptions, owner: &KernelSpec, home: PathBuf) -> Result<Arc<Server>, Error> {
+    fn server_of(
+        &self,
+        options: &UserServerOptions,
+        owner: &Specification,
+        home: PathBuf,
+    ) -> Result<Arc<Server>, Error> {
         let mut all = self.by_user.lock();
         all.retain(|_, server| server.socket.has_changed().is_ok());
         if let Some(server) = all.get(owner.owner()) {

@@ -25,11 +25,6 @@ pub(crate) enum AccountsRequest {
     Copy,
 }
 
-/// The service of the accounts.
-pub struct Accountant;
-
-nbos_consensus::named_service!(Accountant, Arguments);
-
 #[derive(Clone)]
 pub struct Arguments {
     pub mesh: Mesh,

@@ -8,9 +8,8 @@ use nbos_protocol::{NodeName, Refusal};
 
 use crate::accountant::AccountsRequest;
 use crate::book::{Book, Booking, Use};
-use crate::format1;
 use crate::handle::Accounts;
-use crate::machine::read;
+use crate::machine::Stored;
 
 impl Accounts {
     /// The book at or after this call, as its snapshots have it.
@@ -20,7 +19,7 @@ impl Accounts {
 
     /// Adds the usage of a copy. A second call adds nothing.
     pub async fn restore(&self, copy: &[u8]) -> Result<(), Refusal> {
-        let book = read::<format1::Book, Book>(copy).map_err(|error| ErrorCode::BackupDamaged.refusal(error))?;
+        let book = Book::read(copy).map_err(|error| ErrorCode::BackupDamaged.refusal(error))?;
         self.book(Booking::Restore(Box::new(book))).await.map(drop)
     }
 }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::accountant::{AccountsRequest, Arguments};
 use crate::book::{Booking, Verdict};
-use crate::sums::{Detail, Selection, Sum, SumKey, Total};
+use crate::sums::{Detail, Selection, SumKey, Total};
 
 /// Cheap clone. Every call fails with `NB0601` when no control node answers.
 #[derive(Clone)]
@@ -21,12 +21,7 @@ impl Accounts {
         Self(Client::new(mesh, Arguments::PATH, control))
     }
 
-    pub async fn sums(&self, selection: Selection, detail: Detail) -> Result<Vec<(SumKey, Sum)>, Refusal> {
-        let totals = self.totals(selection, detail).await?;
-        Ok(totals.into_iter().map(|(key, total)| (key, total.sum)).collect())
-    }
-
-    /// As [`Self::sums`], with the time in which the GPUs rested.
+    /// The sums of the selected leases, with the time in which the GPUs rested.
     pub async fn totals(&self, selection: Selection, detail: Detail) -> Result<Vec<(SumKey, Total)>, Refusal> {
         self.ask(&AccountsRequest::Sums { selection, detail }).await
     }

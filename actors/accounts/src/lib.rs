@@ -6,14 +6,15 @@
 mod accountant;
 mod backup;
 mod book;
-mod format1;
 mod handle;
 mod machine;
 mod meter;
+mod released;
 mod sums;
 
-pub use accountant::{Accountant, Arguments};
+pub use accountant::Arguments;
 pub use handle::Accounts;
 pub use machine::Machine;
 pub use meter::{Meter, Metered};
+pub use released::Accountant;
 pub use sums::{Detail, Selection, Sum, SumKey, Total};

@@ -9,7 +9,6 @@ use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 
 use crate::book::{Book, Entry};
-use crate::format1;
 
 /// Of the group's entries and snapshots. A change of their structures needs a new number, and code that reads the old one.
 pub(crate) const FORMAT: u8 = 2;
@@ -24,7 +23,7 @@ impl StateMachine for Machine {
     }
 
     fn try_apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
-        let entry = read::<format1::Entry, Entry>(command).map_err(|error| error.to_string())?;
+        let entry = Entry::read(command).map_err(|error| error.to_string())?;
         Ok(to_bytes(&self.0.write().apply(entry)))
     }
 
@@ -33,16 +32,19 @@ impl StateMachine for Machine {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
-        *self.0.write() = read::<format1::Book, Book>(snapshot).map_err(|error| error.to_string())?;
+        *self.0.write() = Book::read(snapshot).map_err(|error| error.to_string())?;
         Ok(())
     }
 }
 
-pub(crate) fn read<Old: DeserializeOwned + Into<New>, New: DeserializeOwned>(
-    bytes: &[u8],
-) -> Result<New, stored::Unreadable> {
-    match stored::split(bytes) {
-        (1, _) => stored::decode::<Old>(1, bytes).map(Into::into),
-        _ => stored::decode(FORMAT, bytes),
+/// A value that is read in all its formats.
+pub(crate) trait Stored: DeserializeOwned {
+    fn read_released(bytes: &[u8]) -> Result<Self, stored::Unreadable>;
+
+    fn read(bytes: &[u8]) -> Result<Self, stored::Unreadable> {
+        match stored::split(bytes) {
+            (1, _) => Self::read_released(bytes),
+            _ => stored::decode(FORMAT, bytes),
+        }
     }
 }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nbos_protocol::KernelSpec;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ADMIN, ErrorCode};
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ControlState, Outcome, refused};
@@ -34,7 +33,7 @@ impl Documents {
     /// The name of a user's own shelf of a kind. The admin's has the name of the kind.
     pub fn shelf_of(user: &str, kind: &str) -> String {
         match user {
-            KernelSpec::ADMIN => kind.to_owned(),
+            ADMIN => kind.to_owned(),
             user => format!("~{user}:{kind}"),
         }
     }
@@ -44,8 +43,8 @@ impl Documents {
         name.starts_with('~')
     }
 
-    pub(crate) fn forget_users(&mut self) {
-        Arc::make_mut(&mut self.0).retain(|name, _| !Self::is_personal(name));
+    pub(crate) fn forget(&mut self, is_meant: impl Fn(&str) -> bool) {
+        Arc::make_mut(&mut self.0).retain(|name, _| !is_meant(name));
     }
 
     pub fn get(&self, name: &str) -> Option<&Document> {
@@ -109,27 +108,31 @@ pub(crate) fn size(name: &str, text: &str) -> usize {
     name.len() + text.len() + OVERHEAD
 }
 
+pub(crate) fn too_large(name: &str, text: &str) -> Option<Outcome> {
+    let why = || format!("a document has at most {MAX_DOCUMENT} bytes, its name included");
+    (size(name, text) > MAX_DOCUMENT + OVERHEAD).then(|| refused(ErrorCode::CommandTooLarge, why()))
+}
+
 impl ControlState {
     pub(crate) fn put_document(&mut self, name: String, text: Arc<str>, at_us: u64) -> Outcome {
-        if size(&name, &text) > MAX_DOCUMENT + OVERHEAD {
-            let why = format!("a document has at most {MAX_DOCUMENT} bytes, its name included");
-            return refused(ErrorCode::CommandTooLarge, why);
-        }
-        self.documents.put(name, text, at_us);
-        Outcome::Done
+        let outcome = self.record_document(&name, Some(&text), at_us);
+        outcome.or_else(|| too_large(&name, &text)).unwrap_or_else(|| {
+            self.documents.put(name, text, at_us);
+            Outcome::Done
+        })
     }
 
     /// Also when there is none.
     pub(crate) fn delete_document(&mut self, name: &str) -> Outcome {
         self.documents.remove(name);
-        Outcome::Done
+        self.record_document(name, None, 0).unwrap_or(Outcome::Done)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Command;
+    use crate::Command;
 
     fn put(state: &mut ControlState, name: &str, length: usize, at_us: u64) -> Outcome {
         state.apply(Command::PutDocument {

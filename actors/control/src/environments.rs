@@ -97,7 +97,7 @@ mod tests {
     use nbos_protocol::{KernelId, KernelSpec};
 
     use super::*;
-    use crate::state::{Command, SessionRecord};
+    use crate::{Command, SessionRecord};
 
     fn add(state: &mut ControlState, name: &str, package: &str) -> Outcome {
         let spec = EnvironmentSpec {

@@ -2,14 +2,22 @@
 //!
 //! They stand among the kernels, with a single replica that never moves. When its host is lost they begin anew on another one.
 
+use std::sync::Arc;
+
 use nbos_mesh::NodeName;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{KernelId, KernelSpec, Refusal};
+use nbos_protocol::internal::{ErrorCode, Specification};
+use nbos_protocol::{KernelId, Refusal};
 
 use crate::state::{ControlState, Duty, KernelRecord, Outcome, Placement, refused};
 
 impl ControlState {
-    pub(crate) fn create_foreign(&mut self, id: KernelId, spec: KernelSpec, host: NodeName, at_us: u64) -> Outcome {
+    pub(crate) fn create_foreign(
+        &mut self,
+        id: KernelId,
+        spec: Arc<Specification>,
+        host: NodeName,
+        at_us: u64,
+    ) -> Outcome {
         let is_new = !self.kernels.contains_key(&id);
         let outcome = self.create_kernel(id, spec, vec![host], at_us);
         if is_new && self.kernels.contains_key(&id) {
@@ -58,11 +66,11 @@ impl ControlState {
 
 #[cfg(test)]
 mod tests {
-    use nbos_protocol::Code;
+    use nbos_protocol::{Code, KernelSpec};
 
     use super::*;
+    use crate::Command;
     use crate::moves::Why;
-    use crate::state::Command;
 
     #[test]
     fn a_foreign_kernel_has_one_place_and_leaves_it_only_when_it_is_lost() {

@@ -9,9 +9,9 @@ use nbos_mesh::{Mesh, NodeName};
 use nbos_supervision::ChildSpec;
 use tokio::sync::watch;
 
+use crate::request::{CONTROL_PATH, ControlRequest};
 use crate::state::ControlState;
-use crate::view::{Extent, Update};
-use crate::wire::{CONTROL_PATH, Request};
+use crate::view::{Extent, Received};
 
 /// Cheap clone. Reads are local and at most a heartbeat old; writes go to the control group's leader, wherever it is: see `client`.
 #[derive(Clone)]
@@ -86,9 +86,12 @@ impl ControlHandle {
 
 /// Ends when the view has no reader any more.
 async fn follow(client: Client, extent: Extent, publish: watch::Sender<Arc<ControlState>>) {
-    let request = || Request::Watch(publish.borrow().position(extent));
+    let request = || {
+        let state = publish.borrow();
+        ControlRequest::Watch(state.position(extent)).sent(&state)
+    };
     let learn =
-        |update: Option<Update>| update.is_some_and(|update| publish.send_if_modified(|view| update.apply(view)));
+        |update: Option<Received>| update.is_some_and(|update| publish.send_if_modified(|view| update.0.apply(view)));
     tokio::select! {
         () = client.follow(request, learn) => {}
         () = publish.closed() => {}

@@ -58,7 +58,7 @@ mod tests {
     use nbos_protocol::KernelSpec;
 
     use super::*;
-    use crate::state::{Command, ControlState};
+    use crate::{Command, ControlState};
 
     fn policy(kernels: &[u32]) -> Own {
         let bounds = Bounds {

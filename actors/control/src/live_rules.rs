@@ -1,6 +1,6 @@
 //! The rules that count now on a node: those of its file, under those that commands have set.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use nbos_protocol::rules::{Overrides, Rules};
 use tokio::sync::watch;
@@ -12,20 +12,11 @@ use crate::state::ControlState;
 pub struct LiveRules {
     view: watch::Receiver<Arc<ControlState>>,
     file: watch::Receiver<Rules>,
-    parsed: Arc<Mutex<Parsed>>,
-}
-
-/// The last text that was read, so that a cell does not pay for reading it again.
-#[derive(Default)]
-struct Parsed {
-    text: Arc<str>,
-    overrides: Overrides,
 }
 
 impl LiveRules {
     pub fn new(view: watch::Receiver<Arc<ControlState>>, file: watch::Receiver<Rules>) -> Self {
-        let parsed = Arc::default();
-        Self { view, file, parsed }
+        Self { view, file }
     }
 
     /// The rules of a node whose file does not change.
@@ -44,8 +35,7 @@ impl LiveRules {
 
     /// The parts that commands have set.
     pub fn overrides(&self) -> Overrides {
-        let text = self.view.borrow().rules_text().cloned();
-        text.map(|text| self.parse(text)).unwrap_or_default()
+        self.view.borrow().overrides()
     }
 
     /// Returns at the next change of the control state or of the file.
@@ -55,17 +45,5 @@ impl LiveRules {
             Ok(()) = self.file.changed() => {}
             else => std::future::pending().await,
         }
-    }
-
-    pub(crate) fn parse(&self, text: Arc<str>) -> Overrides {
-        let mut parsed = self.parsed.lock().unwrap_or_else(PoisonError::into_inner);
-        if !Arc::ptr_eq(&parsed.text, &text) {
-            let overrides = serde_json::from_str(&text).unwrap_or_else(|error| {
-                tracing::error!(%error, "the cluster's settings cannot be read, those of cluster.toml count");
-                Overrides::default()
-            });
-            *parsed = Parsed { text, overrides };
-        }
-        parsed.overrides.clone()
     }
 }

@@ -1,27 +1,31 @@
 //! The control state machine as consensus sees it; publishes each new state to this node.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nbos_consensus::stored;
-use nbos_mesh::codec::{self, to_bytes};
-use nbos_protocol::{KernelId, Level};
+use nbos_consensus::stored::{self, Unreadable};
+use nbos_mesh::codec::to_bytes;
+use nbos_mesh::internal::Extensible;
+use nbos_protocol::Level;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::documents::Documents;
-use crate::operation::RULES_FORMAT;
-use crate::people::People;
-use crate::relocation::RELOCATION_FORMAT;
-use crate::state::{Command, ControlState, Outcome};
-use crate::survivors::SURVIVORS_FORMAT;
+use crate::command::ControlCommand;
+use crate::facts::Facts;
+use crate::state::{ControlState, Outcome, Specifications};
 use crate::view::History;
 
-/// Of the control group's commands. A change of their structures needs a new number, and code that reads the old one.
-pub(crate) const FORMAT: u8 = 1;
+/// The formats of entries and of snapshots from [`Level::GAPS`] on. A new variant or field needs no new number.
+pub(crate) const ENTRY_FORMAT: u8 = 3;
+pub(crate) const SNAPSHOT_FORMAT: u8 = 5;
 
-/// Of its snapshots.
-pub(crate) const SNAPSHOT_FORMAT: u8 = 4;
+/// The whole state as it is stored and sent.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Snapshot {
+    pub(crate) records: ControlState,
+    specs: Specifications,
+    facts: Extensible<Arc<Facts>>,
+}
 
 /// The level is the highest whose entries this replica reads.
 pub struct ControlMachine(watch::Sender<Arc<ControlState>>, Level);
@@ -39,7 +43,7 @@ impl ControlMachine {
         Self(self.0, level)
     }
 
-    fn change(&self, change: impl FnOnce(&mut ControlState) -> Outcome) -> Bytes {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut ControlState) -> Outcome) -> Bytes {
         let mut outcome = Outcome::Done;
         self.0.send_if_modified(|state| {
             let version = state.version;
@@ -56,29 +60,23 @@ impl nbos_consensus::StateMachine for ControlMachine {
         self.try_apply(index, command).unwrap_or_default()
     }
 
-    fn try_apply(&mut self, _index: u64, command: &[u8]) -> Result<Bytes, String> {
-        if stored::split(command).0 == RULES_FORMAT && self.1 >= Level::RULES {
-            let rules = stored::decode(RULES_FORMAT, command).map_err(|error| error.to_string())?;
-            return Ok(self.change(|state| state.set_rules(rules)));
+    fn try_apply(&mut self, _index: u64, entry: &[u8]) -> Result<Bytes, String> {
+        if stored::split(entry).0 != ENTRY_FORMAT {
+            return self.apply_released(entry, self.1).map_err(|error| error.to_string());
         }
-        if stored::split(command).0 == SURVIVORS_FORMAT {
-            let survivors = stored::decode(SURVIVORS_FORMAT, command).map_err(|error| error.to_string())?;
-            return Ok(self.change(|state| state.keep_survivors(survivors)));
+        let Extensible::<ControlCommand>(command) = stored::decode(ENTRY_FORMAT, entry).map_err(|it| it.to_string())?;
+        match command.level().max(Level::GAPS) {
+            level if level > self.1 => Err(format!("it is of level {level}, which this node cannot read")),
+            _ => Ok(self.change(|state| state.apply_and_keep(command))),
         }
-        if stored::split(command).0 == RELOCATION_FORMAT && self.1 >= Level::RULES {
-            let relocation = stored::decode(RELOCATION_FORMAT, command).map_err(|error| error.to_string())?;
-            return Ok(self.change(|state| state.relocate(relocation)));
-        }
-        let command = stored::decode::<Command>(FORMAT, command).map_err(|error| error.to_string())?;
-        Ok(self.change(|state| state.apply_and_keep(command)))
     }
 
     fn snapshot(&self) -> Bytes {
-        stored::encode(SNAPSHOT_FORMAT, &**self.0.borrow())
+        self.0.borrow().copy()
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
-        let state = read(snapshot).map_err(|error| error.to_string())?;
+        let state = ControlState::read(snapshot).map_err(|error| error.to_string())?;
         self.0.send_replace(with_new_history(state));
         Ok(())
     }
@@ -89,42 +87,39 @@ fn with_new_history(state: ControlState) -> Arc<ControlState> {
     Arc::new(ControlState { history, ..state })
 }
 
-/// Format 1 ends before the documents, format 2 before the foreign kernels, and format 3 before the people.
-pub(crate) fn read(snapshot: &[u8]) -> Result<ControlState, stored::Unreadable> {
-    let (documents, foreign) = (to_bytes(&Documents::default()), to_bytes(&BTreeSet::<KernelId>::new()));
-    let people = to_bytes(&People::default());
-    match stored::split(snapshot) {
-        (1, value) => Ok(codec::decode_any_size(
-            &[value, &documents, &foreign, &people].concat(),
-        )?),
-        (2, value) => Ok(codec::decode_any_size(&[value, &foreign, &people].concat())?),
-        (3, value) => Ok(codec::decode_any_size(&[value, &people].concat())?),
-        _ => stored::decode(SNAPSHOT_FORMAT, snapshot),
+impl ControlCommand {
+    /// The log entry that all replicas can read at the level of this state.
+    pub(crate) fn entry(&self, state: &ControlState) -> Bytes {
+        let released = self.released_entry(state);
+        released.unwrap_or_else(|| stored::encode(ENTRY_FORMAT, &Extensible(self)))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl ControlState {
+    /// The bytes of a snapshot or a backup.
+    pub fn copy(&self) -> Bytes {
+        let released = self.released_snapshot();
+        released.unwrap_or_else(|| stored::encode(SNAPSHOT_FORMAT, &Extensible(Snapshot::from(self.clone()))))
+    }
 
-    #[test]
-    fn snapshots_of_all_formats_are_read() {
-        let mut state = ControlState::default();
-        state.apply(Command::RegisterHost {
-            host: "h1".into(),
-            incarnation: 7,
-            gpus: 4,
-        });
-        let newest = stored::encode(SNAPSHOT_FORMAT, &state);
-        assert_eq!(read(&newest), Ok(state.clone()));
-        // Each map is empty, and thus one byte; the people have three.
-        let whole = to_bytes(&state);
-        let whole = &whole[..whole.len() - 3];
-        assert_eq!(read(&[&[0xff_u8, 3][..], whole].concat()), Ok(state.clone()));
-        let (first, second) = (&whole[..whole.len() - 2], &whole[..whole.len() - 1]);
-        assert_eq!(read(first), Ok(state.clone()));
-        assert_eq!(read(&[&[0xff_u8, 1][..], first].concat()), Ok(state.clone()));
-        assert_eq!(read(&[&[0xff_u8, 2][..], second].concat()), Ok(state));
-        assert!(read(&[0xff, 5]).is_err());
+    pub(crate) fn read(copy: &[u8]) -> Result<Self, Unreadable> {
+        match stored::split(copy).0 {
+            SNAPSHOT_FORMAT => stored::decode(SNAPSHOT_FORMAT, copy).map(|it: Extensible<Snapshot>| it.0.into()),
+            _ => Self::read_released(copy),
+        }
+    }
+}
+
+impl From<ControlState> for Snapshot {
+    fn from(records: ControlState) -> Self {
+        let (specs, facts) = (records.specs.clone(), Extensible(Arc::clone(&records.facts)));
+        Self { records, specs, facts }
+    }
+}
+
+impl From<Snapshot> for ControlState {
+    fn from(mut snapshot: Snapshot) -> Self {
+        (snapshot.records.specs, snapshot.records.facts) = (snapshot.specs, snapshot.facts.0);
+        snapshot.records
     }
 }

@@ -15,7 +15,7 @@ use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::{CellSeq, KernelId, Member, Membership, Replacement, ReplicaInfo};
 use serde::{Deserialize, Serialize};
 
-use crate::state::{ControlState, Duty, KernelRecord, Outcome, Placement, refused};
+use crate::state::{ControlState, Duty, KernelRecord, Outcome, Placement, no_kernel, refused};
 
 /// Moves at once in the whole cluster. Each one starts a Python process and ships a log.
 pub const MAX_MOVES: usize = 8;
@@ -211,7 +211,7 @@ impl ControlState {
             Some(_) => {}
         }
         let Some(record) = self.kernels.get_mut(&kernel) else {
-            return refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"));
+            return no_kernel(kernel);
         };
         if let Some(moving) = &record.moving {
             // The same command once more: its first answer was lost.
@@ -265,7 +265,7 @@ impl ControlState {
     /// The next step of a move; `replica` names it.
     pub(crate) fn advance_move(&mut self, kernel: KernelId, replica: u64, step: Step) -> Outcome {
         let Some(record) = self.kernels.get_mut(&kernel) else {
-            return refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"));
+            return no_kernel(kernel);
         };
         let current = record.moving.as_mut().filter(|moving| moving.to.replica == replica);
         let Some(moving) = current else {

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use nbos_mesh::internal::Extensible;
 use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::rules::{Change, Overrides};
 use nbos_protocol::time::now_us;
 use nbos_protocol::{Level, NodeName, NodeReport, REPORT_PATH, Versions};
 use tokio::time::Instant;
 
+use crate::command::ControlCommand;
 use crate::error::Error;
+use crate::facts::Fact;
 use crate::handle::ControlHandle;
 use crate::live_rules::LiveRules;
-use crate::operation::{SetRules, level_document, pause_document};
-use crate::state::Outcome;
-use crate::wire::Request;
 
 /// A node answers from memory.
 const REPORT_WITHIN: Duration = Duration::from_secs(2);
@@ -35,9 +35,9 @@ impl ControlHandle {
         nodes.extend(self.view().hosts.keys().chain([mesh.local()]).cloned());
         nodes.extend(
             self.view()
-                .roster()
+                .membership()
                 .iter()
-                .flat_map(|roster| roster.members.keys().cloned()),
+                .flat_map(|it| it.members.keys().cloned()),
         );
         let reports = join_all(nodes.iter().map(|node| self.report_of(node))).await;
         Versions::new(self.view().level(), nodes.into_iter().zip(reports).collect())
@@ -48,8 +48,9 @@ impl ControlHandle {
         let versions = self.versions().await;
         match versions.common_level() {
             Some(level) if level > versions.level => {
-                let raised = self.put_document(level_document(level), "".into(), within);
-                raised.await.is_ok()
+                let (deadline, at_us, fact) = (Instant::now() + within, now_us(), Fact::Level(level));
+                let raised = self.commit(ControlCommand::Record { at_us, fact }, deadline).await;
+                raised.is_ok() && self.seen(deadline, |state| state.level() >= level).await.is_ok()
             }
             common => common.is_some(),
         }
@@ -63,30 +64,28 @@ impl ControlHandle {
         let deadline = Instant::now() + within;
         self.reach(Level::RULES, within).await?;
         loop {
-            let before = self.view().rules_text().cloned();
-            let known = before.clone().map(|text| rules.parse(text)).unwrap_or_default();
-            let next = known.after(change.clone(), &rules.file());
-            let next = next.map_err(|why| Error::Refused(ErrorCode::BadRequest.refusal(why)))?;
-            let text = serde_json::to_string(&next).expect("invariant: rules are JSON");
-            let request = Request::SetRules(SetRules {
+            let before = self.view().facts.rules.clone();
+            let next = before
+                .clone()
+                .unwrap_or_default()
+                .0
+                .after(change.clone(), &rules.file());
+            let next = Extensible(next.map_err(|why| Error::Refused(ErrorCode::BadRequest.refusal(why)))?);
+            let command = ControlCommand::ChangeRules {
                 before: before.clone(),
-                after: text.as_str().into(),
+                after: next.clone(),
                 at_us: now_us(),
-            });
-            let refusal = match self.ask(&request, deadline).await? {
-                Outcome::Refused(refusal) if !refusal.has_code(ErrorCode::RulesChanged) => {
-                    return Err(Error::Refused(refusal));
-                }
-                Outcome::Refused(refusal) => Some(refusal),
-                Outcome::Done | Outcome::Kernel(_) if before.as_deref() == Some(&text) => return Ok(next),
-                Outcome::Done | Outcome::Kernel(_) => None,
             };
-            let seen = self.seen(deadline, |state| state.rules_text() != before.as_ref()).await;
-            match refusal {
-                None => return seen.map(|()| next),
-                Some(refusal) if seen.is_err() || Instant::now() >= deadline => return Err(Error::Refused(refusal)),
-                // The change is made again, from the settings that came first.
-                Some(_) => {}
+            let seen = self.seen(deadline, |state| state.facts.rules != before);
+            match self.change(command, deadline).await {
+                Ok(()) if before.as_ref() == Some(&next) => return Ok(next.0),
+                Ok(()) => return seen.await.map(|()| next.0),
+                // After a lost race the change is made again, from the settings that came first.
+                Err(error) => {
+                    if !error.has_code(ErrorCode::RulesChanged) || seen.await.is_err() || Instant::now() >= deadline {
+                        return Err(error);
+                    }
+                }
             }
         }
     }
@@ -102,24 +101,24 @@ impl ControlHandle {
         if view.is_paused(host) {
             return Ok(());
         }
-        let incarnation = record.incarnation.to_string().into();
-        self.put_document(pause_document(host), incarnation, within).await
+        self.record(Fact::Paused(host.clone(), Some(record.incarnation)), within)
+            .await
     }
 
     /// Ends the pause of a host, if it has one.
     pub async fn resume(&self, host: &NodeName, within: Duration) -> Result<(), Error> {
-        self.delete_document(pause_document(host), within).await
+        self.record(Fact::Paused(host.clone(), None), within).await
     }
 
     /// Refuses while the cluster is below a level and cannot rise to it.
     pub(crate) async fn reach(&self, level: Level, within: Duration) -> Result<(), Error> {
         if self.view().level() < level {
-            self.raise_level(within).await;
+            Box::pin(self.raise_level(within)).await;
         }
         if self.view().level() >= level {
             return Ok(());
         }
-        let versions = self.versions().await;
+        let versions = Box::pin(self.versions()).await;
         let why = match versions.below(level).join(", ") {
             nodes if nodes.is_empty() => return Err(Error::Unreachable("the level is not raised yet".to_owned())),
             nodes => format!("this needs level {level}, and these nodes are older, held back or down: {nodes}"),

@@ -1,10 +1,10 @@
-//! A patient drain waits for the running cells of its host, however long they take. A document marks the host.
+//! A patient drain waits for the running cells of its host, however long they take.
 
 use std::time::Duration;
 
 use nbos_protocol::{Level, NodeName};
 
-use crate::operation::pause_document;
+use crate::facts::Fact;
 use crate::{ControlHandle, ControlState, Error};
 
 /// The treatment of a cell that still runs on a drained host after `[cells] drain_grace`.
@@ -16,7 +16,7 @@ pub enum LongCells {
 
 impl LongCells {
     pub fn on(host: &NodeName, state: &ControlState) -> Self {
-        match state.documents.get(&document(host)) {
+        match state.facts.awaiting_cells.get(host) {
             Some(_) => Self::Awaited,
             None => Self::Interrupted,
         }
@@ -31,17 +31,9 @@ impl LongCells {
         if !view.hosts.contains_key(host) || Self::on(host, &view) == self {
             return Ok(());
         }
-        match self {
-            Self::Interrupted => control.delete_document(document(host), within).await,
-            Self::Awaited => {
-                control.reach(Level::GAPS, within).await?;
-                control.put_document(document(host), "".into(), within).await
-            }
-        }
+        control.reach(Level::GAPS, within).await?;
+        control
+            .record(Fact::AwaitsCells(host.clone(), self == Self::Awaited), within)
+            .await
     }
-}
-
-/// The mark lies beside the pauses, which a restore leaves out.
-fn document(host: &NodeName) -> String {
-    pause_document(host) + "/patient"
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ADMIN, ErrorCode, TokenRole};
 use nbos_protocol::users::{Access, Limit, UserRole};
-use nbos_protocol::{KernelId, KernelSpec, Refusal};
+use nbos_protocol::{KernelId, Refusal};
 use serde::{Deserialize, Serialize};
 
-use crate::state::{ControlState, KernelRecord, Outcome, SessionRecord, refused};
+use crate::state::{ControlState, KernelRecord, Outcome, SessionRecord, no_kernel, refused};
 
 /// Every node holds these, so each has a bound: tokens of a cluster, users of one kernel, sessions of one user.
 const MAX_TOKENS: usize = 10_000;
@@ -66,6 +66,14 @@ impl PeopleCommand {
     }
 }
 
+impl TokenRecord {
+    /// The token's user and role.
+    #[doc(hidden)]
+    pub fn holder(&self) -> (&str, TokenRole) {
+        TokenRole::of_listed(&self.user, self.role)
+    }
+}
+
 impl People {
     fn share(&self, kernel: &KernelId, user: &str) -> Option<Access> {
         self.shares.get(kernel)?.get(user).copied()
@@ -85,7 +93,7 @@ impl ControlState {
         self.people
             .session_owners
             .get(&session.id)
-            .map_or(KernelSpec::ADMIN, String::as_str)
+            .map_or(ADMIN, String::as_str)
     }
 
     pub fn sessions_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a SessionRecord> {
@@ -133,7 +141,7 @@ impl ControlState {
                 session: SessionRecord { kernel, .. },
                 ..
             } if !self.kernels.contains_key(&kernel) => {
-                return refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"));
+                return no_kernel(kernel);
             }
             PeopleCommand::Share {
                 kernel,
@@ -158,7 +166,7 @@ impl ControlState {
                 self.tidy_people();
             }
             PeopleCommand::PutSession { owner, session } => {
-                if owner != KernelSpec::ADMIN {
+                if owner != ADMIN {
                     if self.sessions_of(&owner).count() >= MAX_SESSIONS {
                         return full(MAX_SESSIONS, "sessions of this user");
                     }
@@ -184,10 +192,11 @@ impl ControlState {
 
 #[cfg(test)]
 mod tests {
+    use nbos_protocol::KernelSpec;
     use nbos_protocol::users::Resource;
 
     use super::*;
-    use crate::state::Command;
+    use crate::Command;
 
     fn cluster() -> ControlState {
         let mut state = ControlState::default();

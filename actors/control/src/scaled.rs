@@ -153,7 +153,7 @@ mod tests {
     use nbos_protocol::{KernelId, KernelSpec};
 
     use super::*;
-    use crate::state::Command;
+    use crate::Command;
 
     fn order(state: &mut ControlState, count: u32, max: u32) -> Outcome {
         let first = "127.0.0.1:7700".parse().unwrap();

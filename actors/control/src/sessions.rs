@@ -4,7 +4,7 @@ use nbos_protocol::KernelId;
 use nbos_protocol::internal::ErrorCode;
 use serde::{Deserialize, Serialize};
 
-use crate::state::{ControlState, Outcome, SessionRecord, refused};
+use crate::state::{ControlState, Outcome, SessionRecord, no_kernel, refused};
 
 /// What is to be different; all else stays as it is when the group comes to the change. JupyterLab sends a notebook's new path and its new name
 /// at once, in two requests.
@@ -34,7 +34,7 @@ impl SessionChange {
 impl ControlState {
     pub(crate) fn change_session(&mut self, id: &str, change: SessionChange) -> Outcome {
         if let Some(kernel) = change.kernel.filter(|kernel| !self.kernels.contains_key(kernel)) {
-            return refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"));
+            return no_kernel(kernel);
         }
         match self.sessions.get_mut(id) {
             Some(session) => {
@@ -49,7 +49,7 @@ impl ControlState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Command;
+    use crate::Command;
 
     #[test]
     fn changes_that_come_at_once_do_not_undo_each_other() {

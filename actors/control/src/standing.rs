@@ -1,8 +1,6 @@
 //! A user's standing: whether they are blocked, which account of a provider has their name, and which of their logins have ended.
-//!
-//! Each fact is a document on the user's own shelves, so that no two changes overwrite each other, and every level and backup keeps them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nbos_protocol::Level;
@@ -10,23 +8,39 @@ use nbos_protocol::internal::ErrorCode;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::facts::Fact;
 use crate::handle::ControlHandle;
 use crate::state::ControlState;
 
 /// The longest wait for one change. It hides an election.
 const WITHIN: Duration = Duration::from_secs(8);
 
-const BLOCKED: &str = "standing/blocked";
-const GENERATION: &str = "standing/generation";
-const SUBJECTS: &str = "subjects";
-/// A full shelf forgets the oldest of some 1500 logins.
-const ENDED: &str = "ended";
+/// The ended logins that are remembered for each user. Older ones are forgotten.
+const MAX_ENDED: usize = 1_500;
 
 /// An account at a provider of OpenID Connect. Unlike a name, it never changes and is never given to another person.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Subject {
     pub issuer: String,
     pub subject: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UserFacts {
+    is_blocked: bool,
+    generation: String,
+    subjects: BTreeSet<Subject>,
+    /// The id of each ended login, with the time of its end.
+    ended: BTreeMap<String, u64>,
+}
+
+/// Each change concerns one fact, so that two changes at once do not overwrite each other.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserFact {
+    Blocked(bool),
+    Generation(String),
+    Claims(Subject, bool),
+    Ended(String),
 }
 
 /// Reads the standing of one user. Pure.
@@ -42,47 +56,73 @@ pub struct Registrar<'a> {
     pub user: &'a str,
 }
 
+impl UserFacts {
+    pub(crate) fn set(&mut self, fact: UserFact, at_us: u64) {
+        match fact {
+            UserFact::Blocked(is_blocked) => self.is_blocked = is_blocked,
+            UserFact::Generation(generation) => self.generation = generation,
+            UserFact::Claims(subject, true) => _ = self.subjects.insert(subject),
+            UserFact::Claims(subject, false) => _ = self.subjects.remove(&subject),
+            UserFact::Ended(login) => {
+                let ended_us = self.ended.entry(login).or_default();
+                *ended_us = at_us.max(*ended_us);
+                if self.ended.len() > MAX_ENDED
+                    && let Some((oldest, _)) = self.ended.iter().min_by_key(|(_, at_us)| **at_us)
+                {
+                    self.ended.remove(&oldest.clone());
+                }
+            }
+        }
+    }
+
+    /// The changes that lead here, each with its time where that counts.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = (UserFact, u64)> {
+        let claims = self.subjects.iter().map(|it| UserFact::Claims(it.clone(), true));
+        let blocked = self.is_blocked.then_some(UserFact::Blocked(true));
+        let generation = (!self.generation.is_empty()).then(|| UserFact::Generation(self.generation.clone()));
+        let ended = self.ended.iter().map(|(id, at)| (UserFact::Ended(id.clone()), *at));
+        claims.chain(blocked).chain(generation).map(|it| (it, 0)).chain(ended)
+    }
+}
+
 impl<'a> Standing<'a> {
     pub fn of(state: &'a ControlState, user: &'a str) -> Self {
         Self { state, user }
     }
 
-    /// The users who have a token, a kernel or a document, by name.
+    /// The users who have a token, a kernel, a standing or a document, by name.
     pub fn all(state: &'a ControlState) -> impl Iterator<Item = Self> {
         let names = state
             .documents
             .all()
             .filter_map(|(name, _)| name.strip_prefix('~')?.split_once(':'));
         let mut users: BTreeSet<&str> = names.map(|(user, _)| user).collect();
+        users.extend(state.facts.users.keys().map(String::as_str));
         users.extend(state.people.tokens.values().map(|token| token.user.as_str()));
         users.extend(state.kernels.values().map(|kernel| kernel.spec.owner()));
         users.into_iter().map(move |user| Self { state, user })
     }
 
     pub fn is_blocked(self) -> bool {
-        self.text(BLOCKED).is_some()
+        self.facts().is_some_and(|it| it.is_blocked)
     }
 
     /// A text that changes when all logins and tickets of the user end. Each of them has the text of its own time.
     pub fn generation(self) -> &'a str {
-        self.text(GENERATION).unwrap_or_default()
+        self.facts().map_or("", |it| &it.generation)
     }
 
     pub fn has_ended(self, login: &str) -> bool {
-        self.text(&format!("{ENDED}/{login}")).is_some()
+        self.facts().is_some_and(|it| it.ended.contains_key(login))
     }
 
     /// The accounts that claim the name. It belongs to an account only while that is the only one.
     pub fn subjects(self) -> Vec<Subject> {
-        let shelf = document(self.user, SUBJECTS);
-        let claims = self.state.documents.shelf(&shelf);
-        claims
-            .filter_map(|(_, it)| serde_json::from_str(&it.text).ok())
-            .collect()
+        self.facts().iter().flat_map(|it| &it.subjects).cloned().collect()
     }
 
-    fn text(self, fact: &str) -> Option<&'a str> {
-        Some(&self.state.documents.get(&document(self.user, fact))?.text)
+    fn facts(self) -> Option<&'a UserFacts> {
+        Some(&self.state.facts.users.get(self.user)?.0)
     }
 }
 
@@ -91,16 +131,16 @@ impl Registrar<'_> {
     /// `NB0240` while an older gateway would still let the user in.
     pub async fn block(&self) -> Result<(), Error> {
         self.control.reach(Level::GAPS, WITHIN).await?;
-        self.put(BLOCKED, "").await?;
+        self.record(UserFact::Blocked(true)).await?;
         self.end_all_logins().await
     }
 
     pub async fn unblock(&self) -> Result<(), Error> {
-        self.delete(BLOCKED).await
+        self.record(UserFact::Blocked(false)).await
     }
 
     pub async fn end_login(&self, login: &str) -> Result<(), Error> {
-        self.put(&format!("{ENDED}/{login}"), "").await
+        self.record(UserFact::Ended(login.to_owned())).await
     }
 
     /// Gives a free name to an account. Of two accounts that claim it at once, the later one in the log sees the other, and gives way.
@@ -110,9 +150,9 @@ impl Registrar<'_> {
     pub async fn claim(&self, subject: &Subject) -> Result<(), Error> {
         let is_theirs = || self.subjects() == std::slice::from_ref(subject);
         if self.subjects().is_empty() {
-            self.put(&subject.fact(), &subject.text()).await?;
+            self.record(UserFact::Claims(subject.clone(), true)).await?;
             if !is_theirs() {
-                self.delete(&subject.fact()).await?;
+                self.record(UserFact::Claims(subject.clone(), false)).await?;
             }
         }
         is_theirs().then_some(()).ok_or_else(|| {
@@ -128,7 +168,7 @@ impl Registrar<'_> {
         self.control.reach(Level::GAPS, WITHIN).await?;
         // The new claim comes first, so that the name is never free in between.
         if let Some(subject) = subject {
-            self.put(&subject.fact(), &subject.text()).await?;
+            self.record(UserFact::Claims(subject.clone(), true)).await?;
         }
         let (control, state) = (self.control, self.control.newest().await?);
         for standing in Standing::all(&state) {
@@ -136,7 +176,7 @@ impl Registrar<'_> {
             for claim in standing.subjects() {
                 if (user == self.user) != (Some(&claim) == subject) {
                     let loser = Registrar { control, user };
-                    loser.delete(&claim.fact()).await?;
+                    loser.record(UserFact::Claims(claim, false)).await?;
                     loser.end_all_logins().await?;
                 }
             }
@@ -149,31 +189,13 @@ impl Registrar<'_> {
     }
 
     async fn end_all_logins(&self) -> Result<(), Error> {
-        self.put(GENERATION, &uuid::Uuid::new_v4().simple().to_string()[..12])
-            .await
+        let generation = uuid::Uuid::new_v4().simple().to_string()[..12].to_owned();
+        self.record(UserFact::Generation(generation)).await
     }
 
-    async fn put(&self, fact: &str, text: &str) -> Result<(), Error> {
+    async fn record(&self, fact: UserFact) -> Result<(), Error> {
         self.control
-            .put_document(document(self.user, fact), text.into(), WITHIN)
+            .record(Fact::User(self.user.to_owned(), fact), WITHIN)
             .await
     }
-
-    async fn delete(&self, fact: &str) -> Result<(), Error> {
-        self.control.delete_document(document(self.user, fact), WITHIN).await
-    }
-}
-
-impl Subject {
-    fn text(&self) -> String {
-        serde_json::to_string(self).expect("invariant: texts are JSON")
-    }
-
-    fn fact(&self) -> String {
-        format!("{SUBJECTS}/{}", blake3::hash(self.text().as_bytes()))
-    }
-}
-
-fn document(user: &str, fact: &str) -> String {
-    format!("~{user}:{fact}")
 }

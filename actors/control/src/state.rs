@@ -6,22 +6,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::users::Limit;
+use nbos_mesh::internal::Extensible;
+use nbos_protocol::internal::{ErrorCode, Specification};
 use nbos_protocol::{KernelId, KernelSpec, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::documents::Documents;
+use crate::facts::Facts;
 use crate::learned::Learned;
-use crate::moves::{Move, Step, Undone, Why};
-use crate::people::{People, PeopleCommand};
-use crate::roster::ROSTER;
-use crate::scaled::{ScaleCommand, ScaledHosts};
-use crate::sessions::SessionChange;
+use crate::moves::{Move, Undone};
+use crate::people::People;
+use crate::scaled::ScaledHosts;
 use crate::view::History;
 
+pub(crate) type Specifications = BTreeMap<KernelId, Extensible<Arc<Specification>>>;
+
 /// Everything the control group agrees on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ControlState {
     /// Raised by every command that changed something; watchers compare it.
     pub version: u64,
@@ -35,12 +36,15 @@ pub struct ControlState {
     pub learned: Option<Learned>,
     /// Next replica id to give out; never reused, so a wiped replica can never pass for its predecessor.
     pub(crate) next_replica: u64,
-    /// What pages keep for their users, and environments. Format 1 of the snapshots ends before it.
+    /// What pages keep for their users, and environments.
     pub documents: Documents,
-    /// Kernels that are one process on one host. Format 2 of the snapshots ends before it.
+    /// Kernels that are one process on one host.
     pub foreign: BTreeSet<KernelId>,
-    /// Format 3 of the snapshots ends before it.
     pub people: Arc<People>,
+    #[serde(skip)]
+    pub(crate) facts: Arc<Facts>,
+    #[serde(skip)]
+    pub(crate) specs: Specifications,
     #[serde(skip)]
     pub(crate) history: History,
 }
@@ -97,95 +101,6 @@ pub struct SessionRecord {
     pub kernel: KernelId,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
-    RegisterHost {
-        host: NodeName,
-        incarnation: u64,
-        gpus: u32,
-    },
-    CreateKernel {
-        id: KernelId,
-        spec: KernelSpec,
-        hosts: Vec<NodeName>,
-        at_us: u64,
-    },
-    DeleteKernel {
-        id: KernelId,
-    },
-    /// A replica is to live on another host, under a fresh id.
-    BeginMove {
-        kernel: KernelId,
-        from: u64,
-        to: NodeName,
-        why: Why,
-        at_us: u64,
-    },
-    /// `replica` is the new one's id.
-    AdvanceMove {
-        kernel: KernelId,
-        replica: u64,
-        step: Step,
-    },
-    SetDuty {
-        host: NodeName,
-        duty: Duty,
-    },
-    PutSession {
-        session: SessionRecord,
-    },
-    DeleteSession {
-        id: String,
-    },
-    /// Orders, starts and ends hosts.
-    Scale(ScaleCommand),
-    /// Of kernels that are gone meanwhile, nothing is kept.
-    Learn(Learned),
-    /// Keeps a text for a front end's users.
-    PutDocument {
-        name: String,
-        text: Arc<str>,
-        at_us: u64,
-    },
-    DeleteDocument {
-        name: String,
-    },
-    ChangeSession {
-        id: String,
-        change: SessionChange,
-    },
-    /// A kernelspec with a Python of its own; `text` says in JSON what that is made from.
-    AddEnvironment {
-        name: String,
-        text: Arc<str>,
-        at_us: u64,
-    },
-    RemoveEnvironment {
-        name: String,
-    },
-    /// A kernel in another language, which is not replicated.
-    CreateForeign {
-        id: KernelId,
-        spec: KernelSpec,
-        host: NodeName,
-        at_us: u64,
-    },
-    /// Its host is lost: it begins anew on another one.
-    Rehome {
-        kernel: KernelId,
-        from: u64,
-        to: NodeName,
-    },
-    /// Tokens, shares, and sessions that have an owner.
-    People(PeopleCommand),
-    /// Creates the kernel `id` unless it would be one too many.
-    CreateWithin {
-        id: KernelId,
-        limits: Vec<Limit>,
-        create: Box<Command>,
-    },
-}
-
 /// What a command did. A repeated command answers as the first one did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
@@ -195,53 +110,11 @@ pub enum Outcome {
 }
 
 impl ControlState {
-    /// Applies one committed command.
-    pub fn apply(&mut self, command: Command) -> Outcome {
-        let before = self.version;
-        self.version = before + 1;
-        let outcome = match command {
-            Command::RegisterHost {
-                host,
-                incarnation,
-                gpus,
-            } => self.register_host(host, incarnation, gpus),
-            Command::CreateKernel { id, spec, hosts, at_us } => self.create_kernel(id, spec, hosts, at_us),
-            Command::DeleteKernel { id } => self.delete_kernel(id),
-            Command::BeginMove {
-                kernel,
-                from,
-                to,
-                why,
-                at_us,
-            } => self.begin_move(kernel, from, to, why, at_us),
-            Command::AdvanceMove { kernel, replica, step } => self.advance_move(kernel, replica, step),
-            Command::SetDuty { host, duty } => self.set_duty(host, duty),
-            Command::PutSession { session } => self.put_session(session),
-            Command::DeleteSession { id } => self.delete_session(&id),
-            Command::Scale(command) => self.scale(command),
-            Command::Learn(learned) => self.learn(learned),
-            Command::PutDocument { name, text, at_us } if name == ROSTER => self.put_roster(text, at_us),
-            Command::PutDocument { name, text, at_us } => self.put_document(name, text, at_us),
-            Command::DeleteDocument { name } => self.delete_document(&name),
-            Command::ChangeSession { id, change } => self.change_session(&id, change),
-            Command::AddEnvironment { name, text, at_us } => self.add_environment(&name, text, at_us),
-            Command::RemoveEnvironment { name } => self.remove_environment(&name),
-            Command::CreateForeign { id, spec, host, at_us } => self.create_foreign(id, spec, host, at_us),
-            Command::Rehome { kernel, from, to } => self.rehome(kernel, from, to),
-            Command::People(command) => self.change_people(command),
-            Command::CreateWithin { id, limits, create } => match self.one_too_many(id, &limits) {
-                Some(refusal) => Outcome::Refused(refusal),
-                None => self.apply(*create),
-            },
-        };
-        if matches!(outcome, Outcome::Refused(_)) {
-            self.version = before;
-        }
-        debug_assert!(
-            self.replicas_on_distinct_hosts(),
-            "invariant 1: replicas of a kernel are on distinct hosts"
-        );
-        outcome
+    /// The specification of a kernel. Its record has only the facts that released programs know.
+    #[doc(hidden)]
+    pub fn spec_of(&self, kernel: &KernelRecord) -> Arc<Specification> {
+        let kept = self.specs.get(&kernel.id);
+        kept.map_or_else(|| Arc::new((&kernel.spec).into()), |spec| Arc::clone(&spec.0))
     }
 
     /// Replicas placed on each registered host, those on their way to it or from it included.
@@ -261,7 +134,7 @@ impl ControlState {
         })
     }
 
-    fn register_host(&mut self, host: NodeName, incarnation: u64, gpus: u32) -> Outcome {
+    pub(crate) fn register_host(&mut self, host: NodeName, incarnation: u64, gpus: u32) -> Outcome {
         if self.scaled.retires(&host) || self.has_removed(&host) {
             return refused(ErrorCode::HostLeaving, format!("host {host} is being removed"));
         }
@@ -279,7 +152,7 @@ impl ControlState {
     pub(crate) fn create_kernel(
         &mut self,
         id: KernelId,
-        spec: KernelSpec,
+        spec: Arc<Specification>,
         hosts: Vec<NodeName>,
         at_us: u64,
     ) -> Outcome {
@@ -305,20 +178,49 @@ impl ControlState {
             .collect();
         let record = KernelRecord {
             id,
-            spec,
+            spec: (&*spec).into(),
             founders: replicas.clone(),
             replicas,
             created_us: at_us,
             moving: None,
             undone: None,
         };
+        self.specs.insert(id, Extensible(spec));
         self.kernels.insert(id, record.clone());
         Outcome::Kernel(Box::new(record))
     }
 
-    fn delete_kernel(&mut self, id: KernelId) -> Outcome {
+    pub(crate) fn respecify(&mut self, kernel: KernelId, spec: &Specification) -> Outcome {
+        let Some(KernelRecord { spec: kept, .. }) = self.kernels.get_mut(&kernel) else {
+            return no_kernel(kernel);
+        };
+        let mut spec = spec.clone();
+        (spec.name, spec.gpus, spec.vram, spec.memory) = (kept.name.clone(), kept.gpus, kept.vram, kept.memory);
+        *kept = (&spec).into();
+        self.specs.insert(kernel, Extensible(Arc::new(spec)));
+        Outcome::Done
+    }
+
+    pub(crate) fn keep_survivors(&mut self, kernel: KernelId, replicas: &BTreeSet<u64>) -> Outcome {
+        let Some(record) = self.kernels.get_mut(&kernel) else {
+            return no_kernel(kernel);
+        };
+        let kept = record.placements().filter(|it| replicas.contains(&it.replica));
+        let kept: Vec<_> = kept.cloned().collect();
+        if kept.len() != replicas.len() || kept.is_empty() {
+            return refused(
+                ErrorCode::ReplicaUnknown,
+                format!("kernel {kernel} has other replicas by now"),
+            );
+        }
+        (record.replicas, record.moving) = (kept, None);
+        Outcome::Done
+    }
+
+    pub(crate) fn delete_kernel(&mut self, id: KernelId) -> Outcome {
         self.sessions.retain(|_, session| session.kernel != id);
         self.foreign.remove(&id);
+        self.specs.remove(&id);
         if let Some(learned) = &mut self.learned {
             learned.demands.remove(&id);
         }
@@ -327,17 +229,17 @@ impl ControlState {
                 self.tidy_people();
                 Outcome::Done
             }
-            None => refused(ErrorCode::KernelUnknown, format!("kernel {id} does not exist")),
+            None => no_kernel(id),
         }
     }
 
-    fn learn(&mut self, mut learned: Learned) -> Outcome {
+    pub(crate) fn learn(&mut self, mut learned: Learned) -> Outcome {
         learned.demands.retain(|kernel, _| self.kernels.contains_key(kernel));
         self.learned = Some(learned);
         Outcome::Done
     }
 
-    fn set_duty(&mut self, host: NodeName, duty: Duty) -> Outcome {
+    pub(crate) fn set_duty(&mut self, host: NodeName, duty: Duty) -> Outcome {
         match self.hosts.get_mut(&host) {
             Some(record) => {
                 record.duty = duty;
@@ -347,18 +249,15 @@ impl ControlState {
         }
     }
 
-    fn put_session(&mut self, session: SessionRecord) -> Outcome {
+    pub(crate) fn put_session(&mut self, session: SessionRecord) -> Outcome {
         if !self.kernels.contains_key(&session.kernel) {
-            return refused(
-                ErrorCode::KernelUnknown,
-                format!("kernel {} does not exist", session.kernel),
-            );
+            return no_kernel(session.kernel);
         }
         self.sessions.insert(session.id.clone(), session);
         Outcome::Done
     }
 
-    fn delete_session(&mut self, id: &str) -> Outcome {
+    pub(crate) fn delete_session(&mut self, id: &str) -> Outcome {
         match self.sessions.remove(id) {
             Some(_) => {
                 self.tidy_people();
@@ -371,4 +270,8 @@ impl ControlState {
 
 pub(crate) fn refused(code: ErrorCode, message: String) -> Outcome {
     Outcome::Refused(code.refusal(message))
+}
+
+pub(crate) fn no_kernel(kernel: KernelId) -> Outcome {
+    refused(ErrorCode::KernelUnknown, format!("kernel {kernel} does not exist"))
 }

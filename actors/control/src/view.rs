@@ -6,13 +6,17 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use nbos_protocol::KernelSpec;
+use nbos_mesh::internal::Extensible;
+use nbos_protocol::internal::ADMIN;
 use serde::{Deserialize, Serialize};
 
+use crate::command::ControlCommand;
 use crate::documents::Documents;
+use crate::facts::Fact;
+use crate::machine::Snapshot;
 use crate::people::PeopleCommand;
 use crate::scaled::ScaleCommand;
-use crate::state::{Command, ControlState, Outcome};
+use crate::state::{ControlState, Outcome};
 
 /// Commands that are kept for followers, which ask again as soon as they have an answer. With the largest documents they take 16 MiB.
 const KEPT: usize = if cfg!(test) { 8 } else { 128 };
@@ -33,7 +37,7 @@ pub(crate) struct History {
     /// Tells this run of commands from all others. A version alone does not, because a cluster can go back to a backup.
     id: u64,
     /// Each command with the version that it was applied to.
-    commands: VecDeque<(u64, Arc<Command>)>,
+    commands: VecDeque<(u64, Arc<ControlCommand>)>,
 }
 
 /// The state that a follower has.
@@ -49,14 +53,17 @@ pub struct Position {
 pub(crate) enum Update {
     Whole {
         history: u64,
-        state: Arc<ControlState>,
+        state: Extensible<Box<Snapshot>>,
     },
     Changes {
         from: Position,
         version: u64,
-        commands: Vec<Command>,
+        commands: Vec<Extensible<ControlCommand>>,
     },
 }
+
+/// An update that is read in the form of any level.
+pub(crate) struct Received(pub(crate) Update);
 
 impl History {
     /// `id` must differ from that of every other history.
@@ -66,7 +73,7 @@ impl History {
     }
 
     /// Follows a change that the kept commands do not have. Followers then get the whole state.
-    pub(crate) fn restart(&mut self) {
+    fn restart(&mut self) {
         *self = Self::new(self.id.wrapping_add(1));
     }
 }
@@ -80,17 +87,22 @@ impl PartialEq for History {
 impl Eq for History {}
 
 impl ControlState {
-    /// As [`Self::apply`], and keeps the command for followers.
-    pub(crate) fn apply_and_keep(&mut self, command: Command) -> Outcome {
+    /// As [`Self::execute`], and keeps the command for followers.
+    pub(crate) fn apply_and_keep(&mut self, command: ControlCommand) -> Outcome {
+        if let ControlCommand::Batch(commands) = command {
+            // The commands are kept one by one, because a follower may need only some of them.
+            commands.into_iter().for_each(|it| drop(self.apply_and_keep(it.0)));
+            return Outcome::Done;
+        }
         let version = self.version;
-        let outcome = self.apply(command.clone());
+        let outcome = self.execute(command.clone());
         let history = &mut self.history;
         if self.version != version {
             if history.commands.len() == KEPT {
                 history.commands.pop_front();
             }
             history.commands.push_back((version, Arc::new(command)));
-        } else if matches!(command, Command::Scale(ScaleCommand::Order { .. })) {
+        } else if matches!(command, ControlCommand::Scale(ScaleCommand::Order { .. })) {
             // This is the one command that can be refused half-way, with a change that has no version.
             history.restart();
         }
@@ -108,16 +120,19 @@ impl ControlState {
 
 impl Update {
     /// Leads from `from` to a newer state.
-    pub(crate) fn new(state: &Arc<ControlState>, from: Position) -> Self {
-        let (version, history) = (state.version, state.history.id);
-        if let Some(commands) = commands_since(&state.history, from) {
-            return Self::Changes {
+    pub(crate) fn new(state: &ControlState, from: Position) -> Self {
+        match commands_since(&state.history, from) {
+            Some(commands) => Self::Changes {
                 from,
-                version,
+                version: state.version,
                 commands,
-            };
+            },
+            None => Self::whole(state, from),
         }
-        let state = from.extent.of(state);
+    }
+
+    pub(crate) fn whole(state: &ControlState, from: Position) -> Self {
+        let (history, state) = (state.history.id, Extensible(Box::new(from.extent.of(state).into())));
         Self::Whole { history, state }
     }
 
@@ -125,14 +140,14 @@ impl Update {
     pub(crate) fn apply(self, view: &mut Arc<ControlState>) -> bool {
         match self {
             Self::Whole { history, state } => {
-                *view = state;
+                *view = Arc::new((*state.0).into());
                 Arc::make_mut(view).history = History::new(history);
             }
             Self::Changes { from, .. } if from != view.position(from.extent) => return false,
             Self::Changes { version, commands, .. } => {
                 let state = Arc::make_mut(view);
                 for command in commands {
-                    state.apply(command);
+                    state.execute(command.0);
                 }
                 state.version = version;
             }
@@ -142,7 +157,7 @@ impl Update {
 }
 
 /// None where only the whole state helps.
-fn commands_since(history: &History, from: Position) -> Option<Vec<Command>> {
+fn commands_since(history: &History, from: Position) -> Option<Vec<Extensible<ControlCommand>>> {
     let first = history
         .commands
         .iter()
@@ -150,18 +165,24 @@ fn commands_since(history: &History, from: Position) -> Option<Vec<Command>> {
     let first = first.filter(|_| history.id == from.history)?;
     let mut commands = Vec::new();
     for (_, command) in history.commands.range(first..) {
-        commands.push(match (from.extent, &**command) {
+        commands.push(Extensible(match (from.extent, &**command) {
             (Extent::Whole, command) => command.clone(),
-            (_, Command::CreateWithin { create, .. }) => (**create).clone(),
-            (_, Command::PutDocument { name, .. } | Command::DeleteDocument { name })
+            (_, ControlCommand::CreateWithin { create, .. }) => create.0.clone(),
+            (
+                _,
+                ControlCommand::Record {
+                    fact: Fact::User(..), ..
+                },
+            ) => continue,
+            (_, ControlCommand::PutDocument { name, .. } | ControlCommand::DeleteDocument { name })
                 if Documents::is_personal(name) =>
             {
                 continue;
             }
-            (_, Command::People(change)) => match change {
+            (_, ControlCommand::People(change)) => match change {
                 // The state does not record the admin as an owner.
-                PeopleCommand::PutSession { session, .. } => Command::People(PeopleCommand::PutSession {
-                    owner: KernelSpec::ADMIN.to_owned(),
+                PeopleCommand::PutSession { session, .. } => ControlCommand::People(PeopleCommand::PutSession {
+                    owner: ADMIN.to_owned(),
                     session: session.clone(),
                 }),
                 // The user's sessions end with the share, and this follower does not know whose they are.
@@ -171,18 +192,18 @@ fn commands_since(history: &History, from: Position) -> Option<Vec<Command>> {
                 }
             },
             (_, command) => command.clone(),
-        });
+        }));
     }
     Some(commands)
 }
 
 impl Extent {
-    fn of(self, state: &Arc<ControlState>) -> Arc<ControlState> {
-        let mut state = Arc::clone(state);
+    fn of(self, state: &ControlState) -> ControlState {
+        let mut state = state.clone();
         if self == Self::WithoutPeople {
-            let less = Arc::make_mut(&mut state);
-            less.people = Arc::default();
-            less.documents.forget_users();
+            state.people = Arc::default();
+            state.documents.forget(Documents::is_personal);
+            Arc::make_mut(&mut state.facts).users.clear();
         }
         state
     }

@@ -1,10 +1,11 @@
 use nbos_mesh::codec::{decode, to_bytes};
-use nbos_protocol::KernelId;
 use nbos_protocol::users::{Access, UserRole};
+use nbos_protocol::{KernelId, Level};
 use proptest::prelude::*;
 
 use super::*;
 use crate::people::TokenRecord;
+use crate::standing::UserFact;
 use crate::state::SessionRecord;
 
 /// Only people's data has this word in it.
@@ -20,18 +21,18 @@ fn leader() -> Arc<ControlState> {
 
 /// Brings a follower up to date, and gives the bytes that travelled.
 fn follow(leader: &Arc<ControlState>, follower: &mut Arc<ControlState>, extent: Extent) -> Vec<u8> {
-    let sent = to_bytes(&Update::new(leader, follower.position(extent)));
-    assert!(decode::<Update>(&sent).unwrap().apply(follower));
+    let sent = to_bytes(&Update::new(leader, follower.position(extent)).sent(leader));
+    assert!(decode::<Received>(&sent).unwrap().0.apply(follower));
     sent.to_vec()
 }
 
-fn document(name: String, text: &str) -> Command {
+fn document(name: String, text: &str) -> ControlCommand {
     let text = text.into();
-    Command::PutDocument { name, text, at_us: 1 }
+    ControlCommand::PutDocument { name, text, at_us: 1 }
 }
 
 /// One of a few commands of each kind, so that they meet each other's records.
-fn command(kind: u8, n: u8, kernels: [KernelId; 2]) -> Command {
+fn command(kind: u8, n: u8, kernels: [KernelId; 2]) -> ControlCommand {
     let (kernel, id, user) = (kernels[usize::from(n % 2)], format!("s{}", n % 3), PERSONAL.to_owned());
     let (path, name, hosts) = (n.to_string(), String::new(), vec!["h1".into()]);
     let session = SessionRecord {
@@ -41,9 +42,9 @@ fn command(kind: u8, n: u8, kernels: [KernelId; 2]) -> Command {
         kind: String::new(),
         kernel,
     };
-    let create = Command::CreateKernel {
+    let create = ControlCommand::CreateKernel {
         id: kernel,
-        spec: KernelSpec::default(),
+        spec: Extensible::default(),
         hosts,
         at_us: 1,
     };
@@ -55,29 +56,38 @@ fn command(kind: u8, n: u8, kernels: [KernelId; 2]) -> Command {
     };
     // The third host finds no port.
     let first = ([127, 0, 0, 1], u16::MAX - 1).into();
+    let fact = |fact| ControlCommand::Record { at_us: 1, fact };
     match kind {
-        0 => Command::RegisterHost {
+        0 => ControlCommand::RegisterHost {
             host: "h1".into(),
             incarnation: n.into(),
             gpus: 1,
         },
-        1 => Command::CreateWithin {
+        1 => ControlCommand::CreateWithin {
             id: kernel,
             limits: Vec::new(),
-            create: Box::new(create),
+            create: Box::new(Extensible(create)),
         },
-        2 => Command::DeleteKernel { id: kernel },
-        3 => Command::People(PeopleCommand::PutSession { owner: user, session }),
-        4 => Command::DeleteSession { id },
-        5 => Command::People(PeopleCommand::Share { kernel, user, access }),
-        6 => Command::People(PeopleCommand::AddToken { hash, record }),
-        7 => Command::People(PeopleCommand::RemoveTokens(vec![hash])),
+        2 => ControlCommand::DeleteKernel { id: kernel },
+        3 => ControlCommand::People(PeopleCommand::PutSession { owner: user, session }),
+        4 => ControlCommand::DeleteSession { id },
+        5 => ControlCommand::People(PeopleCommand::Share { kernel, user, access }),
+        6 => ControlCommand::People(PeopleCommand::AddToken { hash, record }),
+        7 => ControlCommand::People(PeopleCommand::RemoveTokens(vec![hash])),
         8 => document(format!("~{user}:settings/{id}"), PERSONAL),
-        9 => Command::DeleteDocument {
+        9 => ControlCommand::DeleteDocument {
             name: format!("~{user}:settings/{id}"),
         },
         10 => document(format!("settings/{id}"), "for all"),
-        _ => Command::Scale(ScaleCommand::Order {
+        11 => fact(Fact::Level(Level::new((n % 4).into()))),
+        12 => fact(Fact::User(user, UserFact::Blocked(n < 128))),
+        13 => ControlCommand::Batch([8, 14].map(|kind| Extensible(command(kind, n, kernels))).into()),
+        14 => {
+            let mut spec = Extensible::<Arc<nbos_protocol::internal::Specification>>::default();
+            Arc::make_mut(&mut spec.0).project = Some(id);
+            ControlCommand::Respecify { kernel, spec }
+        }
+        _ => ControlCommand::Scale(ScaleCommand::Order {
             count: u32::from(n % 4),
             max: 9,
             first,
@@ -88,7 +98,7 @@ fn command(kind: u8, n: u8, kernels: [KernelId; 2]) -> Command {
 proptest! {
     #[test]
     fn a_follower_of_changes_sees_the_same_and_a_host_gets_nothing_of_people(
-        steps in proptest::collection::vec((0..12_u8, any::<u8>(), proptest::bool::weighted(0.3)), 1..120),
+        steps in proptest::collection::vec((0..16_u8, any::<u8>(), proptest::bool::weighted(0.3)), 1..120),
     ) {
         let (mut leader, kernels) = (leader(), [KernelId::random(), KernelId::random()]);
         let mut followers = [Extent::Whole, Extent::WithoutPeople].map(|extent| (extent, Arc::<ControlState>::default()));
@@ -96,7 +106,7 @@ proptest! {
             Arc::make_mut(&mut leader).apply_and_keep(command(kind, n, kernels));
             for (extent, follower) in followers.iter_mut().filter(|(_, it)| asks && it.version < leader.version) {
                 let sent = follow(&leader, follower, *extent);
-                prop_assert_eq!(&*follower, &extent.of(&leader));
+                prop_assert_eq!(&**follower, &extent.of(&leader));
                 prop_assert!(*extent == Extent::Whole || !String::from_utf8_lossy(&sent).contains(PERSONAL));
             }
         }

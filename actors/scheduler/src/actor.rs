@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use nbos_consensus::Group;
-use nbos_consensus::service::{Answer, Handler, read};
-use nbos_control::wire::{self, CONTROL_PATH, Request};
-use nbos_control::{Command, ControlState, Duty, KernelRecord, Outcome, Why};
+use nbos_consensus::service::{Answer, Handler};
+use nbos_control::internal::{CONTROL_PATH, ControlCommand, ControlRequest, propose};
+use nbos_control::{ControlState, Duty, KernelRecord, Outcome, Why};
 use nbos_mesh::codec::to_bytes;
+use nbos_mesh::internal::Extensible;
 use nbos_mesh::{Mesh, NodeName, PeerState};
-use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode, Specification};
 use nbos_protocol::rules::Rules;
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::{Limit, Resource, Users};
-use nbos_protocol::{KernelId, KernelSpec, Refusal, ReplicaInfo};
+use nbos_protocol::{KernelId, ReplicaInfo};
 use nbos_supervision::SpawnTask as _;
 use ractor::{Actor, ActorCell, ActorProcessingErr};
 use tokio::sync::watch;
@@ -36,13 +37,8 @@ const LOST_AFTER: Duration = Duration::from_millis(2_500);
 /// A replica answers from memory; one that does not is not waited for.
 const INFO_WITHIN: Duration = Duration::from_millis(300);
 
-/// The service of the control group.
-pub struct Scheduler;
-
-nbos_consensus::named_service!(Scheduler, Arguments);
-
 /// The outcome of a request. An error says why this node has none now, and the client asks the next one.
-pub(crate) type Attempt = Result<Outcome, Refusal>;
+pub(crate) type Attempt = Result<Outcome, CodedError>;
 
 #[derive(Clone)]
 pub struct Arguments {
@@ -66,11 +62,11 @@ impl Handler for Arguments {
     }
 
     fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Answer> {
-        Box::pin(async move { self.serve(read(request)?).await })
+        Box::pin(async move { self.serve(self.read(request)?).await })
     }
 
     fn hear(&self, from: NodeName, request: &[u8]) {
-        if let Ok(Request::Load(load, models)) = read(request) {
+        if let Ok(ControlRequest::Load(load, models)) = self.read(request) {
             self.loads.hear(from, load, models);
         }
     }
@@ -92,47 +88,45 @@ impl Handler for Arguments {
 }
 
 impl Arguments {
-    async fn serve(&self, request: Request) -> Answer {
-        if request.level() > self.mesh.levels().newest {
-            let why = format!(
-                "the request is of level {}, which this node cannot read",
-                request.level()
-            );
-            return Err(ErrorCode::ControlRequestUnreadable.refusal(why));
-        }
+    fn read(&self, request: &[u8]) -> Result<ControlRequest, CodedError> {
+        ControlRequest::read(request, self.mesh.levels().newest)
+    }
+
+    async fn serve(&self, request: ControlRequest) -> Answer {
         let outcome = match request {
-            Request::Create { id, spec } => self.create(id, spec).await?,
-            Request::CreateForeign { id, spec } => self.create_foreign(id, spec).await?,
+            ControlRequest::Create { id, spec } => self.create(id, spec.0).await?,
+            ControlRequest::CreateForeign { id, spec } => self.create_foreign(id, spec.0).await?,
             // The leader places kernels, so a host counts only when the leader has a link to it.
-            Request::Change(Command::RegisterHost { .. }) if !self.leads() => {
+            ControlRequest::Change(ControlCommand::RegisterHost { .. }) if !self.leads() => {
                 return Err(ErrorCode::NoLeader.refusal("only the leader registers hosts"));
             }
-            Request::Change(command) => self.propose(command).await?,
-            Request::Move { kernel, from, to } => self.begin_move(kernel, (from, to), When::Ever, Why::Asked).await?,
-            Request::Rename(relocation) => wire::relocate(&self.group, &relocation).await?,
-            Request::KeepSurvivors(survivors) => wire::keep_survivors(&self.group, &survivors).await?,
-            Request::SetRules(rules) => wire::set_rules(&self.group, &rules).await?,
-            Request::Load(..) => Outcome::Done,
-            Request::Drain { host, duty } => return self.drain(host, duty).await,
-            Request::Scaling => return Ok(to_bytes(&self.planner.info(self.loads.newest()))),
-            Request::Journal(request) if self.leads() => return Ok(to_bytes(&self.planner.journal(&request))),
-            Request::Journal(_) => {
+            ControlRequest::Change(command) => self.propose(command).await?,
+            ControlRequest::Move { kernel, from, to } => {
+                self.begin_move(kernel, (from, to), When::Ever, Why::Asked).await?
+            }
+            ControlRequest::Load(..) => Outcome::Done,
+            ControlRequest::Drain { host, duty } => return self.drain(host, duty).await,
+            ControlRequest::Scaling => return Ok(to_bytes(&self.planner.info(self.loads.newest()))),
+            ControlRequest::Journal(request) if self.leads() => return Ok(to_bytes(&self.planner.journal(&request))),
+            ControlRequest::Journal(_) => {
                 let why = "only the leading control node keeps a journal of its policy";
                 return Err(ErrorCode::NoLeader.refusal(why));
             }
-            Request::Watch(position) => return wire::watch(&self.mesh, &self.group, self.view.clone(), position).await,
+            ControlRequest::Watch(position) => {
+                return nbos_control::internal::watch(&self.mesh, &self.group, self.view.clone(), position).await;
+            }
         };
         Ok(to_bytes(&outcome))
     }
 
-    async fn create(&self, id: KernelId, spec: KernelSpec) -> Attempt {
+    async fn create(&self, id: KernelId, spec: Arc<Specification>) -> Attempt {
         let state = self.state();
         if let Some(record) = state.kernels.get(&id) {
             return Ok(Outcome::Kernel(Box::new(record.clone())));
         }
         if !self.leads() {
             // Two who place at once would choose alike. The client asks the next control node.
-            return Err(ErrorCode::NoLeader.refusal("only the leader places kernels"));
+            return Err(ErrorCode::NoLeader.error("only the leader places kernels"));
         }
         // The log decides in the end; this keeps the policy from placing a kernel that will not come.
         if let Some(refusal) = state.one_too_many(id, &self.kernel_limits(&spec)) {
@@ -152,8 +146,9 @@ impl Arguments {
         hosts.sort_by_key(|host| (witnesses.contains(host), state.is_paused(host)));
         // A state that is still held would have to be copied for the change.
         drop(state);
-        let at_us = now_us();
-        self.propose(Command::CreateKernel { id, spec, hosts, at_us }).await
+        let (spec, at_us) = (Extensible(spec), now_us());
+        self.propose(ControlCommand::CreateKernel { id, spec, hosts, at_us })
+            .await
     }
 
     /// The newest state that this node's replica has applied.
@@ -188,14 +183,14 @@ impl Arguments {
     ) -> Attempt {
         let state = self.state();
         let Some(record) = state.kernels.get(&kernel) else {
-            return Err(ErrorCode::KernelUnknown.refusal(format!("kernel {kernel} is not known here")));
+            return Err(ErrorCode::KernelUnknown.error(format!("kernel {kernel} is not known here")));
         };
         let infos = self.infos_of(record).await;
         let newest = infos.iter().max_by_key(|info| info.epoch);
         let wish = Wish {
             from,
             to,
-            need: need_in(&state, &record.spec),
+            need: need_in(&state, &state.spec_of(record)),
             when,
             executor: newest.and_then(|info| info.executor.clone()),
             pinned: newest.into_iter().flat_map(homes).collect(),
@@ -203,7 +198,7 @@ impl Arguments {
         };
         match self.seen(&state, |cluster| choose(cluster, record, &wish)) {
             Ok((replica, to)) => {
-                self.propose(Command::BeginMove {
+                self.propose(ControlCommand::BeginMove {
                     kernel,
                     from: replica,
                     to,
@@ -220,12 +215,12 @@ impl Arguments {
         let state = self.state();
         if state.hosts.get(&host).is_none_or(|record| record.duty != duty) {
             let host = host.clone();
-            if let Outcome::Refused(refusal) = self.propose(Command::SetDuty { host, duty }).await? {
+            if let Outcome::Refused(refusal) = self.propose(ControlCommand::SetDuty { host, duty }).await? {
                 return Ok(to_bytes(&Err::<(), _>(refusal)));
             }
         }
         let left = self.seen(&state, |cluster| left(cluster, &host));
-        Ok(to_bytes(&Ok::<_, Refusal>(left)))
+        Ok(to_bytes(&Ok::<_, CodedError>(left)))
     }
 
     async fn infos_of(&self, kernel: &KernelRecord) -> Vec<ReplicaInfo> {
@@ -253,31 +248,32 @@ impl Arguments {
         host == self.mesh.local() || matches!(self.mesh.peer_state(host), PeerState::Up { .. })
     }
 
-    fn kernel_limits(&self, spec: &KernelSpec) -> Vec<Limit> {
+    fn kernel_limits(&self, spec: &Specification) -> Vec<Limit> {
         self.rules().users.limits_of(&spec.person(), Resource::Kernels)
     }
 
     /// A command that creates a kernel takes its owner's limits along.
-    fn limited(&self, command: Command) -> Command {
-        let (Command::CreateKernel { id, spec, .. } | Command::CreateForeign { id, spec, .. }) = &command else {
+    fn limited(&self, command: ControlCommand) -> ControlCommand {
+        let (ControlCommand::CreateKernel { id, spec, .. } | ControlCommand::CreateForeign { id, spec, .. }) = &command
+        else {
             return command;
         };
-        match (*id, self.kernel_limits(spec)) {
+        match (*id, self.kernel_limits(&spec.0)) {
             (_, limits) if limits.is_empty() => command,
-            (id, limits) => Command::CreateWithin {
+            (id, limits) => ControlCommand::CreateWithin {
                 id,
                 limits,
-                create: Box::new(command),
+                create: Box::new(Extensible(command)),
             },
         }
     }
 
-    pub(crate) async fn propose(&self, command: Command) -> Attempt {
-        wire::propose(&self.group, &self.limited(command)).await
+    pub(crate) async fn propose(&self, command: ControlCommand) -> Attempt {
+        propose(&self.group, &self.view, self.limited(command)).await
     }
 
     /// Proposes what a loop has decided. True when the group has taken it; otherwise the loop decides anew at its next look.
-    pub(crate) async fn record(&self, command: Command) -> bool {
+    pub(crate) async fn record(&self, command: ControlCommand) -> bool {
         match self.propose(command).await {
             Ok(Outcome::Done | Outcome::Kernel(_)) => return true,
             Ok(Outcome::Refused(refusal)) => tracing::warn!(%refusal, "a decision of the scheduler is refused"),

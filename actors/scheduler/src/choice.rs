@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use nbos_control::{ControlState, Duty, GpuModel, HostLoad, KernelRecord, Placement};
 use nbos_mesh::NodeName;
 use nbos_policy::Need;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{KernelSpec, Refusal};
+use nbos_protocol::Refusal;
+use nbos_protocol::internal::{ErrorCode, Specification};
 
 /// What is known of the cluster.
 pub(crate) struct Cluster<'a> {
@@ -34,7 +34,7 @@ pub(crate) struct Wish {
     pub(crate) is_optional: bool,
 }
 
-pub(crate) fn need(spec: &KernelSpec) -> Need {
+pub(crate) fn need(spec: &Specification) -> Need {
     Need {
         gpus: spec.gpus,
         vram: spec.vram,
@@ -44,7 +44,7 @@ pub(crate) fn need(spec: &KernelSpec) -> Need {
 
 /// As [`need`], in a cluster that may have GPUs only on added hosts. A kernel then lives on the others, and a cell that waits draws one
 /// replica to a host with GPUs.
-pub(crate) fn need_in(state: &ControlState, spec: &KernelSpec) -> Need {
+pub(crate) fn need_in(state: &ControlState, spec: &Specification) -> Need {
     let mut fixed = state
         .hosts
         .iter()
@@ -166,7 +166,7 @@ fn target(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<N
 
 /// The hosts that can take one more replica of a kernel: first those with its GPUs, then those with few replicas.
 pub(crate) fn newcomers(cluster: &Cluster<'_>, kernel: &KernelRecord) -> Vec<NodeName> {
-    let need = need(&kernel.spec);
+    let need = need(&cluster.state.spec_of(kernel));
     let standby = Wish {
         need: Need {
             gpus: 0,

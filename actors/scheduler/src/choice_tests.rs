@@ -64,7 +64,7 @@ impl Scene {
             loads: &self.loads,
             up: &self.up,
         };
-        let need = need(&kernel.spec);
+        let need = need(&(&kernel.spec).into());
         choose(&cluster, kernel, &Wish { need, ..wish })
     }
 }

@@ -3,7 +3,7 @@
 use nbos_control::Duty;
 use nbos_mesh::NodeName;
 use nbos_policy::Ratio;
-use nbos_protocol::{KernelId, KernelSpec};
+use nbos_protocol::internal::Specification;
 
 use crate::choice::{Cluster, lacks_gpus, need};
 
@@ -11,11 +11,9 @@ use crate::choice::{Cluster, lacks_gpus, need};
 const MOST_AHEAD: usize = 16;
 
 /// None where the kernel is no fork, or the policy is to place it.
-pub(crate) fn beside_source(cluster: &Cluster<'_>, spec: &KernelSpec, max: Ratio) -> Option<Vec<NodeName>> {
+pub(crate) fn beside_source(cluster: &Cluster<'_>, spec: &Specification, max: Ratio) -> Option<Vec<NodeName>> {
     let state = cluster.state;
-    let source = state
-        .kernels
-        .get(&KernelId::parse(spec.env.get(KernelSpec::FORK_OF)?)?)?;
+    let source = state.kernels.get(&spec.fork_of?)?;
     let mut hosts: Vec<NodeName> = source.replicas.iter().map(|it| it.host.clone()).collect();
     let serves = |host: &NodeName| {
         cluster.up.contains(host) && state.hosts.get(host).is_some_and(|record| record.duty == Duty::Serving)
@@ -28,11 +26,7 @@ pub(crate) fn beside_source(cluster: &Cluster<'_>, spec: &KernelSpec, max: Ratio
             .kernels
             .values()
             .filter(|it| it.placements().any(|at| at.host == *host));
-        let wanted: u64 = placed
-            .map(|it| &it.spec)
-            .chain([spec])
-            .map(|it| u64::from(it.gpus))
-            .sum();
+        let wanted: u64 = placed.map(|it| it.spec.gpus).chain([spec.gpus]).map(u64::from).sum();
         // The forks of a sweep all want their GPUs at once. The policy spreads those that this host could not run together.
         let most = u64::from(state.hosts[host].gpus) * (hosts.len() as u64 * max.millis()).min(1_000);
         (spec.gpus == 0 || wanted * 1_000 <= most)

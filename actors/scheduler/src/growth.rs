@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use nbos_control::{Command, KernelRecord, MAX_MOVES, Move, Why};
+use nbos_control::internal::ControlCommand;
+use nbos_control::{KernelRecord, MAX_MOVES, Move, Why};
 use nbos_protocol::rules::Rules;
 use nbos_protocol::time::now_us;
 use nbos_protocol::{KernelId, Level, NodeName};
@@ -30,7 +31,7 @@ impl Growth {
         };
         tracing::info!(%kernel, %to, "kernel gains a replica");
         self.0.insert(kernel, Instant::now());
-        let command = Command::BeginMove {
+        let command = ControlCommand::BeginMove {
             kernel,
             from: Move::NO_REPLICA,
             to,

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nbos_control::{Command, KernelRecord};
+use nbos_control::KernelRecord;
+use nbos_control::internal::ControlCommand;
 use nbos_protocol::time::now_us;
 use nbos_protocol::{HOST_PATH, HostReply, HostRequest, ReplicaInfo};
 use serde::Deserialize;
@@ -65,7 +66,7 @@ pub(crate) async fn keep_deleting(scheduler: Arguments) {
             if is_unused(kernel, &idle, before_us) && now_us() < asked_us + FRESH_US {
                 tracing::warn!(kernel = %kernel.id, owner = kernel.spec.owner(), after, "idle kernel is deleted");
                 // The next look tries again.
-                let _ = scheduler.propose(Command::DeleteKernel { id: kernel.id }).await;
+                let _ = scheduler.propose(ControlCommand::DeleteKernel { id: kernel.id }).await;
             }
         }
     }

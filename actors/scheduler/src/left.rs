@@ -15,7 +15,7 @@ pub(crate) fn left(cluster: &Cluster<'_>, host: &NodeName) -> BTreeMap<nbos_prot
     here.map(|kernel| {
         let away = Wish {
             from: Some(host.clone()),
-            need: need(&kernel.spec),
+            need: need(&cluster.state.spec_of(kernel)),
             ..Wish::default()
         };
         let left = match &kernel.moving {

@@ -17,21 +17,15 @@ mod options;
 mod planner;
 mod progress;
 mod rehome;
+mod released;
 mod relocator;
 mod scaling;
 mod supply;
 
-pub use actor::{Arguments, Scheduler};
+pub use actor::Arguments;
 pub use idle::Idle;
 pub use load::Loads;
-// The database was in this crate, and released programs name it here.
-pub use nbos_control::{
-    Command, ControlHandle, ControlMachine, ControlState, Document, Documents, Duty, Error, Extent, GpuModel, HostLoad,
-    HostPhase, HostRecord, JournalPage, JournalRequest, KernelRecord, MAX_DOCUMENT, Mark, Move, NAME_PREFIX, Outcome,
-    People, PeopleCommand, Phase, Placement, Policy, Provider, RemainingReplica, RemainingReplica as Left,
-    ScaleCommand, ScaledHost, ScaledHosts, ScalingInfo, SessionChange, SessionRecord, Step, TokenHash, TokenRecord,
-    Undone, Why,
-};
 pub use options::{Hosts, Options};
 pub use planner::{Planner, PolicyFactory};
+pub use released::*;
 pub use scaling::{HostProvider, Provided, ProviderFuture, is_command};

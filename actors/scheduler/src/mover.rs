@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nbos_control::{Command, KernelRecord, Mark, Move, Phase, Placement, Step, Why};
+use nbos_control::internal::ControlCommand;
+use nbos_control::{KernelRecord, Mark, Move, Phase, Placement, Step, Why};
 use nbos_mesh::{NodeName, PeerState};
 use nbos_protocol::time::now_us;
 use nbos_protocol::{ExecutionState, KernelId, Known, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, replica_path};
@@ -120,7 +121,7 @@ impl Mover {
 
     async fn advance(&self, phase: Phase, step: Step) {
         tracing::info!(kernel = %self.kernel, replica = self.replica, ?step, "replica moves on");
-        let command = Command::AdvanceMove {
+        let command = ControlCommand::AdvanceMove {
             kernel: self.kernel,
             replica: self.replica,
             step,

@@ -1,13 +1,16 @@
 //! Finds hosts for foreign kernels: when they are created, and when their host is lost.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nbos_control::{Command, ControlState, Duty, KernelRecord, Outcome};
+use nbos_control::internal::ControlCommand;
+use nbos_control::{ControlState, Duty, KernelRecord, Outcome};
+use nbos_mesh::internal::Extensible;
 use nbos_mesh::{NodeName, PeerState};
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{CodedError, ErrorCode, Specification};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{HOST_PATH, HostReply, HostRequest, KernelId, KernelSpec, Refusal};
+use nbos_protocol::{HOST_PATH, HostReply, HostRequest, KernelId};
 
 use crate::actor::{Arguments, Attempt};
 use crate::planner::Standing;
@@ -47,11 +50,11 @@ pub(crate) async fn keep_rehoming(scheduler: Arguments) {
             else {
                 continue;
             };
-            let Ok(to) = scheduler.host_with(&state, &record.spec).await else {
+            let Ok(to) = scheduler.host_with(&state, &state.spec_of(record)).await else {
                 continue;
             };
             tracing::warn!(kernel = %record.id, from = %lost.host, %to, "a foreign kernel begins anew on another host");
-            let command = Command::Rehome {
+            let command = ControlCommand::Rehome {
                 kernel: record.id,
                 from: lost.replica,
                 to,
@@ -62,14 +65,15 @@ pub(crate) async fn keep_rehoming(scheduler: Arguments) {
 }
 
 impl Arguments {
-    pub(crate) async fn create_foreign(&self, id: KernelId, spec: KernelSpec) -> Attempt {
+    pub(crate) async fn create_foreign(&self, id: KernelId, spec: Arc<Specification>) -> Attempt {
         let state = self.state();
         match self.host_with(&state, &spec).await {
             Ok(host) => {
-                let at_us = now_us();
-                self.propose(Command::CreateForeign { id, spec, host, at_us }).await
+                let (spec, at_us) = (Extensible(spec), now_us());
+                self.propose(ControlCommand::CreateForeign { id, spec, host, at_us })
+                    .await
             }
-            Err(refusal) => Ok(Outcome::Refused(refusal)),
+            Err(refusal) => Ok(Outcome::Refused(refusal.into())),
         }
     }
 
@@ -82,7 +86,7 @@ impl Arguments {
         })
     }
 
-    async fn host_with(&self, state: &ControlState, spec: &KernelSpec) -> Result<NodeName, Refusal> {
+    async fn host_with(&self, state: &ControlState, spec: &Specification) -> Result<NodeName, CodedError> {
         match self.choose_host(state, spec, ANSWER_WITHIN).await {
             Ok(host) => Ok(host),
             Err(_) => self.choose_host(state, spec, SLOW_ANSWER_WITHIN).await,
@@ -93,9 +97,9 @@ impl Arguments {
     async fn choose_host(
         &self,
         state: &ControlState,
-        spec: &KernelSpec,
+        spec: &Specification,
         within: Duration,
-    ) -> Result<NodeName, Refusal> {
+    ) -> Result<NodeName, CodedError> {
         let replicas = state.replicas_by_host();
         let fits = state.hosts.iter().filter(|(host, record)| {
             record.duty == Duty::Serving && record.gpus >= spec.gpus && self.standing(host) == Standing::Up
@@ -114,7 +118,7 @@ impl Arguments {
                 "no host that takes kernels has the kernelspec `{}` and {} GPUs",
                 spec.name, spec.gpus
             );
-            ErrorCode::NoSuitableHosts.refusal(why)
+            ErrorCode::NoSuitableHosts.error(why)
         })
     }
 }

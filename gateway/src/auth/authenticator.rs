@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use actix_web::http::header::HeaderMap;
+use nbos_protocol::internal::TokenRole;
 use nbos_web::{Error, Proof};
 
 /// A way to log in.
@@ -96,6 +97,7 @@ pub struct Identity {
     pub(super) proof: Option<Proof>,
     /// The generation of the user's logins to which a login at a provider belongs.
     pub(super) generation: Option<String>,
+    pub(super) token_role: Option<TokenRole>,
 }
 
 impl Identity {
@@ -109,6 +111,7 @@ impl Identity {
             recheck_after: Duration::from_secs(60),
             proof: None,
             generation: None,
+            token_role: None,
         }
     }
 

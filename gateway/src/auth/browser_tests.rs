@@ -124,7 +124,7 @@ fn a_page_is_asked_for_with_the_token_the_cookie_or_after_a_login() {
 }
 
 #[test]
-fn a_login_leads_nowhere_else() {
+fn a_login_redirects_only_to_paths_of_the_gateway() {
     assert_eq!(local("/lab/tree/a?b=c"), "/lab/tree/a?b=c");
     for foreign in [
         "//evil.example",

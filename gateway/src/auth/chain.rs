@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use actix_web::HttpRequest;
 use actix_web::http::header::ORIGIN;
-use nbos_protocol::KernelSpec;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ADMIN, ErrorCode};
 use nbos_protocol::users::{NAME_RULE, Person, Users, is_group_name, is_user_name};
 use nbos_web::{Caller, Error, Proof};
 use parking_lot::Mutex;
@@ -131,7 +130,7 @@ impl Authenticators {
                     "{name:?} cannot be a user's name here: {NAME_RULE}"
                 )));
             }
-            if name == KernelSpec::ADMIN && !is_admin {
+            if name == ADMIN && !is_admin {
                 return Err(Error::Forbidden(
                     "a user called admin must be listed in [users] admins".to_owned(),
                 ));
@@ -142,7 +141,7 @@ impl Authenticators {
             .is_some_and(|peer| self.users.borrow().proxies.contains(&peer));
         let forwarded = (is_proxy || matches!(proof, Proof::Proxy(_))).then(|| forwarded_for(credentials));
         let address = forwarded.flatten().or(credentials.peer);
-        Ok(Caller::new(Person { name, groups }, is_admin, proof, address))
+        Ok(Caller::new(Person { name, groups }, is_admin, proof, address).with_token_role(identity.token_role))
     }
 }
 

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use nbos_control::TokenHash;
-use nbos_protocol::users::{UserRole, Users};
+use nbos_protocol::internal::TokenRole;
+use nbos_protocol::users::Users;
 use nbos_web::{Error, Proof};
 use tokio::sync::watch;
 
@@ -39,10 +40,11 @@ impl Authenticator for NamedTokens {
                 return Ok(None);
             };
             request.require_protection()?;
-            let identity = self.cluster.token(&hash).await?.map(|record| match record.role {
-                UserRole::Proxy => self.forwarded_user(request, hash),
-                UserRole::User | UserRole::Admin => Ok(Identity {
-                    is_admin: record.role == UserRole::Admin,
+            let identity = self.cluster.token(&hash).await?.map(|record| match record.holder().1 {
+                TokenRole::Proxy => self.forwarded_user(request, hash),
+                role @ (TokenRole::User | TokenRole::Admin | TokenRole::Metrics) => Ok(Identity {
+                    is_admin: role == TokenRole::Admin,
+                    token_role: Some(role),
                     ..Identity::by_token(&record.user, Proof::Named(hash))
                 }),
             });

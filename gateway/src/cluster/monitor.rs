@@ -29,7 +29,7 @@ impl Cluster {
 
     /// Whether this is the gateway that tells Prometheus about the whole cluster: the first by name that is up.
     pub(crate) fn speaks_for_all(&self) -> bool {
-        let roster = self.view().roster();
+        let roster = self.view().membership().cloned();
         let mut members = roster.iter().flat_map(|roster| &roster.members);
         !members.any(|(name, member)| member.is_gateway && name < self.mesh.local() && self.is_up(name))
     }

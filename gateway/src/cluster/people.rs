@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use nbos_control::internal::Registrar;
 use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::users::METRICS_READER;
+use nbos_protocol::internal::{ErrorCode, TokenRole};
 use nbos_web::Error;
 
 use super::kernels::VIEW_WITHIN;
@@ -20,7 +19,7 @@ impl Cluster {
     pub(crate) async fn token(&self, hash: &TokenHash) -> Result<Option<TokenRecord>, Error> {
         // Prometheus has to read on while the control nodes are away, because that is what it must report.
         let known = self.view().people.tokens.get(hash).cloned();
-        if let Some(reader) = known.filter(|record| record.user.starts_with(METRICS_READER)) {
+        if let Some(reader) = known.filter(|record| record.holder().1 == TokenRole::Metrics) {
             return Ok(Some(reader));
         }
         // An older view, as a node replays it at its start, may have a token that was removed.

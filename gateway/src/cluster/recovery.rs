@@ -31,7 +31,7 @@ impl Cluster {
     pub(crate) async fn recover_control(&self, lost: &[NodeName]) -> Result<Vec<String>, Error> {
         let refuse = |why: String| Error::BadRequest(ErrorCode::RecoveryRefused.refusal(why).message);
         let state = self.view();
-        let roster = state.roster();
+        let roster = state.membership();
         let roster =
             roster.ok_or_else(|| refuse("this node knows no members; ask a surviving control node".to_owned()))?;
         for name in lost {

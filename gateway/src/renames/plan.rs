@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use nbos_contents::{ApiPath, Homes};
-use nbos_control::{Command, ControlState, Relocation, SessionChange, SessionRecord};
-use nbos_protocol::KernelSpec;
+use nbos_control::internal::ControlCommand;
+use nbos_control::{ControlState, SessionChange, SessionRecord};
+use nbos_mesh::internal::Extensible;
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::Specification;
 use serde_json::json;
 
 use super::projects::moved;
 use crate::rest::SESSION_NAME;
-
-/// A kernel with this variable works in a folder that its notebook has left.
-const LEFT_BEHIND: &str = "NBOS_LEFT_BEHIND";
 
 const WORKING_DIR: &str = "KERNEL_WORKING_DIR";
 
@@ -27,18 +27,17 @@ pub(super) struct Rename {
 }
 
 impl Rename {
-    pub(super) fn relocation(&self, state: &ControlState, homes: &Homes) -> Relocation {
-        let mut relocation = Relocation::default();
-        let kernels = state.kernels.values();
-        relocation.kernels = kernels.filter_map(|it| Some((it.id, self.kernel(&it.spec)?))).collect();
+    pub(super) fn relocation(&self, state: &ControlState, homes: &Homes) -> Vec<ControlCommand> {
+        let mut commands = Vec::new();
+        for record in state.kernels.values() {
+            commands.extend(self.kernel(&state.spec_of(record)).map(|it| respecify(record.id, it)));
+        }
         for session in state.sessions.values() {
             let change = self.session(session, homes.of(state.owner_of(session)).root());
             let id = session.id.clone();
-            relocation
-                .commands
-                .extend(change.map(|change| Command::ChangeSession { id, change }));
+            commands.extend(change.map(|change| ControlCommand::ChangeSession { id, change }));
         }
-        relocation
+        commands
     }
 
     fn session(&self, session: &SessionRecord, root: &Path) -> Option<SessionChange> {
@@ -53,7 +52,7 @@ impl Rename {
     }
 
     /// None for a kernel that the rename does not concern. A user's kernel follows nothing out of the user's home.
-    fn kernel(&self, before: &KernelSpec) -> Option<KernelSpec> {
+    fn kernel(&self, before: &Specification) -> Option<Specification> {
         let follow = |path: &Path| {
             let path = self
                 .moved(path)
@@ -65,9 +64,7 @@ impl Rename {
             let [from, to] = self.spelling(before.directory()?)?;
             let project = moved(before.directory()?, from, &self.real[0])?;
             set_directory(&mut spec, directory, &project);
-            let renamed = [from, to].map(|path| path.display().to_string());
-            spec.env
-                .extend(KernelSpec::RENAMED.map(str::to_owned).into_iter().zip(renamed));
+            spec.renamed = Some([from, to].map(|path| path.display().to_string()));
             self.record(&mut spec);
         }
         if let Some(notebook) = notebook(before).and_then(follow) {
@@ -77,16 +74,16 @@ impl Rename {
     }
 
     /// Adds this rename to those of a kernel, in both spellings.
-    fn record(&self, spec: &mut KernelSpec) {
-        let text = spec.env.entry(KernelSpec::RENAMES.to_owned()).or_default();
-        let mut all: Vec<(u64, String, String)> = serde_json::from_str(text).unwrap_or_default();
+    fn record(&self, spec: &mut Specification) {
+        let all = &mut spec.renames;
         let number = all.last().map_or(1, |(number, ..)| number.saturating_add(1));
         all.extend(
             [&self.real, &self.served].map(|[from, to]| (number, from.display().to_string(), to.display().to_string())),
         );
         all.dedup();
-        let mut shorter = (0..all.len()).map(|first| json!(all[first..]).to_string());
-        *text = shorter.find(|text| text.len() <= MAX_RENAMES).unwrap_or_default();
+        while json!(all).to_string().len() > MAX_RENAMES {
+            all.remove(0);
+        }
     }
 
     fn moved(&self, place: &Path) -> Option<PathBuf> {
@@ -101,43 +98,45 @@ impl Rename {
     }
 }
 
+pub(super) fn respecify(kernel: KernelId, spec: Specification) -> ControlCommand {
+    let spec = Extensible(spec.into());
+    ControlCommand::Respecify { kernel, spec }
+}
+
 /// Gives a kernel its notebook's new path. Running code keeps its directory until a restart, as in Jupyter.
-pub(super) fn set_notebook(spec: &mut KernelSpec, before: &KernelSpec, path: String) {
+pub(super) fn set_notebook(spec: &mut Specification, before: &Specification, path: String) {
     spec.env.insert(SESSION_NAME.to_owned(), path);
     let is_beside =
-        |spec: &KernelSpec| spec.directory().is_some() && notebook(spec).and_then(Path::parent) == spec.directory();
+        |spec: &Specification| spec.directory().is_some() && notebook(spec).and_then(Path::parent) == spec.directory();
     if is_beside(spec) {
-        spec.env.remove(LEFT_BEHIND);
+        spec.is_left_behind = false;
     } else if is_beside(before) {
-        spec.env.insert(LEFT_BEHIND.to_owned(), String::new());
+        spec.is_left_behind = true;
     }
 }
 
 /// The folder to which a kernel's notebook has gone without it.
-pub(super) fn folder_to_join(spec: &KernelSpec) -> Option<&Path> {
-    notebook(spec)?.parent().filter(|_| spec.env.contains_key(LEFT_BEHIND))
+pub(super) fn folder_to_join(spec: &Specification) -> Option<&Path> {
+    notebook(spec)?.parent().filter(|_| spec.is_left_behind)
 }
 
 /// The kernel works beside its notebook again, and keeps the packages of `project`.
-pub(super) fn join_notebook(spec: &mut KernelSpec, project: &Path) {
+pub(super) fn join_notebook(spec: &mut Specification, project: &Path) {
     if let Some(folder) = folder_to_join(spec).map(|folder| folder.display().to_string()) {
         set_directory(spec, folder, project);
-        spec.env
-            .retain(|name, _| name != LEFT_BEHIND && !KernelSpec::RENAMED.contains(&name.as_str()));
+        (spec.is_left_behind, spec.renamed) = (false, None);
     }
 }
 
 /// `project` is that of the old directory, and counts unless the kernel has one already.
-fn set_directory(spec: &mut KernelSpec, directory: String, project: &Path) {
+fn set_directory(spec: &mut Specification, directory: String, project: &Path) {
     match spec.env.get_mut(WORKING_DIR) {
         Some(asked) => *asked = directory,
         None => spec.path = Some(directory),
     }
-    spec.env
-        .entry(KernelSpec::PROJECT.to_owned())
-        .or_insert_with(|| project.display().to_string());
+    spec.project.get_or_insert_with(|| project.display().to_string());
 }
 
-fn notebook(spec: &KernelSpec) -> Option<&Path> {
+fn notebook(spec: &Specification) -> Option<&Path> {
     spec.env.get(SESSION_NAME).map(Path::new)
 }

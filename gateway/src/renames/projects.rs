@@ -6,7 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use nbos_contents::Homes;
-use nbos_control::{Command, ControlState, Documents};
+use nbos_control::internal::ControlCommand;
+use nbos_control::{ControlState, Documents};
 
 /// All paths are without links.
 pub(super) struct Projects<'a> {
@@ -24,9 +25,9 @@ impl Projects<'_> {
     }
 
     /// The changes with which a folder takes its projects along. A new folder at the old path is a new project.
-    pub(super) fn rename(&self, from: &Path, to: &Path, at_us: u64) -> Vec<Command> {
+    pub(super) fn rename(&self, from: &Path, to: &Path, at_us: u64) -> Vec<ControlCommand> {
         let stale = self.below(to).into_iter().chain(self.below(from));
-        let stale = stale.map(|folder| Command::DeleteDocument {
+        let stale = stale.map(|folder| ControlCommand::DeleteDocument {
             name: self.name(&folder),
         });
         let inner = self.below(from).into_iter().chain([from.to_owned()]);
@@ -35,8 +36,8 @@ impl Projects<'_> {
         stale.chain(inner).chain([self.set(from, &fresh, at_us)]).collect()
     }
 
-    pub(super) fn set(&self, folder: &Path, project: &Path, at_us: u64) -> Command {
-        Command::PutDocument {
+    pub(super) fn set(&self, folder: &Path, project: &Path, at_us: u64) -> ControlCommand {
+        ControlCommand::PutDocument {
             name: self.name(folder),
             text: project.to_string_lossy().into(),
             at_us,

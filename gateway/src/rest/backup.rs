@@ -10,14 +10,14 @@ use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use nbos_control::backup::Copy;
+use nbos_control::internal::Backup;
 use nbos_control::{ControlState, KernelRecord};
 use nbos_files::internal::{restore_own_directory, staying_elsewhere};
 use nbos_files::{Files, Folders};
 use nbos_objects::BlobId;
 use nbos_protocol::backup::{KernelName, Overview, Piece, join, split};
-use nbos_protocol::internal::{Coded, ErrorCode};
-use nbos_protocol::{KernelId, KernelSpec, Level, Refusal};
+use nbos_protocol::internal::{ADMIN, Coded, ErrorCode};
+use nbos_protocol::{KernelId, Level, Refusal};
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -133,7 +133,7 @@ pub(super) async fn write(
             let ((_, copy), state) = (copy_of(&app, &body)?, control.newest().await?);
             state.has_restored(&asked.backup).map_err(refused)?;
             control.begin_restore(&asked.backup).await?;
-            control.restore(copy.documents(&state)).await?;
+            control.change_each(copy.documents(&state)).await?;
         }
         "usage" => app.accounts.restore(&body).await.map_err(refused)?,
         "files" => answer = join(&write_files(&app, &body).await?, &[]),
@@ -165,14 +165,14 @@ pub(super) async fn write(
             if !overview.has_index {
                 share_directories(&app, &state).await;
             }
-            control.restore(copy.sessions(&state, &kernels(&overview))).await?;
-            control.restore(copy.people(&state)).await?;
+            control.change_each(copy.sessions(&state, &kernels(&overview))).await?;
+            control.change_each(copy.people(&state)).await?;
         }
         "end" => control.end_restore(&asked.backup).await?,
         "check-kernel" => drop(copy_of(&app, &body)?),
         "kernel" => {
             let ((overview, copy), state) = (copy_of(&app, &body)?, control.newest().await?);
-            control.restore(copy.sessions(&state, &kernels(&overview))).await?;
+            control.change_each(copy.sessions(&state, &kernels(&overview))).await?;
         }
         other => return Err(Error::NoSuchPage(other.to_owned())),
     }
@@ -181,7 +181,7 @@ pub(super) async fn write(
 
 /// Other admins do not see the files of all users.
 fn check_caller(caller: &Caller) -> Result<(), Error> {
-    match caller.name() == KernelSpec::ADMIN {
+    match caller.name() == ADMIN {
         true => Ok(()),
         false => Err(Error::Forbidden("backups need a token of the user admin".to_owned())),
     }
@@ -217,7 +217,7 @@ fn notebooks(app: &App) -> String {
 }
 
 /// Reads a backup's control state, if this cluster can take the backup.
-fn copy_of(app: &App, body: &Bytes) -> Result<(Overview, Copy), Error> {
+fn copy_of(app: &App, body: &Bytes) -> Result<(Overview, Backup), Error> {
     let (overview, bytes): (Overview, _) = parts(body)?;
     if overview.level > Level::NEWEST.0 {
         let why = "the backup was made by a newer version of nbos than this cluster runs";
@@ -229,7 +229,7 @@ fn copy_of(app: &App, body: &Bytes) -> Result<(Overview, Copy), Error> {
             "the backup's sessions and packages know their notebooks in {there}, and this cluster has them in {here}; set `[gateway] notebooks = {there:?}`"
         ))));
     }
-    Ok((overview, Copy::read(&bytes).map_err(refused)?))
+    Ok((overview, Backup::read(&bytes).map_err(|it| refused(it.into()))?))
 }
 
 /// For each piece: whether the disk has its file now or another one, or why it was not written.

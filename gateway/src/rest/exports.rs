@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use nbos_objects::BlobId;
 use nbos_objects::export::{self, Index};
-use nbos_protocol::KernelSpec;
 use nbos_web::{Body, Error};
 use serde::Deserialize;
 use serde_json::json;
@@ -39,13 +38,7 @@ pub(super) async fn export(
     let Export { at, only, secrets } = asked.map_err(|error| Error::BadRequest(error.to_string()))?.0;
     audit::detail(&request, json!({"at": at, "only": only, "secrets": secrets}));
     let source = app.cluster.kernel(&path).await?;
-    // The kernel's own variables and its paths say nothing to another owner, and may hold secrets.
-    let spec = KernelSpec {
-        name: source.spec.kernelspec().to_owned(),
-        env: Default::default(),
-        path: None,
-        ..source.spec
-    };
+    let spec = (&super::imports::portable(&app.cluster.view().spec_of(&source))).into();
     let mut index = Index::new(source.id, spec, app.cluster.read_image(&source, at).await?);
     index.image.leave_project();
     if !secrets {

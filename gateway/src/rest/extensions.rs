@@ -10,7 +10,7 @@ use actix_web::middleware::Next;
 use actix_web::web::Bytes;
 use actix_web::{FromRequest, HttpRequest, HttpResponse, ResponseError, web};
 use nbos_contents::{ApiPath, Disk, OutputSource};
-use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::Specification;
 use nbos_web::{Body, Caller, Error};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
@@ -187,7 +187,7 @@ async fn forward(
 ) -> Result<HttpResponse, Error> {
     // This makes a new user's home, and brings what other hosts have written.
     disk.run(|_| Ok(())).await?;
-    let mut spec = KernelSpec::default();
+    let mut spec = Specification::default();
     owner::assign(&mut spec, &caller.person, disk.root(), &app.rules.get().users);
     Box::pin(
         app.user_servers

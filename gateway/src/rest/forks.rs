@@ -3,8 +3,9 @@
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_objects::Image;
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::Specification;
 use nbos_protocol::users::Person;
-use nbos_protocol::{KernelId, KernelSpec};
 use nbos_web::{Body, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -39,7 +40,7 @@ struct Fork {
 pub(super) struct Beginning {
     pub(super) id: KernelId,
     pub(super) owner: Person,
-    pub(super) spec: KernelSpec,
+    pub(super) spec: Specification,
     pub(super) image: Image,
     pub(super) held: Held,
     pub(super) is_asleep: bool,
@@ -54,14 +55,14 @@ pub(super) async fn create(
     let fork: Fork = body.json().await?;
     let source = app.cluster.kernel(&path).await?;
     let id = kernels::wanted_id(fork.kernel_id.as_deref())?;
-    let is_other = |spec: &KernelSpec| spec.env.get(KernelSpec::FORK_OF) != Some(&source.id.to_string());
-    if app.cluster.view().kernels.get(&id).is_some_and(|it| is_other(&it.spec)) {
+    if app.cluster.spec(id).is_some_and(|it| it.fork_of != Some(source.id)) {
         return Err(Error::BadRequest(format!("kernel_id {id} is taken")));
     }
-    let (mut spec, owner) = (spec_of_fork(source.id, &source.spec, &fork)?, source.spec.person());
+    let mut spec = spec_of_fork(source.id, &app.cluster.view().spec_of(&source), &fork)?;
+    let owner = spec.person();
     if let Some(path) = fork.path {
         spec.env.remove("KERNEL_WORKING_DIR");
-        spec.env.remove(KernelSpec::PROJECT);
+        spec.project = None;
         spec.path = Some(kernels::working_directory(&app.homes.of(&owner.name), path).await);
     }
     audit::detail(&request, json!({"fork": id.to_string(), "at": fork.at}));
@@ -100,15 +101,14 @@ async fn start_and_seed(app: &App, beginning: Beginning) -> Result<Value, Error>
     let Beginning { id, mut spec, .. } = beginning;
     let image = beginning.image.encode().map_err(Error::Refused)?;
     // The start finds the environment by the kernelspec again.
-    spec.name = spec.env.remove(KernelSpec::KERNELSPEC).unwrap_or(spec.name);
+    spec.name = spec.kernelspec.take().unwrap_or(spec.name);
     check_kernelspec(app, &spec.name)?;
     let (mark, gpus) = (Uuid::new_v4().to_string(), Some(spec.gpus));
-    spec.env.insert(KernelSpec::ORIGIN.to_owned(), mark.clone());
+    spec.origin = Some(mark.clone());
     let mut model = kernels::start(app, &beginning.owner, id, spec, gpus).await?;
     if let Err(error) = app.cluster.seed(id, image, &beginning.held, beginning.is_asleep).await {
         // The kernel of an earlier request with this id may be in use.
-        let is_ours = |spec: &KernelSpec| spec.env.get(KernelSpec::ORIGIN) == Some(&mark);
-        let is_ours = app.cluster.view().kernels.get(&id).is_some_and(|it| is_ours(&it.spec));
+        let is_ours = app.cluster.spec(id).is_some_and(|it| it.origin == Some(mark));
         if is_ours && let Err(error) = app.cluster.delete_kernel(id).await {
             tracing::warn!(kernel = %id, %error, "kernel without its session not deleted");
         }
@@ -120,7 +120,7 @@ async fn start_and_seed(app: &App, beginning: Beginning) -> Result<Value, Error>
 }
 
 /// Pure.
-fn spec_of_fork(source: KernelId, of_source: &KernelSpec, fork: &Fork) -> Result<KernelSpec, Error> {
+fn spec_of_fork(source: KernelId, of_source: &Specification, fork: &Fork) -> Result<Specification, Error> {
     let mut texts = [&fork.at, &fork.path, &fork.notebook].into_iter().flatten();
     if texts.any(|text| text.is_empty() || text.len() > MAX_TEXT || text.contains('\0')) {
         let why = format!("`at`, `path` and `notebook` are texts of 1 to {MAX_TEXT} bytes");
@@ -129,13 +129,12 @@ fn spec_of_fork(source: KernelId, of_source: &KernelSpec, fork: &Fork) -> Result
     let mut spec = of_source.clone();
     spec.gpus = fork.gpus.unwrap_or(spec.gpus);
     spec.env.remove(notebook::SESSION_NAME);
-    let own = [
-        (KernelSpec::FORK_OF, source.to_string()),
-        (KernelSpec::FORK_INDEX, fork.index.to_string()),
-        (KernelSpec::DIRECTORY_OF, of_source.directory_of(source).to_string()),
-    ];
-    let notebook = fork.notebook.clone().map(|name| (notebook::SESSION_NAME, name));
-    let own = own.into_iter().chain(notebook);
-    spec.env.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    spec.env.extend(
+        fork.notebook
+            .clone()
+            .map(|name| (notebook::SESSION_NAME.to_owned(), name)),
+    );
+    (spec.fork_of, spec.fork_index) = (Some(source), Some(fork.index));
+    spec.directory_of.get_or_insert(source);
     Ok(spec)
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use actix_web::{HttpRequest, HttpResponse, web};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use nbos_objects::export::{Index, Part, Reader};
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ErrorCode, Specification};
 use nbos_protocol::users::{Person, Resource};
-use nbos_protocol::{KernelId, KernelSpec, Refusal};
+use nbos_protocol::{KernelId, Refusal};
 use nbos_web::{Caller, Error};
 use serde::Deserialize;
 use serde_json::json;
@@ -100,14 +100,14 @@ async fn receive(
     } else {
         index.image.leave_project();
         check_limits(app, &caller.person, &index)?;
-        (KernelId::random(), caller.person, imported_spec(&index))
+        (KernelId::random(), caller.person, portable(&(&index.spec).into()))
     };
     if let Some(name) = asked.kernelspec {
-        spec.env.remove(KernelSpec::KERNELSPEC);
+        spec.kernelspec = None;
         spec.name = name;
     }
     if let Some(path) = asked.path {
-        spec.env.remove(KernelSpec::PROJECT);
+        spec.project = None;
         spec.path = Some(kernels::working_directory(&app.homes.of(&owner.name), path).await);
     }
     spec.gpus = asked.gpus.unwrap_or(spec.gpus);
@@ -170,20 +170,21 @@ fn check_limits(app: &App, person: &Person, index: &Index) -> Result<(), Error> 
     refusal.map_or(Ok(()), |refusal| Err(Error::Refused(refusal)))
 }
 
-/// The file's author chooses no owner, no directory and no variable of the kernel.
-fn imported_spec(index: &Index) -> KernelSpec {
-    KernelSpec {
-        name: index.spec.kernelspec().to_owned(),
-        env: Default::default(),
-        path: None,
-        ..index.spec
+/// The part of a specification that an export has. Owner, directory and variables may hold secrets, and a file's author must not choose them.
+pub(super) fn portable(spec: &Specification) -> Specification {
+    Specification {
+        name: spec.kernelspec().to_owned(),
+        gpus: spec.gpus,
+        vram: spec.vram,
+        memory: spec.memory,
+        ..Specification::default()
     }
 }
 
 /// The owner's home may be another directory in this cluster, and limits are those of this cluster.
-fn restored_spec(index: &Index, home: &Path) -> KernelSpec {
-    let mut spec = index.spec.clone();
-    spec.env.remove(KernelSpec::MEMORY_LIMIT);
+fn restored_spec(index: &Index, home: &Path) -> Specification {
+    let mut spec = Specification::from(&index.spec);
+    spec.memory_limit = None;
     for path in spec
         .path
         .iter_mut()

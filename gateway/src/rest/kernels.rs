@@ -6,8 +6,9 @@ use std::time::Duration;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_contents::{ApiPath, Disk};
+use nbos_protocol::internal::Specification;
 use nbos_protocol::users::Person;
-use nbos_protocol::{KernelId, KernelSpec, ReplicaRequest};
+use nbos_protocol::{KernelId, ReplicaRequest};
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -122,7 +123,7 @@ pub(super) async fn start(
     app: &App,
     person: &Person,
     id: KernelId,
-    mut spec: KernelSpec,
+    mut spec: Specification,
     gpus: Option<u32>,
 ) -> Result<Value, Error> {
     let (limit, view) = (app.options.max_kernels, app.cluster.view());
@@ -131,9 +132,7 @@ pub(super) async fn start(
     }
     let disk = app.homes.of(&person.name);
     owner::assign(&mut spec, person, disk.root(), &app.rules.get().users);
-    if app.defaults.durable_later {
-        spec.env.insert(KernelSpec::DURABLE.to_owned(), "later".to_owned());
-    }
+    spec.is_durable_later |= app.defaults.durable_later;
     if spec.home().is_some() {
         // The first work in a home makes it.
         disk.run(|_| Ok(())).await?;
@@ -141,8 +140,7 @@ pub(super) async fn start(
     if let Some(directory) = spec.directory().filter(|_| spec.project().is_none())
         && let Some(project) = app.renames.project(&person.name, directory).await
     {
-        spec.env
-            .insert(KernelSpec::PROJECT.to_owned(), project.display().to_string());
+        spec.project = Some(project.display().to_string());
     }
     let own = kernelspecs::find_own(app, &view, &spec.name);
     // A kernel in another language holds its GPUs for as long as it lives, so it gets none without asking.
@@ -150,12 +148,16 @@ pub(super) async fn start(
     let record = match own {
         Some(own) => {
             if own.environment != spec.name {
-                let chosen = std::mem::replace(&mut spec.name, own.environment);
-                spec.env.insert(KernelSpec::KERNELSPEC.to_owned(), chosen);
+                spec.kernelspec = Some(std::mem::replace(&mut spec.name, own.environment));
             }
-            app.cluster.control.create_kernel(id, spec, CREATE_WITHIN).await?
+            app.cluster.control.place_kernel(id, spec.into(), CREATE_WITHIN).await?
         }
-        None => app.cluster.control.create_foreign(id, spec, CREATE_WITHIN).await?,
+        None => {
+            app.cluster
+                .control
+                .place_foreign(id, spec.into(), CREATE_WITHIN)
+                .await?
+        }
     };
     if record.spec.owner() != person.name {
         return Err(Error::BadRequest(format!("kernel_id {id} is taken")));
@@ -218,7 +220,7 @@ pub(super) async fn restart(path: web::Path<String>, app: web::Data<App>, body: 
 }
 
 /// What a request asks for, checked, with its number of GPUs if it names one. Pure.
-fn spec(create: Create) -> Result<(KernelSpec, Option<u32>), Error> {
+fn spec(create: Create) -> Result<(Specification, Option<u32>), Error> {
     let name = create.name.unwrap_or_else(|| kernelspecs::DEFAULT.to_owned());
     let env = environment(create.env)?;
     let from_env = env.get("KERNEL_GPUS").map(|text| {
@@ -227,13 +229,14 @@ fn spec(create: Create) -> Result<(KernelSpec, Option<u32>), Error> {
             .map_err(|_| bad("KERNEL_GPUS", "it must be a number of GPUs"))
     });
     let gpus = create.resources.gpus.map(Ok).or(from_env).transpose()?;
-    let spec = KernelSpec {
+    let spec = Specification {
         name,
         env,
         path: create.path.filter(|path| !path.is_empty()),
         gpus: gpus.unwrap_or(0),
         vram: create.resources.vram.unwrap_or(0),
         memory: create.resources.memory.unwrap_or(0),
+        ..Specification::default()
     };
     Ok((spec, gpus))
 }
@@ -280,7 +283,7 @@ fn bad(name: &str, why: &str) -> Error {
 mod tests {
     use super::*;
 
-    fn parse(body: Value) -> Result<KernelSpec, Error> {
+    fn parse(body: Value) -> Result<Specification, Error> {
         let create = serde_json::from_value(body).map_err(|error| Error::BadRequest(error.to_string()))?;
         Ok(spec(create)?.0)
     }

@@ -44,7 +44,7 @@ struct WantedMember {
 
 pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
     let not_yet = || ErrorCode::NoControlNode.refusal("the cluster has not listed its members yet");
-    let roster = app.cluster.current_view().await?.roster();
+    let roster = app.cluster.current_view().await?.membership().cloned();
     let roster = roster.ok_or_else(|| Error::Refused(not_yet()))?;
     Ok(HttpResponse::Ok().json(describe(&app, &roster)))
 }

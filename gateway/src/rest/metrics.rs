@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use actix_web::{HttpResponse, web};
 use nbos_protocol::health::{KernelRow, Vitals};
 use nbos_protocol::histogram;
-use nbos_protocol::users::METRICS_READER;
+use nbos_protocol::internal::TokenRole;
 use nbos_web::Caller;
 use serde::Deserialize;
 
@@ -35,7 +35,7 @@ pub(super) async fn get(scope: web::Query<Scope>, app: web::Data<App>, caller: C
         of_cluster(&app, &picture, &mut text);
         of_kernels(&picture, &mut text);
         of_nodes(&picture, &mut text);
-    } else if scope.cluster.is_none() && !caller.name().starts_with(METRICS_READER) {
+    } else if scope.cluster.is_none() && caller.token_role() != Some(TokenRole::Metrics) {
         // Scrapers that are older than the role `metrics` have an admin's token, and expect these series of any gateway. Those with
         // the role add up all gateways, and must get each series once.
         usage::expose(&app, &mut text).await;

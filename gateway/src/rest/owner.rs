@@ -2,17 +2,16 @@
 
 use std::path::{Component, Path};
 
-use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::{ADMIN, Specification};
 use nbos_protocol::users::{Person, Resource, Users};
 
 /// `home` is the directory of this person's notebooks. The kernel works there unless the client has named a directory in it.
-pub(super) fn assign(spec: &mut KernelSpec, person: &Person, home: &Path, users: &Users) {
+pub(super) fn assign(spec: &mut Specification, person: &Person, home: &Path, users: &Users) {
     if let Some(limit) = users.tightest(person, Resource::Memory) {
-        spec.env
-            .insert(KernelSpec::MEMORY_LIMIT.to_owned(), limit.most.to_string());
+        spec.memory_limit = Some(limit.most);
     }
     // A front end that has the cluster's token names its users and their directories itself.
-    if person.name == KernelSpec::ADMIN {
+    if person.name == ADMIN {
         return;
     }
     let is_inside = |path: &String| {
@@ -27,15 +26,9 @@ pub(super) fn assign(spec: &mut KernelSpec, person: &Person, home: &Path, users:
         .find(is_inside);
     let home = home.to_string_lossy().into_owned();
     spec.path = asked.or_else(|| Some(home.clone()));
-    let proven = [
-        (KernelSpec::OWNER, person.name.clone()),
-        (KernelSpec::GROUPS, person.groups.join(",")),
-        (KernelSpec::HOME, home),
-        // Turns in the line for GPUs go by it.
-        ("KERNEL_USERNAME", person.name.clone()),
-    ];
-    let proven = proven.into_iter().filter(|(_, value)| !value.is_empty());
-    spec.env.extend(proven.map(|(name, value)| (name.to_owned(), value)));
+    (spec.owner, spec.groups, spec.home) = (Some(person.name.clone()), person.groups.clone(), Some(home));
+    // Turns in the queue for GPUs go by this variable.
+    spec.env.insert("KERNEL_USERNAME".to_owned(), person.name.clone());
 }
 
 #[cfg(test)]
@@ -55,9 +48,9 @@ mod tests {
             ("state/secrets", "/u/ada"),
         ] {
             let env = [("KERNEL_USERNAME", "bob"), ("KERNEL_WORKING_DIR", asked)];
-            let mut spec = KernelSpec {
+            let mut spec = Specification {
                 env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-                ..KernelSpec::default()
+                ..Specification::default()
             };
             assign(&mut spec, &ada, Path::new("/u/ada"), &Users::default());
             assert_eq!(

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use actix_web::{HttpResponse, web};
 use nbos_contents::Disk;
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::ADMIN;
 use nbos_protocol::users::Access;
-use nbos_protocol::{KernelId, KernelSpec};
 use nbos_web::{Caller, Error};
 use serde::Deserialize;
 use serde_json::json;
@@ -35,7 +36,7 @@ pub(super) async fn resolve(
         .and_then(KernelId::parse)
         .and_then(|id| view.kernels.get(&id));
     let record = record.filter(|record| caller.require(Access::Read, &view, record).is_ok());
-    let home = std::env::home_dir().filter(|_| caller.name() == KernelSpec::ADMIN);
+    let home = std::env::home_dir().filter(|_| caller.name() == ADMIN);
     let path = match path.strip_prefix("~/") {
         Some(below) => home.as_ref().unwrap_or(&root).join(below),
         None => PathBuf::from(path),

@@ -1,7 +1,8 @@
 //! The permission that a route asks of its caller. Every row of the route table names one, and it is checked before the handler runs.
 
 use actix_web::{FromRequest, HttpRequest};
-use nbos_protocol::users::{Access, METRICS_READER};
+use nbos_protocol::internal::TokenRole;
+use nbos_protocol::users::Access;
 use nbos_web::{Caller, Error};
 
 use crate::app::App;
@@ -28,7 +29,7 @@ impl Permission {
         match (self, Caller::extract(request).await) {
             (Self::Public, _) => Ok(()),
             (_, Err(error)) => Err(error),
-            (_, Ok(caller)) if caller.name().starts_with(METRICS_READER) => match self {
+            (_, Ok(caller)) if caller.token_role() == Some(TokenRole::Metrics) => match self {
                 Self::Metrics => Ok(()),
                 _ => Err(Error::Forbidden("this token can only read /metrics".to_owned())),
             },

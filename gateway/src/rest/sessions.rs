@@ -6,9 +6,9 @@ use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_contents::{ApiPath, Disk};
 use nbos_control::{KernelRecord, PeopleCommand, SessionChange, SessionRecord};
-use nbos_protocol::internal::Coded;
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::{Coded, Specification};
 use nbos_protocol::users::{Access, Person};
-use nbos_protocol::{KernelId, KernelSpec};
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -275,15 +275,13 @@ async fn new_kernel(
     if kernelspecs::find(app, &name).await.is_err() {
         return Ok(None);
     }
-    let (path, mut env) = beside(&app.homes.of(caller.name()), notebook).await;
-    if path.is_some() {
-        env.insert(KernelSpec::HAD_DIRECTORY.to_owned(), "1".to_owned());
-    }
-    let spec = KernelSpec {
+    let (path, env) = beside(&app.homes.of(caller.name()), notebook).await;
+    let spec = Specification {
+        had_directory: path.is_some(),
         name,
         path,
         env,
-        ..KernelSpec::default()
+        ..Specification::default()
     };
     kernels::start(app, &caller.person, id, spec, None).await?;
     Ok(Some(id))

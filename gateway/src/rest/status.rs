@@ -1,7 +1,7 @@
 //! `/api`, `/api/status`, `/api/me`, and what is not there.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ADMIN;
 use nbos_protocol::time::iso8601;
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
@@ -47,11 +47,7 @@ pub(super) struct MeQuery {
 
 /// Users may do everything with what is theirs. Clients with the cluster's own token know themselves as `nbos`.
 pub(super) async fn me(query: web::Query<MeQuery>, caller: Caller) -> Result<HttpResponse, Error> {
-    let name = if caller.name() == KernelSpec::ADMIN {
-        "nbos"
-    } else {
-        caller.name()
-    };
+    let name = if caller.name() == ADMIN { "nbos" } else { caller.name() };
     let asked = query.permissions.as_deref().unwrap_or("{}");
     let permissions: Value = serde_json::from_str(asked)
         .ok()

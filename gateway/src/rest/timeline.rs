@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use actix_web::{HttpResponse, web};
 use nbos_accounts::Selection;
+use nbos_protocol::KernelId;
 use nbos_protocol::time::now_us;
 use nbos_protocol::usage::UsageRecord;
-use nbos_protocol::{KernelId, KernelSpec};
 use nbos_web::{Caller, Error};
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +52,7 @@ pub(super) async fn get(
         until_us,
         user: (!caller.is_admin).then(|| caller.name().to_owned()),
     };
-    let is_counted = |spec: &KernelSpec| caller.is_admin || spec.owner() == caller.name();
+    let is_counted = |owner: &str| caller.is_admin || owner == caller.name();
     let (view, prices) = (app.cluster.view(), app.rules.get().prices);
     let mut timeline = Timeline {
         since: selection.since_us as f64 / 1e6,
@@ -60,7 +60,7 @@ pub(super) async fn get(
         currency: prices.currency.clone(),
         ..Timeline::default()
     };
-    for kernel in view.kernels.values().filter(|kernel| is_counted(&kernel.spec)) {
+    for kernel in view.kernels.values().filter(|kernel| is_counted(kernel.spec.owner())) {
         let open = until_us.saturating_sub(kernel.created_us.max(selection.since_us)) as f64 / 1e6;
         let seconds = open * f64::from(kernel.spec.gpus.max(1));
         timeline.sessions += 1;
@@ -73,7 +73,7 @@ pub(super) async fn get(
             let kernel = KernelId::parse(&lease.holder).and_then(|id| view.kernels.get(&id));
             leases.extend(
                 kernel
-                    .filter(|kernel| is_counted(&kernel.spec))
+                    .filter(|kernel| is_counted(kernel.spec.owner()))
                     .map(|kernel| UsageRecord {
                         number: 0,
                         user: kernel.spec.owner().to_owned(),

@@ -3,11 +3,10 @@
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
-use nbos_protocol::KernelSpec;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ADMIN, ErrorCode, TokenRole};
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::usage::NamedToken;
-use nbos_protocol::users::{METRICS_READER, NAME_RULE, UserRole, is_user_name};
+use nbos_protocol::users::{NAME_RULE, is_user_name};
 use nbos_web::{Body, Error, token_id};
 use serde::Deserialize;
 use serde_json::json;
@@ -23,17 +22,7 @@ struct Wanted {
     user: String,
     /// The token's role; `user` by default. A token with the role `metrics` is listed as one of the user `metrics:NAME`.
     #[serde(default)]
-    role: WantedRole,
-}
-
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum WantedRole {
-    #[default]
-    User,
-    Admin,
-    Proxy,
-    Metrics,
+    role: TokenRole,
 }
 
 pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
@@ -46,18 +35,13 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
 pub(super) async fn add(request: HttpRequest, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {
     let Wanted { user, role } = body.json().await?;
     check_name(&user)?;
-    let (user, role) = match role {
-        WantedRole::User => (user, UserRole::User),
-        WantedRole::Admin => (user, UserRole::Admin),
-        WantedRole::Proxy => (user, UserRole::Proxy),
-        WantedRole::Metrics => (format!("{METRICS_READER}{user}"), UserRole::User),
-    };
-    if user == KernelSpec::ADMIN && role != UserRole::Admin {
+    if user == ADMIN && matches!(role, TokenRole::User | TokenRole::Proxy) {
         return Err(Error::BadRequest(
             "the user admin sees all files, and needs the role admin".to_owned(),
         ));
     }
     let (secret, hash) = new_token()?;
+    let (user, role) = role.listed(user);
     let record = TokenRecord {
         user,
         role,
@@ -80,9 +64,11 @@ pub(super) async fn add(request: HttpRequest, app: web::Data<App>, body: Body) -
 /// One token by its id, or all of a user.
 pub(super) async fn remove(name: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
     let view = app.cluster.current_view().await?;
-    let meant = view.people.tokens.iter().filter(|(hash, record)| {
-        record.user.trim_start_matches(METRICS_READER) == *name || record.user == *name || token_id(hash) == *name
-    });
+    let meant = view
+        .people
+        .tokens
+        .iter()
+        .filter(|(hash, record)| record.holder().0 == *name || record.user == *name || token_id(hash) == *name);
     let hashes: Vec<TokenHash> = meant.map(|(hash, _)| *hash).collect();
     if hashes.is_empty() {
         return Err(Error::Refused(

@@ -2,7 +2,7 @@
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::internal::Standing;
-use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ADMIN;
 use nbos_protocol::users::is_user_name;
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
@@ -36,7 +36,7 @@ pub(super) async fn block(
 ) -> Result<HttpResponse, Error> {
     body.ignore().await?;
     check_name(&name)?;
-    if [KernelSpec::ADMIN, caller.name()].contains(&name.as_str()) {
+    if [ADMIN, caller.name()].contains(&name.as_str()) {
         return Err(Error::BadRequest(
             "you can block neither yourself nor the user admin".to_owned(),
         ));

@@ -11,7 +11,7 @@ use actix_web::http::header::{SEC_WEBSOCKET_PROTOCOL, UPGRADE, USER_AGENT};
 use actix_web::{FromRequest, HttpRequest, HttpResponse, dev, web};
 use actix_ws::{AggregatedMessage, CloseCode, CloseReason, ProtocolError, Session};
 use nbos_protocol::KernelId;
-use nbos_protocol::internal::{Coded, CodedError};
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
 use nbos_protocol::users::Access;
 use nbos_web::{Caller, Error};
 use serde::Deserialize;
@@ -269,22 +269,20 @@ async fn close(session: Session, reason: Option<CloseReason>) {
 /// What to tell the client about a frame that could not be read; `None` when the connection just broke.
 fn reason_for(error: &ProtocolError, limit: usize) -> Option<CloseReason> {
     let too_large = || Some(reason(CloseCode::Size, &Error::MessageTooLarge { limit }));
+    let malformed =
+        |why: &dyn std::fmt::Display| format!("{} malformed message: {why}", ErrorCode::WebSocketMessageMalformed);
     match error {
         ProtocolError::Overflow => too_large(),
         ProtocolError::Io(error) => match error.get_ref().and_then(|inner| inner.downcast_ref::<PayloadError>()) {
             Some(PayloadError::Overflow) => too_large(),
             Some(_) => None,
-            None if error.kind() == io::ErrorKind::InvalidData => Some(named(
-                CloseCode::Invalid,
-                "NB0513 malformed message: the frame is not valid",
-            )),
+            None if error.kind() == io::ErrorKind::InvalidData => {
+                Some(named(CloseCode::Invalid, &malformed(&"the frame is not valid")))
+            }
             // The only other kind: too many continuation frames.
             None => too_large(),
         },
-        other => Some(named(
-            CloseCode::Protocol,
-            &format!("NB0513 malformed message: {other}"),
-        )),
+        other => Some(named(CloseCode::Protocol, &malformed(&other))),
     }
 }
 

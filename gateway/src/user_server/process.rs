@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_control::internal::Standing;
-use nbos_protocol::KernelSpec;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ErrorCode, Specification};
 use nbos_python::{Enclosure, Owner, Process, ProcessDir, Program};
 use nbos_web::ControlView;
 use serde_json::json;
@@ -35,7 +34,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 pub(super) struct Life {
     pub(super) options: UserServerOptions,
     pub(super) modules: Vec<String>,
-    pub(super) owner: KernelSpec,
+    pub(super) owner: Specification,
     pub(super) home: PathBuf,
     pub(super) control: ControlView,
     pub(super) server: Arc<Server>,
@@ -127,7 +126,7 @@ impl Life {
     }
 
     fn enclosure(&self, home: &Path, packages: Option<&Path>) -> Result<Arc<Enclosure>, String> {
-        let owner = Owner::of(&self.owner, Some(home));
+        let owner = Owner::of(&(&self.owner).into(), Some(home));
         let mut enclosure = Enclosure::new(&self.options.kernels, &owner, &self.options.sockets)?;
         enclosure.show_program(&self.options.interpreter);
         if let Some(packages) = packages {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actix_web::{FromRequest, HttpMessage, HttpRequest, dev};
 use nbos_control::{ControlState, KernelRecord, TokenHash};
+use nbos_protocol::internal::TokenRole;
 use nbos_protocol::users::{Access, Person};
 
 use crate::Error;
@@ -17,6 +18,7 @@ pub struct Caller {
     pub is_admin: bool,
     pub proof: Proof,
     pub address: Option<IpAddr>,
+    token_role: Option<TokenRole>,
 }
 
 /// The way in which the caller came in.
@@ -38,7 +40,19 @@ impl Caller {
             is_admin,
             proof,
             address,
+            token_role: None,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn with_token_role(self, token_role: Option<TokenRole>) -> Self {
+        Self { token_role, ..self }
+    }
+
+    /// The role of the caller's own named token.
+    #[doc(hidden)]
+    pub fn token_role(&self) -> Option<TokenRole> {
+        self.token_role
     }
 
     pub fn name(&self) -> &str {

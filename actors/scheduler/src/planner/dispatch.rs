@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use nbos_control::{Command, Duty, KernelRecord, Outcome, ScaleCommand};
+use nbos_control::internal::ControlCommand;
+use nbos_control::{Duty, KernelRecord, Outcome, ScaleCommand};
 use nbos_mesh::NodeName;
 use nbos_policy::Why;
 use nbos_protocol::{KernelId, ReplicaInfo, ReplicaReply, ReplicaRequest};
@@ -60,7 +61,7 @@ pub(crate) async fn dispatch(scheduler: Arguments, actor: ActorCell) {
                 .filter(|learned| learned.is_news(state.learned.as_ref(), written_at.elapsed()));
             if let Some(learned) = learned {
                 written_at = learned_at;
-                scheduler.record(Command::Learn(learned)).await;
+                scheduler.record(ControlCommand::Learn(learned)).await;
             }
         }
         if let Some(provider) = &provider {
@@ -73,7 +74,7 @@ pub(crate) async fn dispatch(scheduler: Arguments, actor: ActorCell) {
 async fn carry_out(scheduler: &Arguments, actor: &ActorCell, order: Order) {
     tracing::info!(?order, "the policy orders");
     let hosts = &scheduler.planner.0.options.hosts;
-    let set_duty = |host, duty| Command::SetDuty { host, duty };
+    let set_duty = |host, duty| ControlCommand::SetDuty { host, duty };
     let command = match order {
         Order::Move { kernel, from, to, why } => {
             actor.spawn_task(move_replica(scheduler.clone(), kernel, (from, to), why));
@@ -83,7 +84,7 @@ async fn carry_out(scheduler: &Arguments, actor: &ActorCell, order: Order) {
             actor.spawn_task(hand_over(scheduler.clone(), kernel, host));
             return;
         }
-        Order::AddHosts(count) => Command::Scale(ScaleCommand::Order {
+        Order::AddHosts(count) => ControlCommand::Scale(ScaleCommand::Order {
             count,
             max: scheduler.planner.most_ordered(),
             first: hosts.mesh,
@@ -93,7 +94,7 @@ async fn carry_out(scheduler: &Arguments, actor: &ActorCell, order: Order) {
             actor.spawn_task(dismiss(scheduler.clone(), host));
             return;
         }
-        Order::RemoveHost(host) => Command::Scale(ScaleCommand::Retire { host }),
+        Order::RemoveHost(host) => ControlCommand::Scale(ScaleCommand::Retire { host }),
     };
     scheduler.record(command).await;
 }
@@ -132,7 +133,7 @@ async fn dismiss(scheduler: Arguments, host: NodeName) {
         return;
     }
     let duty = Duty::Draining;
-    scheduler.record(Command::SetDuty { host, duty }).await;
+    scheduler.record(ControlCommand::SetDuty { host, duty }).await;
 }
 
 /// An executor that runs a cell, has something at work beside its cells, or cannot give up its role, keeps it: the next cell runs where it is.

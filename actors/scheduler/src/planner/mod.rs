@@ -19,9 +19,10 @@ use nbos_mesh::{Mesh, NodeName};
 use nbos_policy::{
     Action, Bounds, Documented, DocumentedOptions, Event, HostId, KernelNo, Micros, NotPlaced, Own, OwnOptions, Policy,
 };
+use nbos_protocol::internal::Specification;
 use nbos_protocol::rules::{Prices, Rules};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{GpuOptions, KernelId, KernelSpec, Relocate};
+use nbos_protocol::{GpuOptions, KernelId, Relocate};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -196,7 +197,7 @@ impl Planner {
         scheduler: &Arguments,
         control: &ControlState,
         kernel: KernelId,
-        spec: &KernelSpec,
+        spec: &Specification,
     ) -> Result<Vec<NodeName>, NotPlaced> {
         let mut state = self.0.state.lock();
         self.observe(&mut state, scheduler, control);

@@ -143,7 +143,7 @@ impl Observer {
                 .iter()
                 .map(|placement| HostId(self.hosts.of(&placement.host)));
             let home = Home {
-                need: need_in(seen.state, &record.spec),
+                need: need_in(seen.state, &seen.state.spec_of(record)),
                 hosts: hosts.take(nbos_policy::MAX_REPLICAS).collect(),
                 moving: record.moving.is_some(),
             };

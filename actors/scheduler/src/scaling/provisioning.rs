@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_control::{Command, ControlState, HostPhase, ScaleCommand, ScaledHost};
+use nbos_control::internal::ControlCommand;
+use nbos_control::{ControlState, HostPhase, ScaleCommand, ScaledHost};
 use nbos_mesh::NodeName;
 use nbos_supervision::{ScopedTask, SpawnTask as _};
 use ractor::ActorCell;
@@ -60,7 +61,9 @@ async fn await_start(scheduler: Arguments, host: NodeName, within: Duration) {
     let mut view = scheduler.view.clone();
     if timeout(within, view.wait_for(|it| !is_awaited(it))).await.is_err() {
         tracing::error!(%host, "host was started and has not come up");
-        scheduler.record(Command::Scale(ScaleCommand::Retire { host })).await;
+        scheduler
+            .record(ControlCommand::Scale(ScaleCommand::Retire { host }))
+            .await;
     }
 }
 
@@ -93,7 +96,7 @@ async fn provide(
         true => ScaleCommand::Forget { host },
         false => ScaleCommand::Started { host, mesh },
     };
-    if !scheduler.record(Command::Scale(command)).await {
+    if !scheduler.record(ControlCommand::Scale(command)).await {
         sleep(RETRY).await;
     }
 }

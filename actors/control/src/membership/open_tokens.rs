@@ -1,6 +1,4 @@
 //! The join tokens that can still be used: their list, their roles and their withdrawal.
-//!
-//! Older nodes read the roster, so it cannot gain a field. A token's roles are a document of their own, and without one it has all roles.
 
 use std::time::Duration;
 
@@ -11,12 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{Applicant, JoinKey};
 use crate::error::Error;
+use crate::facts::Fact;
 use crate::handle::ControlHandle;
 use crate::state::ControlState;
 
-const SHELF: &str = "join-roles";
-
-/// A full shelf would forget the roles of its oldest token, which it does at about twice this number.
+/// Every node holds the roles, so their number has a bound.
 const MAX_KEPT: usize = 800;
 
 /// Roles are written before their token. Those that have no token after this many microseconds are dropped.
@@ -40,7 +37,7 @@ pub struct OpenToken {
 }
 
 pub fn open_tokens(state: &ControlState, now_us: u64) -> Vec<OpenToken> {
-    let all = state.roster().into_iter().flat_map(|roster| roster.tokens);
+    let all = state.membership().into_iter().flat_map(|it| &it.tokens);
     let open = all.filter(|token| now_us < token.expires_us).map(|token| OpenToken {
         id: token.key.id(),
         roles: roles_of(state, &token.key),
@@ -59,26 +56,27 @@ pub async fn restrict_token(
 ) -> Result<(), Error> {
     control.reach(Level::GAPS, within).await?;
     let (state, now) = (control.newest().await?, now_us());
-    let tokens = state.roster().into_iter().flat_map(|roster| roster.tokens);
+    let tokens = state.membership().into_iter().flat_map(|it| &it.tokens);
     let recent = tokens.filter(|token| now.saturating_sub(ORPHAN_AFTER_US) < token.expires_us);
     let recent: Vec<String> = recent.map(|token| token.key.id()).collect();
-    for (id, kept) in state.documents.shelf(SHELF) {
-        if kept.created_us + ORPHAN_AFTER_US < now && recent.iter().all(|token| token != id) {
-            control.delete_document(document(id), within).await?;
+    for (id, (_, set_us)) in &state.facts.join_roles {
+        if set_us + ORPHAN_AFTER_US < now && recent.iter().all(|token| token != id) {
+            control.record(Fact::JoinRoles(id.clone(), None), within).await?;
         }
     }
-    if control.view().documents.shelf(SHELF).count() >= MAX_KEPT {
+    if control.view().facts.join_roles.len() >= MAX_KEPT {
         let why = "too many join tokens were made in the last hour; make one for several machines";
         return Err(Error::Refused(ErrorCode::MemberNotAdded.refusal(why)));
     }
-    let text = serde_json::to_string(roles).expect("invariant: names are JSON");
-    control.put_document(document(&key.id()), text.into(), within).await
+    control
+        .record(Fact::JoinRoles(key.id(), Some(roles.to_vec())), within)
+        .await
 }
 
 /// Takes all roles from a token. The roster keeps it until it expires.
 pub async fn withdraw_token(control: &ControlHandle, id: String, within: Duration) -> Result<(), Error> {
     control.reach(Level::GAPS, within).await?;
-    control.put_document(document(&id), "[]".into(), within).await
+    control.record(Fact::JoinRoles(id, Some(Vec::new())), within).await
 }
 
 /// Refuses an applicant who wants a role that the token does not give. Pure.
@@ -101,12 +99,8 @@ pub(super) fn check_roles(state: &ControlState, key: &JoinKey, applicant: &Appli
 }
 
 fn roles_of(state: &ControlState, key: &JoinKey) -> Vec<JoinRole> {
-    match state.documents.get(&document(&key.id())) {
-        Some(kept) => serde_json::from_str(&kept.text).unwrap_or_default(),
+    match state.facts.join_roles.get(&key.id()) {
+        Some((roles, _)) => roles.clone(),
         None => vec![JoinRole::Control, JoinRole::Host, JoinRole::Gateway],
     }
-}
-
-fn document(id: &str) -> String {
-    format!("{SHELF}/{id}")
 }

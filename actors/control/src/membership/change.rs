@@ -192,7 +192,7 @@ impl Roster {
         if self.seat_of(name).is_some() {
             return Ok(());
         }
-        if self.seats().count() >= MAX_SEATS {
+        if self.voter_ids().count() >= MAX_SEATS {
             let why = format!("a cluster has at most {MAX_SEATS} control nodes; remove one first");
             return Err(ErrorCode::MemberNotAdded.refusal(why));
         }
@@ -209,7 +209,7 @@ impl Roster {
             |why: String| Err(ErrorCode::MemberNeeded.refusal(format!("node {name} cannot be removed: {why}")));
         let leaves = |name: &NodeName| self.members.get(name).is_some_and(|member| member.is_leaving);
         let seats: Vec<_> = self
-            .seats()
+            .voter_ids()
             .map(|(name, _)| name)
             .filter(|name| !leaves(name))
             .collect();

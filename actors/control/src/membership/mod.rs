@@ -1,13 +1,13 @@
-//! The roster: the cluster's id, its members and its join tokens. It is one document of the control state.
+//! The cluster's membership, a [`Roster`]: its id, its members and its join tokens.
 //!
 //! `change` decides what a request does to it, and `plan` which voters the control groups are to have. `service` answers the requests
-//! on a control node, and `steward` changes the groups on their leader.
+//! on a control node, and `reconciler` changes the groups on their leader.
 
 mod change;
 pub(crate) mod open_tokens;
 mod plan;
+mod reconciler;
 mod service;
-mod steward;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -19,17 +19,13 @@ use nbos_consensus::ReplicaId;
 use nbos_mesh::{Address, NodeName};
 use nbos_protocol::Refusal;
 use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::time::now_us;
 use serde::{Deserialize, Serialize};
 
 pub use self::change::{Applicant, MemberChange};
 pub use self::service::{MemberService, PEER_PATH, PeerRequest};
 use self::token::JoinToken;
 pub use self::token::{JoinKey, JoinProof};
-use crate::state::{Command, ControlState, Outcome, refused};
-
-/// The name of the roster's document.
-pub const ROSTER: &str = "cluster/members";
+use crate::state::{ControlState, Outcome, refused};
 
 /// Names of removed nodes that are remembered.
 const MAX_REMOVED: usize = 500;
@@ -64,7 +60,7 @@ pub struct Member {
     pub overrides_file: bool,
     pub is_host: bool,
     pub is_gateway: bool,
-    /// Only a control node has a seat.
+    /// Only a control node has a voter id.
     pub seat: Option<Seat>,
     /// Whether it is being removed.
     pub is_leaving: bool,
@@ -125,18 +121,9 @@ impl Roster {
         serde_json::to_string(self).expect("invariant: texts and numbers are JSON")
     }
 
-    /// The command that stores it in place of the revision before it.
-    pub fn command(&self) -> Command {
-        Command::PutDocument {
-            name: ROSTER.to_owned(),
-            text: self.to_json().into(),
-            at_us: now_us(),
-        }
-    }
-
     /// The control nodes that vote.
     pub fn voters(&self) -> BTreeMap<ReplicaId, NodeName> {
-        let voters = self.seats().filter(|(_, seat)| seat.votes);
+        let voters = self.voter_ids().filter(|(_, seat)| seat.votes);
         voters
             .map(|(name, seat)| (ReplicaId(seat.replica), name.clone()))
             .collect()
@@ -157,7 +144,7 @@ impl Roster {
         Ok(())
     }
 
-    fn seats(&self) -> impl Iterator<Item = (&NodeName, Seat)> {
+    fn voter_ids(&self) -> impl Iterator<Item = (&NodeName, Seat)> {
         let members = self.members.iter();
         members.filter_map(|(name, member)| Some((name, member.seat?)))
     }
@@ -174,49 +161,42 @@ impl Roster {
 }
 
 impl ControlState {
-    /// None until the first leader has written it. Each call reads the document anew.
-    pub fn roster(&self) -> Option<Roster> {
-        Roster::from_json(&self.documents.get(ROSTER)?.text)
+    /// None until the first leader has written it.
+    #[doc(hidden)]
+    pub fn membership(&self) -> Option<&Arc<Roster>> {
+        Some(&self.facts.membership.as_ref()?.0)
     }
 
     /// Whether a member is being removed.
     pub fn is_leaving(&self, name: &NodeName) -> bool {
-        let member = self.roster().and_then(|mut roster| roster.members.remove(name));
+        let member = self.membership().and_then(|it| it.members.get(name));
         member.is_some_and(|member| member.is_leaving)
     }
 
     /// Whether a node has been removed from the cluster.
     pub fn has_removed(&self, name: &NodeName) -> bool {
-        self.roster().is_some_and(|roster| roster.removed.contains(name))
+        self.membership().is_some_and(|it| it.removed.contains(name))
     }
 
-    /// Takes a roster only in place of the one that it was made from, so that no change is lost when two are made at once.
-    pub(crate) fn put_roster(&mut self, text: Arc<str>, at_us: u64) -> Outcome {
-        let Some(new) = Roster::from_json(&text) else {
-            return refused(
-                ErrorCode::ControlRequestUnreadable,
-                "this is no list of members".to_owned(),
-            );
-        };
-        match self.roster() {
-            Some(old) if old == new => return Outcome::Done,
+    /// Drops the hosts that a new membership removes, or gives the outcome of one that is not to be stored. A membership replaces only
+    /// the one that it was made from, so that no change is lost when two are made at once.
+    pub(crate) fn prepare_membership(&mut self, new: &Arc<Roster>) -> Option<Outcome> {
+        match self.membership() {
+            Some(old) if old == new => return Some(Outcome::Done),
             Some(old) if old.id != new.id || old.revision + 1 != new.revision => {
-                return refused(
-                    ErrorCode::MembersNotChanged,
-                    "the members have changed meanwhile".to_owned(),
-                );
+                let why = "the members have changed meanwhile".to_owned();
+                return Some(refused(ErrorCode::MembersNotChanged, why));
             }
             Some(_) | None => {}
         }
         let replicas = self.replicas_by_host();
         let has_replicas = |name: &&NodeName| replicas.get(*name).is_some_and(|count| *count > 0);
         if let Some(host) = new.removed.iter().find(has_replicas) {
-            return refused(ErrorCode::HostHasReplicas, format!("host {host} has replicas"));
+            return Some(refused(ErrorCode::HostHasReplicas, format!("host {host} has replicas")));
         }
         for name in &new.removed {
             self.hosts.remove(name);
         }
-        self.documents.put(ROSTER.to_owned(), text, at_us);
-        Outcome::Done
+        None
     }
 }

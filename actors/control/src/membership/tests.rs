@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::change::Circumstances;
 use super::*;
+use crate::Command;
 
 const SESSION: &[u8] = b"session";
 
@@ -169,10 +170,10 @@ proptest! {
                     roster = changed;
                 }
             }
-            let gone = before.seats().filter(|(name, _)| !roster.members.contains_key(*name));
+            let gone = before.voter_ids().filter(|(name, _)| !roster.members.contains_key(*name));
             retired.extend(gone.map(|(_, seat)| seat.replica));
             prop_assert!(!roster.voters().is_empty());
-            prop_assert!(roster.seats().all(|(_, seat)| !retired.contains(&seat.replica)));
+            prop_assert!(roster.voter_ids().all(|(_, seat)| !retired.contains(&seat.replica)));
         }
     }
 }

@@ -13,7 +13,7 @@ impl Roster {
     /// A new control node counts only while it is up, so one that never starts costs the group nothing.
     pub(super) fn shape(&self, going: &BTreeSet<NodeName>, up: &BTreeSet<NodeName>) -> Option<Shape> {
         let (mut voters, mut newcomers) = (BTreeMap::new(), BTreeMap::new());
-        for (name, seat) in self.seats().filter(|(name, _)| !going.contains(*name)) {
+        for (name, seat) in self.voter_ids().filter(|(name, _)| !going.contains(*name)) {
             if seat.votes {
                 voters.insert(ReplicaId(seat.replica), name.clone());
             } else if up.contains(name) {

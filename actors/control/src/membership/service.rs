@@ -1,4 +1,4 @@
-//! Answers requests to change the roster, on any control node.
+//! Answers requests to change the membership, on any control node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use nbos_consensus::service::{AGREE_WITHIN, Answer, Handler, Service, read};
 use nbos_mesh::codec::to_bytes;
 use nbos_mesh::{Mesh, NodeName, PeerState};
 use nbos_protocol::Refusal;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
 use nbos_protocol::time::now_us;
 use nbos_supervision::ChildSpec;
 use serde::{Deserialize, Serialize};
@@ -20,11 +20,13 @@ use tokio::time::Instant;
 use super::change::Circumstances;
 use super::open_tokens::check_roles;
 use super::{MemberChange, Roster};
+use crate::command::ControlCommand;
 use crate::documents::MAX_DOCUMENT;
 use crate::error::Error;
+use crate::facts::Fact;
 use crate::handle::ControlHandle;
-use crate::state::{Command, ControlState, Duty, Outcome};
-use crate::wire::propose;
+use crate::request::propose;
+use crate::state::{ControlState, Duty, Outcome};
 
 /// The mesh path at which every node answers a [`PeerRequest`].
 pub const PEER_PATH: &str = "roster";
@@ -72,24 +74,25 @@ impl MemberService {
         }
     }
 
-    /// The service, and the loop that keeps the control groups as the roster says.
+    /// The service, and the loop that keeps the control groups as the membership says.
     pub fn children(self) -> [ChildSpec; 2] {
-        let steward = ChildSpec::task_with("steward", self.clone(), Self::keep_groups);
-        [Service::child(self), steward]
+        // `nbos tree` shows this name.
+        let reconciler = ChildSpec::task_with("steward", self.clone(), Self::keep_groups);
+        [Service::child(self), reconciler]
     }
 
     /// The outer error says why this node cannot decide now; the client asks again.
-    async fn change(&self, change: MemberChange) -> Result<Result<Roster, Refusal>, Refusal> {
-        self.control.linearize(AGREE_WITHIN).await?;
+    async fn change(&self, change: MemberChange) -> Result<Result<Roster, Refusal>, CodedError> {
+        self.control.linearize(AGREE_WITHIN).await.map_err(|it| it.coded())?;
         let state = self.state();
-        let not_yet = || ErrorCode::NoLeader.refusal("the cluster has not listed its members yet");
-        let old = state.roster().ok_or_else(not_yet)?;
+        let not_yet = || ErrorCode::NoLeader.error("the cluster has not listed its members yet");
+        let old = state.membership().ok_or_else(not_yet)?;
         let replicas = state.kernels.values().map(|kernel| kernel.replicas.len());
         let now = Circumstances {
             now_us: now_us(),
             up: self.up(),
             hosts: state.hosts.keys().cloned().collect(),
-            replicas: replicas.fold(state.replicas_by_command().unwrap_or(self.replicas), usize::max),
+            replicas: replicas.fold(state.overrides().replicas.unwrap_or(self.replicas), usize::max),
         };
         if let MemberChange::Admit {
             applicant,
@@ -111,25 +114,30 @@ impl MemberService {
                 let why = "the list of members is full; remove nodes that are gone";
                 return Ok(Err(ErrorCode::MemberNotAdded.refusal(why)));
             }
-            Ok(new) => self.store(&old, new).await?,
+            Ok(new) => self.store(old, new).await?,
             Err(refusal) => return Ok(Err(refusal)),
         };
         if let Some(host) = stays {
             let duty = Duty::Serving;
-            propose(&self.control, &Command::SetDuty { host, duty }).await?;
+            propose(&self.control, &self.view, ControlCommand::SetDuty { host, duty }).await?;
         }
         Ok(Ok(new))
     }
 
     /// Stores `new` as the revision after `old`, unless the two are the same.
-    pub(super) async fn store(&self, old: &Roster, mut new: Roster) -> Result<Roster, Refusal> {
+    pub(super) async fn store(&self, old: &Roster, mut new: Roster) -> Result<Roster, CodedError> {
         if new != *old {
             new.revision = old.revision + 1;
-            if let Outcome::Refused(refusal) = propose(&self.control, &new.command()).await? {
-                return Err(refusal);
+            if let Outcome::Refused(refusal) = self.propose(&new).await? {
+                return Err(refusal.into());
             }
         }
         Ok(new)
+    }
+
+    pub(super) async fn propose(&self, membership: &Roster) -> Result<Outcome, CodedError> {
+        let (at_us, fact) = (now_us(), Fact::Membership(Arc::new(membership.clone())));
+        propose(&self.control, &self.view, ControlCommand::Record { at_us, fact }).await
     }
 
     pub(super) fn state(&self) -> Arc<ControlState> {

@@ -1,24 +1,17 @@
-//! The requests of nodes to the control nodes. Only the scheduler uses this module, and it changes with the messages between nodes.
+//! The requests of nodes to the control nodes, as they travel below level 3.
 
 use bytes::Bytes;
-use nbos_consensus::service::{AGREE_WITHIN, Answer, WATCH_PATIENCE};
 use nbos_consensus::{Group, stored};
-use nbos_mesh::{Mesh, NodeName, codec};
-use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_mesh::NodeName;
 use nbos_protocol::{KernelId, KernelSpec, Level, Refusal};
 use serde::{Deserialize, Serialize};
 
-use crate::handle::leader_silence;
-use crate::machine::FORMAT;
-use crate::operation::{RULES_FORMAT, SetRules};
-use crate::relocation::{RELOCATION_FORMAT, Relocation};
+use super::command::{Command, Relocation, SetRules, Survivors};
+use super::formats::{FORMAT, RELOCATION_FORMAT, RULES_FORMAT, SURVIVORS_FORMAT};
+pub use crate::request::{CONTROL_PATH, watch};
 use crate::scheduling::{GpuModel, HostLoad, JournalRequest};
-use crate::state::{Command, Duty, Outcome};
-use crate::survivors::{SURVIVORS_FORMAT, Survivors};
-use crate::view::{Position, Update, View};
-
-/// Mesh path of the scheduler on a control node.
-pub const CONTROL_PATH: &str = "control";
+use crate::state::{Duty, Outcome};
+use crate::view::Position;
 
 /// The answer is an [`Outcome`] where no other is named.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -84,20 +77,5 @@ pub async fn relocate(group: &Group, relocation: &Relocation) -> Result<Outcome,
 }
 
 async fn propose_entry(group: &Group, entry: Bytes) -> Result<Outcome, Refusal> {
-    let answer = group.propose(entry, AGREE_WITHIN).await?;
-    codec::decode(&answer).map_err(|error| error.refusal())
-}
-
-/// Answers [`Request::Watch`] on a control node.
-pub async fn watch(mesh: &Mesh, group: &Group, mut view: View, position: Position) -> Answer {
-    if leader_silence(mesh, &group.status()) > WATCH_PATIENCE {
-        // The follower asks the next control node, whose view may be newer.
-        return Err(ErrorCode::NoLeader.refusal("this control node does not hear the leader"));
-    }
-    let newer = view.wait_for(|state| state.version > position.version);
-    let update = match tokio::time::timeout(WATCH_PATIENCE, newer).await {
-        Ok(Ok(state)) => Some(Update::new(&state, position)),
-        Ok(Err(_)) | Err(_) => None,
-    };
-    Ok(codec::to_bytes(&update))
+    Ok(crate::request::propose_entry(group, entry).await?)
 }
