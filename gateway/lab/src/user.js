@@ -8,7 +8,14 @@
     #nbos-user a, #nbos-user button { border: 0; padding: 0; background: none; font: inherit; cursor: pointer; color: var(--jp-content-link-color); }
     #nbos-user [role=alert] { color: var(--jp-error-color1); }`;
 
+  /**
+   * @param {Lab} lab
+   * @param {App} app
+   * @param {import('@jupyterlab/mainmenu').IMainMenu | null} menu
+   * @param {import('@jupyterlab/apputils').ICommandPalette | null} palette
+   */
   const activate = ({ coreutils, widgets }, app, menu, palette) => {
+    /** @param {string} name */
     const option = name => coreutils.PageConfig.getOption(name);
     const [user, { baseUrl }] = [option('nbosUser'), app.serviceManager.serverSettings];
     const usual = [element('b', { title: `Logged in as ${user}` }, user)];
@@ -36,6 +43,7 @@
       }
       if (warning[0].isConnected) node.replaceChildren(...usual);
     };
+    /** @type {Promise<void> | null} */
     let warns = null;
     addEventListener('nbos-refused', () => (warns ??= warn().finally(() => (warns = null))));
   };
@@ -44,6 +52,6 @@
     id: 'nbos:user',
     description: 'Shows who is logged in, and logs out.',
     optional: [lab.mainmenu.IMainMenu, lab.apputils.ICommandPalette],
-    activate: (...parts) => activate(lab, ...parts)
+    activate: (app, menu, palette) => activate(lab, app, menu, palette)
   }));
 })();
