@@ -4,7 +4,7 @@
 default:
     @just --list
 
-# everything that must pass: style, build, the quick tier of tests; `just ci --all` runs the heavy ones too
+# everything that must pass: style, build, the quick tier of tests; `just ci --all` runs the heavy ones too, `just ci --all faults` one shard
 ci *tier:
     .ci/run {{tier}}
 
@@ -17,6 +17,7 @@ fmt:
 lint:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets -- -D warnings
+    .ci/javascript/check
 
 # writes docs/reference from the code: commands, configuration, HTTP API, metrics, the index of errors
 reference:

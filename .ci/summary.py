@@ -42,7 +42,7 @@ def outcome(case: ElementTree.Element) -> tuple[str, str]:
 
 def main(reports: Path) -> int:
     counts: Counter[str] = Counter()
-    for report in sorted(reports.glob("*.xml")):
+    for report in sorted(reports.rglob("*.xml")):
         for case in ElementTree.parse(report).iter("testcase"):
             ended, why = outcome(case)
             counts[ended] += 1
