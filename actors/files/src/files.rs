@@ -13,7 +13,7 @@ use bytes::Bytes;
 use nbos_isolation::Links;
 use nbos_mesh::{Mesh, NodeName, PeerState};
 use nbos_objects::{BlobId, Objects};
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -204,24 +204,27 @@ impl Files {
     }
 
     /// What the user of a directory is to be told: what is not as it should be, and which files were changed in two places after `since`.
-    pub fn news(&self, folder: &Path, since: u64) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn notices(&self, folder: &Path, since: u64) -> Vec<CodedError> {
         let (here, away) = (self.folder(folder), self.news_of_staying(folder));
         let lacks = here.lacks.lock();
         let lacking = lacks.files.iter().filter_map(|(name, why)| Some((name, why.as_ref()?)));
-        // A process shows this code with every cell, and the others once.
         let older = lacking
             .clone()
             .find(|(name, _)| self.has_older(name))
             .map(|(name, why)| {
                 let (code, path) = (ErrorCode::CellHasOlderFile, shown(&self.path(name), folder));
-                format!("{code}: this host has an older version of '{path}': {why}")
+                code.error(format!("this host has an older version of '{path}': {why}"))
             });
         let more = lacking.clone().count().saturating_sub(MOST_NAMED);
-        let more =
-            (more > 0).then(|| format!("NB0915: {more} more files are not on this host as other hosts have them"));
+        let more = (more > 0).then(|| {
+            ErrorCode::FileNotHere.error(format!(
+                "{more} more files are not on this host as other hosts have them"
+            ))
+        });
         let lacking = lacking.take(MOST_NAMED).map(|(name, why)| {
             let path = shown(&self.0.names.path(name), folder);
-            format!("NB0915: '{path}' is not on this host as other hosts have it: {why}")
+            ErrorCode::FileNotHere.error(format!("'{path}' is not on this host as other hosts have it: {why}"))
         });
         let name = self.name(folder);
         let below = name.below();
@@ -408,23 +411,25 @@ impl Files {
                 .upto
                 .compare_exchange(before, taken.version, Ordering::AcqRel, Ordering::Acquire);
         }
-        let mut news: Vec<String> = taken.clashes.iter().map(|clash| self.tell(clash, folder)).collect();
+        let clashes = taken.clashes.iter().map(|clash| self.tell(clash, folder));
+        let mut news: Vec<String> = clashes.map(|notice| notice.to_string()).collect();
         if taken.refused > 0 {
             news.push(format!(
-                "NB0914: {} new files stay on this host: the cluster keeps no more than 200 000",
+                "{}: {} new files stay on this host: the cluster keeps no more than 200 000",
+                ErrorCode::FileStays,
                 taken.refused
             ));
         }
         Ok(news)
     }
 
-    fn tell(&self, clash: &Clash, folder: &Path) -> String {
+    fn tell(&self, clash: &Clash, folder: &Path) -> CodedError {
         let path = |name: &Name| shown(&self.0.names.path(name), folder);
-        format!(
-            "NB0918: '{}' was changed in two places at once: the later change counts, and the other one is in '{}'",
+        ErrorCode::FileChangedTwice.error(format!(
+            "'{}' was changed in two places at once: the later change counts, and the other one is in '{}'",
             path(&clash.name),
             path(&clash.other)
-        )
+        ))
     }
 
     fn folder(&self, path: &Path) -> Arc<Folder> {

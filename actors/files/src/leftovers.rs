@@ -8,6 +8,8 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use nbos_protocol::internal::ErrorCode;
+
 use crate::entry::{Entry, Kind, Stamp, touched};
 use crate::files::{Files, blocking};
 use crate::publish::shown;
@@ -75,8 +77,9 @@ impl Files {
         let mut named: Vec<String> = named.map(|path| format!("'{}'", shown(path, folder))).collect();
         named.extend((paths.len() > MOST_NAMED).then(|| format!("and {} more", paths.len() - MOST_NAMED)));
         Some(format!(
-            "NB0915: a cell that was cut has left these files on host {} otherwise than other hosts have them, perhaps half written: {}. \
+            "{}: a cell that was cut has left these files on host {} otherwise than other hosts have them, perhaps half written: {}. \
              Delete them, or `touch` those that all hosts are to have",
+            ErrorCode::FileNotHere,
             self.host(),
             named.join(", ")
         ))

@@ -23,6 +23,7 @@ mod mirror;
 mod name;
 mod probe;
 mod publish;
+mod released;
 mod renamed;
 mod room;
 mod service;
@@ -36,14 +37,15 @@ mod write_files;
 #[cfg(test)]
 mod write_files_tests;
 
-pub use client::{IndexClient, IndexClient as Register};
+pub use client::IndexClient;
 pub use files::{Files, Hosts};
 pub use folders::Folders;
 pub use leftovers::CellNotes;
 pub use machine::Machine;
-pub use probe::{SharedDirectoryProbe, SharedDirectoryProbe as Lookout};
+pub use probe::SharedDirectoryProbe;
 pub use publish::{Published, Waits};
-pub use service::{Arguments, IndexService, IndexService as Registrar};
+pub use released::*;
+pub use service::{Arguments, IndexService};
 pub use shelf::Shelf;
 
 /// The parts that only the other crates of nbos use. They may change in any release.

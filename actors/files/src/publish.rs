@@ -9,6 +9,7 @@ use futures_util::{StreamExt, stream};
 use nbos_isolation::Links;
 use nbos_objects::{BlobId, CHUNK_BYTES, Chunks};
 use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 
 use crate::arrivals::is_gone;
 use crate::entry::{Entry, Kind, Piece, is_missing};
@@ -114,7 +115,7 @@ impl Files {
             }
             published.news.extend(staying.iter().map(|repository| {
                 let repository = shown(repository, folder);
-                format!("NB0914: '{repository}' stays on this host: no cell has made this repository, and a part of it is of no use elsewhere")
+                format!("{}: '{repository}' stays on this host: no cell has made this repository, and a part of it is of no use elsewhere", ErrorCode::FileStays)
             }));
             if self.was_shared(mark) {
                 let (here, at) = (self.clone(), folder.to_owned());
@@ -125,7 +126,8 @@ impl Files {
             Ok(found) => found,
             Err(error) => {
                 let why = format!(
-                    "NB0914: files of this directory stay on this host, for no mark can be made there: {error}"
+                    "{}: files of this directory stay on this host, for no mark can be made there: {error}",
+                    ErrorCode::FileStays
                 );
                 published.news.push(why);
                 return published;
@@ -145,9 +147,11 @@ impl Files {
                 failure,
             } = file;
             if let Some(why) = failure {
-                published
-                    .news
-                    .push(format!("NB0914: '{}' stays on this host: {why}", shown(&path, folder)));
+                published.news.push(format!(
+                    "{}: '{}' stays on this host: {why}",
+                    ErrorCode::FileStays,
+                    shown(&path, folder)
+                ));
                 entry.kind = Kind::Stays(self.host());
             }
             changes.push(Change { name, entry, had });
@@ -337,7 +341,10 @@ impl Files {
 }
 
 fn not_yet(mut published: Published, why: &str) -> Published {
-    let news = format!("NB0914: files that were written now are on this host only, and are sent again later: {why}");
+    let news = format!(
+        "{}: files that were written now are on this host only, and are sent again later: {why}",
+        ErrorCode::FileStays
+    );
     published.news.push(news);
     published.again = true;
     published

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use nbos_objects::{Chunks, FetchPriority, Peers};
 use nbos_protocol::Refusal;
+use nbos_protocol::internal::ErrorCode;
 use tokio::sync::oneshot;
 
 use crate::arrivals::is_gone;
@@ -39,7 +40,8 @@ pub async fn share(files: &Files, folder: &Path, paths: Vec<PathBuf>) -> Vec<Str
     match tokio::time::timeout(ANSWER_WITHIN, news).await {
         Ok(Ok(news)) => news,
         Ok(Err(_)) | Err(_) => vec![format!(
-            "NB0914: this change is only on {} so far, and is still being copied",
+            "{}: this change is only on {} so far, and is still being copied",
+            ErrorCode::FileStays,
             files.host()
         )],
     }

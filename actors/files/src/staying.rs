@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 
 use crate::entry::{Entry, Kind, Stamp};
 use crate::files::{Files, MOST_NAMED};
@@ -27,23 +27,23 @@ impl Files {
     }
 
     /// The notices for a cell in this directory.
-    pub(crate) fn news_of_staying(&self, folder: &Path) -> Vec<String> {
+    pub(crate) fn news_of_staying(&self, folder: &Path) -> Vec<CodedError> {
         let (mut older, mut away, code) = (Vec::new(), Vec::new(), ErrorCode::CellHasOlderFile);
         for (name, host) in self.staying_at(folder) {
             let path = shown(&self.path(&name), folder);
             if self.has_older(&name) {
-                older.push(format!(
-                    "{code}: this host has an older version of '{path}': the newest stayed on {host}"
-                ));
+                older.push(code.error(format!(
+                    "this host has an older version of '{path}': the newest stayed on {host}"
+                )));
             } else if host != self.host() && away.len() < MOST_NAMED {
-                away.push(format!(
-                    "NB0915: '{path}' is on host {host} alone: a cell whose code names it runs there, if the session can"
-                ));
+                away.push(ErrorCode::FileNotHere.error(format!(
+                    "'{path}' is on host {host} alone: a cell whose code names it runs there, if the session can"
+                )));
             }
         }
         let more = older.len().saturating_sub(MOST_NAMED);
         older.truncate(MOST_NAMED);
-        older.extend((more > 0).then(|| format!("{code}: this host has older versions of {more} more files")));
+        older.extend((more > 0).then(|| code.error(format!("this host has older versions of {more} more files"))));
         [older, away].concat()
     }
 

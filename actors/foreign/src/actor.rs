@@ -9,12 +9,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use nbos_kernel::Outbox;
-use nbos_mesh::{Delivery, Responder};
+use nbos_mesh::Delivery;
+use nbos_mesh::internal::Caller;
 use nbos_protocol::time::now_us;
 use nbos_protocol::{
     Channel, Cursor, Epoch, ExecutionState, JupyterMessage, KernelId, KernelSpec, NodeName, ReplicaInfo, replica_path,
 };
-use nbos_python::{ChildHandle, Flow};
+use nbos_python::internal::{Envelope, ProcessHandle};
 use nbos_supervision::Tree;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
@@ -48,7 +49,7 @@ pub(crate) struct Arguments {
 
 pub(crate) enum Message {
     Delivery(Delivery),
-    Process(Flow),
+    Process(Envelope),
     LargeSent {
         gateway: NodeName,
         cursor: Cursor,
@@ -85,7 +86,7 @@ impl TryFrom<Message> for Delivery {
 pub(crate) struct State {
     arguments: Arguments,
     myself: ActorRef<Message>,
-    process: Option<ChildHandle>,
+    process: Option<ProcessHandle>,
     processes: u64,
     began: Instant,
     /// Of the process: `Idle` when it can take cells.
@@ -98,7 +99,7 @@ pub(crate) struct State {
     execution_count: u64,
     backlog: VecDeque<(Channel, JupyterMessage)>,
     /// Users who wait for a restart.
-    restarting: Vec<Responder>,
+    restarting: Vec<Caller>,
     /// The reason for a new process, which the next cell says on its stderr.
     notice: Option<String>,
     /// Session id in all messages to clients. Front ends take another one for a restart, and throw away what they have yet to show of the

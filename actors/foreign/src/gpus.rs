@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use nbos_accounts::{Meter, Metered};
 use nbos_gpu::{Gpus, Lease, LeaseRequest};
-use nbos_protocol::internal::{Coded, ErrorCode};
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
 use nbos_protocol::users::Person;
-use nbos_protocol::{KernelId, Refusal};
 
 /// Three times within the ledger's term of ten seconds.
 const RENEW_EVERY: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ pub(crate) struct Wanted {
 
 impl Wanted {
     /// Waits for room in the owner's limit as it does for the devices.
-    pub(crate) async fn lease(&self) -> Result<Held, Refusal> {
+    pub(crate) async fn lease(&self) -> Result<Held, CodedError> {
         let began = tokio::time::Instant::now();
         let (mut metered, _) = loop {
             match self
@@ -36,7 +36,7 @@ impl Wanted {
             }
         };
         let lease = self.gpus.lease(self.request.clone()).await;
-        let lease = lease.map_err(|error| error.refusal())?;
+        let lease = lease.map_err(|error| error.coded())?;
         metered.lent(lease.devices.iter().map(|device| device.index));
         Ok(Held {
             gpus: self.gpus.clone(),

@@ -9,7 +9,9 @@ mod cells;
 mod gpus;
 mod process;
 mod reconciler;
+mod released;
 mod specs;
 
-pub use reconciler::{Reconciler, Reconciler as Keeper, Services};
+pub use reconciler::{Reconciler, Services};
+pub use released::*;
 pub use specs::installed;

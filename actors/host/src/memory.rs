@@ -11,6 +11,7 @@ use nbos_gpu::Gpus;
 use nbos_gpu::memory::Memory;
 use nbos_kernel::ReplicaHandle;
 use nbos_mesh::NodeName;
+use nbos_protocol::internal::Pin;
 use nbos_protocol::{KernelId, ReplicaInfo};
 use nbos_supervision::SupervisorHandle;
 
@@ -98,7 +99,7 @@ fn can_end(info: &ReplicaInfo) -> Option<Idle> {
     let has_pins = info
         .pinned
         .iter()
-        .any(|pinned| pinned.keeps_process_on(info.host.as_str()));
+        .any(|pinned| Pin::from(pinned.clone()).keeps_process_on(info.host.as_str()));
     Some(Idle {
         since: Duration::from_micros(info.idle_since_us.filter(|_| !has_pins)?),
         kernel: info.kernel,

@@ -5,8 +5,12 @@ use std::sync::{Arc, Once, OnceLock};
 
 use nbos_consensus::{Absence, GroupId};
 use nbos_kernel::{HostServices, Summary};
-use nbos_mesh::{Delivery, Hold, codec};
-use nbos_protocol::{KernelId, ReplicaReply, ReplicaRequest, replica_path};
+use nbos_mesh::internal::{Caller, Leveled};
+use nbos_mesh::{Delivery, Hold};
+use nbos_protocol::internal::{KernelReply, KernelRequest};
+use nbos_protocol::{KernelId, replica_path};
+
+const MAX_INFO_REQUEST: usize = 1 << 10;
 
 /// Holds what gateways and other replicas send, until it is dropped.
 pub(crate) struct StandIn {
@@ -23,13 +27,15 @@ impl StandIn {
         let summary = Arc::new(OnceLock::<Arc<Summary>>::new());
         let (known, summon) = (summary.clone(), wake.clone());
         let screen = move |delivery: Delivery| {
-            let asks_for_info = delivery.body == codec::to_bytes(&ReplicaRequest::Info);
+            // The mesh waits for this function, so a large request is not read here.
+            let request = (delivery.body.len() <= MAX_INFO_REQUEST).then(|| KernelRequest::decode(&delivery.body));
+            let asks_for_info = matches!(request, Some(Ok(KernelRequest::Info)));
             let Some(summary) = known.get().filter(|_| asks_for_info) else {
                 wake();
                 return Some(delivery);
             };
-            let reply = ReplicaReply::Info(Box::new(summary.info.clone()));
-            delivery.reply?.send(Ok(codec::to_bytes(&reply)));
+            let reply = KernelReply::Info(Box::new(summary.info.clone()));
+            Caller::of(delivery)?.1.answer(reply);
             None
         };
         let group = GroupId::new(kernel.to_string()).ok();

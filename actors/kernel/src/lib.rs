@@ -5,13 +5,20 @@
 //! what the log agrees on, `replica` performs. The Python processes are `nbos-python`.
 
 mod core;
-pub mod model;
 mod outbox;
 mod packing;
+mod released;
 mod replica;
 mod state;
 mod variables;
 
 pub use self::core::{HistoryBounds, PlannedStop};
 pub use outbox::Outbox;
-pub use replica::{Holder, Holders, HostServices, Identity, KernelLimits, ReplicaHandle, Sleepers, Summary, spawn};
+pub use released::*;
+pub use replica::{Holder, Holders, HostServices, KernelLimits, ReplicaHandle, Sleepers, Summary};
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::replica::{Assignment, start_replica};
+}

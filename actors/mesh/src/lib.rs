@@ -35,6 +35,7 @@ mod presence;
 mod probe;
 mod reassembly;
 mod released;
+mod replica_calls;
 mod router;
 mod send;
 mod shared;
@@ -66,4 +67,5 @@ pub use wire::MAX_MESSAGE;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::codec::extensible::Extensible;
+    pub use crate::replica_calls::{Caller, Leveled};
 }

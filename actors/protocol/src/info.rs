@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Awaited, CellSeq, Epoch, KernelId, NodeName};
+use crate::{Awaited, CellSeq, Epoch, KernelId, NodeName, Pinned};
 
 /// One replica's view of its kernel.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -82,43 +82,6 @@ impl ExecutionState {
             Self::Restarting => "restarting",
             Self::Dead => "dead",
         }
-    }
-}
-
-/// A variable that lives on one replica only because it could not be pickled, or a file that is on one host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pinned {
-    pub name: String,
-    #[serde(rename = "type")]
-    pub type_name: String,
-    pub why: String,
-    /// Host that holds the live object; empty when it has ended with its process.
-    pub home: String,
-    /// Execution count of the cell to run again when the home is gone.
-    pub cell: u64,
-}
-
-/// Begins the names of files among them: no variable has such a name.
-const FILE: &str = "./";
-
-/// Begins the reason of a tensor whose value travels, and whose history does not (`kinds/torch.py` of the shim).
-const HISTORY: &str = "its history, through which gradients flow";
-
-impl Pinned {
-    /// A file that is on one host alone is listed like a variable, by its path from the session's directory.
-    pub fn name_of_file(path: &str) -> String {
-        format!("{FILE}{path}")
-    }
-
-    /// Whether it is a file, which needs its host and no process.
-    pub fn is_file(&self) -> bool {
-        self.name.starts_with(FILE)
-    }
-
-    /// Whether it is a reason to keep the Python process on this host. A file needs no process. The history of a tensor is not worth one,
-    /// because most are never used.
-    pub fn keeps_process_on(&self, host: &str) -> bool {
-        self.home == host && !self.is_file() && !self.why.starts_with(HISTORY)
     }
 }
 

@@ -3,14 +3,18 @@
 mod code;
 mod error;
 mod gaps;
+mod pin;
 mod queue;
+mod request;
 mod role;
 mod spec;
 
 pub use code::ErrorCode;
 pub use error::{Coded, CodedError};
-pub use gaps::{Gaps, GapsReply, GapsRequest, LostCells, Unfinished};
+pub use gaps::{Gaps, GapsReply, LostCells, Unfinished};
+pub use pin::{Pin, PinKind};
 pub use queue::{QueueMeta, is_failure, stops_on_error};
+pub use request::{GpuRequest, GpuRequestId, KernelReply, KernelRequest, RelocationRequest};
 pub use role::{ADMIN, TokenRole};
 pub use spec::Specification;
 

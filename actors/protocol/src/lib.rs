@@ -30,7 +30,6 @@ mod replica;
 mod report;
 pub mod rules;
 mod search;
-mod session;
 pub mod table;
 pub mod time;
 mod tree;
@@ -47,7 +46,7 @@ pub use gpu::{DeviceState, GpuInfo, GpuProcess, Health, LeaseInfo, Vacated};
 pub use gpu_options::GpuOptions;
 pub use host::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, NODE_PATH, NodeReply, NodeRequest};
 pub use id::{CellSeq, Epoch, KernelId, Version};
-pub use info::{ExecutionState, Pinned, ReplicaInfo, Replicating, Role, Work, WorkItem};
+pub use info::{ExecutionState, ReplicaInfo, Replicating, Role, Work, WorkItem};
 pub use installed::InstalledKernel;
 pub use level::{Level, Levels};
 pub use membership::{Member, Membership, Replacement};
@@ -57,11 +56,9 @@ pub use node::NodeName;
 pub use port::{KernelPort, PortReply};
 pub use released::*;
 pub use replica::{
-    Channel, Known, Listener, Origin, ReplicaReply, ReplicaRequest, SUBSCRIPTION_LEASE, SUBSCRIPTION_RENEWAL,
-    ShownCell, replica_path,
+    Channel, Known, Listener, Origin, SUBSCRIPTION_LEASE, SUBSCRIPTION_RENEWAL, ShownCell, replica_path,
 };
 pub use report::{NodeReport, REPORT_PATH, Versions};
-pub use search::{Awaited, ElectionId, GpuReservation, LentCell, Place, RELOCATE_PATH, Relocate};
-pub use session::{SessionReply, SessionRequest};
+pub use search::{Awaited, LentCell, Place, RELOCATE_PATH};
 pub use tree::{Status, TreeNode};
 pub use wish::{GpuKind, GpuWish};

@@ -5,23 +5,23 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use nbos_objects::{BlobId, Chunks, Group, Hold};
-use nbos_protocol::Refusal;
+use nbos_protocol::internal::CodedError;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::boot::Booted;
 use crate::buffers::Buffers;
-use crate::driver::{ChildHandle, ChildId, Driver, Outlet, Sink};
-use crate::event::ChildEvent;
+use crate::driver::{ChildId, Driver, EventSink, Outlet, ProcessHandle};
+use crate::event::ProcessEvent;
 use crate::known::Known;
 use crate::launch::KernelEnv;
 use crate::pythons::Pythons;
 use crate::question::Question;
-use crate::side::{self, Frame, Order};
+use crate::side::{self, Frame, ShimOrder};
 
 /// Orders waiting to be written to the side channel; an apply carries inline bytes only.
-const MAX_ORDERS: usize = 16;
+pub(crate) const MAX_ORDERS: usize = 16;
 
 /// Chunks of the child handed to the store at once: enough to keep disk and network busy, 16 MiB in memory.
 const CHUNKS_AT_ONCE: usize = 4;
@@ -37,10 +37,10 @@ pub struct Start {
 }
 
 /// Starts a process in the background. Its first event is `Ready` or `Exited`; its last is always `Exited`.
-pub fn spawn(start: Start, sink: Sink) -> ChildHandle {
+pub fn start_python(start: Start, sink: EventSink) -> ProcessHandle {
     let (orders, inbox) = mpsc::channel(MAX_ORDERS);
     let answers = orders.clone();
-    let mut handle = Driver::spawn(start.id, sink, |driver| live(driver, start, inbox, answers));
+    let mut handle = Driver::start(start.id, sink, |driver| live(driver, start, inbox, answers));
     handle.side = orders;
     handle
 }
@@ -49,8 +49,8 @@ pub fn spawn(start: Start, sink: Sink) -> ChildHandle {
 async fn live(
     driver: Driver,
     start: Start,
-    orders: mpsc::Receiver<Order>,
-    answers: mpsc::Sender<Order>,
+    orders: mpsc::Receiver<ShimOrder>,
+    answers: mpsc::Sender<ShimOrder>,
 ) -> Result<String, String> {
     let began = Instant::now();
     let pool = driver.unless_killed(start.pythons.of(&start.kernelspec)).await??;
@@ -83,7 +83,7 @@ async fn pump_side(
     outlet: Outlet,
     chunks: Chunks,
     known: Known,
-    answers: mpsc::Sender<Order>,
+    answers: mpsc::Sender<ShimOrder>,
 ) -> String {
     let mut read = tokio::io::BufReader::with_capacity(64 << 10, read);
     let mut uploads = Uploads {
@@ -110,7 +110,7 @@ async fn pump_side(
                 if let Some((need, failure)) = save.zip(uploads.refusal_of(save)) {
                     let answer = Err(failure.to_string());
                     // The orders' pump ends only with this one.
-                    let _ = answers.send(Order::Answer { need, answer }).await;
+                    let _ = answers.send(ShimOrder::Answer { need, answer }).await;
                     uploads.holds.clear();
                     continue;
                 }
@@ -120,16 +120,16 @@ async fn pump_side(
                 {
                     return uploads.lost(failure).await;
                 }
-                outlet.put(ChildEvent::Delta(delta), 0).await;
+                outlet.put(ProcessEvent::Delta(delta), 0).await;
                 uploads.chunks.end_capture(std::mem::take(&mut uploads.holds));
                 continue;
             }
-            Ok(Frame::Event(ChildEvent::Released(released))) => {
+            Ok(Frame::Event(ProcessEvent::Released(released))) => {
                 side::tell_release(&released);
-                ChildEvent::Released(released)
+                ProcessEvent::Released(released)
             }
             // A package's chunks have to be in the store before the question that names them.
-            Ok(Frame::Event(ChildEvent::Ask { id, question })) => {
+            Ok(Frame::Event(ProcessEvent::Ask { id, question })) => {
                 if let Err(why) = uploads.finish().await {
                     return why;
                 }
@@ -140,7 +140,7 @@ async fn pump_side(
                 {
                     return uploads.lost(failure).await;
                 }
-                ChildEvent::Ask { id, question }
+                ProcessEvent::Ask { id, question }
             }
             Ok(Frame::Event(event)) => event,
             Ok(Frame::Hello | Frame::Begun) => continue,
@@ -153,14 +153,14 @@ async fn pump_side(
 /// Chunks on their way from the child to the store. While the store has no room nothing more is read, and the child waits.
 struct Uploads {
     /// Each gives the number of the save point that its chunk belongs to, if it does.
-    tasks: JoinSet<(Option<u64>, BlobId, Result<Hold, Refusal>)>,
+    tasks: JoinSet<(Option<u64>, BlobId, Result<Hold, CodedError>)>,
     outlet: Outlet,
     chunks: Chunks,
     known: Known,
     /// One for each chunk since the last change.
     holds: Vec<Hold>,
     /// The last save point of which a chunk could not be stored. The process goes on without it.
-    refused: Option<(u64, Refusal)>,
+    refused: Option<(u64, CodedError)>,
 }
 
 impl Uploads {
@@ -173,17 +173,17 @@ impl Uploads {
         }
         let (chunks, outlet) = (self.chunks.clone(), self.outlet.clone());
         self.tasks.spawn(async move {
-            let waits = |failure| outlet.tell(ChildEvent::ChunkWaits(failure));
+            let waits = |failure| outlet.tell(ProcessEvent::ChunkWaits(CodedError::from(failure)));
             let taken = match save {
                 Some(_) => chunks.for_running_cell(0).capture(id, bytes, drop).await,
                 None => chunks.capture(id, bytes, waits).await,
             };
-            (save, id, taken)
+            (save, id, taken.map_err(CodedError::from))
         });
         Ok(())
     }
 
-    fn refusal_of(&self, save: Option<u64>) -> Option<&Refusal> {
+    fn refusal_of(&self, save: Option<u64>) -> Option<&CodedError> {
         let refused = self.refused.as_ref().filter(|(refused, _)| Some(*refused) == save);
         refused.map(|(_, failure)| failure)
     }
@@ -201,7 +201,7 @@ impl Uploads {
             Some(Ok((_, id, Ok(hold)))) => {
                 self.holds.push(hold);
                 self.known.add([id], &self.chunks);
-                self.outlet.put(ChildEvent::Chunk(id), 0).await;
+                self.outlet.put(ProcessEvent::Chunk(id), 0).await;
             }
             Some(Ok((Some(save), _, Err(failure)))) => {
                 self.chunks.forget_progress();
@@ -218,22 +218,22 @@ impl Uploads {
     }
 
     /// Tells the replica that the change is lost, and says why the process ends.
-    async fn lost(&mut self, failure: Refusal) -> String {
+    async fn lost(&mut self, failure: CodedError) -> String {
         let why = format!("what it captured could not be stored: {failure}");
-        self.outlet.put(ChildEvent::ChunkLost(failure), 0).await;
+        self.outlet.put(ProcessEvent::ChunkLost(failure), 0).await;
         why
     }
 }
 
 async fn pump_orders(
     mut write: OwnedWriteHalf,
-    mut inbox: mpsc::Receiver<Order>,
+    mut inbox: mpsc::Receiver<ShimOrder>,
     chunks: Chunks,
     known: Known,
 ) -> String {
     while let Some(mut order) = inbox.recv().await {
         let mut given = Vec::new();
-        if let Order::Apply(apply) = &mut order {
+        if let ShimOrder::Apply(apply) = &mut order {
             apply.groups.iter_mut().for_each(crate::about::detach);
             given.extend(apply.groups.iter().flat_map(Group::chunks));
         }

@@ -11,12 +11,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use zeromq::{DealerSocket, SocketRecv, SocketSend, SubSocket, ZmqMessage};
 
-use crate::event::ChildEvent;
+use crate::event::ProcessEvent;
 use crate::flood::Gauge;
 use crate::guard_handle::Guard;
 use crate::process::{Process, Remote};
 use crate::process_dir::ProcessDir;
-use crate::side::Order;
+use crate::side::ShimOrder;
 use crate::sockets::{NUDGE_PREFIX, Sockets};
 use crate::wire::Signer;
 
@@ -36,25 +36,25 @@ pub(crate) const ENDED_ON_PURPOSE: &str = "it was ended on purpose";
 pub struct ChildId(pub u64);
 
 /// An event for the replica actor, with its share of the flow-control budget.
-pub struct Flow {
+pub struct Envelope {
     pub id: ChildId,
-    pub event: ChildEvent,
+    pub event: ProcessEvent,
     /// Gives the bytes back when the event has been handled.
     pub permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Orders to a running child. Dropping the handle ends the process.
-pub struct ChildHandle {
+pub struct ProcessHandle {
     pub id: ChildId,
     shell: mpsc::Sender<JupyterMessage>,
     control: mpsc::Sender<JupyterMessage>,
     stdin: mpsc::Sender<JupyterMessage>,
-    pub(crate) side: mpsc::Sender<Order>,
+    pub(crate) side: mpsc::Sender<ShimOrder>,
     killed: CancellationToken,
     remote: Arc<OnceLock<Remote>>,
 }
 
-impl ChildHandle {
+impl ProcessHandle {
     /// Whether it was taken: not when the queue is full or the process gone.
     #[must_use]
     pub fn send(&self, channel: Channel, message: JupyterMessage) -> bool {
@@ -72,7 +72,7 @@ impl ChildHandle {
     }
 
     /// Where changes of state and questions go; each is answered with an event.
-    pub fn orders(&self) -> mpsc::Sender<Order> {
+    pub fn orders(&self) -> mpsc::Sender<ShimOrder> {
         self.side.clone()
     }
 
@@ -93,16 +93,16 @@ impl ChildHandle {
     }
 }
 
-impl Drop for ChildHandle {
+impl Drop for ProcessHandle {
     fn drop(&mut self) {
         self.killed.cancel();
     }
 }
 
 /// Where a child's events go.
-pub type Sink = Arc<dyn Fn(Flow) + Send + Sync>;
+pub type EventSink = Arc<dyn Fn(Envelope) + Send + Sync>;
 
-/// The other end of a [`ChildHandle`]: the task that starts a process hands it to this value.
+/// The other end of a [`ProcessHandle`]: the task that starts a process hands it to this value.
 #[non_exhaustive]
 pub struct Driver {
     pub(crate) outlet: Outlet,
@@ -115,12 +115,13 @@ pub struct Driver {
 impl Driver {
     /// Runs `life` in the background; both its results say why the process has ended. The first event is `Ready` or `Exited`, and the last is
     /// always `Exited`.
-    pub fn spawn<F>(id: ChildId, sink: Sink, life: impl FnOnce(Self) -> F) -> ChildHandle
+    #[doc(hidden)]
+    pub fn start<F>(id: ChildId, sink: EventSink, life: impl FnOnce(Self) -> F) -> ProcessHandle
     where
         F: Future<Output = Result<String, String>> + Send + 'static,
     {
         let [(shell, to_shell), (control, to_control), (stdin, to_stdin)] = [MAX_WAITING; 3].map(mpsc::channel);
-        let handle = ChildHandle {
+        let handle = ProcessHandle {
             id,
             shell,
             control,
@@ -144,7 +145,7 @@ impl Driver {
                 .catch_unwind()
                 .await
                 .unwrap_or_else(|_| Err("the node's task for it panicked".to_owned()));
-            outlet.tell(ChildEvent::Exited { why });
+            outlet.tell(ProcessEvent::Exited { why });
         });
         handle
     }
@@ -173,7 +174,7 @@ impl Driver {
                 Ok(sockets) => sockets,
                 Err(why) => return why,
             };
-            outlet.tell(ChildEvent::Ready { pid: remote.pid() });
+            outlet.tell(ProcessEvent::Ready { pid: remote.pid() });
             let signer = &sockets.signer;
             tokio::select! {
                 why = outlet.pump(Channel::Shell, sockets.shell, signer, shell) => why,
@@ -203,22 +204,22 @@ impl Driver {
 #[derive(Clone)]
 pub(crate) struct Outlet {
     flow: Arc<Semaphore>,
-    sink: Sink,
+    sink: EventSink,
     id: ChildId,
 }
 
 impl Outlet {
     /// For the few events that must not wait.
-    pub(crate) fn tell(&self, event: ChildEvent) {
+    pub(crate) fn tell(&self, event: ProcessEvent) {
         let (id, permit) = (self.id, None);
-        (self.sink)(Flow { id, event, permit });
+        (self.sink)(Envelope { id, event, permit });
     }
 
     /// Waits while too much is on its way: what the child sends meanwhile stays in its own memory.
-    pub(crate) async fn put(&self, event: ChildEvent, bytes: usize) {
+    pub(crate) async fn put(&self, event: ProcessEvent, bytes: usize) {
         let share = u32::try_from(bytes.clamp(256, FLOW_BYTES)).unwrap_or(u32::MAX);
         let (id, permit) = (self.id, Arc::clone(&self.flow).acquire_many_owned(share).await.ok());
-        (self.sink)(Flow { id, event, permit });
+        (self.sink)(Envelope { id, event, permit });
     }
 
     /// Moves messages both ways until the socket breaks; says how.
@@ -271,7 +272,7 @@ impl Outlet {
             Ok(message) if message.parent_fields().msg_id.starts_with(NUDGE_PREFIX) => {}
             Ok(message) => {
                 let bytes = message.size();
-                self.put(ChildEvent::Message { channel, message }, bytes).await;
+                self.put(ProcessEvent::Message { channel, message }, bytes).await;
             }
             Err(error) => tracing::warn!(%error, channel = channel.name(), "kernel message dropped"),
         }

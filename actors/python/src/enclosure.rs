@@ -7,8 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use nbos_isolation::{Access, Helper, Job, Level, Links, Start, Tenant, View};
-use nbos_protocol::KernelSpec;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ErrorCode, Specification};
 
 use crate::options::Options;
 use crate::process::Program;
@@ -43,13 +42,14 @@ pub struct Enclosure {
 
 impl Owner {
     /// Of a kernel that works in `cwd`, or without one in the node's own directory.
-    pub fn of(spec: &KernelSpec, cwd: Option<&Path>) -> Self {
+    #[doc(hidden)]
+    pub fn of_spec(spec: &Specification, cwd: Option<&Path>) -> Self {
         let home = spec.home().or(cwd).map(Path::to_owned);
         Self {
             name: spec.owner().to_owned(),
             home: home.or_else(|| std::env::current_dir().ok()).unwrap_or_default(),
             is_among_users: spec.home().is_some(),
-            memory: spec.memory_limit(),
+            memory: spec.memory_limit,
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use nbos_objects::BlobId;
-use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::Specification;
 
 /// Letters of a project's name that its environment shows.
 const SHOWN: usize = 32;
@@ -29,7 +29,8 @@ impl Environments {
     }
 
     /// The environment of a kernel that works in this directory, which may have been renamed.
-    pub fn of_kernel(&self, spec: &KernelSpec, directory: &Path, python: Option<&str>) -> PathBuf {
+    #[doc(hidden)]
+    pub fn of_spec(&self, spec: &Specification, directory: &Path, python: Option<&str>) -> PathBuf {
         match spec.project() {
             Some(project) => self.of_project(project, python),
             None => self.of(directory, python),

@@ -3,15 +3,16 @@
 use std::path::PathBuf;
 
 use nbos_objects::BlobId;
-use nbos_protocol::{Channel, JupyterMessage, Refusal};
+use nbos_protocol::internal::CodedError;
+use nbos_protocol::{Channel, JupyterMessage};
 use serde::Deserialize;
 
-use crate::RawDelta;
+use crate::change::Capture;
 use crate::question::Question;
 
 /// What the Python child does.
 #[derive(Clone, Debug)]
-pub enum ChildEvent {
+pub enum ProcessEvent {
     /// It serves requests.
     Ready {
         pid: u32,
@@ -20,19 +21,19 @@ pub enum ChildEvent {
         channel: Channel,
         message: JupyterMessage,
     },
-    Delta(RawDelta),
+    Delta(Capture),
     /// A chunk of a change that is being captured was taken.
     Chunk(BlobId),
     /// A chunk cannot be stored now; it is tried again while the child waits.
-    ChunkWaits(Refusal),
+    ChunkWaits(CodedError),
     /// A chunk could not be stored in time: the change it belongs to is lost.
-    ChunkLost(Refusal),
-    /// An `Apply` is on its way, with these groups left for later because their bytes are not here.
+    ChunkLost(CodedError),
+    /// An `Update` is on its way, with these groups left for later because their bytes are not here.
     Applying {
         id: u64,
         left: Vec<String>,
     },
-    /// An `Apply` was carried out, except for what is named.
+    /// An `Update` was carried out, except for what is named.
     Applied {
         id: u64,
         failed: Vec<String>,

@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nbos_objects::{BlobId, Chunks};
-use nbos_protocol::Refusal;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 use parking_lot::Mutex;
 
 /// So many names are kept without a look at the store: half a megabyte.
@@ -37,11 +36,11 @@ impl Known {
     }
 
     /// The answer does not depend on what the store has.
-    pub(crate) fn check(&self, ids: impl IntoIterator<Item = BlobId>) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, ids: impl IntoIterator<Item = BlobId>) -> Result<(), CodedError> {
         let names = self.0.lock();
         match ids.into_iter().find(|id| !names.ids.contains(id)) {
             Some(id) => {
-                Err(ErrorCode::ChunkNotSent.refusal(format!("the process names chunk {id} without having sent it")))
+                Err(ErrorCode::ChunkNotSent.error(format!("the process names chunk {id} without having sent it")))
             }
             None => Ok(()),
         }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use nbos_isolation::{Level, Limits, Links};
-use nbos_protocol::{KernelId, KernelSpec};
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::Specification;
 use serde::{Deserialize, Serialize};
 
 use crate::enclosure::Owner;
@@ -153,7 +154,13 @@ impl Options {
     }
 
     /// The directory that a kernel works in: the first of its choices that `can_be` one. None: the node's own.
-    pub fn directory_of(&self, kernel: KernelId, spec: &KernelSpec, can_be: impl Fn(&Path) -> bool) -> Option<PathBuf> {
+    #[doc(hidden)]
+    pub fn working_directory(
+        &self,
+        kernel: KernelId,
+        spec: &Specification,
+        can_be: impl Fn(&Path) -> bool,
+    ) -> Option<PathBuf> {
         let asked = spec
             .directory()
             .map(PathBuf::from)

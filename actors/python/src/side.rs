@@ -8,14 +8,14 @@ use std::path::Path;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use nbos_objects::{BlobId, Buffer, CHUNK_BYTES, Chunks, Group};
-use nbos_protocol::Pinned;
+use nbos_protocol::internal::Pin;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::buffers::Buffers;
-use crate::change::{Apply, Captured, RawDelta, RawPinned};
-use crate::event::{ChildEvent, GpuUse, Released};
+use crate::change::{Capture, Captured, ReportedPin, Update};
+use crate::event::{GpuUse, ProcessEvent, Released};
 use crate::question::{Answer, Question};
 
 /// The name of the side channel's socket.
@@ -69,7 +69,7 @@ enum Header {
         save: Option<u64>,
         groups: Vec<GroupHeader>,
         deleted: Vec<String>,
-        pinned: Vec<RawPinned>,
+        pinned: Vec<ReportedPin>,
         execution_count: u64,
     },
     Applied {
@@ -157,8 +157,8 @@ struct Failed {
 }
 
 /// To the child.
-pub enum Order {
-    Apply(Box<Apply>),
+pub enum ShimOrder {
+    Apply(Box<Update>),
     Scrub {
         id: u64,
     },
@@ -166,6 +166,8 @@ pub enum Order {
         id: u64,
         code: String,
         of: Vec<String>,
+        /// The names in `of` that are files.
+        files: Vec<String>,
     },
     /// Others need these devices of the host: copies of the session's memory go from there.
     Vacate {
@@ -208,7 +210,7 @@ enum OrderHeader<'a> {
         deferred: Vec<DeferredHeader<'a>>,
         failed: Vec<MissingHeader<'a>>,
         deleted: &'a [String],
-        pinned: &'a [Pinned],
+        pinned: &'a [Pin],
         execution_count: u64,
     },
     Scrub {
@@ -218,6 +220,7 @@ enum OrderHeader<'a> {
         id: u64,
         code: &'a str,
         of: &'a [String],
+        files: &'a [String],
     },
     Vacate {
         indices: &'a [u32],
@@ -251,12 +254,12 @@ pub(crate) enum Frame {
         save: Option<u64>,
     },
     Delta {
-        delta: RawDelta,
+        delta: Capture,
         save: Option<u64>,
     },
     Begun,
     /// Goes to the replica as it is.
-    Event(ChildEvent),
+    Event(ProcessEvent),
 }
 
 pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) -> Result<Frame, Error> {
@@ -311,7 +314,7 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
                 },
                 Kind::Scrub => Captured::Scrub { order: scrub },
             };
-            let delta = RawDelta {
+            let delta = Capture {
                 of,
                 groups,
                 deleted,
@@ -325,20 +328,20 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
                 .into_iter()
                 .map(|failed| format!("{}: {}", failed.key, failed.why))
                 .collect();
-            Ok(Frame::Event(ChildEvent::Applied { id, failed }))
+            Ok(Frame::Event(ProcessEvent::Applied { id, failed }))
         }
-        Header::Need { id, keys } => Ok(Frame::Event(ChildEvent::Need { id, keys })),
-        Header::Touched { id, names, gpu } => Ok(Frame::Event(ChildEvent::Touched { id, names, gpu })),
+        Header::Need { id, keys } => Ok(Frame::Event(ProcessEvent::Need { id, keys })),
+        Header::Touched { id, names, gpu } => Ok(Frame::Event(ProcessEvent::Touched { id, names, gpu })),
         Header::Files { id, paths } => {
             let path = |quoted: &String| OsString::from_vec(percent_decode_str(quoted).collect());
             let paths = paths.iter().map(|quoted| path(quoted).into()).collect();
-            Ok(Frame::Event(ChildEvent::Files { id, paths }))
+            Ok(Frame::Event(ProcessEvent::Files { id, paths }))
         }
-        Header::Released(released) => Ok(Frame::Event(ChildEvent::Released(released))),
-        Header::Cuda { shown } => Ok(Frame::Event(ChildEvent::Cuda { shown })),
-        Header::Vacated { indices } => Ok(Frame::Event(ChildEvent::Vacated { indices })),
-        Header::Aside { against } => Ok(Frame::Event(ChildEvent::Aside { against })),
-        Header::Ask { id, question } => Ok(Frame::Event(ChildEvent::Ask { id, question })),
+        Header::Released(released) => Ok(Frame::Event(ProcessEvent::Released(released))),
+        Header::Cuda { shown } => Ok(Frame::Event(ProcessEvent::Cuda { shown })),
+        Header::Vacated { indices } => Ok(Frame::Event(ProcessEvent::Vacated { indices })),
+        Header::Aside { against } => Ok(Frame::Event(ProcessEvent::Aside { against })),
+        Header::Ask { id, question } => Ok(Frame::Event(ProcessEvent::Ask { id, question })),
         Header::Begun {} => Ok(Frame::Begun),
     }
 }
@@ -421,18 +424,18 @@ pub(crate) async fn begin<W: AsyncWrite + Unpin>(
 }
 
 /// Writes an order; the bytes of buffers come from the store chunk by chunk, never all at once.
-pub(crate) async fn write<W: AsyncWrite + Unpin>(to: &mut W, order: &Order, chunks: &Chunks) -> Result<(), Error> {
+pub(crate) async fn write<W: AsyncWrite + Unpin>(to: &mut W, order: &ShimOrder, chunks: &Chunks) -> Result<(), Error> {
     match order {
-        Order::Scrub { id } => write_header(to, &OrderHeader::Scrub { id: *id }, 0).await?,
-        Order::Vacate { indices } => write_header(to, &OrderHeader::Vacate { indices }, 0).await?,
-        Order::Aside => write_header(to, &OrderHeader::Aside {}, 0).await?,
-        Order::Back { shown } => write_header(to, &OrderHeader::Back { shown }, 0).await?,
-        Order::StandBy { again } => write_header(to, &OrderHeader::StandBy { again }, 0).await?,
-        Order::Filed { need, news, again } => {
+        ShimOrder::Scrub { id } => write_header(to, &OrderHeader::Scrub { id: *id }, 0).await?,
+        ShimOrder::Vacate { indices } => write_header(to, &OrderHeader::Vacate { indices }, 0).await?,
+        ShimOrder::Aside => write_header(to, &OrderHeader::Aside {}, 0).await?,
+        ShimOrder::Back { shown } => write_header(to, &OrderHeader::Back { shown }, 0).await?,
+        ShimOrder::StandBy { again } => write_header(to, &OrderHeader::StandBy { again }, 0).await?,
+        ShimOrder::Filed { need, news, again } => {
             let (need, again) = (*need, *again);
             write_header(to, &OrderHeader::Filed { need, news, again }, 0).await?;
         }
-        Order::Answer { need, answer } => {
+        ShimOrder::Answer { need, answer } => {
             let texts = answer.iter().flat_map(|answer| &answer.texts);
             let texts = texts.map(|text| percent_encode(text, QUOTED).to_string()).collect();
             let (need, why) = (*need, answer.as_ref().err());
@@ -440,8 +443,20 @@ pub(crate) async fn write<W: AsyncWrite + Unpin>(to: &mut W, order: &Order, chun
             write_header(to, &OrderHeader::Answer { need, why, texts }, body.len() as u64).await?;
             to.write_all(body).await?;
         }
-        Order::Touches { id, code, of } => write_header(to, &OrderHeader::Touches { id: *id, code, of }, 0).await?,
-        Order::Apply(apply) => {
+        ShimOrder::Touches { id, code, of, files } => {
+            write_header(
+                to,
+                &OrderHeader::Touches {
+                    id: *id,
+                    code,
+                    of,
+                    files,
+                },
+                0,
+            )
+            .await?
+        }
+        ShimOrder::Apply(apply) => {
             let header = apply_header(apply);
             let body = apply.groups.iter().map(Group::bytes).sum();
             write_header(to, &header, body).await?;
@@ -456,7 +471,7 @@ pub(crate) async fn write<W: AsyncWrite + Unpin>(to: &mut W, order: &Order, chun
     Ok(to.flush().await?)
 }
 
-fn apply_header(apply: &Apply) -> OrderHeader<'_> {
+fn apply_header(apply: &Update) -> OrderHeader<'_> {
     let deferred = apply.deferred.iter().map(|group| DeferredHeader {
         key: &group.key,
         names: &group.names,

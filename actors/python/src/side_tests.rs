@@ -60,7 +60,7 @@ async fn reads_chunks_and_the_buffers_that_refer_to_them() {
 #[tokio::test]
 async fn reads_what_a_cell_can_touch_and_what_it_left_on_its_gpus() {
     let touched = r#"{"t":"touched","id":3,"names":["f"],"gpu":{"may":true,"why":"'net' leads to torch"}}"#;
-    let Frame::Event(ChildEvent::Touched { id, names, gpu }) =
+    let Frame::Event(ProcessEvent::Touched { id, names, gpu }) =
         read(&mut frame(touched, b"").as_slice(), &Buffers::default())
             .await
             .expect("valid")
@@ -70,9 +70,10 @@ async fn reads_what_a_cell_can_touch_and_what_it_left_on_its_gpus() {
     assert_eq!((id, names), (3, vec!["f".to_owned()]));
     assert_eq!(gpu.why.as_deref().filter(|_| gpu.may), Some("'net' leads to torch"));
     let released = r#"{"t":"released","msg_id":"m","took_us":1200,"left":[{"index":1,"bytes":4096,"why":"a graph"}]}"#;
-    let Frame::Event(ChildEvent::Released(released)) = read(&mut frame(released, b"").as_slice(), &Buffers::default())
-        .await
-        .expect("valid")
+    let Frame::Event(ProcessEvent::Released(released)) =
+        read(&mut frame(released, b"").as_slice(), &Buffers::default())
+            .await
+            .expect("valid")
     else {
         panic!("not a release");
     };

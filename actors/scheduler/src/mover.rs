@@ -9,8 +9,9 @@ use futures_util::future::join_all;
 use nbos_control::internal::ControlCommand;
 use nbos_control::{KernelRecord, Mark, Move, Phase, Placement, Step, Why};
 use nbos_mesh::{NodeName, PeerState};
+use nbos_protocol::internal::{KernelReply, KernelRequest};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{ExecutionState, KernelId, Known, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, replica_path};
+use nbos_protocol::{ExecutionState, KernelId, Known, ReplicaInfo, Role};
 use nbos_supervision::SpawnTask as _;
 use parking_lot::Mutex;
 use ractor::ActorCell;
@@ -273,7 +274,7 @@ impl Mover {
         known: Known,
     ) -> Option<()> {
         let named = |placement: &Placement| (placement.replica, placement.host.clone());
-        let request = ReplicaRequest::Reshape {
+        let request = KernelRequest::Reshape {
             voters: voters.iter().map(named).collect(),
             learners: learner.into_iter().map(named).collect::<BTreeMap<_, _>>(),
             known,
@@ -281,8 +282,8 @@ impl Mover {
         };
         for placement in ask.iter().filter(|placement| !self.is_down(&placement.host)) {
             match self.ask(placement, &request, RESHAPE_WITHIN + INFO_WITHIN).await {
-                Some(ReplicaReply::Done) => return Some(()),
-                Some(ReplicaReply::Refused(refusal)) => {
+                Some(KernelReply::Done) => return Some(()),
+                Some(KernelReply::Refused(refusal)) => {
                     tracing::info!(kernel = %self.kernel, %refusal, "members not changed yet");
                 }
                 Some(_) | None => {}
@@ -294,11 +295,11 @@ impl Mover {
 
     /// True when the replica can run a cell as executor.
     async fn hand_over(&self, to: &Placement) -> bool {
-        let asked = self.ask(to, &ReplicaRequest::Handover, HANDOVER_WITHIN).await;
-        if let Some(ReplicaReply::Refused(refusal)) = &asked {
+        let asked = self.ask(to, &KernelRequest::Handover, HANDOVER_WITHIN).await;
+        if let Some(KernelReply::Refused(refusal)) = &asked {
             tracing::info!(kernel = %self.kernel, %refusal, "executor's role not handed over yet");
         }
-        matches!(asked, Some(ReplicaReply::Done))
+        matches!(asked, Some(KernelReply::Done))
     }
 
     async fn infos(&self, replicas: &[Placement]) -> Vec<ReplicaInfo> {
@@ -316,7 +317,7 @@ impl Mover {
         info.filter(|info| info.replica == placement.replica)
     }
 
-    async fn ask(&self, of: &Placement, request: &ReplicaRequest, within: Duration) -> Option<ReplicaReply> {
+    async fn ask(&self, of: &Placement, request: &KernelRequest, within: Duration) -> Option<KernelReply> {
         ask(&self.scheduler, self.kernel, &of.host, request, within).await
     }
 
@@ -332,8 +333,8 @@ pub(crate) async fn info(
     host: &NodeName,
     within: Duration,
 ) -> Option<ReplicaInfo> {
-    match ask(scheduler, id, host, &ReplicaRequest::Info, within).await? {
-        ReplicaReply::Info(info) => Some(*info),
+    match ask(scheduler, id, host, &KernelRequest::Info, within).await? {
+        KernelReply::Info(info) => Some(*info),
         _ => None,
     }
 }
@@ -343,14 +344,10 @@ pub(crate) async fn ask(
     scheduler: &Arguments,
     kernel: KernelId,
     host: &NodeName,
-    request: &ReplicaRequest,
+    request: &KernelRequest,
     within: Duration,
-) -> Option<ReplicaReply> {
-    let asked = scheduler.mesh.ask(host, &replica_path(kernel), request, within).await;
-    if let Err(error @ nbos_mesh::Error::Unreadable { .. }) = &asked {
-        tracing::warn!(%kernel, %error, "a replica's answer is lost");
-    }
-    asked.ok()
+) -> Option<KernelReply> {
+    scheduler.mesh.ask_replica(host, kernel, request, within).await.ok()
 }
 
 /// The replicas that the kernel has when the move is done, those that have been there first.

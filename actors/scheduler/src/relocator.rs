@@ -1,8 +1,10 @@
 //! Hears of cells that wait for GPUs which no host of their kernel has, and tells whether any host has them.
 
 use nbos_control::{KernelRecord, Why};
+use nbos_mesh::internal::Leveled;
 use nbos_mesh::{Post, codec};
-use nbos_protocol::{GpuKind, GpuWish, RELOCATE_PATH, Relocate};
+use nbos_protocol::internal::RelocationRequest;
+use nbos_protocol::{GpuKind, RELOCATE_PATH};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::actor::Arguments;
@@ -27,7 +29,7 @@ impl Actor for Relocator {
         Post(delivery): Post,
         scheduler: &mut Arguments,
     ) -> Result<(), ActorProcessingErr> {
-        let (relocate, model) = match codec::decode::<(Relocate, Option<String>)>(&delivery.body) {
+        let relocate = match RelocationRequest::decode(&delivery.body) {
             Ok(relocate) => relocate,
             Err(error) => {
                 tracing::warn!(%error, from = %delivery.from.node, "unreadable wish for another host");
@@ -35,17 +37,17 @@ impl Actor for Relocator {
             }
         };
         let state = scheduler.state();
-        let wish = GpuWish::new(relocate.gpus, GpuKind::new(relocate.vram, model));
+        let wish = &relocate.wish;
         let is_particular = |kernel: &&KernelRecord| wish.kind != GpuKind::new(kernel.spec.vram, None);
         if let Some(caller) = delivery.reply {
             // An added host that is up shows what the next one would have.
             let is_up = |host| state.hosts.contains_key(host) && scheduler.standing(host) == Standing::Up;
             let has_added = state.scaled.hosts.keys().any(is_up);
             let may_come = !has_added && wish.kind == GpuKind::new(0, None) && scheduler.planner.may_add(wish.count);
-            let supplied = scheduler.seen(&state, |cluster| cluster.supplies(&wish));
+            let supplied = scheduler.seen(&state, |cluster| cluster.supplies(wish));
             caller.send(Ok(codec::to_bytes(&if may_come { Ok(()) } else { supplied })));
         } else if let Some(kernel) = state.kernels.get(&relocate.kernel).filter(is_particular) {
-            if let Some(to) = scheduler.seen(&state, |cluster| cluster.host_for(kernel, &wish))
+            if let Some(to) = scheduler.seen(&state, |cluster| cluster.host_for(kernel, wish))
                 && scheduler.leads()
             {
                 // A move that does not begin is asked for again while the cell waits.

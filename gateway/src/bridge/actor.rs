@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbos_control::ControlHandle;
-use nbos_mesh::{Mesh, NodeName, PeerState, codec};
-use nbos_protocol::internal::Coded;
-use nbos_protocol::{
-    Channel, HeaderFields, JupyterMessage, KernelEvent, KernelId, ReplicaReply, ReplicaRequest, replica_path,
-};
+use nbos_mesh::{Mesh, NodeName, PeerState};
+use nbos_protocol::internal::{Coded, KernelReply, KernelRequest};
+use nbos_protocol::{Channel, HeaderFields, JupyterMessage, KernelEvent, KernelId};
 use nbos_supervision::SpawnTask;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -232,7 +230,7 @@ impl State {
             } => {
                 self.context.metrics.submits.count();
                 let _entered = self.cell_span(&fields.msg_id).entered();
-                let request = ReplicaRequest::Submit {
+                let request = KernelRequest::Submit {
                     origin,
                     channel,
                     fields,
@@ -250,7 +248,7 @@ impl State {
                 seen,
             } => {
                 let gateway = self.context.mesh.local().clone();
-                let request = ReplicaRequest::Subscribe {
+                let request = KernelRequest::Subscribe {
                     gateway,
                     listeners,
                     seen,
@@ -262,11 +260,11 @@ impl State {
             Action::Unsubscribe { host } => {
                 let gateway = self.context.mesh.local().clone();
                 let mesh = self.context.mesh.clone();
-                let path = replica_path(self.kernel);
+                let kernel = self.kernel;
                 // The bridge stops meanwhile. The subscription's lease ends it if this does not arrive.
                 nbos_supervision::spawn(async move {
-                    let body = codec::to_bytes(&ReplicaRequest::Unsubscribe { gateway });
-                    let _ = mesh.call(&host, &path, body, SUBSCRIBE_WITHIN).await;
+                    let request = KernelRequest::Unsubscribe { gateway };
+                    let _ = mesh.ask_replica(&host, kernel, &request, SUBSCRIBE_WITHIN).await;
                 });
             }
             Action::Deliver {
@@ -303,13 +301,13 @@ impl State {
         &self,
         myself: &ActorRef<Message>,
         host: NodeName,
-        request: ReplicaRequest,
+        request: KernelRequest,
         within: Duration,
         event: impl FnOnce(Answer) -> Event + Send + 'static,
     ) {
         let (mesh, kernel, bridge) = (self.context.mesh.clone(), self.kernel, myself.clone());
         myself.spawn_task(async move {
-            let result = mesh.ask(&host, &replica_path(kernel), &request, within).await;
+            let result = mesh.ask_replica(&host, kernel, &request, within).await;
             let answer = answer(&host, result);
             let _ = bridge.cast(Message::Tell(event(answer)));
         });
@@ -381,16 +379,12 @@ impl Drop for State {
     }
 }
 
-fn answer(host: &NodeName, result: Result<ReplicaReply, nbos_mesh::Error>) -> Answer {
+fn answer(host: &NodeName, result: Result<KernelReply, nbos_mesh::Error>) -> Answer {
     match result {
         Ok(reply) => Answer::Reply(reply),
         Err(nbos_mesh::Error::NoSuchPath { .. }) => Answer::Absent,
         Err(nbos_mesh::Error::Busy(_)) => Answer::Busy,
-        Err(error @ nbos_mesh::Error::TooLarge { .. }) => Answer::Reply(ReplicaReply::Refused(error.refusal())),
-        Err(error @ nbos_mesh::Error::Unreadable { .. }) => {
-            tracing::warn!(%error, "a replica's answer is lost");
-            Answer::Lost
-        }
+        Err(error @ nbos_mesh::Error::TooLarge { .. }) => Answer::Reply(KernelReply::Refused(error.coded())),
         Err(error) => {
             tracing::debug!(%host, %error, "call to a replica failed");
             Answer::Lost

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
-use nbos_protocol::internal::is_failure;
-use nbos_protocol::{Channel, Epoch, EventBody, ExecutionState, KernelEvent, ReplicaReply, SUBSCRIPTION_RENEWAL};
+use nbos_protocol::internal::{KernelReply, is_failure};
+use nbos_protocol::{Channel, Epoch, EventBody, ExecutionState, KernelEvent, SUBSCRIPTION_RENEWAL};
 
 use self::silence::Silence;
 use super::clients::Clients;
@@ -219,7 +219,7 @@ impl Core {
             return;
         };
         match answer {
-            Answer::Reply(ReplicaReply::Accepted) => {
+            Answer::Reply(KernelReply::Accepted) => {
                 self.executor_is(now, &host);
                 if self.subscription.at.as_ref() == Some(&host) {
                     self.pending.queued_in(seq, self.stream.newest_epoch());
@@ -227,12 +227,12 @@ impl Core {
                 self.pending.accepted(seq, host, now);
                 self.pending.taken_in(seq, self.stream.newest_epoch());
             }
-            Answer::Reply(ReplicaReply::Redirect { executor }) => {
+            Answer::Reply(KernelReply::Redirect { executor }) => {
                 let follow = self.route.redirected(&host, &executor);
                 self.submit_at = if follow { now } else { self.after_failure(now) };
             }
-            Answer::Reply(ReplicaReply::Busy) | Answer::Busy => self.submit_at = now + self.pause(now),
-            Answer::Reply(ReplicaReply::Refused(refusal)) => {
+            Answer::Reply(KernelReply::Busy) | Answer::Busy => self.submit_at = now + self.pause(now),
+            Answer::Reply(KernelReply::Refused(refusal)) => {
                 if let Some(request) = self.pending.remove(seq) {
                     self.fail(request, Failure::Refused(refusal), actions);
                 }
@@ -253,7 +253,7 @@ impl Core {
         let in_flight = self.subscription.in_flight.take_if(|(current, _)| *current == ticket);
         let Some((_, host)) = in_flight else { return };
         match answer {
-            Answer::Reply(ReplicaReply::Subscribed { epoch, status }) if self.follows(&host, epoch) => {
+            Answer::Reply(KernelReply::Subscribed { epoch, status }) if self.follows(&host, epoch) => {
                 self.subscription.refused_by.clear();
                 self.executor_is(now, &host);
                 self.subscription.at = Some(host.clone());
@@ -267,23 +267,23 @@ impl Core {
                 self.silence_ends(&host, epoch, actions);
                 self.executor_says(now, host, status);
             }
-            Answer::Reply(ReplicaReply::Redirect { executor }) if self.route.is_up(&executor) => {
+            Answer::Reply(KernelReply::Redirect { executor }) if self.route.is_up(&executor) => {
                 self.taken_in_vain(&host);
                 let follow = self.route.redirected(&host, &executor);
                 let next = if follow { now } else { self.after_failure(now) };
                 self.subscribe_again(next);
             }
-            Answer::Reply(ReplicaReply::Redirect { .. }) => {
+            Answer::Reply(KernelReply::Redirect { .. }) => {
                 self.taken_in_vain(&host);
                 self.refused_by(now, host);
             }
-            Answer::Reply(ReplicaReply::Refused(refusal)) => {
+            Answer::Reply(KernelReply::Refused(refusal)) => {
                 self.standby_says(now, &refusal, actions);
                 // It takes over for what it has taken. Only what it took a while ago may have been dropped meanwhile.
                 self.pending.requeue(|by, at| *by == host && now >= at + LOST_AFTER);
                 self.refused_by(now, host);
             }
-            Answer::Busy | Answer::Reply(ReplicaReply::Busy) => {
+            Answer::Busy | Answer::Reply(KernelReply::Busy) => {
                 let next = now + self.pause(now);
                 self.subscribe_again(next);
             }

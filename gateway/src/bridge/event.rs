@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
-use nbos_protocol::{
-    Channel, Cursor, HeaderFields, JupyterMessage, KernelEvent, Listener, Origin, Refusal, ReplicaReply,
-};
+use nbos_protocol::internal::{CodedError, KernelReply};
+use nbos_protocol::{Channel, Cursor, HeaderFields, JupyterMessage, KernelEvent, Listener, Origin};
 
 use crate::framing::Inbound;
 
@@ -45,7 +44,7 @@ pub(crate) enum Health {
 /// How a call to a replica ended.
 #[derive(Clone, Debug)]
 pub(crate) enum Answer {
-    Reply(ReplicaReply),
+    Reply(KernelReply),
     /// The kernel has no replica on that host yet: the call did nothing.
     Absent,
     /// The mesh's budget to that node is used up: the call did nothing.
@@ -153,5 +152,5 @@ pub(crate) enum Failure {
     /// The bridge's list is full.
     TooManyPending,
     /// A replica refused, with its code.
-    Refused(Refusal),
+    Refused(CodedError),
 }

@@ -4,9 +4,9 @@
 //! have not handled yet of the old one.
 
 use bytes::Bytes;
-use nbos_protocol::internal::Coded;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::time::{iso8601, now_us};
-use nbos_protocol::{Channel, JupyterMessage, Refusal};
+use nbos_protocol::{Channel, JupyterMessage};
 use nbos_web::Error;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -38,7 +38,7 @@ pub(crate) fn failed_execute(
 /// A line on stderr, shown with the output of `parent`.
 pub(crate) fn notice(session: &str, parent: &Bytes, notice: &Notice) -> JupyterMessage {
     let text = match notice {
-        Notice::OutputLost => "[NB0515] output lost: it is no longer held by the kernel's host\n",
+        Notice::OutputLost => &output_lost("it is no longer held by the kernel's host"),
         Notice::Silence(line) => line,
     };
     stderr(session, parent, text)
@@ -49,22 +49,28 @@ pub(crate) fn dropped(session: &str, parent: &Bytes) -> JupyterMessage {
     stderr(
         session,
         parent,
-        "[NB0515] output lost: this client reads more slowly than the kernel writes\n",
+        &output_lost("this client reads more slowly than the kernel writes"),
     )
+}
+
+fn output_lost(why: &str) -> String {
+    format!("[{}] output lost: {why}\n", ErrorCode::OutputLost)
 }
 
 /// Said once a cell: what this message of a widget had in buffers did not reach the page.
 pub(crate) fn left_out(message: &JupyterMessage) -> JupyterMessage {
     let session = message.header_fields().unwrap_or_default().session;
-    let text = "[NB0523] a widget is shown without its binary data, which jupyter_server does not pass on\n";
-    stderr(&session, &message.parent_header, text)
+    let code = ErrorCode::OutputNotPassedOn;
+    let text = format!("[{code}] a widget is shown without its binary data, which jupyter_server does not pass on\n");
+    stderr(&session, &message.parent_header, &text)
 }
 
 /// What a client gets in the place of a message that would end its connection.
 pub(crate) fn too_large(channel: Channel, message: &JupyterMessage, limit: usize) -> JupyterMessage {
     let session = message.header_fields().unwrap_or_default().session;
     let (size, limit) = (message.size() >> 20, limit >> 20);
-    let text = format!("[NB0523] {size} MiB cannot be shown: jupyter_server takes messages up to {limit} MiB");
+    let code = ErrorCode::OutputNotPassedOn;
+    let text = format!("[{code}] {size} MiB cannot be shown: jupyter_server takes messages up to {limit} MiB");
     if channel == Channel::Iopub {
         return stderr(&session, &message.parent_header, &format!("{text}\n"));
     }
@@ -96,18 +102,24 @@ fn describe(failure: &Failure) -> (&'static str, String) {
     match failure {
         Failure::Unreachable { taken } => {
             let text = match taken {
-                false => "[NB0511] no replica of the kernel took the cell in time; run it again",
+                false => "no replica of the kernel took the cell in time; run it again",
                 true => {
-                    "[NB0511] the kernel cannot go on, too many of its hosts are away. It has the cell and may still run it when one is \
+                    "the kernel cannot go on, too many of its hosts are away. It has the cell and may still run it when one is \
                      back: look at what the cell did before you run it again"
                 }
             };
-            ("KernelUnreachable", text.to_owned())
+            (
+                "KernelUnreachable",
+                format!("[{}] {text}", ErrorCode::KernelUnreachable),
+            )
         }
         Failure::TooManyPending => {
             let error = Error::TooManyPending;
             ("TooManyPending", format!("[{}] {error}", error.error_code()))
         }
-        Failure::Refused(Refusal { code, message }) => ("Refused", format!("[{code}] {message}")),
+        Failure::Refused(error) => {
+            let shown = error.refusal();
+            ("Refused", format!("[{}] {}", shown.code, shown.message))
+        }
     }
 }

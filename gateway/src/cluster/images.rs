@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use nbos_control::{Duty, KernelRecord};
 use nbos_mesh::{Mesh, codec};
 use nbos_objects::{BlobId, DEPOT_PATH, DepotRequest, Image};
-use nbos_protocol::internal::{Coded, ErrorCode};
-use nbos_protocol::{KernelId, NodeName, Refusal, SessionReply, SessionRequest};
+use nbos_protocol::internal::{Coded, ErrorCode, KernelReply, KernelRequest};
+use nbos_protocol::{KernelId, NodeName, Refusal};
 use nbos_web::Error;
 use uuid::Uuid;
 
@@ -46,10 +46,10 @@ impl Cluster {
             return Err(Error::Refused(ErrorCode::NoImage.refusal(why)));
         }
         match self
-            .ask_session(record, &SessionRequest::Image { at }, READ_WITHIN)
+            .ask_executor(record, &KernelRequest::Image { at }, READ_WITHIN)
             .await?
         {
-            SessionReply::Image(image) => codec::decode(&image).map_err(|_| unexpected_answer()),
+            KernelReply::Image(image) => codec::decode(&image).map_err(|_| unexpected_answer()),
             _ => Err(unexpected_answer()),
         }
     }
@@ -92,12 +92,12 @@ impl Cluster {
     /// Returns when the new kernel's log has the image. It then needs the held chunks no more.
     pub(crate) async fn seed(&self, kernel: KernelId, image: Bytes, held: &Held, is_asleep: bool) -> Result<(), Error> {
         let from = held.hosts.clone();
-        let request = SessionRequest::Seed { image, from, is_asleep };
+        let request = KernelRequest::Seed { image, from, is_asleep };
         loop {
             let record = self.kernel(&kernel.to_string()).await?;
-            match self.ask_session(&record, &request, REPORT_WITHIN).await? {
-                SessionReply::Seeding => held.renew(),
-                SessionReply::Seeded => return Ok(()),
+            match self.ask_executor(&record, &request, REPORT_WITHIN).await? {
+                KernelReply::Seeding => held.renew(),
+                KernelReply::Seeded => return Ok(()),
                 _ => return Err(unexpected_answer()),
             }
         }

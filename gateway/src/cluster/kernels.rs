@@ -5,16 +5,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use nbos_control::KernelRecord;
-use nbos_protocol::internal::{Coded, ErrorCode, GapsReply, GapsRequest};
+use nbos_protocol::internal::{Coded, ErrorCode, KernelReply, KernelRequest};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{
-    HostReply, HostRequest, KernelId, NodeName, Refusal, ReplicaInfo, ReplicaReply, ReplicaRequest, Role, SessionReply,
-    SessionRequest, ShownCell, replica_path,
-};
+use nbos_protocol::{HostReply, HostRequest, KernelId, NodeName, ReplicaInfo, Role, ShownCell};
 use nbos_supervision::BackOff;
 use nbos_web::Error;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::{ASK_HOST_WITHIN, CONTROL_WITHIN, Cluster};
 
@@ -29,13 +24,6 @@ const ROUND_PAUSE: BackOff = BackOff::from_millis(4, 50);
 
 /// A kernel may take this long to answer for the first time before its silence means failing over.
 const STARTING_FOR_US: u64 = 60_000_000;
-
-/// A replica's reply, as far as the search for the executor is concerned.
-enum Heard<R> {
-    Redirect(NodeName),
-    Busy,
-    Final(Result<R, Refusal>),
-}
 
 impl Cluster {
     /// The kernel that a path names; waits a moment for one that this node has not heard of yet.
@@ -104,59 +92,9 @@ impl Cluster {
     pub(crate) async fn ask_executor(
         &self,
         record: &KernelRecord,
-        request: &ReplicaRequest,
+        request: &KernelRequest,
         within: Duration,
-    ) -> Result<ReplicaReply, Error> {
-        let read = |reply| match reply {
-            ReplicaReply::Redirect { executor } => Heard::Redirect(executor),
-            ReplicaReply::Refused(refusal) => Heard::Final(Err(refusal)),
-            ReplicaReply::Busy => Heard::Busy,
-            reply => Heard::Final(Ok(reply)),
-        };
-        self.ask_in_rounds(record, request, within, read).await
-    }
-
-    /// The same for a question about the stored session.
-    pub(crate) async fn ask_session(
-        &self,
-        record: &KernelRecord,
-        request: &SessionRequest,
-        within: Duration,
-    ) -> Result<SessionReply, Error> {
-        let read = |reply| match reply {
-            SessionReply::Redirect { executor } => Heard::Redirect(executor),
-            SessionReply::Refused(refusal) => Heard::Final(Err(refusal)),
-            SessionReply::Busy => Heard::Busy,
-            reply => Heard::Final(Ok(reply)),
-        };
-        self.ask_in_rounds(record, &(SessionRequest::TAG, request), within, read)
-            .await
-    }
-
-    /// The same for the gaps of the stored session.
-    pub(crate) async fn ask_gaps(
-        &self,
-        record: &KernelRecord,
-        at: Option<String>,
-        within: Duration,
-    ) -> Result<GapsReply, Error> {
-        let read = |reply| match reply {
-            Err(SessionReply::Redirect { executor }) => Heard::Redirect(executor),
-            Err(SessionReply::Refused(refusal)) => Heard::Final(Err(refusal)),
-            Err(SessionReply::Busy) => Heard::Busy,
-            reply => Heard::Final(Ok(reply)),
-        };
-        self.ask_in_rounds(record, &(GapsRequest::TAG, GapsRequest { at }), within, read)
-            .await
-    }
-
-    async fn ask_in_rounds<R: DeserializeOwned>(
-        &self,
-        record: &KernelRecord,
-        request: &(impl Serialize + Sync),
-        within: Duration,
-        read: impl Fn(R) -> Heard<R>,
-    ) -> Result<R, Error> {
+    ) -> Result<KernelReply, Error> {
         let deadline = Instant::now() + within;
         let mut named: Option<NodeName> = None;
         let mut pauses = 0;
@@ -174,14 +112,15 @@ impl Cluster {
                 if !self.is_up(host) {
                     continue;
                 }
-                match self.ask_replica(record.id, host, request, left).await.map(&read) {
-                    Ok(Heard::Redirect(executor)) => match named.replace(executor) {
+                match self.mesh.ask_replica(host, record.id, request, left).await {
+                    Ok(KernelReply::Redirect { executor }) => match named.replace(executor) {
                         // The first redirect is the ordinary way to the executor. More of them mean that it changes.
                         None => continue 'rounds,
                         Some(_) => break,
                     },
-                    Ok(Heard::Final(answer)) => return answer.map_err(Error::Refused),
-                    Ok(Heard::Busy) | Err(_) => {}
+                    Ok(KernelReply::Refused(error)) => return Err(Error::Refused(error.into())),
+                    Ok(KernelReply::Busy) | Err(_) => {}
+                    Ok(reply) => return Ok(reply),
                 }
             }
             tokio::time::sleep(ROUND_PAUSE.pause(pauses)).await;
@@ -191,9 +130,9 @@ impl Cluster {
 
     /// The cells that run or wait at a kernel, and with `since` those that have ended after that time.
     pub(crate) async fn cells(&self, kernel: &KernelRecord, since: Option<String>) -> Result<Vec<ShownCell>, Error> {
-        let request = ReplicaRequest::Cells { since };
+        let request = KernelRequest::Cells { since };
         match self.ask_executor(kernel, &request, CELLS_WITHIN).await? {
-            ReplicaReply::Cells(cells) => Ok(cells),
+            KernelReply::Cells(cells) => Ok(cells),
             _ => Ok(Vec::new()),
         }
     }
@@ -226,27 +165,14 @@ impl Cluster {
             }
         };
         match self
-            .ask_replica(record.id, &target, &ReplicaRequest::Handover, within)
+            .mesh
+            .ask_replica(&target, record.id, &KernelRequest::Handover, within)
             .await
         {
-            Ok(ReplicaReply::Refused(refusal)) => Err(Error::Refused(refusal)),
-            Ok(ReplicaReply::Redirect { .. } | ReplicaReply::Busy) | Err(_) => Err(unreachable(record, within)),
+            Ok(KernelReply::Refused(error)) => Err(Error::Refused(error.into())),
+            Ok(KernelReply::Redirect { .. } | KernelReply::Busy) | Err(_) => Err(unreachable(record, within)),
             Ok(_) => Ok(()),
         }
-    }
-
-    async fn ask_replica<R: DeserializeOwned>(
-        &self,
-        kernel: KernelId,
-        host: &NodeName,
-        request: &(impl Serialize + Sync),
-        within: Duration,
-    ) -> Result<R, nbos_mesh::Error> {
-        let asked = self.mesh.ask(host, &replica_path(kernel), request, within).await;
-        if let Err(error @ nbos_mesh::Error::Unreadable { .. }) = &asked {
-            tracing::warn!(%kernel, %error, "a replica's answer is lost");
-        }
-        asked
     }
 
     /// What every replica on a host says.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::KernelRecord;
+use nbos_protocol::Level;
 use nbos_protocol::history::{Report, VariablesQuery};
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{Level, SessionReply, SessionRequest};
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
 use nbos_web::{Body, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -63,8 +63,8 @@ pub(super) struct At {
 }
 
 pub(super) async fn list(id: web::Path<String>, app: web::Data<App>) -> Result<HttpResponse, Error> {
-    match ask(&app, &id, SessionRequest::History).await? {
-        SessionReply::History(history) => Ok(HttpResponse::Ok().json(history)),
+    match ask(&app, &id, KernelRequest::History).await? {
+        KernelReply::History(history) => Ok(HttpResponse::Ok().json(history)),
         _ => Err(unexpected_answer()),
     }
 }
@@ -77,8 +77,8 @@ pub(super) async fn variables(
     if query.cell.is_some() && (query.at.is_some() || query.since.is_some()) {
         return Err(Error::BadRequest("`cell` excludes `at` and `since`".to_owned()));
     }
-    match ask(&app, &id, SessionRequest::Variables(query.into_inner())).await? {
-        SessionReply::Variables(variables) => Ok(HttpResponse::Ok().json(variables)),
+    match ask(&app, &id, KernelRequest::Variables(query.into_inner())).await? {
+        KernelReply::Variables(variables) => Ok(HttpResponse::Ok().json(variables)),
         _ => Err(unexpected_answer()),
     }
 }
@@ -92,9 +92,10 @@ pub(super) async fn gaps(
         let why = format!("the gaps of a session are known from level {} on", Level::GAPS);
         return Err(Error::Refused(ErrorCode::LevelTooLow.refusal(why)));
     }
-    let kernel = replicated(&app, &id).await?;
-    let gaps = app.cluster.ask_gaps(&kernel, query.0.at, READ_WITHIN).await?;
-    Ok(HttpResponse::Ok().json(gaps.map_err(|_| unexpected_answer())?))
+    match ask(&app, &id, KernelRequest::Gaps { at: query.0.at }).await? {
+        KernelReply::Gaps(gaps) => Ok(HttpResponse::Ok().json(gaps)),
+        _ => Err(unexpected_answer()),
+    }
 }
 
 pub(super) async fn checkout(
@@ -149,9 +150,9 @@ pub(super) async fn forget(
     change(&request, &app, &id, magic, None).await
 }
 
-async fn ask(app: &App, id: &str, request: SessionRequest) -> Result<SessionReply, Error> {
+async fn ask(app: &App, id: &str, request: KernelRequest) -> Result<KernelReply, Error> {
     let kernel = replicated(app, id).await?;
-    app.cluster.ask_session(&kernel, &request, READ_WITHIN).await
+    app.cluster.ask_executor(&kernel, &request, READ_WITHIN).await
 }
 
 async fn change(

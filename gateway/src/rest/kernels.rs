@@ -6,9 +6,9 @@ use std::time::Duration;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_contents::{ApiPath, Disk};
-use nbos_protocol::internal::Specification;
+use nbos_protocol::KernelId;
+use nbos_protocol::internal::{KernelRequest, Specification};
 use nbos_protocol::users::Person;
-use nbos_protocol::{KernelId, ReplicaRequest};
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -199,7 +199,7 @@ pub(super) async fn interrupt(path: web::Path<String>, app: web::Data<App>, body
     body.ignore().await?;
     let record = app.cluster.kernel(&path).await?;
     app.cluster
-        .ask_executor(&record, &ReplicaRequest::Interrupt, INTERRUPT_WITHIN)
+        .ask_executor(&record, &KernelRequest::Interrupt, INTERRUPT_WITHIN)
         .await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -212,7 +212,7 @@ pub(super) async fn restart(path: web::Path<String>, app: web::Data<App>, body: 
         bridge.restarted();
     }
     app.cluster
-        .ask_executor(&record, &ReplicaRequest::Restart, RESTART_WITHIN)
+        .ask_executor(&record, &KernelRequest::Restart, RESTART_WITHIN)
         .await?;
     tracing::info!(kernel = %record.id, "kernel restarted");
     let infos = app.cluster.infos_of(&record).await?;

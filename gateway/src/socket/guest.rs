@@ -50,7 +50,7 @@ fn marks_or_forgets(inbound: &Inbound) -> bool {
 /// A refused cell ends with the reason; other messages have no place to show one.
 pub(super) fn refuse(inbound: &Inbound, why: &str, kernel: KernelId, queue: &ClientQueue) {
     if inbound.fields.msg_type == "execute_request" {
-        let refusal = ErrorCode::Forbidden.refusal(why);
+        let refusal = ErrorCode::Forbidden.error(why);
         for (channel, message) in own::failed_execute(&kernel.to_string(), &inbound.message, &Failure::Refused(refusal))
         {
             queue.push(channel, message, Importance::Needed);

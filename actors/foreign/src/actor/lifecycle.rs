@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbos_gpu::{LeaseRequest, Terms};
-use nbos_mesh::codec::to_bytes;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{ExecutionState, ReplicaReply};
-use nbos_python::{ChildEvent, ChildId, Driver};
+use nbos_protocol::ExecutionState;
+use nbos_protocol::internal::{ErrorCode, KernelReply};
+use nbos_python::internal::ProcessEvent;
+use nbos_python::{ChildId, Driver};
 use nbos_supervision::Status;
 
 use super::{Arguments, Message, State};
@@ -64,13 +64,13 @@ impl State {
         let myself = self.myself.clone();
         let sink = Arc::new(move |flow| drop(myself.cast(Message::Process(flow))));
         let life = |driver| process::live(driver, start);
-        self.process = Some(Driver::spawn(ChildId(self.processes), sink, life));
+        self.process = Some(Driver::start(ChildId(self.processes), sink, life));
         self.note(Status::Starting, None);
     }
 
-    pub(super) fn hear(&mut self, event: ChildEvent) {
+    pub(super) fn hear(&mut self, event: ProcessEvent) {
         match event {
-            ChildEvent::Ready { .. } => {
+            ProcessEvent::Ready { .. } => {
                 // A lease has all the GPUs that were asked for, or none.
                 (self.status, self.gpus) = (ExecutionState::Idle, self.arguments.identity.spec.gpus);
                 self.note(Status::Running, None);
@@ -84,11 +84,11 @@ impl State {
                     }
                 }
                 for waiting in std::mem::take(&mut self.restarting) {
-                    waiting.send(Ok(to_bytes(&ReplicaReply::Done)));
+                    waiting.answer(KernelReply::Done);
                 }
             }
-            ChildEvent::Message { channel, message } => self.pass_on(channel, message),
-            ChildEvent::Exited { why } => self.ended(&why),
+            ProcessEvent::Message { channel, message } => self.pass_on(channel, message),
+            ProcessEvent::Exited { why } => self.ended(&why),
             // The other events come from the side channel of a Python process.
             _ => {}
         }
@@ -135,9 +135,9 @@ impl State {
         self.note(Status::Failed, Some(&why));
         self.process = None;
         self.status = ExecutionState::Dead;
-        let refusal = ErrorCode::ForeignNotStarted.refusal(format!("the kernel cannot be started: {why}"));
+        let refusal = ErrorCode::ForeignNotStarted.error(format!("the kernel cannot be started: {why}"));
         for waiting in std::mem::take(&mut self.restarting) {
-            waiting.send(Ok(to_bytes(&ReplicaReply::Refused(refusal.clone()))));
+            waiting.answer(KernelReply::Refused(refusal.clone()));
         }
         self.failure = Some(refusal.message);
         self.backlog.clear();

@@ -2,14 +2,11 @@
 
 use bytes::Bytes;
 use nbos_mesh::Delivery;
-use nbos_mesh::codec::{self, to_bytes};
-use nbos_protocol::internal::ErrorCode;
+use nbos_mesh::internal::Caller;
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{
-    CellSeq, Channel, ExecutionState, HeaderFields, JupyterMessage, Origin, ReplicaInfo, ReplicaReply, ReplicaRequest,
-    Role,
-};
-use nbos_python::ChildHandle;
+use nbos_protocol::{CellSeq, Channel, ExecutionState, HeaderFields, JupyterMessage, Origin, ReplicaInfo, Role};
+use nbos_python::internal::ProcessHandle;
 use serde_json::json;
 
 use super::{Identity, State};
@@ -21,57 +18,53 @@ const MAX_BACKLOG: usize = 256;
 
 impl State {
     pub(super) fn deliver(&mut self, delivery: Delivery) {
-        let Some(responder) = delivery.reply else {
+        let Some((request, caller)) = Caller::of(delivery) else {
             return;
         };
-        let reply = match codec::decode::<ReplicaRequest>(&delivery.body) {
-            Ok(ReplicaRequest::Submit {
+        let reply = match request {
+            KernelRequest::Submit {
                 origin,
                 channel,
                 fields,
                 message,
-            }) => self.submit(&origin, channel, &fields, message),
-            Ok(ReplicaRequest::Subscribe {
+            } => self.submit(&origin, channel, &fields, message),
+            KernelRequest::Subscribe {
                 gateway,
                 listeners,
                 seen,
-            }) => {
+            } => {
                 let connections = u32::try_from(listeners.len()).unwrap_or(u32::MAX);
                 self.outbox.subscribe(now_us(), &gateway, Some(connections), seen);
                 for listener in listeners.iter().filter(|listener| listener.is_new) {
                     self.tell_again(listener.connection, &gateway);
                 }
-                ReplicaReply::Subscribed {
+                KernelReply::Subscribed {
                     epoch: self.outbox.epoch(),
                     status: self.state(),
                 }
             }
-            Ok(ReplicaRequest::Unsubscribe { gateway }) => {
+            KernelRequest::Unsubscribe { gateway } => {
                 self.outbox.unsubscribe(&gateway);
-                ReplicaReply::Done
+                KernelReply::Done
             }
-            Ok(ReplicaRequest::Interrupt) => {
+            KernelRequest::Interrupt => {
                 self.interrupt();
-                ReplicaReply::Done
+                KernelReply::Done
             }
-            Ok(ReplicaRequest::Restart) => {
-                self.restarting.push(responder);
+            KernelRequest::Restart => {
+                self.restarting.push(caller);
                 return self.restart();
             }
-            Ok(ReplicaRequest::Info) => ReplicaReply::Info(Box::new(self.info())),
-            Ok(ReplicaRequest::Place) => ReplicaReply::Place(None),
+            KernelRequest::Info => KernelReply::Info(Box::new(self.info())),
+            KernelRequest::Place => KernelReply::Place(None),
             // A foreign kernel keeps no outputs for notebooks without an open page.
-            Ok(ReplicaRequest::Cells { .. }) => ReplicaReply::Cells(Vec::new()),
-            Ok(_) => ReplicaReply::Refused(ErrorCode::NotReplicated.refusal(format!(
+            KernelRequest::Cells { .. } => KernelReply::Cells(Vec::new()),
+            _ => KernelReply::Refused(ErrorCode::NotReplicated.error(format!(
                 "kernel {} is one process on this host: it cannot move",
                 self.arguments.identity.kernel
             ))),
-            Err(error) => {
-                let why = format!("the request is not readable: {error}");
-                return responder.send(Err(ErrorCode::RequestUnreadable.refusal(why)));
-            }
         };
-        responder.send(Ok(to_bytes(&reply)));
+        caller.answer(reply);
     }
 
     fn submit(
@@ -80,7 +73,7 @@ impl State {
         channel: Channel,
         fields: &HeaderFields,
         message: JupyterMessage,
-    ) -> ReplicaReply {
+    ) -> KernelReply {
         // A gateway that submits a cell wants its outputs, from the first one on.
         self.outbox.subscribe(now_us(), &origin.gateway, None, None);
         self.last_activity = now_us();
@@ -89,16 +82,16 @@ impl State {
         }
         let is_up = !matches!(self.status, ExecutionState::Starting | ExecutionState::Dead);
         if !is_up && self.backlog.len() >= MAX_BACKLOG {
-            return ReplicaReply::Busy;
+            return KernelReply::Busy;
         }
         if fields.msg_type == "execute_request" {
             match self.cells.ask(&fields.msg_id, origin, &message.header) {
                 Asked::New => {}
-                Asked::Open => return ReplicaReply::Accepted,
-                Asked::Full => return ReplicaReply::Busy,
+                Asked::Open => return KernelReply::Accepted,
+                Asked::Full => return KernelReply::Busy,
                 Asked::Answered(reply) => {
                     self.reply(Channel::Shell, *reply);
-                    return ReplicaReply::Accepted;
+                    return KernelReply::Accepted;
                 }
             }
         } else {
@@ -115,7 +108,7 @@ impl State {
             // The process could not be started, so the cell is told why.
             None => self.fail_cells(),
         }
-        ReplicaReply::Accepted
+        KernelReply::Accepted
     }
 
     fn interrupt(&mut self) {
@@ -154,7 +147,7 @@ impl State {
             kernel,
             replica,
             role: Role::Executor,
-            pid: self.process.as_ref().and_then(ChildHandle::pid),
+            pid: self.process.as_ref().and_then(ProcessHandle::pid),
             applied: CellSeq(self.finished),
             cells: CellSeq(self.finished),
             epoch: self.outbox.epoch(),

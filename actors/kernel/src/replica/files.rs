@@ -1,21 +1,26 @@
 //! The directory in which the session works, where hosts have disks of their own: it has what other hosts wrote there before anything here
 //! needs it, and they hear of what cells write.
 
+mod environment;
+mod renamed;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use nbos_files::internal::publish_after_cell;
 use nbos_files::{CellNotes, Files, Shelf, Waits};
-use nbos_protocol::{Channel, JupyterMessage, Pinned, RequestMeta};
-use nbos_python::{
-    Answer, Captured, ChildEvent, ChildHandle, ChildId, Flow, Group, Order, Question, RawDelta, RawPinned,
-};
+use nbos_protocol::internal::{ErrorCode, Pin, PinKind, set_meta};
+use nbos_protocol::{Channel, JupyterMessage, RequestMeta};
+use nbos_python::internal::{Capture, Envelope, ProcessEvent, ReportedPin, ShimOrder};
+use nbos_python::{Answer, Captured, ChildId, Chunks, Group, KernelEnv, Owner, Question};
 use nbos_supervision::SpawnTask;
 use tokio::task::AbortHandle;
 
-use super::actor::State;
+use self::environment::{variables, working_dir};
+use super::context::Context;
 use super::message::Message;
+use super::process::Process;
 use crate::state::{Record, SavePoint, Written};
 
 /// Names the newest change of files that a cell could see. A replica has that change, too, before it applies the cell's.
@@ -43,7 +48,8 @@ pub(super) struct WorkingDirectory {
     is_searched: bool,
     held: Option<Held>,
     /// Says that the process works elsewhere, because its folder is gone.
-    pub(super) notice: Option<String>,
+    notice: Option<String>,
+    renamed: Option<renamed::Renamed>,
 }
 
 /// A cell that waits until the directory is ready, and the messages for the shell that came after it.
@@ -54,81 +60,84 @@ struct Held {
 }
 
 impl WorkingDirectory {
-    /// Whether the message has to wait, and does so.
-    pub(super) fn holds(&mut self, message: &JupyterMessage) -> bool {
-        let Some(held) = self.held.as_mut().filter(|held| held.behind.len() < MAX_HELD) else {
-            return false;
+    /// Begins anew for a new process, and gives the environment of that process.
+    pub(super) fn enter(&mut self, cx: &Context) -> KernelEnv {
+        let cwd = working_dir(cx);
+        let owner = Owner::of_spec(&cx.identity.spec, cwd.as_deref());
+        // A folder that is gone may be found again, and the process then needs that folder's packages.
+        let gone = renamed::missing_directory(cx);
+        let env = variables(cx, gone.as_ref().or(cwd.as_ref()).map(PathBuf::as_path), &owner);
+        let project = cwd.as_deref().zip(env.get("NBOS_ENVIRONMENT"));
+        *self = Self {
+            folder: cwd.clone(),
+            shelf: project.and_then(|(folder, environment)| Self::shelf(cx, folder, Path::new(environment))),
+            told: cx.services.files.as_ref().map_or(0, Files::version),
+            notice: gone.as_deref().map(renamed::notice),
+            ..Self::default()
         };
-        held.behind.push(message.clone());
-        true
+        KernelEnv { env, cwd, owner }
     }
-}
 
-impl State {
-    /// A new process works there, with the packages of this environment.
-    pub(super) fn enter(&mut self, folder: Option<&Path>, environment: Option<&Path>) {
-        self.directory = WorkingDirectory {
-            folder: folder.map(Path::to_owned),
-            shelf: folder
-                .zip(environment)
-                .and_then(|(folder, environment)| self.shelf(folder, environment)),
-            told: self.services.files.as_ref().map_or(0, Files::version),
-            ..WorkingDirectory::default()
-        };
+    /// A message for the shell waits behind a cell that waits for the directory.
+    pub(super) fn send(&mut self, cx: &Context, process: &Process, channel: Channel, message: JupyterMessage) {
+        match &mut self.held {
+            Some(held) if channel == Channel::Shell && held.behind.len() < MAX_HELD => held.behind.push(message),
+            _ => process.send(cx, channel, message),
+        }
     }
 
     /// A session in a directory of its own has none: no other kernel could use it.
-    fn shelf(&self, folder: &Path, environment: &Path) -> Option<Shelf> {
-        let (options, files) = (&self.services.options, self.services.files.as_ref()?);
+    fn shelf(cx: &Context, folder: &Path, environment: &Path) -> Option<Shelf> {
+        let (options, files) = (&cx.services.options, cx.services.files.as_ref()?);
         let below = &options.environments.as_ref()?.below;
-        let is_own = folder.ends_with(self.identity.spec.directory_of(self.identity.kernel).to_string());
+        let is_own = folder.ends_with(cx.identity.spec.directory_of(cx.identity.kernel).to_string());
         (!is_own).then(|| files.shelf(environment.strip_prefix(below).unwrap_or(environment)))
     }
 
     /// The process is up.
-    pub(super) fn has_entered(&self, pid: u32) {
-        if let Some((files, folder)) = self.files() {
-            files.enter(&self.identity.kernel.to_string(), &folder, pid);
+    pub(super) fn has_entered(&self, cx: &Context, pid: u32) {
+        if let Some((files, folder)) = self.files(cx) {
+            files.enter(&cx.session(), &folder, pid);
         }
     }
 
     /// The process works in another folder from now on, with the same packages.
-    pub(super) fn change_folder(&mut self, folder: PathBuf) {
-        if self.directory.folder.as_ref() != Some(&folder) {
-            (self.directory.folder, self.directory.notice) = (Some(folder), None);
-            if let Some(pid) = self.child.as_ref().and_then(ChildHandle::pid) {
-                self.has_entered(pid);
+    fn change_folder(&mut self, cx: &Context, process: &Process, folder: PathBuf) {
+        if self.folder.as_ref() != Some(&folder) {
+            (self.folder, self.notice) = (Some(folder), None);
+            if let Some(pid) = process.pid() {
+                self.has_entered(cx, pid);
             }
         }
     }
 
-    pub(super) fn leave(&self) {
-        if let Some(files) = &self.services.files {
-            files.leave(&self.identity.kernel.to_string());
+    pub(super) fn leave(cx: &Context) {
+        if let Some(files) = &cx.services.files {
+            files.leave(&cx.session());
         }
     }
 
-    pub(super) fn files(&self) -> Option<(Files, PathBuf)> {
-        self.services.files.clone().zip(self.directory.folder.clone())
+    pub(super) fn files(&self, cx: &Context) -> Option<(Files, PathBuf)> {
+        cx.services.files.clone().zip(self.folder.clone())
     }
 
     /// Sends a cell to the process, once its directory has what other hosts have.
-    pub(super) fn run(&mut self, mut cell: JupyterMessage, mut meta: RequestMeta) {
-        meta.renamed = self.follow_rename();
-        meta.files.extend(self.directory.notice.clone());
-        let files = self.files().filter(|_| self.directory.held.is_none());
-        let (Some((files, folder)), Some(child)) = (files, self.child.as_ref().map(|child| child.id)) else {
+    pub(super) fn run(&mut self, cx: &Context, process: &Process, mut cell: JupyterMessage, mut meta: RequestMeta) {
+        meta.renamed = self.follow_rename(cx, process);
+        meta.files.extend(self.notice.clone());
+        let files = self.files(cx).filter(|_| self.held.is_none());
+        let (Some((files, folder)), Some(child)) = (files, process.id()) else {
             meta.write(&mut cell);
-            return self.send_to_child(Channel::Shell, cell);
+            return self.send(cx, process, Channel::Shell, cell);
         };
         // A cell is cut with its process, so only the first cell of a process can find what it has left.
-        let is_first = !std::mem::replace(&mut self.directory.is_searched, true);
+        let is_first = !std::mem::replace(&mut self.is_searched, true);
         if !is_first && files.is_current(&folder) {
-            return self.begin(&files, &folder, cell, meta, None);
+            return self.begin(cx, process, cell, meta, None);
         }
-        let (behind, notes) = (Vec::new(), self.cell_notes());
-        self.directory.held = Some(Held { cell, meta, behind });
-        self.pipe(async move {
+        let (behind, notes) = (Vec::new(), CellNotes::of_node(&cx.services.spill));
+        self.held = Some(Held { cell, meta, behind });
+        cx.pipe(async move {
             files.bring(&folder).await;
             let leftovers = match is_first {
                 true => files.leftovers(&folder, notes).await,
@@ -139,49 +148,50 @@ impl State {
     }
 
     /// The directory is ready for the cell that waits for it.
-    pub(super) fn files_are_here(&mut self, leftovers: Option<String>) {
-        let (Some(held), Some((files, folder))) = (self.directory.held.take(), self.files()) else {
-            return;
-        };
-        self.begin(&files, &folder, held.cell, held.meta, leftovers);
+    pub(super) fn files_are_here(&mut self, cx: &Context, process: &Process, leftovers: Option<String>) {
+        let Some(held) = self.held.take() else { return };
+        self.begin(cx, process, held.cell, held.meta, leftovers);
         for message in held.behind {
-            self.send_to_child(Channel::Shell, message);
+            self.send(cx, process, Channel::Shell, message);
         }
-    }
-
-    fn cell_notes(&self) -> CellNotes {
-        CellNotes::of_node(&self.services.spill)
     }
 
     fn begin(
         &mut self,
-        files: &Files,
-        folder: &Path,
+        cx: &Context,
+        process: &Process,
         mut cell: JupyterMessage,
         mut meta: RequestMeta,
         leftovers: Option<String>,
     ) {
-        meta.files.extend(files.news(folder, self.directory.told));
+        let Some((files, folder)) = &self.files(cx) else { return };
+        let mut notices = files.notices(folder, self.told);
+        meta.files.extend(notices.iter().map(ToString::to_string));
         meta.files.extend(leftovers);
-        self.directory.told = files.version();
-        meta.packages = self.directory.shelf.as_ref().and_then(Shelf::visit);
+        self.told = files.version();
+        meta.packages = self.shelf.as_ref().and_then(Shelf::visit);
         meta.write(&mut cell);
-        files.writes(&self.identity.kernel.to_string(), true);
-        self.cell_notes().begin(&self.identity.kernel.to_string(), folder);
-        self.send_to_child(Channel::Shell, cell);
+        // Any cell may read an outdated file, so the process shows that notice each time, and the others once.
+        notices.retain(|notice| notice.code == ErrorCode::CellHasOlderFile);
+        if !notices.is_empty() {
+            set_meta(&mut cell, "repeated", notices.iter().map(ToString::to_string).collect());
+        }
+        files.writes(&cx.session(), true);
+        CellNotes::of_node(&cx.services.spill).begin(&cx.session(), folder);
+        self.send(cx, process, Channel::Shell, cell);
     }
 
     /// The process has found these files changed, and waits until others can have them.
-    pub(super) fn publish(&self, id: u64, paths: &[PathBuf]) {
-        let Some(child) = &self.child else { return };
+    pub(super) fn publish(&self, cx: &Context, process: &Process, chunks: &Chunks, id: u64, paths: &[PathBuf]) {
+        let Some(child) = process.handle() else { return };
         let (orders, number) = (child.orders(), child.id);
-        let answer = move |news, again| Order::Filed { need: id, news, again };
-        let Some((files, folder)) = self.files() else {
-            return self.order(answer(Vec::new(), false));
+        let answer = move |news, again| ShimOrder::Filed { need: id, news, again };
+        let Some((files, folder)) = self.files(cx) else {
+            return process.order(cx, answer(Vec::new(), false));
         };
         let paths = paths.iter().map(|path| folder.join(path)).collect();
-        let (chunks, waits) = (self.chunks.clone(), self.waits(number));
-        let session = self.identity.kernel.to_string();
+        let (chunks, waits) = (chunks.clone(), Self::waits(cx, number));
+        let session = cx.session();
         // The task outlives the replica: a publication that is cut would leave the index and the directory at odds.
         nbos_supervision::spawn(async move {
             let published = match id >= OF_RUNNING_CELL {
@@ -194,11 +204,18 @@ impl State {
     }
 
     /// A process waits for one answer at a time, so a question ends the work on the one before.
-    pub(super) fn answer_question(&mut self, need: u64, question: Question) {
-        let Some(child) = &self.child else { return };
-        let (orders, waits) = (child.orders(), self.waits(child.id));
-        let (files, shelf, chunks) = (self.files(), self.directory.shelf.clone(), self.chunks.clone());
-        let answering = self.myself.spawn_task(async move {
+    pub(super) fn answer_question(
+        &mut self,
+        cx: &Context,
+        process: &Process,
+        chunks: &Chunks,
+        need: u64,
+        question: Question,
+    ) {
+        let Some(child) = process.handle() else { return };
+        let (orders, waits) = (child.orders(), Self::waits(cx, child.id));
+        let (files, shelf, chunks) = (self.files(cx), self.shelf.clone(), chunks.clone());
+        let answering = cx.myself.spawn_task(async move {
             let texts = |texts| {
                 Ok(Answer {
                     texts,
@@ -222,20 +239,20 @@ impl State {
                 }
             };
             // A closed channel means that the process is gone.
-            let _ = orders.send(Order::Answer { need, answer }).await;
+            let _ = orders.send(ShimOrder::Answer { need, answer }).await;
         });
-        if let Some(before) = self.directory.answering.replace(answering.abort_handle()) {
+        if let Some(before) = self.answering.replace(answering.abort_handle()) {
             before.abort();
         }
     }
 
     /// Tells the cell of this process what its chunks wait for.
-    fn waits(&self, id: ChildId) -> Waits {
-        let myself = self.myself.clone();
+    fn waits(cx: &Context, id: ChildId) -> Waits {
+        let myself = cx.myself.clone();
         Arc::new(move |failure| {
-            let flow = Flow {
+            let flow = Envelope {
                 id,
-                event: ChildEvent::ChunkWaits(failure),
+                event: ProcessEvent::ChunkWaits(failure.into()),
                 permit: None,
             };
             let _ = myself.cast(Message::Child(flow));
@@ -244,17 +261,18 @@ impl State {
 
     /// Completes a change by what the process does not know: the files that stay on a host, like variables that cannot leave their process; and
     /// after a cell or with a save point the newest files that it could see, when that is news.
-    pub(super) fn name_files(&mut self, delta: &mut RawDelta) {
-        let Some((files, folder)) = self.files() else {
+    pub(super) fn name_files(&mut self, cx: &Context, delta: &mut Capture) {
+        let Some((files, folder)) = self.files(cx) else {
             return;
         };
         let staying = files.staying(&folder).into_iter();
-        delta.pinned.extend(staying.map(|(path, host)| RawPinned {
-            name: Pinned::name_of_file(&path),
+        delta.pinned.extend(staying.map(|(path, host)| ReportedPin {
+            name: Pin::name_of_file(&path),
             type_name: "file".to_owned(),
             why: "it is on that host alone (NB0914)".to_owned(),
             home: Some(host),
             cell: Some(0),
+            kind: PinKind::File,
         }));
         let is_end = matches!(delta.of, Captured::Cell { .. });
         let is_record = |group: &Group| [SavePoint::KEY, Written::KEY].contains(&group.key.as_str());
@@ -262,12 +280,12 @@ impl State {
             return;
         }
         let newest = files.newest(&folder);
-        let is_news = newest > self.directory.named;
+        let is_news = newest > self.named;
         // Files that a running cell sends may fail without its process.
         if is_end {
-            files.writes(&self.identity.kernel.to_string(), false);
-            self.cell_notes().end(&self.identity.kernel.to_string());
-            self.directory.named = newest;
+            files.writes(&cx.session(), false);
+            CellNotes::of_node(&cx.services.spill).end(&cx.session());
+            self.named = newest;
         }
         if is_news {
             delta.groups.push(Group {

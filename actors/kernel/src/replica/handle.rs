@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nbos_objects::BlobId;
-use nbos_protocol::{KernelSpec, Membership, ReplicaInfo, Version};
+use nbos_protocol::internal::Specification;
+use nbos_protocol::{Membership, ReplicaInfo, Version};
 use ractor::rpc::CallResult;
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 
@@ -42,7 +43,8 @@ impl ReplicaHandle {
     }
 
     /// The kernel's directory or notebook has another path.
-    pub fn relocate(&self, spec: KernelSpec) {
+    #[doc(hidden)]
+    pub fn set_spec(&self, spec: Specification) {
         let _ = self.0.cast(Message::Relocated(Box::new(spec)));
     }
 

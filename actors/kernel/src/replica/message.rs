@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use nbos_mesh::{Delivery, NodeName, Responder};
+use nbos_mesh::internal::Caller;
+use nbos_mesh::{Delivery, NodeName};
 use nbos_objects::BlobId;
-use nbos_protocol::{Cursor, KernelSpec, Membership, ReplicaInfo};
-use nbos_python::{ChildId, Flow};
+use nbos_protocol::internal::{CodedError, KernelRequest, Specification};
+use nbos_protocol::{Cursor, Membership, ReplicaInfo};
+use nbos_python::ChildId;
+use nbos_python::internal::Envelope;
 use ractor::RpcReplyPort;
 
 use crate::core::{Event, PlannedStop, Suspension};
@@ -14,15 +17,15 @@ pub(super) enum Message {
     /// A request that came over the mesh.
     Delivery(Delivery),
     /// A gateway's question that has waited until the log here was up to date.
-    Question(super::questions::Question, Responder),
+    CaughtUp(KernelRequest, Caller),
     /// Something the core is to decide about.
     Event(Event),
     /// The Python child's doings.
-    Child(Flow),
+    Child(Envelope),
     /// The control state moved replicas.
     Members(Membership),
     /// The kernel's directory or notebook has another path.
-    Relocated(Box<KernelSpec>),
+    Relocated(Box<Specification>),
     /// The failure detector's view changed.
     PeersChanged,
     Tick,
@@ -34,7 +37,7 @@ pub(super) enum Message {
     Leased {
         asked: u64,
         msg_id: String,
-        lease: Result<super::gpus::Granted, nbos_protocol::Refusal>,
+        lease: Result<super::leases::Granted, CodedError>,
     },
     /// The directory of this process has what other hosts have. The text names what a cut cell has left there.
     FilesHere(ChildId, Option<String>),

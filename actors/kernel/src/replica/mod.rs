@@ -1,30 +1,25 @@
-//! The replica actor: performs what [`crate::core::Core`] decides.
+//! The replica actor: performs what [`crate::core::Core`] decides. `state` connects the core with the other modules, which are its parts.
 
 mod actor;
 mod clients;
+mod context;
 mod cuda;
 mod files;
-mod gpus;
 mod handle;
 mod heap;
 mod holders;
-mod images;
+mod leases;
 mod limits;
 mod log;
 mod message;
 mod peers;
-mod perform;
-mod priority;
 mod process;
-mod progress;
-mod questions;
-mod renamed;
 mod sleep;
 mod span;
 mod spill;
+mod state;
 mod storage;
 mod supply;
-mod suspension;
 mod usage;
 mod waste;
 
@@ -34,12 +29,13 @@ use nbos_files::Files;
 use nbos_gpu::Gpus;
 use nbos_mesh::{Mesh, NodeName};
 use nbos_objects::Objects;
-use nbos_protocol::{KernelId, KernelSpec, Member, Membership};
+use nbos_protocol::internal::Specification;
+use nbos_protocol::{KernelId, Member, Membership};
 use nbos_python::{Guard, Options, Pythons, WarmPool};
 
 use crate::state::ReplicaNumber;
 
-pub use actor::spawn;
+pub use actor::start_replica;
 pub use handle::ReplicaHandle;
 pub use holders::{Holder, Holders};
 pub use limits::KernelLimits;
@@ -72,12 +68,12 @@ pub struct HostServices {
     pub options: Options,
 }
 
-/// Which replica this is.
+/// One replica, as the control state assigns it to a host.
 #[derive(Clone, Debug)]
-pub struct Identity {
+pub struct Assignment {
     pub kernel: KernelId,
     pub replica: ReplicaNumber,
-    pub spec: KernelSpec,
+    pub spec: Specification,
     pub membership: Membership,
     /// Members of the group at its birth; a replica among them may form it.
     pub founders: Vec<Member>,

@@ -7,17 +7,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use nbos_consensus::{GroupId, Groups, LogIndex, ReplicaId};
+use nbos_consensus::{Group, GroupId, Groups, LogIndex, ReplicaId};
 use nbos_objects::BlobId;
 use nbos_protocol::{CellSeq, KernelId, ReplicaInfo};
-use nbos_supervision::ScopedTask;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, broadcast};
 
-use super::actor::{State, now};
-use super::message::Message;
-use crate::core::{Attendance, Event, HistoryBounds, Micros};
+use super::context::Context;
+use crate::core::{Event, HistoryBounds, Micros};
 use crate::state::ReplicaNumber;
 
 /// Offers that wait for the host. A replica repeats an offer that was lost.
@@ -117,70 +114,32 @@ impl Sleepers {
     }
 }
 
-impl State {
-    /// Comes before the core's first event.
-    pub(super) fn go_on_sleeping(&mut self) {
-        let note = fs::read(self.services.sleepers.note(self.identity.kernel, self.identity.replica));
-        if let Ok(Ok((since, cells))) = note.map(|note| serde_json::from_slice(&note)) {
-            self.group.allow_dormancy(true);
-            self.services.sleepers.freed.notify_one();
-            self.step(Event::Slept {
-                since,
-                cells: CellSeq(cells),
-            });
-        }
-    }
+/// Comes before the core's first event.
+pub(super) fn go_on_sleeping(cx: &Context, group: &Group) -> Option<Event> {
+    let note = fs::read(cx.services.sleepers.note(cx.identity.kernel, cx.identity.replica));
+    let (since, cells) = serde_json::from_slice(&note.ok()?).ok()?;
+    group.allow_dormancy(true);
+    cx.services.sleepers.freed.notify_one();
+    Some(Event::Slept {
+        since,
+        cells: CellSeq(cells),
+    })
+}
 
-    pub(super) fn fall_asleep(&self, since: Micros, cells: CellSeq) {
-        tracing::info!("session sleeps");
-        let sleepers = &self.services.sleepers;
-        self.group.allow_dormancy(true);
-        sleepers.freed.notify_one();
-        self.note_python(nbos_supervision::Status::Stopped, None);
-        let note = sleepers.note(self.identity.kernel, self.identity.replica);
-        let file = nbos_private::make_dir(&sleepers.dir).and_then(|()| nbos_private::create(&note));
-        if let Err(error) = file.and_then(|mut file| file.write_all(format!("[{since}, {}]", cells.0).as_bytes())) {
-            tracing::warn!(%error, "the session will wake when this node starts again");
-        }
+pub(super) fn fall_asleep(cx: &Context, group: &Group, since: Micros, cells: CellSeq) {
+    tracing::info!("session sleeps");
+    let sleepers = &cx.services.sleepers;
+    group.allow_dormancy(true);
+    sleepers.freed.notify_one();
+    cx.note_python(nbos_supervision::Status::Stopped, None);
+    let note = sleepers.note(cx.identity.kernel, cx.identity.replica);
+    let file = nbos_private::make_dir(&sleepers.dir).and_then(|()| nbos_private::create(&note));
+    if let Err(error) = file.and_then(|mut file| file.write_all(format!("[{since}, {}]", cells.0).as_bytes())) {
+        tracing::warn!(%error, "the session will wake when this node starts again");
     }
+}
 
-    pub(super) fn wake(&self) {
-        self.group.allow_dormancy(false);
-        self.services
-            .sleepers
-            .forget(self.identity.kernel, self.identity.replica);
-    }
-
-    /// Comes after each step.
-    pub(super) fn set_alarm(&mut self) {
-        let alarm = self.core.alarm(self.attendance());
-        if let Some(at) = alarm.filter(|at| self.alarm.as_ref().is_none_or(|(set, _)| at < set)) {
-            let pause = Duration::from_micros(at.saturating_sub(now()));
-            let timer = self.pipe(tokio::time::sleep(pause).map(|()| Message::Alarm));
-            self.alarm = Some((at, ScopedTask::new(timer)));
-        }
-    }
-
-    pub(super) fn ring(&mut self) {
-        self.alarm = None;
-        self.step(Event::Alarm(self.attendance()));
-    }
-
-    /// None unless the replica may end now.
-    pub(super) fn summary(&self) -> Option<Summary> {
-        self.core.may_hibernate(self.attendance()).then(|| Summary {
-            info: self.info(),
-            blobs: self.core.state().manifest().blobs().into_iter().collect(),
-        })
-    }
-
-    fn attendance(&self) -> Attendance {
-        if self.outbox.has_subscribers() || !self.spill.is_empty() {
-            Attendance::Clients
-        } else if !self.tickets.is_empty() || !self.group.is_dormant() {
-            Attendance::Traffic
-        } else {
-            Attendance::None
-        }
-    }
+pub(super) fn wake(cx: &Context, group: &Group) {
+    group.allow_dormancy(false);
+    cx.services.sleepers.forget(cx.identity.kernel, cx.identity.replica);
 }

@@ -19,7 +19,7 @@ mod restarted;
 mod save_point;
 mod seeded;
 mod state_scrubbed;
-mod stored;
+pub(crate) mod stored;
 mod work;
 
 use nbos_protocol::{CellSeq, Epoch, Pinned, Version};
@@ -37,7 +37,7 @@ pub(crate) use history::{
     CHECKOUT, Cause, CellNote, History, HistoryAct, HistoryTrimmed, NewPoint, NoTarget, Point, Report, Room, Size,
     checkout_marker, is_beyond_outputs,
 };
-pub(crate) use manifest::Manifest;
+pub(crate) use manifest::{Entry, Manifest};
 pub(crate) use outcomes::{NumberedOutput, Outcome, Outcomes};
 pub(crate) use permit::{Granted, PermitId, PermitRenewed};
 pub(crate) use restarted::Restarted;

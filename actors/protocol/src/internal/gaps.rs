@@ -39,17 +39,6 @@ pub struct Unfinished {
     pub can_resume: bool,
 }
 
-/// Asks a replica for the gaps of its session, at a point or as it is. From [`Level::GAPS`](crate::Level::GAPS) on.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct GapsRequest {
-    pub at: Option<String>,
-}
-
-impl GapsRequest {
-    /// The number in front of a request, as [`SessionRequest::TAG`](crate::SessionRequest::TAG).
-    pub const TAG: u32 = 251;
-}
-
 /// The gaps, or why this replica gives none.
 pub type GapsReply = Result<Gaps, crate::SessionReply>;
 

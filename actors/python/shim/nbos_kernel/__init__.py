@@ -5,6 +5,9 @@ stream socket (the side channel) to the replica that started it. After every ``e
 it sends the *delta* of the cell: the groups of variables that changed, each as one opaque pickle.
 On a standby the same process installs deltas that were captured elsewhere.
 
+Notebooks are offered ``__all__``, ``simulated`` and ``callbacks``, as ``tests/offered.txt`` lists them. No other module is offered,
+although released ones can still be imported. A new module goes into ``internal/``.
+
 Files that others name, and that therefore lie in no folder:
 
 - ``__main__``   starts a kernel; ``zygote`` imports once and forks kernels. The node runs both.
@@ -23,8 +26,7 @@ The folders. Each imports from those above it only; a test compares the imports 
 - ``project/``   the files that cells write, where hosts have disks of their own
   - ``directory``        what changed below the working directory, and what came from elsewhere
   - ``courier``          sends files while their cell runs; ``ripeness``  which of them are finished
-  - ``disks``            which files only this host has; ``renames``  where the files of stored objects are after a rename
-  - ``identity``         which file a path or an object means
+  - ``disks``            which files only this host has
   - ``tree``             one look at all that is there; ``watch``  which files have changed, beside many
 - ``packages/``  what notebooks install, which belongs to their project
   - ``environment``      the virtual environment over the cluster's, and how a process takes it on; ``installed``  what is in it
@@ -45,7 +47,6 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``setting``          what each piece of it can be asked, and rows for most pieces; ``places``  those that share objects with variables
   - ``ambient``          plain data of the process: ``environment``, ``paths``, ``formats`` of files, ``sources`` of code made at run time,
     random ``generators``, switches of the ``process``; ``collector``  holds the garbage collector off
-  - ``opened``           the files that stored objects have open, so that each gets its own again
   - ``visible``          ``CUDA_VISIBLE_DEVICES``: the numbers that the notebook writes there, and the libraries that read it
   - ``imports``          installed modules that the notebook loaded; ``module_table``  those that it blocked or took out
   - ``modules``          modules that are its own and travel by value
@@ -90,6 +91,12 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``history_magics``   help for ``%undo`` and its relatives, which the replica answers
   - ``cuda_watch``       tells when CUDA has started, found no GPU or failed; ``gpu_magic``  help for ``%%gpu`` and ``%gpu``
   - ``debugger``         debugpy, loaded only when a client debugs; ``comm_routes``  which shell gets the messages of a widget
+
+A folder in ``internal/`` has the place of its namesake in that order:
+
+- ``project/``   ``identity``  which file a path or an object means; ``renames``  where the files of stored objects are after a rename
+- ``settings/``  ``opened``  the files that stored objects have open, so that each gets its own again
+- ``graph/``     ``stale``  the variables whose capture has failed
 """
 
 from nbos_kernel.forks import fork_index

@@ -28,11 +28,11 @@ def imports(tree: ast.AST) -> Iterator[str]:
 def test_folders_import_in_one_direction() -> None:
     wrong = []
     for path in PACKAGE.rglob("*.py"):
-        own = path.relative_to(PACKAGE).parts[0].removesuffix(".py")
+        own = path.relative_to(PACKAGE).as_posix().removeprefix("internal/").split("/")[0].removesuffix(".py")
         if own == "__init__":
             continue
         for name in imports(ast.parse(path.read_text())):
-            other = name.split(".")[1]
+            other = name.replace(".internal.", ".").split(".")[1]
             if other in ORDER and ORDER.index(other) > ORDER.index(own):
                 wrong.append(f"{path.relative_to(PACKAGE)} imports {name}")
     assert wrong == []
@@ -40,4 +40,4 @@ def test_folders_import_in_one_direction() -> None:
 
 def test_every_folder_has_its_place() -> None:
     found = {path.name.removesuffix(".py") for path in PACKAGE.iterdir() if path.name not in ("__init__.py", "__pycache__")}
-    assert found == set(ORDER)
+    assert found == {*ORDER, "internal"}

@@ -73,6 +73,15 @@ def test_only_a_cell_that_needs_a_live_history_is_sent_to_it(session: Moving) ->
     assert "NB0908: the history of variable 'loss'" in refused.evalue and "lives on host" in refused.evalue
 
 
+def test_a_history_has_its_kind_on_every_host_and_the_reason_that_old_formats_know(session: Moving) -> None:
+    session.run("loss = model(x).sum()")
+    pin = session.manifest.pinned["loss"]
+    assert pin["kind"] == "autograd" and pin["why"].startswith("its history, through which gradients flow")
+    session.move()
+    session.run("loss = [loss]")
+    assert session.manifest.pinned["loss"]["kind"] == "autograd"
+
+
 def test_a_live_history_works_when_the_session_is_back(session: Moving) -> None:
     session.run("loss = model(x).sum()")
     session.move()

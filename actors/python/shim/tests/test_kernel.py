@@ -187,6 +187,22 @@ def test_threads_and_tasks_of_the_notebook_are_watched(child: Child) -> None:
     assert "box" in names(child.execute("await asyncio.sleep(0.2)").delta)
 
 
+def test_the_replica_says_which_pins_are_files(child: Child) -> None:
+    for files in (["./big.bin"], []):
+        child.send({"t": "touches", "id": 1, "code": "path = 'big.bin'", "of": ["./big.bin"], "files": files})
+        assert child.frame()[0]["names"] == files
+
+
+def test_the_replica_says_which_notices_of_files_come_with_every_cell(child: Child) -> None:
+    told = {"nbos": {"files": ["NB0938: once", "always"], "repeated": ["always"]}}
+    said = ""
+    for _ in range(2):
+        message = child.client.session.msg("execute_request", {"code": "1", "silent": False}, metadata=told)
+        child.client.shell_channel.send(message)
+        said += child.result(message["header"]["msg_id"]).stderr
+    assert (said.count("once"), said.count("always")) == (1, 2)
+
+
 def test_what_is_pinned_is_named_once(child: Child) -> None:
     first = child.execute("import socket; gen = socket.socket(); d = {'deep': [gen]}; fine = [1]")
     assert "NB0901" in first.stderr and "'gen'" in first.stderr and "socket" in first.stderr

@@ -9,7 +9,7 @@ import pytest
 import nbos_kernel.graph.pickler  # noqa: F401 - it loads the rare settings
 from nbos_kernel.settings.ambient import providers
 from nbos_kernel.settings.libraries import libraries
-from nbos_kernel.settings.opened import Opened
+from nbos_kernel.internal.settings.opened import Opened
 from nbos_kernel.settings.places import PLACE_PREFIX, Places, Scope
 from nbos_kernel.settings.registries import registries
 from nbos_kernel.settings.setting import Setting, Switches, Value

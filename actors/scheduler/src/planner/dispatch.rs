@@ -7,7 +7,8 @@ use nbos_control::internal::ControlCommand;
 use nbos_control::{Duty, KernelRecord, Outcome, ScaleCommand};
 use nbos_mesh::NodeName;
 use nbos_policy::Why;
-use nbos_protocol::{KernelId, ReplicaInfo, ReplicaReply, ReplicaRequest};
+use nbos_protocol::internal::{KernelReply, KernelRequest};
+use nbos_protocol::{KernelId, ReplicaInfo};
 use nbos_supervision::SpawnTask as _;
 use ractor::ActorCell;
 
@@ -138,8 +139,8 @@ async fn dismiss(scheduler: Arguments, host: NodeName) {
 
 /// An executor that runs a cell, has something at work beside its cells, or cannot give up its role, keeps it: the next cell runs where it is.
 async fn hand_over(scheduler: Arguments, kernel: KernelId, host: NodeName) {
-    let asked = mover::ask(&scheduler, kernel, &host, &ReplicaRequest::Seat, HANDOVER_WITHIN).await;
-    if let Some(ReplicaReply::Refused(refusal)) = asked {
+    let asked = mover::ask(&scheduler, kernel, &host, &KernelRequest::Seat, HANDOVER_WITHIN).await;
+    if let Some(KernelReply::Refused(refusal)) = asked {
         tracing::debug!(%kernel, %host, %refusal, "executor's role stays");
     }
 }

@@ -19,10 +19,10 @@ use nbos_mesh::{Mesh, NodeName};
 use nbos_policy::{
     Action, Bounds, Documented, DocumentedOptions, Event, HostId, KernelNo, Micros, NotPlaced, Own, OwnOptions, Policy,
 };
-use nbos_protocol::internal::Specification;
+use nbos_protocol::internal::{RelocationRequest, Specification};
 use nbos_protocol::rules::{Prices, Rules};
 use nbos_protocol::time::now_us;
-use nbos_protocol::{GpuOptions, KernelId, Relocate};
+use nbos_protocol::{GpuOptions, KernelId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -218,7 +218,7 @@ impl Planner {
     }
 
     /// A cell waits for GPUs that none of its kernel's hosts has.
-    pub(crate) fn hear(&self, scheduler: &Arguments, control: &ControlState, relocate: &Relocate) {
+    pub(crate) fn hear(&self, scheduler: &Arguments, control: &ControlState, relocate: &RelocationRequest) {
         let mut state = self.0.state.lock();
         if !control.kernels.contains_key(&relocate.kernel) {
             return;
@@ -227,7 +227,7 @@ impl Planner {
         state.waits.insert(relocate.kernel, Instant::now());
         let event = Event::CellWaits {
             kernel: KernelNo(state.observer.kernels.of(&relocate.kernel)),
-            gpus: relocate.gpus,
+            gpus: relocate.wish.count,
         };
         self.step(&mut state, &event);
         self.0.wake.notify_one();

@@ -16,7 +16,7 @@ impl Core {
                        you run it again";
             self.fail(
                 request,
-                Failure::Refused(ErrorCode::ForeignKernelLost.refusal(why)),
+                Failure::Refused(ErrorCode::ForeignKernelLost.error(why)),
                 actions,
             );
         }

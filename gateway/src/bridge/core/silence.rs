@@ -1,8 +1,8 @@
 //! Clients wait longer than their patience while a cell of theirs can still go on, and they are told why.
 
 use nbos_mesh::NodeName;
-use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
-use nbos_protocol::{Epoch, Refusal};
+use nbos_protocol::Epoch;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 
 use super::Core;
 use crate::bridge::event::{Action, Millis, Notice};
@@ -22,14 +22,11 @@ pub(super) struct Silence {
 
 impl Core {
     /// A standby has refused a subscription. It may be waiting for the silent host of the running cell, and that wait has an end.
-    pub(super) fn standby_says(&mut self, now: Millis, refusal: &Refusal, actions: &mut Vec<Action>) {
-        let CodedError {
-            code: code @ ErrorCode::HostSilent,
-            message: text,
-        } = refusal.coded()
-        else {
+    pub(super) fn standby_says(&mut self, now: Millis, refusal: &CodedError, actions: &mut Vec<Action>) {
+        let (code, text) = (refusal.code, &refusal.message);
+        if code != ErrorCode::HostSilent {
             return;
-        };
+        }
         self.pending.excuse_all(now);
         let epoch = self.stream.newest_epoch();
         let (since, _) = *self.silence.since.get_or_insert((now, epoch));

@@ -99,7 +99,7 @@ fn subscribed() -> Core {
 }
 
 fn hello(epoch: u64) -> Answer {
-    Answer::Reply(ReplicaReply::Subscribed {
+    Answer::Reply(KernelReply::Subscribed {
         epoch: Epoch(epoch),
         status: ExecutionState::Busy,
     })
@@ -133,7 +133,7 @@ fn when_the_executor_dies_a_standby_is_sent_the_unanswered_cell_at_once() {
         2,
         Event::Submitted {
             ticket,
-            answer: Answer::Reply(ReplicaReply::Accepted),
+            answer: Answer::Reply(KernelReply::Accepted),
         },
     );
     let mut peers = all_up();
@@ -141,7 +141,7 @@ fn when_the_executor_dies_a_standby_is_sent_the_unanswered_cell_at_once() {
     let actions = core.step(50, Event::Peers(peers));
     let (ticket, at) = subscribe(&actions).unwrap();
     assert_eq!(at, host(1));
-    let redirect = Answer::Reply(ReplicaReply::Redirect { executor: host(0) });
+    let redirect = Answer::Reply(KernelReply::Redirect { executor: host(0) });
     let actions = core.step(
         51,
         Event::Subscribed {
@@ -268,7 +268,7 @@ fn control_overtakes_waiting_cells() {
         2,
         Event::Submitted {
             ticket,
-            answer: Answer::Reply(ReplicaReply::Accepted),
+            answer: Answer::Reply(KernelReply::Accepted),
         },
     );
     assert_eq!(submits(&actions).remove(0).2, "i");
@@ -320,7 +320,7 @@ fn a_bridge_outlives_its_clients_while_a_cell_is_unanswered() {
         2,
         Event::Submitted {
             ticket,
-            answer: Answer::Reply(ReplicaReply::Accepted),
+            answer: Answer::Reply(KernelReply::Accepted),
         },
     );
     core.step(
@@ -364,7 +364,7 @@ fn after_a_restart_nothing_old_is_sent_again_but_its_reply_passes() {
         2,
         Event::Submitted {
             ticket,
-            answer: Answer::Reply(ReplicaReply::Accepted),
+            answer: Answer::Reply(KernelReply::Accepted),
         },
     );
     core.step(3, Event::Restarted);
@@ -379,7 +379,7 @@ fn a_cell_of_a_kernel_that_is_not_replicated_goes_to_no_second_process() {
     let mut core = subscribed();
     core.step(0, Event::Foreign);
     let sent = submits(&send(&mut core, 1, "a", "execute_request"));
-    let answer = Answer::Reply(ReplicaReply::Accepted);
+    let answer = Answer::Reply(KernelReply::Accepted);
     core.step(
         2,
         Event::Submitted {
@@ -395,7 +395,7 @@ fn a_cell_of_a_kernel_that_is_not_replicated_goes_to_no_second_process() {
     let (ticket, _) = again.unwrap();
     let answer = hello(2);
     let actions = core.step(5_001, Event::Subscribed { ticket, answer });
-    let is_told = |action: &&Action| matches!(action, Action::Fail { failure: Failure::Refused(why), .. } if why.code == nbos_protocol::Code::ForeignKernelLost);
+    let is_told = |action: &&Action| matches!(action, Action::Fail { failure: Failure::Refused(why), .. } if why.code == nbos_protocol::internal::ErrorCode::ForeignKernelLost);
     assert_eq!(
         (submits(&actions).len(), actions.iter().filter(is_told).count()),
         (0, 1)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use nbos_objects::{BlobId, Buffer};
-use nbos_protocol::{JupyterMessage, Version};
+use nbos_protocol::{JupyterMessage, Level, Version};
 use nbos_python::Group;
 use proptest::prelude::*;
 
@@ -64,7 +64,8 @@ fn run(state: &mut KernelState, point: Option<NewPoint>, delta: Delta, history: 
         history,
     }));
     for command in [started, finished] {
-        let command = Command::decode(&command.encode()).expect("a command reads back");
+        assert_eq!(Command::decode(&command.encode_at(Level::RULES)).as_ref(), Ok(&command));
+        let command = Command::decode(&command.encode_at(Level::GAPS)).expect("a command reads back");
         assert_ne!(state.apply(&command), Applied::Stale);
     }
 }
@@ -141,7 +142,10 @@ proptest! {
             prop_assert_eq!(state.manifest().kept_bytes(), 100 * needed.len() as u64);
             prop_assert_eq!(state.manifest().blobs(), needed, "invariant 15");
             // A snapshot counts all bytes anew.
-            prop_assert_eq!(&KernelState::decode(&state.encode()).expect("a snapshot reads back"), &state);
+            for (level, format) in [(Level::RULES, 3), (Level::GAPS, 4)] {
+                let bytes = state.encode_at(level);
+                prop_assert_eq!((bytes[1], &KernelState::decode(&bytes).expect("a snapshot reads back")), (format, &state));
+            }
         }
     }
 }

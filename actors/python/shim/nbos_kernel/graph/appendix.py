@@ -19,7 +19,7 @@ from nbos_kernel.graph.groups import Group, class_member, in_order, walk_one
 from nbos_kernel.graph.pickler import Reference
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker
-from nbos_kernel.objects.pins import BOOK, HISTORY
+from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.objects.segments import Cutter
 from nbos_kernel.wire.chunks import Chunks, Layout
 from nbos_kernel.wire.delta import Packed, pack
@@ -170,7 +170,7 @@ class Appendices:
             if other is not None and other is not group and (len(other.members) > 1 or any(other is it for it, _ in self._bases)):
                 raise _Refused
         if names or base.appended:
-            if base.packed is None or any(pin.why != HISTORY for pin in base.pins):
+            if base.packed is None or any(pin.kind != "autograd" for pin in base.pins):
                 raise _Refused
             if not all(map(self._cutter.store.has, base.packed.buffers)):
                 raise _Refused
@@ -203,7 +203,7 @@ class Appendices:
         groups.owner.update(dict.fromkeys(facts.tokens, group))
         group.facts.merge(facts)
         group.flat = None
-        pinned = {name: pin for (name, _), pin in sorted(payload.pins.items(), key=lambda it: it[1].why != HISTORY)}
+        pinned = {name: pin for (name, _), pin in sorted(payload.pins.items(), key=lambda it: it[1].kind != "autograd")}
         group.pins = list({pin.id: pin for pin in (*base.pins, *payload.pins.values())}.values())
         group.pinned_names = sorted([*(it for it in base.pinned_names if it[0] not in variables), *pinned.items()], key=lambda it: it[0])
         groups.repin(group)

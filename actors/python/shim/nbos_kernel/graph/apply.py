@@ -25,6 +25,7 @@ from nbos_kernel.graph.postponed import WAITING, Received, Waiting, must_wait, s
 from nbos_kernel.graph.replaced import let_go, quietly
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker
+from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import SHARED_BYTES
@@ -37,7 +38,6 @@ from nbos_kernel.packages import environment
 from nbos_kernel.packages.parcel import KEY_PREFIX as PACKAGE
 from nbos_kernel.settings import collector, history, imports
 from nbos_kernel.settings.generators import KEYS as GENERATORS
-from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.settings.places import COLLECTOR, is_place
 from nbos_kernel.settings.torch_options import neutral
 from nbos_kernel.settings.visible import VISIBLE, Postponed
@@ -377,7 +377,7 @@ class Apply:
         for group in header["failed"]:
             deferred.arrived(group["key"], group["names"])
             for name in group["names"]:
-                self._leave(name, absent(name, "object", group["why"]))
+                self._leave(name, absent(name, "object", group["why"], is_lost=True))
 
     def _leave(self, name: str, placeholder: Placeholder) -> None:
         group = self._session.groups.by_member.get(name)
@@ -390,7 +390,7 @@ class Apply:
         """A placeholder for each pinned variable that no group brought and that we do not have."""
         for entry in pinned:
             if entry["name"].isidentifier() and entry["name"] not in self._session.namespace:
-                self._place(entry["name"], absent(entry["name"], entry["type"], entry["why"]))
+                self._place(entry["name"], Placeholder(Pin("", entry["name"], entry["type"], entry["why"], kind=entry["kind"])))
 
 
 @contextlib.contextmanager

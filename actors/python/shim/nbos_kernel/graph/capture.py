@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import pickle
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from types import ModuleType
 from typing import Any
@@ -30,7 +30,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
 from nbos_kernel.objects.filling import FILLING
-from nbos_kernel.objects.pins import BOOK, HISTORY, is_absent
+from nbos_kernel.objects.pins import BOOK, is_absent
 from nbos_kernel.settings import collector, history
 from nbos_kernel.settings.places import CALLBACKS, Scope
 from nbos_kernel.wire.chunks import Interrupted
@@ -45,7 +45,7 @@ FULL_PASS = 0.0007
 LEARN = 0.010
 
 
-# Begins the names of files among what is pinned: `FILE` in `actors/protocol/src/info.rs`.
+# The names of pinned files begin so. This released name is not used here, because the replica says which pins are files.
 FILE = "./"
 
 
@@ -100,9 +100,9 @@ class Capture:
         if session.groups.unknown:
             session.learn_those(session.groups.closure([it for it in session.places.now if it.startswith(CALLBACKS)], set()))
 
-    def hear(self, news: list[str]) -> None:
+    def hear(self, news: list[str], repeated: Container[str] = ()) -> None:
         """What became of files since the last cell."""
-        for text in self._session.project.fresh(news):
+        for text in self._session.project.fresh(news, repeated):
             _warn(text)
 
     def deferred(self) -> list[str]:
@@ -262,10 +262,9 @@ class Capture:
             session.codec.check = None
         return self._end_look(delta), True
 
-    def touches(self, code: str, of: list[str]) -> list[str]:
+    def touches(self, code: str, of: list[str], files: Container[str] = ()) -> list[str]:
         """Tells, on any thread and without running the code, which of these names it can touch: of files, those whose names it has."""
-        files = [name for name in of if name.startswith(FILE)]
-        named = [name for name in files if name.rpartition("/")[2] in code]
+        named = [name for name in of if name in files and name.rpartition("/")[2] in code]
         others = [name for name in of if name not in files]
         found = self._reaches(code) if others else None
         if found is None:
@@ -294,9 +293,9 @@ class Capture:
     def _but_idle_histories(self, code: str, names: list[str], reads: set[str]) -> list[str]:
         """Without the variables of which all travels but the history of a tensor, if the code has no use for that."""
         groups = list(self._session.groups.with_pins.values())
-        reasons = {name: entry["why"] for name, entry in BOOK.received()}  # also of groups that have not arrived here
-        reasons.update((name, pin.why) for group in groups for name, pin in group.pinned_names)
-        idle = {name for name, why in reasons.items() if why == HISTORY} - reads
+        kinds = {name: entry["kind"] for name, entry in BOOK.received()}  # also of groups that have not arrived here
+        kinds.update((name, pin.kind) for group in groups for name, pin in group.pinned_names)
+        idle = {name for name, kind in kinds.items() if kind == "autograd"} - reads
         if idle:
             with suppress(SyntaxError, ValueError, RecursionError):
                 idle -= histories.used(code, TransformerManager().transform_cell)
@@ -520,7 +519,7 @@ class Capture:
             for name, pin in group.pinned_names:
                 if history.OUTPUT_NAME.match(name) or name in entries:
                     continue
-                if pin.why == HISTORY and BOOK.owned(pin.id) is None and not BOOK.is_alive_elsewhere(name):
+                if pin.kind == "autograd" and BOOK.owned(pin.id) is None and not BOOK.is_alive_elsewhere(name):
                     continue  # no cell can be sent to it, and its variable is whole
                 entries[name] = BOOK.entry(name, pin)
                 mark = f"{name}\0{pin.id}"
@@ -531,7 +530,7 @@ class Capture:
             if is_absent(self._session.namespace.get(name)):
                 entries.setdefault(name, received)
         for entry in fresh:
-            if entry["home"] is None and entry["why"] != HISTORY:
+            if entry["home"] is None and entry["kind"] != "autograd":
                 _warn(f"NB0901: variable '{entry['name']}' stays on this host: its {entry['type']} cannot be replicated ({entry['why']})")
         return [entries[name] for name in sorted(entries)]
 

@@ -23,8 +23,8 @@ from nbos_kernel.graph.pickler import (
     Variable,
 )
 from nbos_kernel.graph.salvage import Salvager
-from nbos_kernel.graph.stale import passes
 from nbos_kernel.graph.walk import Facts
+from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.kinds import classes
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder

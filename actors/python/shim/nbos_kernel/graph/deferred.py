@@ -13,8 +13,6 @@ from nbos_kernel.objects.pins import absent, describe, is_absent, pin_of
 from nbos_kernel.settings.history import OUTPUT_NAME
 
 ARRIVING = "NB0907: it has not arrived on this host yet; run the cell again"
-# The replica gives this code as the reason when no host has a chunk of a group any more.
-_LOST = "NB0801"
 # Names through which a cell reaches outputs.
 _OUTPUTS = frozenset({"Out", "_oh", "_", "__", "___"})
 
@@ -55,7 +53,7 @@ class Deferred:
         """What the cell is to be told of those variables whose bytes exist nowhere any more. A placeholder cannot say it by itself to code
         that only checks its type."""
         missing = [name for name in names - self._told if is_absent(namespace.get(name))]
-        lost = sorted(name for name in missing if _LOST in pin_of(namespace[name]).why)
+        lost = sorted(name for name in missing if pin_of(namespace[name]).is_lost)
         self._told.update(lost)
         return [describe(pin_of(namespace[name])) for name in lost]
 

@@ -31,8 +31,8 @@ from nbos_kernel.graph.groups import (
     walk_one,
 )
 from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.stale import passes
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
+from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.objects.segments import Cutter, remember
@@ -75,7 +75,7 @@ class Look:
         self._failed_classes: dict[str, str] = {}
         # Members whose capture has failed for a reason that passes, and the last such reason.
         self._unsent: set[str] = set()
-        self._why = ""
+        self._was_interrupted = False
         # Names that are stale or pinned although they could be replicated: the next look must try again.
         self.again: set[str] = set()
 
@@ -368,7 +368,7 @@ class Look:
         if not passes(error) or (is_interrupt and self._give_way):
             return False
         self._unsent.update(members)
-        self._why = INTERRUPTED if is_interrupt else NO_MEMORY
+        self._was_interrupted = is_interrupt
         return True
 
     def _keep_stored(self, walked: Container[str]) -> None:
@@ -381,16 +381,17 @@ class Look:
         if not session.stale.is_understood:
             for group in list(groups.stale.values()):
                 groups.remove(group)
+        why = INTERRUPTED if self._was_interrupted else NO_MEMORY
         for name in sorted(names):
             session.bindings.note(name, id(session.namespace[name]))
             if name not in groups.by_member:
-                (pinned,) = self._stand_ins(Group(name, (name,), Facts()), session.namespace, self._why)
+                (pinned,) = self._stand_ins(Group(name, (name,), Facts()), session.namespace, why)
                 pinned.stale_since = cell
                 groups.add(pinned)
             elif not self._give_way:
-                session.stale.news[name] = f"NB0901: the newest value of '{name}' is on this host only for now ({self._why})"
+                session.stale.news[name] = f"NB0901: the newest value of '{name}' is on this host only for now ({why})"
         # A lack of memory may last, so only cells that use these variables wait for another attempt.
-        if self._why == INTERRUPTED:
+        if self._was_interrupted:
             self.again |= names
 
     def _stand_ins(self, group: Group, values: dict[str, Any], why: str) -> list[Group]:

@@ -42,7 +42,7 @@ from nbos_kernel.objects import codes, originals, rebuild
 from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
 from nbos_kernel.objects.kind import Kind, known
 from nbos_kernel.objects.originals import ORIGINALS
-from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, Recipe, absent, pin_of, recipe_of
+from nbos_kernel.objects.pins import BOOK, Pin, PinKind, Placeholder, Recipe, absent, pin_of, recipe_of
 from nbos_kernel.objects.segments import Cutting, Stored
 from nbos_kernel.objects.singletons import Singletons
 
@@ -168,9 +168,9 @@ class StatePickler(cloudpickle_package.Pickler):
         own = self.singleton(obj)
         return self.pin(obj, why) if own is None else own
 
-    def pinned(self, obj: Any, why: str) -> Pin:
+    def pinned(self, obj: Any, why: str, kind: PinKind = "object") -> Pin:
         """The pin of an object that stays here."""
-        return self.note(BOOK.pin(obj, self.name, " ".join(why.split())[:_WHY_LENGTH]))
+        return self.note(BOOK.pin(obj, self.name, " ".join(why.split())[:_WHY_LENGTH], kind))
 
     def note(self, pin: Pin) -> Pin:
         """A pin below the variable that is being pickled."""

@@ -46,7 +46,9 @@ class Salvager(_Base):
     def lost(self, error: BaseException, recipe: Recipe) -> Placeholder:
         """What stands for an object that could not be made. It is not the pinned object that it needs: its home must not
         put that one in its place."""
-        return absent(self._name, "object", str(error) if isinstance(error, PinnedError) else f"{type(error).__name__}: {error}", recipe)
+        if isinstance(error, PinnedError):
+            return absent(self._name, "object", str(error), recipe, is_lost=error.pin is not None and error.pin.is_lost)
+        return absent(self._name, "object", f"{type(error).__name__}: {error}", recipe)
 
     def recipe(self, made: Any) -> Recipe:
         """How to write an object that has its content so far."""
@@ -66,8 +68,8 @@ def _making(opcode: bytes, arguments: int) -> None:
         recipe = Recipe(maker, given) if opcode == pickle.REDUCE else Recipe(rebuild.new, (maker, given, *parts[2:]))
         depth = len(self.stack) - arguments
         if isinstance(maker, Placeholder) or opcode == pickle.REDUCE and _fills_unread(maker, given):
-            why = pin_of(maker if isinstance(maker, Placeholder) else given[0]).why
-            self.stack[depth:] = [absent(self._name, "object", why, recipe)]
+            cause = pin_of(maker if isinstance(maker, Placeholder) else given[0])
+            self.stack[depth:] = [absent(self._name, "object", cause.why, recipe, is_lost=cause.is_lost)]
             return
         try:
             original(self)

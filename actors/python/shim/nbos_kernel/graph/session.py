@@ -14,14 +14,14 @@ from nbos_kernel.graph.codec import Codec
 from nbos_kernel.graph.deferred import Deferred
 from nbos_kernel.graph.groups import CLASS_PREFIX, Group, Groups, is_class
 from nbos_kernel.graph.names import Bindings
-from nbos_kernel.graph.stale import Stale
 from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
+from nbos_kernel.internal.graph.stale import Stale
 from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import nans
-from nbos_kernel.objects.pins import BOOK, HISTORY, Pin, pin_of
+from nbos_kernel.objects.pins import BOOK, Pin, pin_of
 from nbos_kernel.packages.baggage import Baggage
 from nbos_kernel.project.directory import Project
 from nbos_kernel.settings.ambient import providers
@@ -150,7 +150,7 @@ class Session:
             below = [owned[token] for token in facts.tokens if token in owned]
             below += [pin_of(it) for it in facts.stand_ins if pin_of(it).id in wanted]
             if below:
-                found.append((name, min(below, key=lambda pin: pin.why == HISTORY)))
+                found.append((name, min(below, key=lambda pin: pin.kind == "autograd")))
         return sorted(found, key=lambda item: item[0])
 
     def _by_name(self) -> dict[str, Any]:

@@ -7,11 +7,11 @@ import os
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.project import renames
+from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import paths
 from nbos_kernel.objects.kind import Found, Kind
 from nbos_kernel.objects.pins import absent
-from nbos_kernel.project import renames
-from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:

@@ -13,11 +13,11 @@ import warnings
 from types import ModuleType
 from typing import Any
 
+from nbos_kernel.internal.project import renames
 from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import Placeholder
-from nbos_kernel.project import renames
 from nbos_kernel.settings.modules import TRACKED, is_made_here
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting

@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from nbos_kernel.internal.project.identity import DESCRIPTORS
+from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import instances
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects import rebuild
@@ -23,8 +25,6 @@ from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Memory, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, Sharing, Type, full_name
 from nbos_kernel.project.disks import DISKS
-from nbos_kernel.project.identity import DESCRIPTORS
-from nbos_kernel.settings.opened import OPENED
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from nbos_kernel.internal.project import renames
+from nbos_kernel.internal.project.identity import DESCRIPTORS
+from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import absent
 from nbos_kernel.objects.survey import MANY
-from nbos_kernel.project import renames
-from nbos_kernel.project.identity import DESCRIPTORS
-from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:

@@ -9,11 +9,11 @@ import sqlite3
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.internal.project import renames
+from nbos_kernel.internal.project.identity import DESCRIPTORS
+from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.pins import absent
-from nbos_kernel.project import renames
-from nbos_kernel.project.identity import DESCRIPTORS
-from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:

@@ -386,4 +386,4 @@ def _attributes(tensor: Any) -> dict[str, Any]:
 
 def _graph_pin(pickler: StatePickler, tensor: Any) -> Pin:
     received = getattr(tensor.grad_fn, "nbos_pin", None)
-    return pickler.received(received) if received is not None else pickler.pinned(tensor, HISTORY)
+    return pickler.received(received) if received is not None else pickler.pinned(tensor, HISTORY, "autograd")

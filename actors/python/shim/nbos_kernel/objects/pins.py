@@ -12,9 +12,12 @@ import types
 import uuid
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 
 from nbos_kernel.stored import stored
+
+# The replica has these names as `PinKind`. They are plain texts, so that an older version can load a pickled pin.
+PinKind = Literal["object", "autograd", "library", "file"]
 
 
 @stored("pins.PinnedError")
@@ -37,6 +40,9 @@ class Pin:
     why: str
     home: str | None = None
     cell: int | None = None
+    # Decisions read these two fields. `why` is for people.
+    kind: PinKind = "object"
+    is_lost: bool = False
 
     def travelling(self) -> tuple[str, str, str, str]:
         """What stands for the object in a pickle. Without its home, so that every host writes the same for what has not changed."""
@@ -45,7 +51,8 @@ class Pin:
 
 # The home of an object that exists nowhere any more.
 ENDED = ""
-# The reason of a pin that stands for the history of a tensor, whose value travels. Stored state has this text.
+# The reason of a pin that stands for the history of a tensor, whose value travels. Older formats have no kind, and their reader
+# (`released/pinned.rs`) knows this text.
 HISTORY = "its history, through which gradients flow, exists only in the process that computed it"
 
 
@@ -71,13 +78,13 @@ class PinBook:
         """The node names the host to a process that it starts or gives to a session. Cells do not see that."""
         self.host = os.environ.pop("NBOS_HOST", self.host)
 
-    def pin(self, obj: Any, name: str, why: str) -> Pin:
+    def pin(self, obj: Any, name: str, why: str, kind: PinKind = "object") -> Pin:
         """The pin of an object; the same object keeps its pin, so that fingerprints are stable."""
         known = self._owned.get(id(obj))
         if known is not None and known[0] is obj:
             known[1].name = name  # the variable may have been renamed since
             return known[1]
-        pin = Pin(uuid.uuid4().hex, name, type(obj).__qualname__, why)
+        pin = Pin(uuid.uuid4().hex, name, type(obj).__qualname__, why, kind=kind)
         self._owned[id(obj)] = (obj, pin)
         self._owned_by_id[pin.id] = obj
         return pin
@@ -151,7 +158,7 @@ class PinBook:
     def entry(self, name: str, pin: Pin) -> dict[str, Any]:
         """A pinned variable as the side channel lists it."""
         home, cell = self.home(pin)
-        return {"name": name, "type": pin.type, "why": pin.why, "home": home, "cell": cell}
+        return {"name": name, "type": pin.type, "why": pin.why, "home": home, "cell": cell, "kind": pin.kind}
 
 
 # One book a process: a placeholder is loaded from a pickle and must find it.
@@ -183,10 +190,10 @@ class Recipe:
         return found if self.fill is None else (*found, self.fill)
 
 
-def absent(name: str, type_name: str, why: str, recipe: Recipe | None = None) -> Placeholder:
+def absent(name: str, type_name: str, why: str, recipe: Recipe | None = None, *, is_lost: bool = False) -> Placeholder:
     """A placeholder for a variable that exists elsewhere but could not be brought here. It has no pin of its own. Without a
-    recipe it must never be captured: that would replace the real one everywhere."""
-    made = Placeholder(Pin("", name, type_name, why))
+    recipe it must never be captured: that would replace the real one everywhere. `is_lost`: no host has its bytes any more."""
+    made = Placeholder(Pin("", name, type_name, why, is_lost=is_lost))
     object.__setattr__(made, "_nbos_recipe", recipe)
     return made
 
@@ -204,7 +211,7 @@ def describe(pin: Pin) -> str:
     again = f"run cell [{cell}] again to make it here" if cell else "run the cell that made it again"
     if BOOK.left_behind(pin):
         where = "was left behind when what it works with changed on another host"
-    if pin.why == HISTORY:
+    if pin.kind == "autograd":
         return f"NB0908: the history of variable '{pin.name}', through which gradients flow, {where}; its value is here; {again}"
     return f"variable '{pin.name}' ({pin.type}) {where}; {again} (NB0901: {pin.why})"
 

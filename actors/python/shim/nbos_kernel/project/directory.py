@@ -13,7 +13,7 @@ import errno
 import os
 import stat
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 
 from nbos_kernel.project.disks import DISKS
@@ -28,8 +28,6 @@ _FILE_CLOCK = 5
 # Longest tick of that clock (s); a server's clock may differ by more, and is not waited for.
 _TICK = 0.02
 _SECOND = 10**9
-# The notice of an outdated file comes with every cell, because any cell may read that file.
-_OUTDATED = "NB0938"
 # One cell is told of so many entries that stay on this host.
 _MOST_NAMED = 5
 
@@ -310,9 +308,9 @@ class Project:
             self._told.add(text)
             self._news.append(text)
 
-    def fresh(self, news: list[str]) -> list[str]:
-        """Those of the replica's news about files that the user was not told yet."""
-        fresh = [text for text in news if text not in self._told or text.startswith(_OUTDATED)]
+    def fresh(self, news: list[str], repeated: Container[str] = ()) -> list[str]:
+        """Those of the replica's news about files that the user was not told yet, or is to be told with every cell."""
+        fresh = [text for text in news if text not in self._told or text in repeated]
         self._told.update(fresh)
         return fresh
 

@@ -37,6 +37,7 @@ from nbos_kernel.graph.background import SUBSHELLS
 from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.scrub import OF_READER, Scrub
 from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
 from nbos_kernel.packages.extensions import Extensions
@@ -50,7 +51,6 @@ from nbos_kernel.run.shell import ZMQInteractiveShell
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.run.turns import TurnKernel
 from nbos_kernel.saves.points import Cell, warn
-from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.stored import stored
 from nbos_kernel.wire import questions, told
@@ -309,7 +309,7 @@ class Kernel(TurnKernel):
         self._state.stale.is_understood = OPENED.is_understood = not told.value(self.get_parent().get("metadata"), "older_nodes")
         self._main_plan = self._capture.begin()
         self._extensions.news()  # earlier installations are not this cell's
-        self._capture.hear(told.texts(self.get_parent().get("metadata"), "files"))
+        self._capture.hear(*(told.texts(self.get_parent().get("metadata"), key) for key in ("files", "repeated")))
         self._numbered = store_history and not silent
         for expression in (user_expressions or {}).values():
             static.add_source(str(expression), self.shell.transform_cell, self._main_plan)
@@ -531,7 +531,7 @@ class Kernel(TurnKernel):
                 {
                     "t": "touched",
                     "id": header.get("id"),
-                    "names": self._capture.touches(code, names) if names else [],
+                    "names": self._capture.touches(code, names, header.get("files", ())) if names else [],
                     "gpu": {"may": why is not None, "why": why},
                 }
             )

@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import Any
 
 from nbos_kernel.graph.session import Session
-from nbos_kernel.project import renames
-from nbos_kernel.settings.opened import OPENED
+from nbos_kernel.internal.project import renames
+from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.settings.paths import Directory, SearchPath
 from nbos_kernel.wire.streams import Body
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.settings.debugging import DEBUGGING
 from nbos_kernel.settings.environment import environment
 from nbos_kernel.settings.formats import formats
 from nbos_kernel.settings.generators import generators
-from nbos_kernel.settings.opened import OPENED
 from nbos_kernel.settings.paths import paths
 from nbos_kernel.settings.process import process
 from nbos_kernel.settings.setting import Setting

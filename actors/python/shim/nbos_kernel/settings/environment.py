@@ -6,8 +6,8 @@ import os
 import time
 from typing import Any
 
+from nbos_kernel.internal.project import renames
 from nbos_kernel.packages.environment import current
-from nbos_kernel.project import renames
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting, Value
 from nbos_kernel.settings.visible import NAME, VISIBLE

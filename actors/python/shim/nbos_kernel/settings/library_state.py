@@ -358,7 +358,7 @@ class LibraryState(Setting):
             left = len(self._waiting)
             for member in list(self._waiting):
                 self.install(member, self._members[member])
-        listed = {name: entry for name, entry in BOOK.received() if name.endswith(STAYS)}
+        listed = {name: entry for name, entry in BOOK.received() if entry["kind"] == "library"}
         # An entry of this host is said to have ended when its object is not here; `_own` knows better.
         self._own = {name: entry for name, entry in self._own.items() if name not in listed or listed[name]["home"] == ENDED}
         self._elsewhere = {name: entry for name, entry in listed.items() if name not in self._own}
@@ -366,8 +366,9 @@ class LibraryState(Setting):
     # What stays.
 
     def stay(self, library: str, why: str) -> None:
-        if library + STAYS not in self._own:
-            self._own[library + STAYS] = {"name": library + STAYS, "type": "module", "why": why, "home": None, "cell": None}
+        name = library + STAYS
+        if name not in self._own:
+            self._own[name] = {"name": name, "type": "module", "why": why, "home": None, "cell": None, "kind": "library"}
             self._news.append(f"NB0901: the state of {library} stays on this host, and cells that use {library} run here ({why})")
 
     def pinned(self) -> dict[str, dict[str, Any]]:

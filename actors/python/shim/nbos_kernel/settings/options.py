@@ -10,8 +10,8 @@ from IPython.utils.ipstruct import Struct
 from traitlets import HasTraits
 
 from nbos_kernel.compat.traitlets import values_of
+from nbos_kernel.internal.project import renames
 from nbos_kernel.objects.classify import is_a
-from nbos_kernel.project import renames
 from nbos_kernel.settings.database import Database
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting

@@ -189,13 +189,13 @@ impl Model {
         }
     }
 
-    fn redirect(&self, to: &NodeName) -> Option<ReplicaReply> {
-        (*to != host(self.executor)).then(|| ReplicaReply::Redirect {
+    fn redirect(&self, to: &NodeName) -> Option<KernelReply> {
+        (*to != host(self.executor)).then(|| KernelReply::Redirect {
             executor: host(self.executor),
         })
     }
 
-    fn on_submit(&mut self, to: &NodeName, origin: Origin, message: JupyterMessage) -> ReplicaReply {
+    fn on_submit(&mut self, to: &NodeName, origin: Origin, message: JupyterMessage) -> KernelReply {
         if let Some(redirect) = self.redirect(to) {
             return redirect;
         }
@@ -206,10 +206,10 @@ impl Model {
         } else if !self.queue.iter().any(|(_, queued)| queued.header == message.header) {
             self.queue.push_back((origin, message));
         }
-        ReplicaReply::Accepted
+        KernelReply::Accepted
     }
 
-    fn on_subscribe(&mut self, to: &NodeName, seen: Option<Cursor>) -> ReplicaReply {
+    fn on_subscribe(&mut self, to: &NodeName, seen: Option<Cursor>) -> KernelReply {
         if let Some(redirect) = self.redirect(to) {
             return redirect;
         }
@@ -224,7 +224,7 @@ impl Model {
         } else {
             ExecutionState::Busy
         };
-        ReplicaReply::Subscribed {
+        KernelReply::Subscribed {
             epoch: Epoch(self.epoch),
             status,
         }

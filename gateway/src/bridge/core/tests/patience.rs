@@ -1,6 +1,7 @@
 //! How long clients wait, and how often replicas are asked meanwhile: minutes and hours of simulated time.
 
-use nbos_protocol::{CellOutput, Code, Refusal};
+use nbos_protocol::CellOutput;
+use nbos_protocol::internal::ErrorCode;
 use proptest::prelude::*;
 
 use super::*;
@@ -144,7 +145,7 @@ fn busy(to: &NodeName, call: &Action) -> Answer {
     match call {
         _ if *to != host(0) => Answer::Lost,
         Action::Subscribe { .. } => hello(1),
-        _ => Answer::Reply(ReplicaReply::Accepted),
+        _ => Answer::Reply(KernelReply::Accepted),
     }
 }
 
@@ -152,11 +153,10 @@ fn busy(to: &NodeName, call: &Action) -> Answer {
 fn vacant(to: &NodeName, call: &Action) -> Answer {
     match call {
         _ if *to != host(0) => Answer::Lost,
-        Action::Subscribe { .. } => Answer::Reply(ReplicaReply::Refused(Refusal::new(
-            Code::NoExecutorYet,
-            "the executor is lost",
-        ))),
-        _ => Answer::Reply(ReplicaReply::Accepted),
+        Action::Subscribe { .. } => Answer::Reply(KernelReply::Refused(
+            ErrorCode::NoExecutorYet.error("the executor is lost"),
+        )),
+        _ => Answer::Reply(KernelReply::Accepted),
     }
 }
 
@@ -189,7 +189,7 @@ fn a_cell_behind_a_paused_one_waits_until_the_executor_takes_it() {
     world.output(0, "cell");
     world.send("next", "execute_request");
     world.run(5 * MINUTE, |to, call| match call {
-        Action::Submit { .. } => Answer::Reply(ReplicaReply::Busy),
+        Action::Submit { .. } => Answer::Reply(KernelReply::Busy),
         _ => busy(to, call),
     });
     world.run(6 * MINUTE, busy);
@@ -294,7 +294,7 @@ fn a_host_left_alone_is_asked_ever_more_rarely() {
 
 fn any_answer() -> impl Strategy<Value = Answer> {
     let subscribed = |status| {
-        Answer::Reply(ReplicaReply::Subscribed {
+        Answer::Reply(KernelReply::Subscribed {
             epoch: Epoch(1),
             status,
         })
@@ -302,13 +302,12 @@ fn any_answer() -> impl Strategy<Value = Answer> {
     prop_oneof![
         Just(subscribed(ExecutionState::Idle)),
         Just(subscribed(ExecutionState::Busy)),
-        Just(Answer::Reply(ReplicaReply::Accepted)),
-        (0..3usize).prop_map(|at| Answer::Reply(ReplicaReply::Redirect { executor: host(at) })),
-        Just(Answer::Reply(ReplicaReply::Busy)),
-        Just(Answer::Reply(ReplicaReply::Refused(Refusal::new(
-            Code::NoExecutorYet,
-            String::new()
-        )))),
+        Just(Answer::Reply(KernelReply::Accepted)),
+        (0..3usize).prop_map(|at| Answer::Reply(KernelReply::Redirect { executor: host(at) })),
+        Just(Answer::Reply(KernelReply::Busy)),
+        Just(Answer::Reply(KernelReply::Refused(
+            ErrorCode::NoExecutorYet.error(String::new())
+        ))),
         Just(Answer::Absent),
         Just(Answer::Busy),
         Just(Answer::Lost),

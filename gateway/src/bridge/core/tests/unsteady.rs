@@ -14,7 +14,7 @@ fn answered_at(core: &mut Core, began: Millis, away: Millis, msg_type: &str, num
         let answer = |asked: &NodeName| match (*asked == host(0), now < began + away) {
             (true, true) => Answer::Lost,
             (true, false) => hello(1),
-            (false, _) => Answer::Reply(ReplicaReply::Redirect { executor: host(0) }),
+            (false, _) => Answer::Reply(KernelReply::Redirect { executor: host(0) }),
         };
         let event = match actions.pop() {
             Some(Action::Submit { ticket, host, .. }) => Event::Submitted {
@@ -37,7 +37,7 @@ fn answered_at(core: &mut Core, began: Millis, away: Millis, msg_type: &str, num
         let answer = hello(1);
         core.step(now, Event::Subscribed { ticket, answer });
     }
-    let (ticket, answer) = (submits(&actions)[0].0, Answer::Reply(ReplicaReply::Accepted));
+    let (ticket, answer) = (submits(&actions)[0].0, Answer::Reply(KernelReply::Accepted));
     core.step(now, Event::Submitted { ticket, answer });
     let body = EventBody::Reply {
         origin: Origin {

@@ -2,17 +2,14 @@
 
 use std::sync::LazyLock;
 
-use nbos_python::ChildHandle;
 use rustix::process::{Pid, getpriority_process, setpriority_pgrp, setpriority_process};
-
-use super::actor::State;
 
 /// The process then gets a tenth of a core that a cell wants too. With less, it might seem to hang on a full machine.
 const NICE: i32 = 10;
 
 /// Linux lets a process take its priority back only with `CAP_SYS_NICE` or `RLIMIT_NICE`. Without them a standby stays as it is, because it
 /// may become the executor. The value belongs to a thread, so a thread of its own can try it.
-static IS_REVERSIBLE: LazyLock<bool> = LazyLock::new(|| {
+pub(super) static IS_REVERSIBLE: LazyLock<bool> = LazyLock::new(|| {
     let try_it = || {
         let before = getpriority_process(None)?;
         setpriority_process(None, before + 1).and_then(|()| setpriority_process(None, before))
@@ -28,7 +25,7 @@ pub(super) struct Lowered {
 }
 
 impl Lowered {
-    fn of(pid: u32) -> Option<Self> {
+    pub(super) fn of(pid: u32) -> Option<Self> {
         let group = Pid::from_raw(pid.try_into().ok()?).filter(|_| *IS_REVERSIBLE)?;
         let before = getpriority_process(Some(group)).ok()?;
         setpriority_pgrp(Some(group), NICE.max(before)).ok()?;
@@ -40,19 +37,5 @@ impl Drop for Lowered {
     fn drop(&mut self) {
         // The process may have ended.
         let _ = setpriority_pgrp(Some(self.group), self.before);
-    }
-}
-
-impl State {
-    /// Comes with each tick, so that a small change, which is applied between two ticks, costs no system call.
-    pub(super) fn lower_priority(&mut self) {
-        if self.lowered.is_none() && self.core.gives_way() {
-            self.lowered = self.child.as_ref().and_then(ChildHandle::pid).and_then(Lowered::of);
-        }
-    }
-
-    /// Comes after each step of the core, before its actions.
-    pub(super) fn restore_priority(&mut self) {
-        self.lowered.take_if(|_| !self.core.gives_way());
     }
 }

@@ -11,9 +11,9 @@ import time
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from nbos_kernel.project import renames
+from nbos_kernel.internal.project import renames
+from nbos_kernel.internal.project.identity import DESCRIPTORS, Identity, Inode, identity, inode, search
 from nbos_kernel.project.disks import DISKS
-from nbos_kernel.project.identity import DESCRIPTORS, Identity, Inode, identity, inode, search
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting
 

@@ -2,12 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use nbos_protocol::KernelSpec;
 use nbos_protocol::internal::ErrorCode;
 use nbos_python::Group;
+use nbos_python::internal::Update;
 use serde_json::{Value, json};
 
-use super::actor::State;
+use super::{WorkingDirectory, working_dir};
+use crate::replica::context::Context;
+use crate::replica::process::Process;
 
 /// The group that tells a standby of the rename: `KEY` in `nbos_kernel/run/renamed.py`.
 const KEY: &str = "@renamed";
@@ -18,46 +20,55 @@ pub(super) struct Renamed {
     notebook: Option<String>,
 }
 
-impl State {
+impl WorkingDirectory {
     /// The control state has other paths for the kernel. A new process begins with them.
-    pub(super) fn take_paths(&mut self, spec: KernelSpec) {
-        self.identity.spec = spec;
-        if self.child.is_none() {
+    pub(in crate::replica) fn take_paths(&mut self, cx: &Context, process: &Process) {
+        if process.id().is_none() {
             return;
         }
-        let (directory, spec) = (self.working_dir(), &self.identity.spec);
+        let (directory, spec) = (working_dir(cx), &cx.identity.spec);
         self.renamed = Some(Renamed {
             // A directory that is missing here is no reason to move the process to the default one.
             directory: directory.filter(|_| spec.directory().is_some_and(Path::is_dir)),
             notebook: spec.env.get("JPY_SESSION_NAME").cloned(),
         });
         // A running cell has moved with its folder. If the folder is still there, the cell's files keep their old names.
-        if self.files().is_some_and(|(_, folder)| !folder.exists()) {
-            self.follow_rename();
+        if self.files(cx).is_some_and(|(_, folder)| !folder.exists()) {
+            self.follow_rename(cx, process);
         }
     }
 
-    /// The folder of the kernel's notebook, if it was deleted, or renamed without a trace.
-    pub(super) fn missing_directory(&self) -> Option<PathBuf> {
-        let spec = &self.identity.spec;
-        let is_gone = |path: &&Path| spec.env.contains_key(KernelSpec::HAD_DIRECTORY) && !path.is_dir();
-        spec.directory().filter(is_gone).map(Path::to_owned)
+    /// A change that a running cell has asked for must not move that cell to another directory.
+    pub(in crate::replica) fn add_rename(&mut self, cx: &Context, process: &Process, update: &mut Update) {
+        if update.need.is_none() {
+            update
+                .groups
+                .extend(self.follow_rename(cx, process).as_ref().map(group));
+        }
     }
 
     /// Gives the paths for the process. They go with every cell and change, because the process drops cells that follow an error.
-    pub(super) fn follow_rename(&mut self) -> Option<Value> {
+    pub(super) fn follow_rename(&mut self, cx: &Context, process: &Process) -> Option<Value> {
         let Renamed { directory, notebook } = self.renamed.as_ref()?;
-        let renames = self.identity.spec.env.get(KernelSpec::RENAMES);
+        let renames = &cx.identity.spec.renames;
+        let renames = (!renames.is_empty()).then(|| json!(renames).to_string());
         let path = directory.as_ref().and_then(|it| it.to_str());
         let told = json!({"directory": path, "notebook": notebook, "renames": renames});
         if let Some(directory) = directory.clone() {
-            self.change_folder(directory);
+            self.change_folder(cx, process, directory);
         }
         Some(told)
     }
 }
 
-pub(super) fn group(told: &Value) -> Group {
+/// The folder of the kernel's notebook, if it was deleted, or renamed without a trace.
+pub(super) fn missing_directory(cx: &Context) -> Option<PathBuf> {
+    let spec = &cx.identity.spec;
+    let is_gone = |path: &&Path| spec.had_directory && !path.is_dir();
+    spec.directory().filter(is_gone).map(Path::to_owned)
+}
+
+fn group(told: &Value) -> Group {
     Group {
         key: KEY.to_owned(),
         names: Vec::new(),

@@ -15,7 +15,7 @@ from collections.abc import MutableMapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from nbos_kernel.project import renames
+from nbos_kernel.internal.project import renames
 
 _AT_FDCWD, _AT_HANDLE_FID, _AT_SYMLINK_FOLLOW = -100, 0x200, 0x400
 _HANDLE_BYTES = 128

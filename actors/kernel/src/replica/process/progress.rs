@@ -3,36 +3,25 @@
 //! The sign of progress is that the process touches new memory, as imports and unpickling do all the time. A process in a deadlock does
 //! not, and neither does one in an endless loop, which processor time would take for work.
 
-use std::time::{Duration, Instant};
-
-use nbos_python::ChildHandle;
-
-use super::actor::State;
-use crate::core::Event;
+use crate::core::{Event, Micros};
 
 /// Between two looks. The shortest deadline is two minutes.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Micros = 10_000_000;
 /// An idle Python process touches fewer new pages between two looks.
 const LEAST_FAULTS: u64 = 16;
 
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The time of the last look, and the process's page faults until then.
-    last: Option<(Instant, u64)>,
+    pub(super) due: Micros,
+    /// The process's page faults until the last look.
+    faults: Option<u64>,
 }
 
-impl State {
-    /// Comes before each tick.
-    pub(super) fn watch_progress(&mut self) {
-        if !self.core.is_loading() || self.progress.last.is_some_and(|(at, _)| at.elapsed() < LOOK_EVERY) {
-            return;
-        }
-        let faults = self.child.as_ref().and_then(ChildHandle::pid).and_then(page_faults);
-        let faults = faults.unwrap_or_default();
-        let before = self.progress.last.replace((Instant::now(), faults));
-        if before.is_some_and(|(_, before)| faults >= before + LEAST_FAULTS) {
-            self.step(Event::Progress);
-        }
+impl Progress {
+    pub(super) fn look(&mut self, now: Micros, pid: Option<u32>) -> Option<Event> {
+        self.due = now + LOOK_EVERY;
+        let faults = pid.and_then(page_faults).unwrap_or_default();
+        (faults >= self.faults.replace(faults)? + LEAST_FAULTS).then_some(Event::Progress)
     }
 }
 

@@ -1,0 +1,275 @@
+//! GPUs of this host for this kernel's cells: asked of the host's ledger, renewed while they are held, and given back by the name of
+//! their lease.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use nbos_accounts::Metered;
+use nbos_gpu::{Device, Gpus, LeaseId, LeaseRequest, Terms};
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
+use nbos_protocol::{GpuWish, LentDevice, Place};
+use nbos_supervision::{ScopedTask, SpawnTask};
+
+use super::context::{Context, now};
+use super::holders::describe;
+use super::message::Message;
+use super::supply::ask_other_hosts;
+use super::usage::GpuUsage;
+use super::waste::Waste;
+use crate::core::{Core, Event, Micros};
+
+/// Three times within the ledger's term of ten seconds.
+const RENEW_EVERY: Micros = 3_000_000;
+
+/// What this replica has asked of its host's ledger, and what the ledger has lent it.
+#[derive(Default)]
+pub(super) struct Leases {
+    held: BTreeMap<LeaseId, Granted>,
+    pub(super) usage: GpuUsage,
+    /// The request that waits for its answer, with its number.
+    waiting: Option<(u64, ScopedTask)>,
+    /// Requests so far.
+    asked: u64,
+    /// The cell that asked last, and since when it waits.
+    cell: Option<(String, Micros)>,
+}
+
+/// A lease with its entry in the accounts. The lease ends when this is dropped, so also with a replica that is killed or panics.
+pub(super) struct Granted {
+    id: LeaseId,
+    gpus: Gpus,
+    /// Devices on which the process keeps copies of its memory after the lease.
+    stays: Vec<u32>,
+    metered: Metered,
+    devices: Vec<Device>,
+    renew_at: Micros,
+    waste: Waste,
+}
+
+/// The GPUs that will do for a cell.
+pub(super) struct Candidates {
+    pub(super) wish: GpuWish,
+    /// Devices by their index on this host.
+    pub(super) among: BTreeSet<u32>,
+    /// The uuids of the GPUs that cost the process least.
+    pub(super) prefers: Vec<String>,
+}
+
+impl Granted {
+    fn renew(&mut self, cx: &Context) {
+        self.renew_at = now() + RENEW_EVERY;
+        let (gpus, lease, myself) = (self.gpus.clone(), self.id, cx.myself.clone());
+        cx.myself.spawn_task(async move {
+            if let Err(error @ nbos_gpu::Error::Refused(_)) = gpus.renew(lease).await {
+                tracing::warn!(%error, %lease, "gpu lease lost");
+                let _ = myself.cast(Message::LeaseLost(lease, error));
+            }
+        });
+    }
+
+    /// Books the time since the last call for each device that has done no work in it.
+    fn note_rest(&mut self) {
+        let rested = |device: &Device| self.gpus.has_rested_since(device, self.waste.noted());
+        let rested: Vec<bool> = self.devices.iter().map(rested).collect();
+        self.metered.rested(self.waste.note(&rested, Instant::now()));
+    }
+}
+
+impl Drop for Granted {
+    fn drop(&mut self) {
+        let (gpus, id, stays) = (self.gpus.clone(), self.id, std::mem::take(&mut self.stays));
+        // Without a runtime the ledger is gone too.
+        if tokio::runtime::Handle::try_current().is_ok() {
+            nbos_supervision::spawn(async move { gpus.release_keeping(id, stays).await });
+        }
+    }
+}
+
+impl Leases {
+    /// Asks the host's ledger for GPUs, in place of an earlier request that still waits.
+    pub(super) fn ask(
+        &mut self,
+        cx: &Context,
+        core: &Core,
+        msg_id: String,
+        candidates: Candidates,
+        within: Micros,
+        terms: Terms,
+    ) {
+        let gpus = cx.services.gpus.clone();
+        let myself = cx.myself.clone();
+        let Candidates { wish, among, prefers } = candidates;
+        let (count, on_condition) = (wish.count, matches!(terms, Terms::Conditional));
+        // The executor alone decides whether its cell goes on waiting.
+        let elsewhere = (!on_condition).then(|| ask_other_hosts(cx, &wish));
+        let request = LeaseRequest {
+            holder: cx.session(),
+            user: cx.identity.spec.user().to_owned(),
+            epoch: core.state().epoch().0,
+            count,
+            memory: cx.identity.spec.vram,
+            prefers,
+            within: Duration::from_micros(within),
+            terms,
+        };
+        self.usage.asked();
+        self.asked += 1;
+        let asked = self.asked;
+        let again = self.cell.take().filter(|(before, _)| *before == msg_id);
+        let is_first = again.is_none();
+        let since = self.cell.insert(again.unwrap_or_else(|| (msg_id.clone(), now()))).1;
+        let waited = Duration::from_micros(now() - since);
+        let (meter, person, kernel) = (cx.services.meter.clone(), cx.identity.spec.person(), cx.identity.kernel);
+        let waiting = cx.pipe(async move {
+            let lease = async {
+                let (mut metered, warning) = meter.ask(person, kernel, count, waited).await?;
+                if let Some(warning) = warning.filter(|_| is_first) {
+                    let _ = myself.cast(Message::Event(Event::Warning(warning)));
+                }
+                let lease = match (gpus.lease_among(request, Some(among)).await, elsewhere) {
+                    (Ok(lease), _) => lease,
+                    (Err(error), Some(elsewhere)) if error.has_code(ErrorCode::GpusImpossible) => {
+                        return Err(elsewhere.await);
+                    }
+                    (Err(error), _) => return Err(error.coded()),
+                };
+                // A conditional lease counts once the cell has come to it.
+                if !on_condition {
+                    metered.lent(lease.devices.iter().map(|device| device.index));
+                }
+                Ok(Granted {
+                    id: lease.id,
+                    gpus,
+                    stays: Vec::new(),
+                    metered,
+                    devices: lease.devices,
+                    renew_at: now() + RENEW_EVERY,
+                    waste: Waste::new(Instant::now()),
+                })
+            };
+            let lease = lease.await;
+            Message::Leased { asked, msg_id, lease }
+        });
+        self.waiting = Some((asked, ScopedTask::new(waiting)));
+    }
+
+    /// Takes the ledger's answer. None if the request was withdrawn while the answer was on its way.
+    pub(super) fn answered(
+        &mut self,
+        asked: u64,
+        lease: Result<Granted, CodedError>,
+    ) -> Option<Result<LeaseId, CodedError>> {
+        drop(self.waiting.take_if(|(current, _)| *current == asked)?);
+        Some(lease.map(|lease| {
+            let id = lease.id;
+            self.usage.lent(lease.devices.len());
+            self.held.insert(id, lease);
+            id
+        }))
+    }
+
+    /// The GPUs of a lease that lives, by uuid.
+    pub(super) fn lent(&self, lease: LeaseId) -> Option<Vec<String>> {
+        let devices = self.held.get(&lease)?.devices.iter();
+        Some(devices.map(|device| device.uuid.clone()).collect())
+    }
+
+    /// Whether the lease has no simulated GPU.
+    pub(super) fn is_real(&self, lease: LeaseId) -> bool {
+        let mut devices = self.held.get(&lease).into_iter().flat_map(|held| &held.devices);
+        devices.all(|device| device.path.is_none())
+    }
+
+    pub(super) fn leave_queue(&mut self) {
+        self.waiting = None;
+    }
+
+    /// The first renewal makes a conditional lease firm.
+    pub(super) fn confirm(&mut self, cx: &Context, lease: LeaseId) {
+        if let Some(held) = self.held.get_mut(&lease) {
+            held.metered.lent(held.devices.iter().map(|device| device.index));
+            held.renew(cx);
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Micros> {
+        self.held.values().map(|held| held.renew_at).min()
+    }
+
+    /// Renews each lease that is due, and warns of GPUs that do no work.
+    pub(super) fn tick(&mut self, cx: &Context, core: &Core) -> Option<Event> {
+        let mut notice = None;
+        for held in self.held.values_mut().filter(|held| held.renew_at <= now()) {
+            held.note_rest();
+            notice = notice.or_else(|| held.waste.notice(core.runs_cell()));
+            held.renew(cx);
+        }
+        notice.map(Event::Warning)
+    }
+
+    /// The ledger refused to renew a lease. When it was given back meanwhile, the core has nothing to hear.
+    pub(super) fn lost(&mut self, lease: LeaseId, error: &nbos_gpu::Error) -> Option<Event> {
+        let why = format!("{}: {error}", error.error_code());
+        self.held.remove(&lease).map(|_| Event::LeaseLost { lease, why })
+    }
+
+    /// Ends a lease that no cell has used.
+    pub(super) fn discard(&mut self, lease: LeaseId) {
+        self.held.remove(&lease);
+    }
+
+    pub(super) fn release(&mut self, lease: LeaseId, stays_on: impl FnOnce(&[Device]) -> Vec<u32>) {
+        if let Some(mut held) = self.held.remove(&lease) {
+            held.note_rest();
+            self.usage.given_back();
+            held.stays = stays_on(&held.devices);
+        }
+    }
+
+    /// The GPUs of a lease, as its cell is told them.
+    pub(super) fn devices(&self, lease: LeaseId) -> Vec<LentDevice> {
+        let devices = self.held.get(&lease).into_iter().flat_map(|held| &held.devices);
+        devices
+            .map(|it| LentDevice::new(it.index, it.uuid.clone(), it.path.clone()))
+            .collect()
+    }
+}
+
+/// Where a cell of this kernel stands in this host's queue.
+pub(super) fn place(cx: &Context) -> impl Future<Output = Option<Place>> + use<> {
+    let (gpus, holder) = (cx.services.gpus.clone(), cx.session());
+    let (holders, user) = (cx.services.holders.clone(), cx.identity.spec.user().to_owned());
+    async move {
+        let place = gpus.place(&holder).await.ok()??;
+        let mut reason = reason(&place);
+        let leases = gpus.leases().await.unwrap_or_default();
+        if !leases.is_empty() {
+            let now_ms = nbos_protocol::time::now_ms();
+            reason = format!("{reason}; held by {}", describe(&leases, &holders, &user, now_ms));
+        }
+        Some(Place {
+            position: place.position,
+            waiting: place.waiting,
+            reason,
+        })
+    }
+}
+
+/// Why devices of this host do not serve a request, for people.
+fn reason(place: &nbos_gpu::Place) -> String {
+    let kinds = [
+        (place.lent, "lent"),
+        (place.clearing, "being cleared"),
+        (place.broken, "out of order"),
+        (place.free, "free"),
+    ];
+    let parts: Vec<(u32, &str)> = kinds.into_iter().filter(|(count, _)| *count > 0).collect();
+    match parts.as_slice() {
+        [(1, what)] => format!("its only GPU is {what}"),
+        [(count, what)] => format!("all {count} GPUs {what}"),
+        parts => {
+            let each: Vec<String> = parts.iter().map(|(count, what)| format!("{count} {what}")).collect();
+            format!("of its GPUs {}", each.join(", "))
+        }
+    }
+}
