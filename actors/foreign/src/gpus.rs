@@ -35,7 +35,7 @@ impl Wanted {
                 answer => break answer?,
             }
         };
-        let lease = self.gpus.lease(self.request.clone()).await;
+        let lease = self.gpus.lease_among(self.request.clone(), None).await;
         let lease = lease.map_err(|error| error.coded())?;
         metered.lent(lease.devices.iter().map(|device| device.index));
         Ok(Held {

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import collections
-import gc
 import os
 import threading
 import time
@@ -26,9 +25,8 @@ from traitlets import Type
 from nbos_kernel import simulated
 from nbos_kernel.audit.auditor import Audit
 from nbos_kernel.compat import check
-from nbos_kernel.gpu import aside, devices
+from nbos_kernel.gpu import devices
 from nbos_kernel.gpu.cuda import CUDA, shown
-from nbos_kernel.gpu.driver import DRIVER
 from nbos_kernel.gpu.offload import Failed, Offload
 from nbos_kernel.gpu.residents import Residents
 from nbos_kernel.graph import checkout, static
@@ -37,6 +35,7 @@ from nbos_kernel.graph.background import SUBSHELLS
 from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.scrub import OF_READER, Scrub
 from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.run.gpu_release import GpuRelease
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
@@ -64,8 +63,6 @@ from nbos_kernel.wire.streams import Body
 ARRIVE_WITHIN = 600.0
 # Seconds: how long a cell with GPUs waits for the word that what the session has there is back, which is said before the cell is sent.
 _BACK_WITHIN = 5.0
-# Seconds that are waited for a pass over the session to give way.
-_GIVES_WAY_WITHIN = 2.0
 
 
 @stored("kernel.Kernel")
@@ -83,9 +80,6 @@ class Kernel(TurnKernel):
         self._offload = Offload()
         self._offload.add(Residents(CUDA))
         self._offload.add(simulated.MEMORY)
-        # Cleared while the driver keeps all that this process has on GPUs in host memory. Whatever calls CUDA waits then.
-        self._on_gpus = threading.Event()
-        self._on_gpus.set()
         # The code of the cell that began last.
         self._sources: list[str] = []
         self._state = Session(self.shell)
@@ -107,6 +101,7 @@ class Kernel(TurnKernel):
         self._needs = 0
         self._calls = Calls()
         self._scrub = Scrub(self._capture, self._send_scrub, self.arrived, lambda: self._running > 0, self._capture_lock)
+        self._release = GpuRelease(self._offload, self._capture, self._capture_lock, self._scrub)
         self._audit: Audit | None = None
 
     def audit(self) -> None:
@@ -183,7 +178,7 @@ class Kernel(TurnKernel):
         for doubt in OPENED.doubts():
             warn(doubt)
         if self._devices:
-            if not self._on_gpus.wait(_BACK_WITHIN):
+            if not self._release.on_gpus.wait(_BACK_WITHIN):
                 raise Failed("NB0911: what this session has on GPUs was put aside, and does not come back to those of this cell")
             self._offload.bring_back(len(shown()))
         try:
@@ -336,7 +331,7 @@ class Kernel(TurnKernel):
                 self._send_delta(request)
             else:
                 self._state.bindings.pass_over_new()
-            self._tidy()
+            self._release.tidy()
         return reply
 
     @contextmanager
@@ -419,51 +414,6 @@ class Kernel(TurnKernel):
         if self._side is not None and request is not None:
             self._side.send({"t": "released", "msg_id": request, "took_us": took, "left": left, "kept": kept})
 
-    def _vacate(self, header: dict[str, Any]) -> None:
-        """Another session needs these GPUs. On the reader thread: a cell without GPUs may run for hours."""
-        assert self._side is not None
-        indices = header.get("indices")
-        try:
-            if self._on_gpus.is_set():
-                self._offload.vacate(frozenset(indices or ()))
-        except Exception as error:  # noqa: BLE001 - a device that failed; what is left there is the replica's to see
-            self._side.log(f"GPUs {indices} were not vacated: {type(error).__name__}: {error}")
-        self._side.send({"t": "vacated", "indices": indices})
-
-    def _leave_gpus(self) -> None:
-        """Another session needs the GPUs, and this process has more there than copies: the driver is to take it off them as it is.
-        From then on nothing here calls CUDA. On the reader thread."""
-        assert self._side is not None
-        self._arrivals += 1  # a pass over the session gives way
-        against: str | None = "the change of a cell is being captured"
-        if self._capture_lock.acquire(timeout=_GIVES_WAY_WITHIN):
-            try:
-                cells = [self._capture.gpu(source) for source in self._sources] if self._running else []
-                against = "a cell of a subshell runs" if SUBSHELLS else next(filter(None, cells), None) or aside.against()
-                if against is None:
-                    self._on_gpus.clear()
-                    self._scrub.stand_by()
-                    self._capture.narrow = True
-                    gc.freeze()  # garbage may hold memory there, too
-            except Exception as error:  # noqa: BLE001 - libraries are asked, whatever their version
-                against = f"it could not be looked through: {type(error).__name__}: {error}"
-            finally:
-                self._capture_lock.release()
-        self._side.send({"t": "aside", "against": against})
-
-    def _return_to_gpus(self, header: dict[str, Any]) -> None:
-        """All that this process has on GPUs is there again, or never left. They may be others."""
-        if not self._on_gpus.is_set():
-            gc.unfreeze()
-            self._capture.narrow, self._capture.look_at_everything = False, True
-        if DRIVER.shown and header.get("shown"):
-            DRIVER.shown = tuple(map(str, header["shown"]))
-        self._on_gpus.set()
-
-    def _tidy(self) -> None:
-        if self._on_gpus.is_set():
-            self._offload.tidy()
-
     def _error_reply(self, error: BaseException) -> dict[str, Any]:
         """ipykernel sends no reply at all when an exception leaves it here; a client would wait for ever."""
         return {
@@ -483,7 +433,7 @@ class Kernel(TurnKernel):
             if self._audit is not None:
                 delta = self._audit.checked(delta)
             self._side_send({"kind": "cell", "msg_id": request, "scrub": None}, delta, start)
-        if self._on_gpus.is_set():
+        if self._release.on_gpus.is_set():
             self._scrub.cell_ended(self._capture.was_plain)
 
     def _stop_sending(self) -> None:
@@ -537,13 +487,14 @@ class Kernel(TurnKernel):
             )
             return
         if header["t"] == "vacate":
-            self._vacate(header)
+            self._release.vacate(self._side, header)
             return
         if header["t"] == "aside":
-            self._leave_gpus()
+            self._arrivals += 1  # a pass over the session gives way
+            self._release.leave(self._side, lambda: self._sources if self._running else [])
             return
         if header["t"] == "back":
-            self._return_to_gpus(header)
+            self._release.come_back(header)
             return
         if header["t"] in ("filed", "answer"):
             self._calls.answered(header, bodies)
@@ -621,6 +572,6 @@ class Kernel(TurnKernel):
             self._side.die(EXIT_PROTOCOL, f"NB0903: an apply frame that cannot be read: {type(error).__name__}: {error}")
             return
         self._offload.suspect()
-        self._tidy()
+        self._release.tidy()
         took = int((time.perf_counter() - start) * 1e6)
         self._side.send({"t": "applied", "id": header.get("id"), "failed": failed, "took_us": took})

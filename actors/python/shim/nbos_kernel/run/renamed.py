@@ -1,4 +1,4 @@
-"""A process that runs follows its renamed directory and notebook (`replica/renamed.rs`).
+"""A process that runs follows its renamed directory and notebook (`replica/files/renamed.rs`).
 
 The replica repeats the new paths with every cell and every change, so following them a second time does nothing.
 """
