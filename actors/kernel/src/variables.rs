@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use nbos_protocol::Pinned;
 use nbos_protocol::history::{Change, Variable};
+use nbos_protocol::internal::Pin;
 use nbos_python::{Group, about};
 
 /// The variables of one state by name, each with the group that holds it.
 pub(crate) struct Variables<'a>(BTreeMap<&'a str, (Variable, Option<&'a Group>)>);
 
 impl<'a> Variables<'a> {
-    pub(crate) fn of(groups: impl IntoIterator<Item = &'a Group>, pinned: &'a [Pinned]) -> Self {
+    pub(crate) fn of(groups: impl IntoIterator<Item = &'a Group>, pinned: &'a [Pin]) -> Self {
         let mut found = BTreeMap::new();
         for group in groups {
             let mut listed = group.names.iter().filter(|name| is_listed(name));

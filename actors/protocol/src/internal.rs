@@ -11,7 +11,7 @@ mod spec;
 
 pub use code::ErrorCode;
 pub use error::{Coded, CodedError};
-pub use gaps::{Gaps, GapsReply, LostCells, Unfinished};
+pub use gaps::{Gaps, LostCells, Unfinished};
 pub use pin::{Pin, PinKind};
 pub use queue::{QueueMeta, is_failure, stops_on_error};
 pub use request::{GpuRequest, GpuRequestId, KernelReply, KernelRequest, RelocationRequest};

@@ -5,11 +5,9 @@ use std::sync::Arc;
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
-use nbos_protocol::{
-    CellSeq, Channel, ElectionId, EventBody, GpuKind, GpuReservation, GpuWish, JupyterMessage, LentCell, ReplicaReply,
-    ReplicaRequest, RequestMeta, SessionReply,
-};
-use nbos_python::Apply;
+use nbos_protocol::internal::{GpuRequest, GpuRequestId, KernelReply, KernelRequest};
+use nbos_protocol::{CellSeq, Channel, EventBody, GpuWish, JupyterMessage, LentCell, RequestMeta};
+use nbos_python::internal::Update;
 
 use super::event::{Arrival, Ticket};
 use super::{AfterSave, Micros};
@@ -38,12 +36,7 @@ pub(crate) enum Action {
     },
     Answer {
         ticket: Ticket,
-        reply: ReplicaReply,
-    },
-    /// Answers a `SessionRequest`.
-    Reply {
-        ticket: Ticket,
-        reply: SessionReply,
+        reply: KernelReply,
     },
     /// Keeps the chunks of an image that was read, until its gateway has had them held.
     Hold {
@@ -123,7 +116,7 @@ pub(crate) enum Action {
     /// Sends a client's cell or interrupt on to the executor. Should this fail, the gateway or the client sends it again.
     Forward {
         host: NodeName,
-        request: Box<ReplicaRequest>,
+        request: Box<KernelRequest>,
     },
     /// Tells the old executor's host that another replica has taken over.
     TellSuperseded {
@@ -144,25 +137,24 @@ pub(crate) enum Action {
         on_condition: bool,
     },
     /// Withdraws the request for GPUs that waits in this host's line.
-    LeaveLine,
+    LeaveQueue,
     /// Makes a lease that was granted on condition firm.
     ConfirmLease(LeaseId),
     ReleaseLease(LeaseId),
     /// Asks a host's replica to keep GPUs there for a cell; answered with `Reserved`.
     ReserveGpus {
         host: NodeName,
-        room: GpuReservation,
-        kind: GpuKind,
+        request: GpuRequest,
     },
     /// The cell does not need them.
     CancelReservation {
         host: NodeName,
-        election: ElectionId,
+        id: GpuRequestId,
     },
     /// Asks where the cell stands in a host's line, this one's or another's; answered with `Place`.
     AskPlace {
         host: NodeName,
-        election: ElectionId,
+        id: GpuRequestId,
     },
     /// Tells the control nodes, which place replicas, that no host of this kernel has room for a cell.
     AskRelocation {
@@ -197,7 +189,7 @@ pub(crate) enum ChildCommand {
         channel: Channel,
         message: JupyterMessage,
     },
-    Apply(Box<Apply>),
+    Apply(Box<Update>),
     /// Asks for a full pass between requests.
     Scrub {
         id: u64,

@@ -3,15 +3,15 @@
 //! With `later`, a cell that has chunks ends in the log without its change, which follows beside the next cells
 //! (`process/passes/postponed.rs`). The record [`Behind`] says meanwhile which cell is the last safe one.
 
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{CellSeq, JupyterMessage, ReplyMeta};
-use nbos_python::{Group, RawDelta};
+use nbos_protocol::JupyterMessage;
+use nbos_protocol::internal::{ErrorCode, Specification};
+use nbos_python::Group;
 use serde::{Deserialize, Serialize};
 
-use super::gpus::{Preference, code_of, nbos_magics};
-use super::turn::{Cell, Finished, Phase};
-use super::{Arrival, Clients, Core};
-use crate::state::{Asker, Behind, CellFinished, Command, Delta, Record};
+use super::gpus::{code_of, nbos_magics};
+use super::turn::Cell;
+use super::{Arrival, Clients, Log, Passes, Step, Turn};
+use crate::state::{Behind, Record};
 
 /// The user's choice. It is a group of the session, so it moves with the session and ends with a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,104 +67,38 @@ impl Asked {
     }
 }
 
-impl Core {
-    /// Answers the `%nbos` lines of the cell that begins to run.
-    pub(super) fn tell_durability(&mut self) {
-        let later = match self.turn.cell().map(|cell| Asked::of(cell.message())) {
-            Some(Ok(Asked::Status)) => self.replies_early(&[]),
-            Some(Ok(Asked::Choice(choice))) => choice.later,
-            Some(Ok(Asked::Nothing) | Err(_)) | None => return,
-        };
-        let when = match later {
-            true => "later: a reply does not wait until the cell's change is on other hosts",
-            false => "now: a reply means that the cell's change is on a majority of the hosts",
-        };
-        let safe = match Behind::of(self.log.state()) {
-            Some(Behind { safe: 0, .. }) => "No cell is safe yet".to_owned(),
-            Some(behind) => format!("The last safe cell is [{}]", behind.safe),
-            None => "All earlier cells are safe".to_owned(),
-        };
-        if let Some(cell) = self.turn.cell_mut() {
-            let text = format!("durable {when}. {safe}.\n");
-            let message = self.clients.stdout(cell.header().clone(), &text, self.step.now);
-            let place = cell.add_output(&message, &mut self.step);
-            Clients::publish(Some(place), message, &mut self.step);
-        }
+/// Answers the `%nbos` lines of the cell that begins to run.
+pub(super) fn tell(log: &Log, turn: &mut Turn, spec: &Specification, clients: &mut Clients, step: &mut Step) {
+    let later = match turn.cell().map(|cell| Asked::of(cell.message())) {
+        Some(Ok(Asked::Status)) => replies_early(&[], log, spec),
+        Some(Ok(Asked::Choice(choice))) => choice.later,
+        Some(Ok(Asked::Nothing) | Err(_)) | None => return,
+    };
+    let when = match later {
+        true => "later: a reply does not wait until the cell's change is on other hosts",
+        false => "now: a reply means that the cell's change is on a majority of the hosts",
+    };
+    let safe = match Behind::of(log.state()) {
+        Some(Behind { safe: 0, .. }) => "No cell is safe yet".to_owned(),
+        Some(behind) => format!("The last safe cell is [{}]", behind.safe),
+        None => "All earlier cells are safe".to_owned(),
+    };
+    if let Some(cell) = turn.cell_mut() {
+        let text = format!("durable {when}. {safe}.\n");
+        let message = clients.stdout(cell.header().clone(), &text, step.now);
+        let place = cell.add_output(&message, step);
+        Clients::publish(Some(place), message, step);
     }
+}
 
-    /// Whether the cell at hand, whose process has said all, ends without its change.
-    pub(super) fn postpones(&self, cell: &Cell, arrival: Arrival) -> bool {
-        let would_wait = self.passes.come_before(arrival) || cell.changed().iter().any(|it| !it.buffers.is_empty());
-        would_wait && self.replies_early(cell.changed()) && self.passes.have_room(arrival)
-    }
+/// Whether the cell at hand, whose process has said all, ends without its change.
+pub(super) fn postpones(cell: &Cell, arrival: Arrival, log: &Log, passes: &Passes, spec: &Specification) -> bool {
+    let would_wait = passes.come_before(arrival) || cell.changed().iter().any(|it| !it.buffers.is_empty());
+    would_wait && replies_early(cell.changed(), log, spec) && passes.have_room(arrival)
+}
 
-    /// Proposes the end of the cell at hand with the records that the next cell reads. The cell keeps the rest of its change.
-    pub(super) fn finish_early(&mut self, seq: CellSeq) {
-        // A command that is on its way would change the version that this one names.
-        if !self.log.is_quiet() {
-            return;
-        }
-        self.end_progress();
-        let (spent, now) = (self.spent_records(), self.step.now);
-        let Some(cell) = self.turn.cell_mut() else {
-            return;
-        };
-        let Some(Finished {
-            mut reply,
-            outputs,
-            mut delta,
-        }) = cell.finish(seq, now)
-        else {
-            return;
-        };
-        let state = self.log.state();
-        let mut behind = self.passes.behind(seq, &delta, state);
-        if let Some(asker) = Asker::of(cell.message()) {
-            asker.join(&mut behind.authors);
-        }
-        ReplyMeta::name_safe_cell(&mut reply, behind.safe);
-        let is_choice = |group: &mut Group| [Preference::KEY, Durable::KEY].contains(&group.key.as_str());
-        let records = delta.groups.extract_if(.., is_choice).chain([behind.group()]).collect();
-        delta.deleted.extend(spent);
-        cell.postpone(delta);
-        let delta = Delta {
-            groups: records,
-            pinned: state.pinned().to_vec(),
-            execution_count: state.execution_count(),
-            ..Delta::default()
-        };
-        self.propose(Command::CellFinished(Box::new(CellFinished {
-            seq,
-            epoch: state.epoch(),
-            base: Some(self.passes.cell_base()),
-            reply,
-            outputs,
-            delta,
-            history: None,
-        })));
-    }
-
-    /// The end of such a cell is on its way to the log, and no find may be proposed on the version before it.
-    pub(super) fn is_finishing_early(&self) -> bool {
-        let is_it = |cell: &Cell| matches!(cell.phase(), Phase::Committing { .. }) && cell.postponed().is_some();
-        self.turn.cell().is_some_and(is_it)
-    }
-
-    /// The log has taken the end of this cell.
-    pub(super) fn send_postponed(&mut self, cell: &Cell) {
-        if let Some((arrival, delta)) = cell.arrival().zip(cell.postponed()) {
-            self.passes.postpone(arrival, RawDelta::clone(delta));
-        }
-    }
-
-    /// New chunks stay on this host until their change has its turn, because a later cell may replace them before that.
-    pub(crate) fn holds_chunks_back(&self) -> bool {
-        self.replies_early(&[])
-    }
-
-    /// The choice in these groups comes before the session's, and that before the admin's.
-    fn replies_early(&self, groups: &[Group]) -> bool {
-        let choice = Durable::among(groups).or_else(|| Durable::of(self.log.state()));
-        choice.map_or_else(|| self.spec.is_durable_later(), |choice| choice.later)
-    }
+/// The choice in these groups comes before the session's, and that before the admin's.
+pub(super) fn replies_early(groups: &[Group], log: &Log, spec: &Specification) -> bool {
+    let choice = Durable::among(groups).or_else(|| Durable::of(log.state()));
+    choice.map_or(spec.is_durable_later, |choice| choice.later)
 }

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
-use nbos_protocol::{
-    ElectionId, GpuKind, GpuReservation, JupyterMessage, Membership, Place, Refusal, ReplicaRequest, Replicating,
-    ReplyMeta, Version,
-};
-use nbos_python::{ChildEvent, FetchFailure};
+use nbos_protocol::internal::{CodedError, GpuRequestId, KernelRequest};
+use nbos_protocol::{JupyterMessage, Membership, Place, Replicating, ReplyMeta, Version};
+use nbos_python::FetchFailure;
+use nbos_python::internal::ProcessEvent;
 
 use super::{Attendance, PlannedStop, ProposalId, Seed};
 use crate::state::{Command, KernelState};
@@ -44,18 +43,7 @@ pub(crate) enum Event {
     Peers(BTreeMap<NodeName, Liveness>),
     Request {
         ticket: Ticket,
-        request: ReplicaRequest,
-    },
-    /// `ReserveGpus`, with the kind of GPUs that came with it.
-    Reserve {
-        ticket: Ticket,
-        room: GpuReservation,
-        kind: GpuKind,
-    },
-    /// A gateway asks for the session's image, as it is or at a point.
-    Read {
-        ticket: Ticket,
-        at: Option<String>,
+        request: KernelRequest,
     },
     /// A gateway brings the image that the kernel is to begin with.
     Seed {
@@ -63,19 +51,19 @@ pub(crate) enum Event {
         seed: Box<Seed>,
     },
     /// The chunks of that image are on a quorum, or cannot be had.
-    Gathered(Result<(), Refusal>),
-    Child(ChildEvent),
+    Gathered(Result<(), CodedError>),
+    Child(ProcessEvent),
     /// An `execute_reply` of the Python process, with the shell's part of its metadata.
     Reply(JupyterMessage, Box<ReplyMeta>),
     /// The chunks of a change are on a quorum, or could not be stored in time.
     Stored {
         change: Arrival,
-        result: Result<(), Refusal>,
+        result: Result<(), CodedError>,
     },
     /// They cannot be stored now; it is tried again.
     StoreWaits {
         change: Arrival,
-        failure: Refusal,
+        failure: CodedError,
     },
     /// So much of the change at hand is on a quorum.
     Copied(Replicating),
@@ -126,17 +114,17 @@ pub(crate) enum Event {
     /// Answer to a lease request, or why there is no lease.
     Leased {
         msg_id: String,
-        result: Result<LeaseId, Refusal>,
+        result: Result<LeaseId, CodedError>,
     },
     /// Whether another host keeps GPUs for a cell.
     Reserved {
-        election: ElectionId,
+        id: GpuRequestId,
         host: NodeName,
-        result: Result<(), Refusal>,
+        result: Result<(), CodedError>,
     },
     /// Where the cell stands in a host's line, if it stands there.
     Place {
-        election: ElectionId,
+        id: GpuRequestId,
         host: NodeName,
         place: Option<Place>,
     },

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use nbos_protocol::CellSeq;
 
 use super::{Action, Micros, ProposalId, Step};
-use crate::state::{Applied, CellAborted, Command, Executor, KernelState};
+use crate::state::{Applied, CellAborted, Command, Executor, KernelState, Record};
 
 /// A proposal whose fate is unknown is made again after this pause.
 const PROPOSAL_PAUSE_US: Micros = 30_000;
@@ -89,7 +89,7 @@ impl Log {
     /// Proposes what waits, or again what has failed.
     pub(super) fn advance(&mut self, step: &mut Step) {
         self.propose_next(step);
-        let due = |proposal: &&mut Proposal| proposal.again_at.is_some_and(|at| at <= step.now);
+        let due = |proposal: &&mut Proposal| proposal.again_at.is_some_and(|at| step.reached(at));
         if let Some(proposal) = self.under_way.as_mut().filter(due) {
             self.proposals += 1;
             proposal.id = ProposalId(self.proposals);
@@ -119,6 +119,10 @@ impl Log {
     pub(super) fn silent_us(&self, now: Micros) -> Micros {
         let since = self.under_way.as_ref().map(|proposal| proposal.since);
         since.map_or(0, |since| now.saturating_sub(since))
+    }
+
+    pub(super) fn is_silent_for(&self, time: Micros, step: &mut Step) -> bool {
+        self.under_way.as_ref().is_some_and(|it| step.reached(it.since + time))
     }
 
     /// `Restarted` is on its way: it may reach the log.
@@ -174,6 +178,17 @@ impl Log {
             step.push(proposal.action());
             self.under_way = Some(proposal);
         }
+    }
+
+    /// The newest record of the running cell, once the log has taken what this replica has proposed.
+    pub(super) fn newest_record<R: Record>(&self, msg_id: fn(&R) -> &str) -> Option<R> {
+        let proposed = self.proposed().filter_map(|command| match command {
+            Command::StateScrubbed(find) if self.is_executor() => R::among(&find.delta.groups),
+            _ => None,
+        });
+        let running = self.state().running()?;
+        let newest = proposed.last().or_else(|| R::of(self.state()));
+        newest.filter(|record| msg_id(record) == running.msg_id)
     }
 }
 

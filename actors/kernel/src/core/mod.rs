@@ -3,40 +3,42 @@
 //! [`Core::step`] takes one [`Event`] with the time it happened at and returns the [`Action`]s to perform. It knows nothing of
 //! tokio, sockets or clocks, so that thousands of schedules of three replicas sharing one log run in a second.
 //!
-//! Each part of the core owns its state, and the others read it through its methods:
+//! Each part of the core owns its state, gets the others that it needs as arguments, and names its deadlines to the [`Step`]:
 //!
 //! - [`Log`]: the session as the log has it, and what this replica proposes;
 //! - [`Members`], [`Handovers`], [`Restarts`], [`Leadership`]: which replica runs cells, who wants that changed, and who leads the log;
-//! - [`Process`], [`Passes`], [`Residue`], [`Subshells`]: the Python child, what full passes find in it, what it leaves on GPUs, and where it
-//!   answers beside its cells;
+//! - [`Process`], [`Passes`], [`Residue`]: the Python child, what full passes find in it, and what it leaves on GPUs;
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
 //! - [`Turn`]: the cell at hand and the queue behind it; [`SubshellCells`]: the cells of subshell consoles that pass this queue;
-//! - [`Failures`], [`GapWatch`]: the cells that stop those behind them, and who hears what the state lacks;
-//! - [`Saves`], [`Resuming`]: what the running cell commits on its way, and a cut cell that goes on from there;
-//! - [`OwnPermit`], [`Vigil`], [`Stopping`]: how long a cell may run here, how long its executor is waited for, and a planned stop;
+//! - [`GapWatch`], [`Homes`]: who hears what the state lacks, and what the session has left in other processes;
+//! - [`Saves`]: what the running cell commits on its way, and a cut cell that goes on from there;
+//! - [`ExecutionLease`], [`FailoverTimer`], [`Stopping`]: how long a cell may run here, how long its executor is waited for, and a planned stop;
 //! - [`Copies`]: the chunks of the session that this host has yet to get; [`Sleep`]: since when the session is idle;
-//! - [`Keeper`]: the bounds of the session's history, and the cells such as `%undo` that run no code;
+//! - [`Retention`], [`HistoryCells`]: the bounds of the session's history, and the cells such as `%undo` that run no code;
 //! - [`Readers`], [`Seeding`]: the session on its way into another kernel, and another session on its way into this one;
 //! - [`Clients`]: who asked what, and what clients are told.
 //!
 //! Decisions that concern several of them are in [`flow`]. [`Core::advance`] says in which order facts travel.
 
+#[macro_use]
+mod facts;
+
 mod action;
+mod aftermath;
+mod background;
 mod clients;
 mod copies;
 mod durable;
 mod event;
+mod failover;
 mod flow;
 mod gaps;
 mod gpus;
 mod history;
-#[cfg(test)]
-mod invariants;
+mod lease;
 mod log;
-mod permit;
 mod process;
 mod readers;
-mod resume;
 mod role;
 mod saves;
 mod seeding;
@@ -46,25 +48,27 @@ mod stopping;
 mod subshell_cells;
 mod turn;
 mod views;
-mod vigil;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_mesh::{NodeName, Timing};
-use nbos_protocol::{Channel, KernelId, KernelSpec, Membership, Refusal};
+use nbos_protocol::internal::{CodedError, KernelRequest, Specification};
+use nbos_protocol::{Channel, KernelId, Level, Membership};
 
-use crate::state::{Applied, Command, Executor, KernelState};
+use crate::state::{Applied, Asker, Command, Executor, HistoryAct};
+use background::Homes;
 use clients::Clients;
 use copies::Copies;
+use facts::Facts;
+use failover::FailoverTimer;
 use gaps::GapWatch;
 use gpus::Gpus;
-use history::Keeper;
+use history::{HistoryCells, Retention};
+use lease::ExecutionLease;
 use log::{Change, Log};
-use permit::OwnPermit;
-use process::{Passes, Process, Residue, Subshells};
+use process::{Passes, Process, Residue};
 use readers::Readers;
-use resume::Resuming;
 use role::{Handovers, Leadership, Members, Restarts};
 use saves::Saves;
 use seeding::Seeding;
@@ -72,8 +76,7 @@ use sleep::Sleep;
 use step::Step;
 use stopping::Stopping;
 use subshell_cells::SubshellCells;
-use turn::{Failures, Turn};
-use vigil::Vigil;
+use turn::Turn;
 
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
 pub(crate) use durable::Durable;
@@ -95,9 +98,6 @@ fn micros(time: Duration) -> Micros {
     Micros::try_from(time.min(LONGEST).as_micros()).unwrap_or(Micros::MAX)
 }
 
-/// A busy replica ticks some twenty times a second: after a longer pause this host itself stood still.
-const STANDSTILL_US: Micros = 1_000_000;
-
 /// What the core needs of the `[kernel]` table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
@@ -116,43 +116,31 @@ pub(crate) struct Settings {
 }
 
 pub(crate) struct Core {
-    kernel: KernelId,
-    spec: KernelSpec,
-    timing: Timing,
     log: Log,
-    copies: Copies,
     members: Members,
+    process: Process,
+    passes: Passes,
+    turn: Turn,
+    spec: Specification,
+    copies: Copies,
     handovers: Handovers,
     restarts: Restarts,
     leadership: Leadership,
-    process: Process,
-    passes: Passes,
     saves: Saves,
-    resuming: Resuming,
     residue: Residue,
-    subshells: Subshells,
     gpus: Gpus,
-    turn: Turn,
-    failures: Failures,
     gaps: GapWatch,
-    permit: OwnPermit,
-    vigil: Vigil,
-    stopping: Option<Stopping>,
-    subshell_cells: SubshellCells,
-    clients: Clients,
+    lease: ExecutionLease,
+    failover: FailoverTimer,
+    stopping: Stopping,
+    consoles: SubshellCells,
     sleep: Sleep,
-    keeper: Keeper,
+    retention: Retention,
+    history: HistoryCells,
     readers: Readers,
-    seeding: Option<Seeding>,
-    /// The executor in whose process something was at work when the session moved on, unless that ended the process.
-    predecessor: Option<Executor>,
-    /// A host whose process has ended, with variables of the cell at hand.
-    lost_home: Option<NodeName>,
-    /// When this replica last saw the executor change.
-    executor_since: Micros,
-    /// When anything was last asked of this replica, or its role changed.
-    asked_at: Micros,
-    ticked: Micros,
+    seeding: Seeding,
+    homes: Homes,
+    clients: Clients,
     step: Step,
 }
 
@@ -161,15 +149,14 @@ impl Core {
         kernel: KernelId,
         me: Executor,
         host: NodeName,
-        spec: KernelSpec,
+        spec: Specification,
         membership: Membership,
         settings: Settings,
     ) -> Self {
         Self {
             gpus: Gpus::new(host.clone(), settings.gpu_wait),
-            kernel,
+            seeding: Seeding::new(&spec),
             spec,
-            timing: settings.timing,
             log: Log::new(me),
             copies: Copies::default(),
             handovers: Handovers::default(),
@@ -178,27 +165,20 @@ impl Core {
             process: Process::new(settings.defer_above),
             passes: Passes::new(host.clone()),
             saves: Saves::default(),
-            resuming: Resuming::default(),
             members: Members::new(me, host, membership),
             residue: Residue::new(settings.residue),
-            subshells: Subshells::default(),
             turn: Turn::default(),
-            failures: Failures::default(),
             gaps: GapWatch::default(),
-            permit: OwnPermit::default(),
-            vigil: Vigil::default(),
-            stopping: None,
-            subshell_cells: SubshellCells::default(),
+            lease: ExecutionLease::new(settings.timing),
+            failover: FailoverTimer::new(settings.timing),
+            stopping: Stopping::default(),
+            consoles: SubshellCells::default(),
             clients: Clients::new(kernel, me.replica),
             sleep: Sleep::new(settings.sleep_after.map(micros)),
-            keeper: Keeper::new(settings.history, settings.quota),
+            history: HistoryCells::new(settings.history),
+            retention: Retention::new(settings.history, settings.quota),
             readers: Readers::default(),
-            seeding: None,
-            predecessor: None,
-            lost_home: None,
-            executor_since: 0,
-            asked_at: 0,
-            ticked: 0,
+            homes: Homes::default(),
             step: Step::default(),
         }
     }
@@ -206,8 +186,19 @@ impl Core {
     /// Takes one event and says what to do about it.
     pub(crate) fn step(&mut self, now: Micros, event: Event) -> Vec<Action> {
         self.step.begin(now);
-        self.note_use();
-        if matches!(event, Event::Request { .. } | Event::Reserve { .. }) {
+        self.sleep.note_use(self.usage(), facts!(self));
+        let is_tick = matches!(event, Event::Tick);
+        #[cfg(test)]
+        let is_unasked = is_tick && !tests::invariants::is_tick_due(self);
+        // An idle replica gets these events for ever, and they must not cost it ticks.
+        let is_routine = match &event {
+            Event::Request { request, .. } => {
+                matches!(request, KernelRequest::Info | KernelRequest::Subscribe { .. })
+            }
+            Event::Alarm(_) => self.process.rests(),
+            _ => is_tick,
+        };
+        if matches!(&event, Event::Request { request, .. } if !matches!(request, KernelRequest::Image { .. })) {
             self.sleep.note_request(self.step.now);
         }
         match event {
@@ -220,80 +211,69 @@ impl Core {
                 self.cancel_orphaned_reservation();
             }
             Event::Request { ticket, request } => self.request(ticket, request),
-            Event::Reserve { ticket, room, kind } => self.reserve(ticket, room, kind),
-            Event::Read { ticket, at } => self.read(ticket, at.as_deref()),
-            Event::Seed { ticket, seed } => self.seed(ticket, *seed),
-            Event::Gathered(result) => self.gathered(result),
+            Event::Seed { ticket, seed } => self.seeding.seed(ticket, *seed, &self.log, &mut self.step),
+            Event::Gathered(result) => self.seeding.gathered(result, &mut self.log, &mut self.step),
             Event::Child(event) => self.child_event(event),
             Event::Reply(reply, meta) => self.pass_on(Channel::Shell, reply, Some(*meta)),
             Event::Stored { change, result } => self.stored(change, result),
             Event::StoreWaits { change, failure } => self.store_waits(change, &failure),
-            Event::Copied(progress) => self.show_progress(progress),
+            Event::Copied(progress) => self.clients.show_progress(progress, &mut self.turn, &mut self.step),
             Event::Fetched { key, result } => {
-                self.keeper.fetched(&key, &result, self.step.now);
+                self.history.fetched(&key, &result, self.step.now);
                 self.process.fetched(&key, result, self.step.now);
             }
             Event::Pulled { missing } => self.copies.pulled(missing),
             Event::Progress => self.process.progresses(self.step.now),
             Event::Scrubbed { asked, version } => self.handovers.pass_answered(asked, version, self.step.now),
             Event::Moved { msg_id, done, ended } => self.moved(&msg_id, done, ended),
-            Event::Leased { msg_id, result } => self.leased(&msg_id, result),
+            Event::Leased { msg_id, result } => {
+                let outcome = self.gpus.leased(&msg_id, result, &mut self.step);
+                self.gpus_found(outcome);
+            }
             Event::ForeignGpus => self.residue.cannot_follow(&self.process),
             Event::GpusWanted => self.gpus_wanted(),
             Event::Suspension(aside) => self.note_suspension(aside),
             Event::Unload => self.unload(),
-            Event::Visited => self.note_visit(),
-            Event::ShortOfRoom => self.keeper.lacks_room(),
-            Event::Slept { since, cells } => self.slept(since, cells),
-            Event::Alarm(attendance) => self.offer_hibernation(attendance),
+            Event::Visited => self.sleep.note_visit(&self.process, self.step.now),
+            Event::ShortOfRoom => self.retention.lacks_room(),
+            Event::Slept { since, cells } => {
+                self.sleep.slept(since, cells, self.step.now);
+                self.clients.note_activity(since);
+                self.process.rest(&mut self.step);
+            }
+            Event::Alarm(attendance) => {
+                if self.process.rests() && self.sleep.looks_again(self.step.now) && self.may_hibernate(attendance) {
+                    self.step.push(Action::OfferHibernation);
+                }
+            }
             Event::Warning(text) => self.tell(&text),
             Event::LeaseLost { lease, why } => self.lease_lost(lease, why),
-            Event::Reserved { election, host, result } => self.reservation_answered(election, host, result),
-            Event::Place { election, host, place } => self.gpus.placed(election, host, place),
-            Event::Stop(plan) => self.plan_stop(plan),
-            Event::HandoverFailed(host) => self.successor_refused(host),
+            Event::Reserved { id, host, result } => {
+                let outcome = self.gpus.answered(id, host, result, &mut self.step);
+                self.gpus_found(outcome);
+            }
+            Event::Place { id, host, place } => self.gpus.placed(id, host, place),
+            Event::Stop(plan) => self.stopping.plan(plan, self.step.now),
+            Event::HandoverFailed(host) => self.stopping.successor_refused(host, self.step.now),
             Event::Tick => self.tick(),
         }
         self.advance();
+        let actions = self.step.end();
+        if !is_routine || is_tick && !actions.is_empty() {
+            self.step.note_change();
+        }
         #[cfg(test)]
-        self.check_invariants();
-        self.step.end()
+        tests::invariants::check(self, if is_unasked { &actions } else { &[] });
+        actions
     }
 
-    /// The session as this replica knows it.
-    pub(crate) fn state(&self) -> &KernelState {
-        self.log.state()
+    /// The time of the next [`Event::Tick`]: the earliest deadline of all parts.
+    pub(crate) fn deadline(&self) -> Option<Micros> {
+        self.step.next_tick()
     }
 
-    /// The `msg_id` of the cell at hand.
-    pub(crate) fn cell(&self) -> Option<&str> {
-        self.turn.cell().map(turn::Cell::msg_id)
-    }
-
-    /// User code runs here now.
-    pub(crate) fn runs_cell(&self) -> bool {
-        self.turn.is_running()
-    }
-
-    /// Whether a tick is worth while soon: something waits for time to pass.
-    pub(crate) fn is_busy(&self) -> bool {
-        !self.turn.is_idle()
-            || self.log.is_proposing()
-            || self.awaits_executor()
-            || self.resumes_unasked() && self.acting() == role::Acting::Vacant
-            || self.handovers.are_waiting()
-            || self.passes.have_finds()
-            || self.passes.are_awaited()
-            || self.readers.are_waiting()
-            || self.seeding.is_some()
-            || self.restarts.are_waiting()
-            || self.keeper.owes_reply()
-            || self.subshell_cells.owe_replies()
-            || self.gpus.has_reservation()
-            || self.residue.awaits_pass()
-            || self.process.is_changing()
-            || self.process.is_behind(&self.log)
-            || self.process.deferred_is_due(&self.log)
+    pub(crate) fn set_level(&mut self, level: Level) {
+        self.gaps.set_level(level);
     }
 
     /// Moves on whatever can move. Every event ends here, so no event needs to know what waits for it. Facts travel in this order:
@@ -302,36 +282,45 @@ impl Core {
         self.log.advance(&mut self.step);
         // Requests that belong to another replica are dropped before they could make this one take over.
         self.drop_what_belongs_elsewhere();
-        self.advance_seeding();
+        self.seeding
+            .advance(&self.log, &mut self.turn, &mut self.clients, &mut self.step);
         // All that follows depends on who the executor is.
-        self.keep_vigil();
+        self.failover.advance(&mut self.log, &self.members, &mut self.step);
         self.take_over_if_needed();
         // A cell that goes on from its save point comes before all that wait.
         self.advance_resume();
-        self.advance_sleep();
+        if self.sleep.is_due(self.usage(), facts!(self)) {
+            self.unload();
+        }
         // A process that is to go is replaced before it gets more of the session, or another cell.
         self.replace_child();
         // A cell runs only in a process that holds the last committed state.
         self.sync_child();
         // What a full pass found before a cell ended reaches the log before that cell's result.
         self.advance_passes();
-        self.advance_saves();
+        if let Some(saved) = self
+            .saves
+            .advance(&self.log, &mut self.passes, &self.turn, &mut self.step)
+        {
+            self.answer_save(saved);
+        }
         // Points make room before the next cell starts, and a checkout is answered before it.
-        self.advance_trims();
-        self.advance_owed_reply();
+        let trim = self.retention.advance(facts!(self), &self.history);
+        self.propose(trim);
+        self.history.advance_reply(&self.log, &self.process, &mut self.step);
         // A console's cell follows its console's running cell before it could get a turn, and passes a cell that has just begun.
         self.advance_subshell_cells();
         self.advance_cell();
         self.advance_subshell_cells();
-        // A cell that has ended by now needs neither a permit nor an interrupt.
-        self.advance_permit();
+        // A cell that has ended by now needs neither an execution lease nor an interrupt.
+        self.advance_lease();
         self.advance_stop();
         // The process gets what was left for later only when no cell needs it.
         self.advance_deferred();
         self.copies.advance(&self.log, &mut self.step);
         // Another replica that waits for a pass hears of it when all that the pass found is in the log.
         self.settle_passes();
-        self.advance_readers();
+        self.readers.advance(facts!(self), &self.seeding, &mut self.step);
         if self.turn.cell().is_none() && !self.passes.have_finds() {
             self.passes.forget_chunks();
         }
@@ -341,18 +330,17 @@ impl Core {
         // The log follows the executor, so that the next cell's commits are short.
         self.leadership.follow(&self.members, &self.log, &mut self.step);
         // Clients hear last that a process is replaced: why it ended comes before.
-        self.tell_recovery();
-        self.report_sleep();
-        self.show_waking();
+        self.clients.advance_recovery(facts!(self), &mut self.step);
+        self.sleep
+            .report(self.usage(), &self.log, &self.process, &mut self.step);
+        self.sleep
+            .show_waking(facts!(self), &self.history, &mut self.clients, &mut self.step);
+        self.turn.name_deadlines(&mut self.step);
     }
 
     fn applied(&mut self, command: &Arc<Command>) {
-        let generation = self.log.state().generation();
-        let (executor, epoch, version) = (
-            self.log.state().executor(),
-            self.log.state().epoch(),
-            self.log.state().version(),
-        );
+        let old = self.log.state();
+        let (generation, executor, epoch, version) = (old.generation(), old.executor(), old.epoch(), old.version());
         let Change { applied, is_ours } = self.log.apply(command);
         self.clients.set_generation(self.log.state().generation());
         if self.log.state().generation() != generation {
@@ -361,47 +349,67 @@ impl Core {
             self.follow_checkout(command);
             self.remember_change(command);
         }
-        if self.is_executor() && self.log.state().epoch() != epoch {
-            self.asked_at = self.step.now;
+        if self.log.is_executor() && self.log.state().epoch() != epoch {
+            self.sleep.note_asked(self.step.now);
             self.step.push(Action::NewEpoch(self.log.state().epoch()));
         }
         if matches!(applied, Applied::Finished { .. } | Applied::Aborted { .. }) {
-            self.asked_at = self.step.now;
+            self.sleep.note_asked(self.step.now);
         }
         self.cell_applied(command, applied);
         if let (true, Applied::Outdated { seq }) = (is_ours, applied) {
             self.cell_outdated(seq);
         }
         if let (true, Command::PermitRenewed(renewal)) = (is_ours, &**command) {
-            self.renewal_applied(renewal, applied);
+            self.lease.renewal_applied(renewal, applied);
         }
-        if let (Command::Seeded(seeded), Applied::Seeded) = (&**command, applied) {
-            self.seed_applied(seeded);
+        if let (Command::Seeded(seeded), Applied::Seeded) = (&**command, applied)
+            && seeded.is_asleep
+            && self.turn.is_idle()
+            && !self.clients.has_kept()
+        {
+            self.process.rest(&mut self.step);
         }
         if is_ours && matches!(**command, Command::StateScrubbed(_)) {
             self.find_committed(applied);
         }
         if self.log.state().executor() != executor {
-            self.executor_since = self.step.now;
-            self.note_predecessor(executor, applied);
-            self.tell_superseded(executor);
-            if !self.is_executor() {
+            self.saves.executor_changed(self.step.now);
+            self.homes.note_predecessor(executor, applied, &self.log, &self.members);
+            self.members.tell_superseded(executor, &self.log, &mut self.step);
+            if !self.log.is_executor() {
                 self.lost_executor_role();
             }
         }
         if let (Command::CellAborted(aborted), Applied::Aborted { .. }) = (&**command, applied) {
             if aborted.epoch != epoch {
-                self.failures.note_cut(epoch, &aborted.reply);
+                self.turn.note_cut(epoch, &aborted.reply);
             }
-            self.note_loss_told(aborted);
+            if self.passes.lost_cells(&self.log).is_some() && self.gaps.is_told_by(aborted) {
+                self.note_told(Some(Asker::notebook(&aborted.reply.parent_fields().session)));
+            }
         }
         let is_news = !matches!(
             **command,
             Command::Restarted(_) | Command::PermitRenewed(_) | Command::HistoryTrimmed(_) | Command::Seeded(_)
         );
-        if self.process.is_off() && !self.still_sleeps() && is_news && !self.is_witness() {
+        if self.process.is_off()
+            && !self.sleep.still_sleeps(&self.log, &self.process)
+            && is_news
+            && !self.stopping.is_witness()
+        {
             // Something happens in this session: be ready to take it over.
             self.start_child();
+        }
+    }
+
+    /// A checkout that changes a setting ends every replica's process. The next one is built from the manifest.
+    fn follow_checkout(&mut self, command: &Command) {
+        if let Command::CellFinished(finished) = command
+            && matches!(&finished.history, Some(HistoryAct::Checkout(checkout)) if checkout.is_fresh)
+        {
+            self.passes.forget_finds();
+            self.process.restarted(&mut self.step);
         }
     }
 
@@ -411,41 +419,43 @@ impl Core {
         self.clients.drop_kept();
         self.passes.forget_finds();
         self.gpus.cancel(&mut self.step);
-        self.end_progress();
+        self.clients.end_progress(&mut self.turn, &mut self.step);
         if let Some(cell) = self.turn.take() {
             self.void_cell(&cell);
         }
-        self.abort_queue();
+        self.turn.abort_queue(&mut self.clients, &mut self.step);
         self.process.restarted(&mut self.step);
     }
 
-    fn store_waits(&mut self, change: Arrival, failure: &Refusal) {
-        self.keeper.hear_obstacle(failure);
+    fn store_waits(&mut self, change: Arrival, failure: &CodedError) {
+        self.retention.hear_obstacle(failure);
         if self.turn.arrival().is_some_and(|own| own >= change) {
             self.tell_waiting(failure);
         }
     }
 
-    fn propose(&mut self, command: Command) {
-        self.log.propose(command, &mut self.step);
-    }
-
-    /// This host has just woken from a standstill.
-    fn stood_still(&self) -> bool {
-        self.step.now > self.ticked + STANDSTILL_US
+    fn propose(&mut self, command: impl Into<Option<Command>>) {
+        if let Some(command) = command.into() {
+            self.log.propose(command, &mut self.step);
+        }
     }
 
     fn tick(&mut self) {
-        if self.stood_still()
+        if self.step.stood_still()
             && let Some(cell) = self.turn.cell_mut()
         {
             // What its process has said meanwhile is still to be read.
             cell.hear(self.step.now);
         }
-        self.ticked = self.step.now;
+        self.step.tick();
         self.gpus.expire_reservation(&mut self.step);
-        self.check_deadlines();
-        self.check_patience();
+        if let Some(why) = self.process.hangs(&mut self.step) {
+            self.process.allow_more_time();
+            self.end_child(why);
+        }
+        self.check_cell_deadline();
+        self.tell_loading();
+        self.check_quorum();
     }
 
     /// The control state moved replicas.
@@ -461,14 +471,14 @@ impl Core {
     /// This replica leaves, and nothing that it has begun can make it the executor again.
     fn is_retired(&self) -> bool {
         self.members.is_leaving()
-            && !self.is_executor()
+            && !self.log.is_executor()
             && self.turn.cell().is_none()
             && self.log.is_quiet()
             && !self.gpus.has_reservation()
     }
 
-    fn is_executor(&self) -> bool {
-        self.log.is_executor()
+    fn facts(&self) -> Facts<'_> {
+        facts!(self)
     }
 }
 

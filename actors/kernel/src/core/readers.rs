@@ -1,13 +1,12 @@
 //! Gateways that read the session's image, for a fork, an export or a backup. No cell waits for them, and no process starts.
 
 use nbos_objects::Image;
-use nbos_protocol::internal::Gaps;
-use nbos_protocol::{Refusal, SessionReply};
+use nbos_protocol::internal::{CodedError, Gaps, KernelReply};
 
 use super::process::pass_takes_us;
 use super::role::Acting;
 use super::seeding::origin_missing;
-use super::{Action, Arrival, ChildCommand, Core, Micros, Ticket};
+use super::{Action, Arrival, ChildCommand, Facts, Micros, Seeding, Step, Ticket, gaps};
 use crate::packing;
 use crate::state::{Behind, Record, SavePoint, Stale, Unkept, Untold, Written};
 
@@ -49,10 +48,6 @@ struct Reader {
 }
 
 impl Readers {
-    pub(super) fn are_waiting(&self) -> bool {
-        !self.waiting.is_empty()
-    }
-
     /// The process has answered an order. It answers only the newest of the readers' orders.
     pub(super) fn passed(&mut self, order: Option<u64>, arrival: Arrival) {
         for reader in &mut self.waiting {
@@ -61,29 +56,35 @@ impl Readers {
             }
         }
     }
-}
 
-impl Core {
     /// The shell has made sure that this replica has all that was committed before the request.
-    pub(super) fn read(&mut self, ticket: Ticket, at: Option<&str>) {
-        if let Acting::There(executor) = self.acting() {
-            return self.step.reply(ticket, SessionReply::Redirect { executor });
+    pub(super) fn read(
+        &mut self,
+        ticket: Ticket,
+        at: Option<&str>,
+        upto: Arrival,
+        facts: Facts<'_>,
+        seeding: &Seeding,
+        step: &mut Step,
+    ) {
+        if let Acting::There(executor) = facts.members.acting(facts.log.state()) {
+            return step.answer(ticket, KernelReply::Redirect { executor });
         }
         if at.is_some() {
-            return self.give_image(ticket, at);
+            return give_image(ticket, at, facts, seeding, step);
         }
-        if self.readers.waiting.len() >= MAX_READERS {
-            return self.step.reply(ticket, SessionReply::Busy);
+        if self.waiting.len() >= MAX_READERS {
+            return step.answer(ticket, KernelReply::Busy);
         }
         // The last cell may have made a change that only the idle pass finds.
-        let pass = self.may_hide_changes().then(|| {
-            self.readers.orders += 1;
-            let id = OF_READER + self.readers.orders;
-            self.step.push(Action::Child(ChildCommand::Scrub { id }));
-            (id, self.step.now + pass_takes_us(&self.log))
+        let pass = may_hide_changes(facts).then(|| {
+            self.orders += 1;
+            let id = OF_READER + self.orders;
+            step.push(Action::Child(ChildCommand::Scrub { id }));
+            (id, step.now + pass_takes_us(facts.log))
         });
-        let (upto, since) = (self.passes.next_arrival(), self.step.now);
-        self.readers.waiting.push(Reader {
+        let since = step.now;
+        self.waiting.push(Reader {
             ticket,
             since,
             pass,
@@ -91,61 +92,65 @@ impl Core {
         });
     }
 
-    pub(super) fn advance_readers(&mut self) {
-        for reader in std::mem::take(&mut self.readers.waiting) {
-            let is_in_time = |(_, until)| self.step.now < until;
-            let awaits_pass = reader.pass.is_some_and(is_in_time) && self.may_hide_changes();
-            if !awaits_pass && !self.passes.come_before(reader.upto) {
-                self.give_image(reader.ticket, None);
-            } else if self.step.now < reader.since + GIVE_UP_US {
-                self.readers.waiting.push(reader);
+    pub(super) fn advance(&mut self, facts: Facts<'_>, seeding: &Seeding, step: &mut Step) {
+        for reader in std::mem::take(&mut self.waiting) {
+            let is_in_time = |(_, until)| !step.reached(until);
+            let awaits_pass = reader.pass.is_some_and(is_in_time) && may_hide_changes(facts);
+            if !awaits_pass && !facts.passes.come_before(reader.upto) {
+                give_image(reader.ticket, None, facts, seeding, step);
+            } else if !step.reached(reader.since + GIVE_UP_US) {
+                self.waiting.push(reader);
             } else {
-                self.step.reply(reader.ticket, SessionReply::Busy);
+                step.answer(reader.ticket, KernelReply::Busy);
             }
         }
     }
+}
 
-    /// While a cell is at hand no idle pass is made, so none is waited for.
-    fn may_hide_changes(&self) -> bool {
-        let has_passed = self.passes.have_passed_early(None);
-        self.is_executor() && self.child_is_current() && self.turn.is_idle() && !has_passed
-    }
+/// While a cell is at hand no idle pass is made, so none is waited for.
+fn may_hide_changes(facts: Facts<'_>) -> bool {
+    let has_passed = facts.passes.have_passed_early(None);
+    facts.log.is_executor() && facts.process.is_current(facts.log) && facts.turn.is_idle() && !has_passed
+}
 
-    fn give_image(&mut self, ticket: Ticket, at: Option<&str>) {
-        let image = match self.image(at) {
-            Ok(image) if packing::is_needed(&image) => return self.step.push(Action::Pack { ticket, image }),
-            image => image,
-        };
-        let reply = image.and_then(|image| {
-            let encoded = image.encode()?;
-            self.step.push(Action::Hold { chunks: image.chunks() });
-            Ok(SessionReply::Image(encoded))
-        });
-        self.step.reply(ticket, reply.unwrap_or_else(SessionReply::Refused));
-    }
+fn give_image(ticket: Ticket, at: Option<&str>, facts: Facts<'_>, seeding: &Seeding, step: &mut Step) {
+    let image = match image(at, facts, seeding) {
+        Ok(image) if packing::is_needed(&image) => return step.push(Action::Pack { ticket, image }),
+        image => image,
+    };
+    let reply = image.and_then(|image| {
+        let encoded = image.encode()?;
+        step.push(Action::Hold { chunks: image.chunks() });
+        Ok(KernelReply::Image(encoded))
+    });
+    step.answer(ticket, reply.unwrap_or_else(KernelReply::Refused));
+}
 
-    fn image(&self, at: Option<&str>) -> Result<Image, Refusal> {
-        if self.awaits_origin() {
-            return Err(origin_missing());
-        }
-        let state = self.log.state();
-        let point = at.map(|text| state.history().find(text)).transpose()?;
-        let contents = state.contents_at(point).expect("invariant: the point was just found");
-        let groups = contents.groups.into_iter().cloned().collect();
-        let mut image = Image::new(groups, contents.pinned.to_vec(), contents.execution_count);
-        image.groups.retain(|group| !OF_SOURCE.contains(&group.key.as_str()));
-        let gaps = self.gaps_at(at)?;
-        image.groups.extend((!gaps.is_empty()).then(|| gaps.group()));
-        for group in &mut image.groups {
-            // The new kernel can `%resume`, but no cell goes on there by itself.
-            if let Some(point) = SavePoint::among([&*group]) {
-                let suspended = None;
-                *group = SavePoint { suspended, ..point }.group();
-            }
-        }
-        for pinned in image.pinned.iter_mut().filter(|pinned| !pinned.is_file()) {
-            pinned.home.clear();
-        }
-        Ok(image)
+fn image(at: Option<&str>, facts: Facts<'_>, seeding: &Seeding) -> Result<Image, CodedError> {
+    if seeding.awaits_origin(facts.log) {
+        return Err(origin_missing());
     }
+    let state = facts.log.state();
+    let point = at.map(|text| state.history().find(text)).transpose()?;
+    let contents = state.contents_at(point).expect("invariant: the point was just found");
+    let groups = contents.groups.into_iter().cloned().collect();
+    let mut image = Image::new(
+        groups,
+        contents.pinned.iter().cloned().map(Into::into).collect(),
+        contents.execution_count,
+    );
+    image.groups.retain(|group| !OF_SOURCE.contains(&group.key.as_str()));
+    let gaps = gaps::at(at, facts)?;
+    image.groups.extend((!gaps.is_empty()).then(|| gaps.group()));
+    for group in &mut image.groups {
+        // The new kernel can `%resume`, but no cell goes on there by itself.
+        if let Some(point) = SavePoint::among([&*group]) {
+            let suspended = None;
+            *group = SavePoint { suspended, ..point }.group();
+        }
+    }
+    for pinned in image.pinned.iter_mut().filter(|pinned| !pinned.is_file()) {
+        pinned.home.clear();
+    }
+    Ok(image)
 }

@@ -3,13 +3,17 @@
 //! Both travel like the finds of a full pass. Unlike those, a save point that cannot be stored costs nothing: its process is told, and sends
 //! all of it again with its next change.
 
-use nbos_protocol::{Pinned, Refusal};
-use nbos_python::RawDelta;
+mod resume;
+
+use nbos_protocol::internal::{CodedError, Pin};
+use nbos_python::internal::Capture;
 
 use super::gpus::{code_of, gpu_magics};
 use super::turn::Cell;
-use super::{Action, Arrival, ChildCommand, Core, Micros};
-use crate::state::{Command, Record, SavePoint, Written};
+use super::{Action, Arrival, ChildCommand, Facts, GapWatch, Log, Members, Micros, Passes, Step, Turn};
+use crate::state::{Record, SavePoint, Written};
+
+pub(super) use resume::{MOST_RESUMES, request_of, resume, tell_resumed};
 
 /// A training waits this long for a log that takes nothing. The save point may still be committed later.
 const COMMIT_WITHIN_US: Micros = 15_000_000;
@@ -24,7 +28,13 @@ pub(super) struct Saves {
     stop: Option<Stop>,
     /// When the newest save point of this replica was made.
     newest: Micros,
+    resuming: resume::Resuming,
+    /// The time at which this replica last saw the executor change.
+    executor_since: Micros,
 }
+
+/// The number of a save point for which the process waits, and its result.
+pub(super) type Saved = (u64, Result<AfterSave, String>);
 
 struct UnderWay {
     arrival: Arrival,
@@ -55,163 +65,130 @@ impl Saves {
     pub(super) fn begin(&mut self) {
         self.stop = None;
     }
-}
-
-impl Core {
-    /// The running cell is in `steps` or has a callback, and can go on from the save point that it makes on request.
-    pub(crate) fn can_save_on_request(&self) -> bool {
-        let point = self.log.state().running_save_point();
-        self.turn.is_running() && point.is_some_and(|point| point.is_in_loop && point.rest.is_some())
-    }
 
     /// The running cell is to make a save point at its next iteration, and to stand still there.
-    pub(crate) fn ask_for_save_point(&mut self) {
-        if self.turn.is_running() && self.saves.stop.is_none() {
-            self.saves.stop = Some(Stop::Asked);
+    pub(super) fn ask_to_stand(&mut self, turn: &Turn, step: &mut Step) {
+        if turn.is_running() && self.stop.is_none() {
+            self.stop = Some(Stop::Asked);
             // A loop takes the order of a full pass for a request to save.
-            self.step.push(Action::Child(ChildCommand::Scrub { id: UNAWAITED }));
+            step.push(Action::Child(ChildCommand::Scrub { id: UNAWAITED }));
         }
     }
 
     /// The save point that was asked for is committed, and the cell has done nothing since.
-    pub(crate) fn stands_at_save_point(&self) -> bool {
-        self.turn.has_begun() && self.saves.stop == Some(Stop::Stands)
+    pub(super) fn stands(&self, turn: &Turn) -> bool {
+        turn.has_begun() && self.stop == Some(Stop::Stands)
     }
 
-    /// Whether a training waits for this change to be stored.
-    pub(crate) fn is_save_point(&self, change: Arrival) -> bool {
-        self.saves.under_way.as_ref().is_some_and(|save| save.arrival == change)
-    }
-
-    /// The executor's process reports a change outside the end of a cell. Gives what is to reach the log.
-    pub(super) fn admit_find(&mut self, arrival: Arrival, mut delta: RawDelta) -> Option<RawDelta> {
-        let record = if let Some(point) = SavePoint::among(&delta.groups) {
-            self.begin_save(arrival, point)?.group()
-        } else if let Some(written) = Written::among(&delta.groups) {
-            self.passes.drop_waiting(Written::KEY);
-            // Files that are too large for other hosts are listed like pinned variables.
-            let stays = |path: &str| delta.pinned.iter().any(|it| it.name == Pinned::name_of_file(path));
-            let written = Written {
-                msg_id: self.turn.cell()?.msg_id().to_owned(),
-                host: self.members.host().to_string(),
-                ..written.without(stays)
-            };
-            written.group()
-        } else {
-            return Some(delta);
-        };
-        delta.groups.retain(|group| group.key != record.key);
-        delta.groups.push(record);
-        Some(delta)
-    }
-
-    /// The chunks of a save point could not be stored. False for any other change.
-    pub(super) fn save_failed(&mut self, change: Arrival, failure: &Refusal) -> bool {
-        let Some(save) = self.saves.under_way.take_if(|save| save.arrival == change) else {
-            return false;
-        };
-        self.passes.drop_find(change);
-        self.answer_save(save.point.need, Err(failure.to_string()));
-        true
+    /// The chunks of a save point could not be stored. None for any other change.
+    pub(super) fn failed(&mut self, change: Arrival, failure: &CodedError, passes: &mut Passes) -> Option<Saved> {
+        let save = self.under_way.take_if(|save| save.arrival == change)?;
+        passes.drop_find(change);
+        Some((save.point.need, Err(failure.to_string())))
     }
 
     /// Tells the process when its save point is committed, or takes too long.
-    pub(super) fn advance_saves(&mut self) {
-        let Some(mut save) = self.saves.under_way.take() else {
-            return;
-        };
+    pub(super) fn advance(&mut self, log: &Log, passes: &mut Passes, turn: &Turn, step: &mut Step) -> Option<Saved> {
+        let mut save = self.under_way.take()?;
         let need = save.point.need;
-        if self.passes.find(save.arrival).is_some() {
-            let is_stuck = self.log.silent_us(self.step.now) > COMMIT_WITHIN_US || self.passes.are_stuck();
-            if is_stuck && !std::mem::replace(&mut save.is_late, true) {
-                self.answer_save(need, Ok(AfterSave::Late));
-            }
-            self.saves.under_way = Some(save);
-            return;
+        if passes.find(save.arrival).is_some() {
+            let is_stuck = log.is_silent_for(COMMIT_WITHIN_US + 1, step) || passes.are_stuck();
+            let is_news = is_stuck && !std::mem::replace(&mut save.is_late, true);
+            self.under_way = Some(save);
+            return is_news.then_some((need, Ok(AfterSave::Late)));
         }
         // A cell of ten hours must not keep the chunks of all its save points from being collected.
-        if self.turn.arrival().is_none() {
-            self.passes.forget_chunks();
+        if turn.arrival().is_none() {
+            passes.forget_chunks();
         }
-        let is_committed = SavePoint::of(self.log.state()).is_some_and(|point| point.at == save.point.at);
-        if save.is_late || !self.turn.is_running() {
-            return;
+        let is_committed = SavePoint::of(log.state()).is_some_and(|point| point.at == save.point.at);
+        if save.is_late || !turn.is_running() {
+            return None;
         }
         let result = if !is_committed {
             Err("the session went on without it".to_owned())
-        } else if self.saves.stop.is_some() && save.point.rest.is_some() {
-            self.saves.stop = Some(Stop::Stands);
+        } else if self.stop.is_some() && save.point.rest.is_some() {
+            self.stop = Some(Stop::Stands);
             Ok(AfterSave::Stands)
         } else {
             Ok(AfterSave::GoesOn)
         };
-        self.answer_save(need, result);
+        Some((need, result))
     }
 
     /// The running cell's process is gone. Only what is proposed already may still reach the log: the cell's error has to name the last save
     /// point.
-    pub(super) fn drop_saves(&mut self) {
-        self.saves.under_way = None;
+    pub(super) fn lost_child(&mut self, passes: &mut Passes, step: &mut Step) {
+        self.under_way = None;
         for key in [SavePoint::KEY, Written::KEY] {
-            self.passes.drop_unproposed(key, &mut self.step);
+            passes.drop_unproposed(key, step);
         }
     }
 
-    /// The newest record of the running cell, once the log has taken what this replica has proposed.
-    pub(super) fn newest_record<R: Record>(&self, msg_id: fn(&R) -> &str) -> Option<R> {
-        let proposed = self.log.proposed().filter_map(|command| match command {
-            Command::StateScrubbed(find) if self.is_executor() => R::among(&find.delta.groups),
-            _ => None,
-        });
-        let running = self.log.state().running()?;
-        let newest = proposed.last().or_else(|| R::of(self.log.state()));
-        newest.filter(|record| msg_id(record) == running.msg_id)
-    }
-
-    /// The records that are of no use once the cell at hand has run to its end.
-    pub(super) fn spent_records(&self) -> Vec<String> {
-        let state = self.log.state();
-        let has_resumed = self.turn.cell().is_some_and(Cell::is_resumed) && SavePoint::of(state).is_some();
-        let point = (has_resumed || state.running_save_point().is_some()).then_some(SavePoint::KEY);
-        let written = state.manifest().get(Written::KEY).map(|_| Written::KEY);
-        point
-            .into_iter()
-            .chain(written)
-            .chain(self.spent_gaps())
-            .map(str::to_owned)
-            .collect()
-    }
-
-    /// Completes what the process has said of a save point. None when it is refused.
-    fn begin_save(&mut self, arrival: Arrival, mut point: SavePoint) -> Option<SavePoint> {
-        let is_free = self.saves.under_way.is_none();
-        let Some(cell) = self.turn.cell().filter(|cell| cell.is_running() && is_free) else {
-            self.answer_save(point.need, Err("the save point before it is not stored yet".to_owned()));
-            return None;
+    /// Completes what the process has said of a save point.
+    pub(super) fn begin_save(
+        &mut self,
+        arrival: Arrival,
+        mut point: SavePoint,
+        facts: Facts<'_>,
+    ) -> Result<SavePoint, Saved> {
+        let is_free = self.under_way.is_none();
+        let Some(cell) = facts.turn.cell().filter(|cell| cell.is_running() && is_free) else {
+            return Err((point.need, Err("the save point before it is not stored yet".to_owned())));
         };
         let request = cell.message();
-        let before = self.log.state().running_save_point().unwrap_or_default();
+        let before = facts.log.state().running_save_point().unwrap_or_default();
         let magics = gpu_magics(&code_of(request).unwrap_or_default());
         point.rest = point.rest.map(|rest| magics + &rest);
         point.options = serde_json::from_slice(&request.content).unwrap_or_default();
         point.options.remove("code");
         point.gpus = cell.meta().gpus.clone().and_then(Result::ok).map(u64::from);
         point.msg_id = cell.msg_id().to_owned();
-        point.at = self.step.now.max(before.at.max(self.saves.newest) + 1);
+        point.at = facts.now.max(before.at.max(self.newest) + 1);
         (point.resumes, point.suspended) = (before.resumes, None);
-        self.saves.newest = point.at;
+        self.newest = point.at;
         // A cell that has stood still in vain has gone on.
-        self.saves.stop = self.saves.stop.map(|_| Stop::Asked);
-        self.saves.under_way = Some(UnderWay {
+        self.stop = self.stop.map(|_| Stop::Asked);
+        self.under_way = Some(UnderWay {
             arrival,
             point: point.clone(),
             is_late: false,
         });
-        Some(point)
+        Ok(point)
     }
 
-    fn answer_save(&mut self, need: u64, result: Result<AfterSave, String>) {
-        self.end_progress();
-        self.step.push(Action::Child(ChildCommand::Saved { need, result }));
+    pub(super) fn is_under_way(&self, change: Arrival) -> bool {
+        self.under_way.as_ref().is_some_and(|save| save.arrival == change)
     }
+}
+
+/// The running cell is in `steps` or has a callback, and can go on from the save point that it makes on request.
+pub(super) fn can_save_on_request(log: &Log, turn: &Turn) -> bool {
+    let point = log.state().running_save_point();
+    turn.is_running() && point.is_some_and(|point| point.is_in_loop && point.rest.is_some())
+}
+
+/// The records that are of no use once the cell at hand has run to its end.
+pub(super) fn spent_records(facts: Facts<'_>, gaps: &GapWatch) -> Vec<String> {
+    let state = facts.log.state();
+    let has_resumed = facts.turn.cell().is_some_and(Cell::is_resumed) && SavePoint::of(state).is_some();
+    let point = (has_resumed || state.running_save_point().is_some()).then_some(SavePoint::KEY);
+    let written = state.manifest().get(Written::KEY).map(|_| Written::KEY);
+    point
+        .into_iter()
+        .chain(written)
+        .chain(gaps.spent_record(facts))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Completes the record of the files that the running cell has written.
+pub(super) fn written(written: Written, delta: &Capture, members: &Members, turn: &Turn) -> Option<Written> {
+    // Files that are too large for other hosts are listed like pinned variables.
+    let stays = |path: &str| delta.pinned.iter().any(|it| it.name == Pin::name_of_file(path));
+    Some(Written {
+        msg_id: turn.cell()?.msg_id().to_owned(),
+        host: members.host().to_string(),
+        ..written.without(stays)
+    })
 }

@@ -3,12 +3,9 @@
 
 use nbos_mesh::NodeName;
 use nbos_objects::Image;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{KernelSpec, Refusal, SessionReply};
+use nbos_protocol::internal::{CodedError, ErrorCode, KernelReply, Specification};
 
-use super::gpus::Needs;
-use super::turn::Cell;
-use super::{Action, Core, Micros, Ticket};
+use super::{Action, Clients, Log, Micros, Step, Ticket, Turn};
 use crate::state::{Command, Delta, Seeded, checkout_marker};
 
 /// The gateway hears so often that the chunks are still on their way, and asks again.
@@ -27,30 +24,42 @@ pub(crate) struct Seed {
 }
 
 pub(super) struct Seeding {
+    has_origin: bool,
+    current: Option<Transfer>,
+}
+
+struct Transfer {
     /// The command, until its chunks are on a majority and it is proposed.
     gathering: Option<Seeded>,
     /// The gateway that waits, and since when.
     caller: Option<(Ticket, Micros)>,
 }
 
-impl Core {
-    pub(super) fn awaits_origin(&self) -> bool {
-        self.log.state().is_new() && self.spec.env.contains_key(KernelSpec::ORIGIN)
+impl Seeding {
+    pub(super) fn new(spec: &Specification) -> Self {
+        Self {
+            has_origin: spec.origin.is_some(),
+            current: None,
+        }
+    }
+
+    pub(super) fn awaits_origin(&self, log: &Log) -> bool {
+        log.state().is_new() && self.has_origin
     }
 
     /// A repeated request joins the first one.
-    pub(super) fn seed(&mut self, ticket: Ticket, seed: Seed) {
-        if !self.awaits_origin() {
-            return self.step.reply(ticket, SessionReply::Seeded);
+    pub(super) fn seed(&mut self, ticket: Ticket, seed: Seed, log: &Log, step: &mut Step) {
+        if !self.awaits_origin(log) {
+            return step.answer(ticket, KernelReply::Seeded);
         }
-        let caller = Some((ticket, self.step.now));
-        if let Some(seeding) = &mut self.seeding {
+        let caller = Some((ticket, step.now));
+        if let Some(seeding) = &mut self.current {
             if let Some((earlier, _)) = std::mem::replace(&mut seeding.caller, caller) {
-                self.step.reply(earlier, SessionReply::Busy);
+                step.answer(earlier, KernelReply::Busy);
             }
             return;
         }
-        self.step.push(Action::Gather {
+        step.push(Action::Gather {
             chunks: seed.image.chunks(),
             from: seed.from,
             // A restore brings back what its owner had, whatever the limits are today.
@@ -59,64 +68,55 @@ impl Core {
         let delta = Delta {
             // With the marker, a file that the source has open for writing is not opened here too.
             groups: seed.image.groups.into_iter().chain([checkout_marker()]).collect(),
-            pinned: seed.image.pinned,
+            pinned: seed.image.pinned.into_iter().map(Into::into).collect(),
             execution_count: seed.image.execution_count,
             ..Delta::default()
         };
         let is_asleep = seed.is_asleep;
         let gathering = Some(Seeded { delta, is_asleep });
-        self.seeding = Some(Seeding { gathering, caller });
+        self.current = Some(Transfer { gathering, caller });
     }
 
     /// The chunks are on a majority of this kernel's hosts, or cannot be had.
-    pub(super) fn gathered(&mut self, result: Result<(), Refusal>) {
-        let Some(seeded) = self.seeding.as_mut().and_then(|seeding| seeding.gathering.take()) else {
+    pub(super) fn gathered(&mut self, result: Result<(), CodedError>, log: &mut Log, step: &mut Step) {
+        let Some(seeded) = self.current.as_mut().and_then(|seeding| seeding.gathering.take()) else {
             return;
         };
         match result {
-            Ok(()) => self.propose(Command::Seeded(Box::new(seeded))),
-            Err(refusal) => self.end_seeding(SessionReply::Refused(refusal)),
+            Ok(()) => log.propose(Command::Seeded(Box::new(seeded)), step),
+            Err(refusal) => self.end(KernelReply::Refused(refusal), step),
         }
     }
 
-    /// The log has taken the image.
-    pub(super) fn seed_applied(&mut self, seeded: &Seeded) {
-        if seeded.is_asleep && self.turn.is_idle() && !self.clients.has_kept() {
-            self.process.rest(&mut self.step);
-        }
-    }
-
-    pub(super) fn advance_seeding(&mut self) {
-        let (now, awaits) = (self.step.now, self.awaits_origin());
-        match &mut self.seeding {
-            Some(_) if !awaits => self.end_seeding(SessionReply::Seeded),
+    pub(super) fn advance(&mut self, log: &Log, turn: &mut Turn, clients: &mut Clients, step: &mut Step) {
+        let awaits = self.awaits_origin(log);
+        match &mut self.current {
+            Some(_) if !awaits => self.end(KernelReply::Seeded, step),
             // A log without a majority gets no such report, so the gateway's own deadline ends that wait.
             Some(seeding) if seeding.gathering.is_some() => {
-                if let Some((ticket, _)) = seeding.caller.take_if(|(_, since)| now >= *since + REPORT_US) {
-                    self.step.reply(ticket, SessionReply::Seeding);
+                if let Some((ticket, _)) = seeding.caller.take_if(|(_, since)| step.reached(*since + REPORT_US)) {
+                    step.answer(ticket, KernelReply::Seeding);
                 }
             }
-            None if awaits => self.refuse_unseeded(),
+            None if awaits => turn.refuse_queue(
+                CELL_WAITS_US,
+                "KernelUnavailable",
+                &origin_missing().to_string(),
+                clients,
+                step,
+            ),
             Some(_) | None => {}
         }
     }
 
-    fn end_seeding(&mut self, reply: SessionReply) {
-        self.step.push(Action::StopGathering);
-        if let Some((ticket, _)) = self.seeding.take().and_then(|seeding| seeding.caller) {
-            self.step.reply(ticket, reply);
-        }
-    }
-
-    fn refuse_unseeded(&mut self) {
-        let now = self.step.now;
-        while let Some(queued) = self.turn.take_next_before(now.saturating_sub(CELL_WAITS_US)) {
-            let cell = Cell::new(queued, Needs::asked(0), now);
-            self.refuse(&cell, "KernelUnavailable", &origin_missing().to_string());
+    fn end(&mut self, reply: KernelReply, step: &mut Step) {
+        step.push(Action::StopGathering);
+        if let Some((ticket, _)) = self.current.take().and_then(|seeding| seeding.caller) {
+            step.answer(ticket, reply);
         }
     }
 }
 
-pub(super) fn origin_missing() -> Refusal {
-    ErrorCode::OriginMissing.refusal("this kernel is a fork or an import, and has not received its session")
+pub(super) fn origin_missing() -> CodedError {
+    ErrorCode::OriginMissing.error("this kernel is a fork or an import, and has not received its session")
 }

@@ -1,8 +1,18 @@
 //! One step of the state machine: when it happens, and what comes of it.
+//!
+//! A part names its deadline where it waits for it, with [`Step::reached`] or [`Step::wake_at`]. Every tick asks all
+//! parts anew, so no deadline has to be cancelled.
 
-use nbos_protocol::{ReplicaReply, SessionReply};
+use nbos_protocol::internal::KernelReply;
 
 use super::{Action, Micros, Ticket};
+
+/// A part sees the change of a later part only in the next step. So each change is followed by a few ticks.
+const FOLLOW_UPS: u8 = 2;
+const FOLLOW_UP_US: Micros = 20_000;
+const WATCH_US: Micros = 250_000;
+/// After a longer pause between the ticks of [`Step::watch`], this host itself stood still.
+const STANDSTILL_US: Micros = 1_000_000;
 
 /// Every owner of a part of the core gets it from its caller, so that none needs a clock.
 #[derive(Debug, Default)]
@@ -10,6 +20,11 @@ pub(super) struct Step {
     /// Never falls from one step to the next.
     pub(super) now: Micros,
     actions: Vec<Action>,
+    /// The earliest deadline that a part has named since the last tick.
+    deadline: Option<Micros>,
+    ticked: Micros,
+    /// The time of the next tick that follows a change, and the number of such ticks that are left.
+    follow_up: (Micros, u8),
 }
 
 impl Step {
@@ -23,16 +38,55 @@ impl Step {
         std::mem::take(&mut self.actions)
     }
 
+    /// Whether this time has come. If not, it is a deadline.
+    pub(super) fn reached(&mut self, time: Micros) -> bool {
+        self.wake_at(time);
+        self.now >= time
+    }
+
+    pub(super) fn wake_at(&mut self, time: Micros) {
+        if time > self.now && time < self.deadline.unwrap_or(Micros::MAX) {
+            self.deadline = Some(time);
+        }
+    }
+
+    /// The caller measures for how long something lasts, and needs regular ticks for that.
+    pub(super) fn watch(&mut self) {
+        self.wake_at(self.now + WATCH_US);
+    }
+
+    pub(super) fn stood_still(&self) -> bool {
+        self.now > self.ticked + STANDSTILL_US
+    }
+
+    pub(super) fn has_deadline(&self) -> bool {
+        self.deadline.is_some()
+    }
+
+    pub(super) fn next_tick(&self) -> Option<Micros> {
+        let (at, left) = self.follow_up;
+        self.deadline.into_iter().chain((left > 0).then_some(at)).min()
+    }
+
+    pub(super) fn note_change(&mut self) {
+        let (at, left) = self.follow_up;
+        self.follow_up = (if left > 0 { at } else { self.now + FOLLOW_UP_US }, FOLLOW_UPS);
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.ticked = self.now;
+        self.follow_up = (self.now + FOLLOW_UP_US, self.follow_up.1.saturating_sub(1));
+        if self.deadline.take().is_some_and(|at| at <= self.now) {
+            self.note_change();
+        }
+    }
+
     pub(super) fn push(&mut self, action: Action) {
         self.actions.push(action);
     }
 
-    pub(super) fn answer(&mut self, ticket: Ticket, reply: ReplicaReply) {
+    pub(super) fn answer(&mut self, ticket: Ticket, reply: KernelReply) {
         self.push(Action::Answer { ticket, reply });
-    }
-
-    pub(super) fn reply(&mut self, ticket: Ticket, reply: SessionReply) {
-        self.push(Action::Reply { ticket, reply });
     }
 
     pub(super) fn extend(&mut self, actions: impl IntoIterator<Item = Action>) {

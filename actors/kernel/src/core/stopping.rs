@@ -6,13 +6,12 @@
 use std::time::Duration;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{JupyterMessage, Refusal, ReplicaReply};
+use nbos_protocol::internal::{CodedError, ErrorCode, KernelReply};
+use nbos_protocol::{CellSeq, JupyterMessage};
 use serde_json::Value;
 
 use super::turn::Phase;
-use super::{Action, ChildCommand, Core, Micros, micros};
-use crate::state::AbortReason;
+use super::{Action, ChildCommand, ExecutionLease, Facts, Members, Micros, Saves, Step, micros, saves};
 
 /// A cell that ends within this time hears nothing of the stop. A standby waits as long for the news that the executor stops too.
 const NOTICE_US: Micros = 1_000_000;
@@ -74,7 +73,22 @@ impl PlannedStop {
     }
 }
 
+#[derive(Default)]
 pub(super) struct Stopping {
+    current: Option<Stop>,
+}
+
+/// The next thing that a stop needs from other parts.
+pub(super) enum StopOrder {
+    Requeue,
+    Cut(CellSeq),
+    Tell(String),
+    Save,
+    EndCell,
+    Pass,
+}
+
+struct Stop {
     plan: PlannedStop,
     since: Micros,
     /// How far the stop of the cell at hand has come, and since when.
@@ -101,20 +115,19 @@ enum Stage {
     Ending,
 }
 
-impl Core {
+impl Stopping {
     /// The host says how this replica is to stop, again and again; or that the drain is undone.
-    pub(super) fn plan_stop(&mut self, plan: Option<PlannedStop>) {
+    pub(super) fn plan(&mut self, plan: Option<PlannedStop>, now: Micros) {
         // The end of the node cannot be undone.
-        if self.is_stopping() {
+        if self.ends_node() {
             return;
         }
-        let now = self.step.now;
-        match (&mut self.stopping, plan) {
+        match (&mut self.current, plan) {
             (Some(drain), Some(plan)) if plan.successors.is_some() && plan.grace == drain.plan.grace => {
                 drain.plan = plan
             }
             (_, plan) => {
-                self.stopping = plan.map(|plan| Stopping {
+                self.current = plan.map(|plan| Stop {
                     plan,
                     since: now,
                     stage: (Stage::Untold, now),
@@ -131,97 +144,44 @@ impl Core {
     }
 
     /// This replica's node is about to end.
-    pub(super) fn is_stopping(&self) -> bool {
-        self.stopping.as_ref().is_some_and(|it| it.plan.successors.is_none())
+    pub(super) fn ends_node(&self) -> bool {
+        self.current.as_ref().is_some_and(|it| it.plan.successors.is_none())
     }
 
     /// This replica starts a Python process only to run cells.
     pub(super) fn is_witness(&self) -> bool {
-        self.stopping.as_ref().is_some_and(|it| it.plan.is_witness)
+        self.current.as_ref().is_some_and(|it| it.plan.is_witness)
     }
 
     /// Why this replica does not become the executor.
-    pub(super) fn refuse_stopping(&self) -> Option<ReplicaReply> {
-        let refusal: Refusal = ErrorCode::PlannedStop.refusal(format!("{} is being stopped", self.members.host()));
-        self.is_stopping().then_some(ReplicaReply::Refused(refusal))
+    pub(super) fn refusal(&self, members: &Members) -> Option<KernelReply> {
+        let refusal: CodedError = ErrorCode::PlannedStop.error(format!("{} is being stopped", members.host()));
+        self.ends_node().then_some(KernelReply::Refused(refusal))
     }
 
     /// New cells wait for the next executor.
-    pub(super) fn holds_cells_back(&self) -> bool {
-        self.is_stopping() || self.is_executor() && self.next_successor().is_some()
-    }
-
-    /// Nothing is lost or held up if the node ends now.
-    pub(crate) fn may_stop(&self) -> bool {
-        let (Some(stopping), now) = (&self.stopping, self.step.now) else {
-            return false;
-        };
-        if !self.is_executor() {
-            // An executor that stops too needs this replica to commit its cell.
-            let is_needed = self
-                .log
-                .state()
-                .permit()
-                .is_some_and(|(_, granted)| granted.is_stopping);
-            let may_be_needed = self.log.state().running().is_some() && now < stopping.since + NOTICE_US;
-            return !(is_needed || may_be_needed) || !self.members.quorum_is_up();
-        }
-        if self.turn.cell().is_some() {
-            // The others have gone first, so this cell cannot be committed any more.
-            let works = self.turn.is_running() && self.has_permit();
-            return !works && !self.members.quorum_is_up() && self.log.silent_us(now) > ALONE_US;
-        }
-        let has_passed = !self.child_is_current() || self.passes.have_passed_early(None);
-        let is_done =
-            self.next_successor().is_none() && has_passed && self.log.is_quiet() && !self.passes.have_postponed();
-        let is_late = now >= (stopping.since + micros(stopping.plan.grace)).max(stopping.busy_at + HAND_OVER_US);
-        is_done || is_late || !self.members.quorum_is_up()
+    pub(super) fn holds_cells_back(&self, facts: Facts<'_>) -> bool {
+        self.ends_node() || facts.log.is_executor() && self.next_successor(facts).is_some()
     }
 
     /// The other host has refused to take over, or has not answered.
-    pub(super) fn successor_refused(&mut self, host: NodeName) {
-        if let Some(stopping) = self.stopping.as_mut().filter(|it| it.asking.as_ref() == Some(&host)) {
+    pub(super) fn successor_refused(&mut self, host: NodeName, now: Micros) {
+        if let Some(stopping) = self.current.as_mut().filter(|it| it.asking.as_ref() == Some(&host)) {
             stopping.asking = None;
             stopping.refused.push(host);
-            stopping.refused_at = self.step.now;
-        }
-    }
-
-    pub(super) fn advance_stop(&mut self) {
-        if self.is_witness() && self.process.is_live() && !self.acting_here() {
-            self.unload();
-        }
-        let (now, is_executor, is_stopping) = (self.step.now, self.is_executor(), self.is_stopping());
-        let Some(stopping) = &mut self.stopping else {
-            return;
-        };
-        if !is_executor {
-            stopping.has_left |= self.log.state().executor().is_some();
-            stopping.asking = None;
-        } else if !is_stopping && now >= stopping.refused_at + ASK_AGAIN_US {
-            stopping.refused.clear();
-        }
-        match self.turn.phase() {
-            Some(_) => {
-                stopping.busy_at = now;
-                self.stop_cell();
-            }
-            None => {
-                (stopping.stage, stopping.idle_at) = ((Stage::Untold, now), now);
-                self.leave();
-            }
+            stopping.refused_at = now;
         }
     }
 
     /// Puts the cause into the `KeyboardInterrupt` of a cell that the stop has interrupted. The message is its error or its reply.
-    pub(super) fn explain_interrupt(&mut self, message: &mut JupyterMessage) {
-        let Some(stopping) = self.stopping.as_mut().filter(|it| it.stage.0 >= Stage::Interrupted) else {
+    pub(super) fn explain_interrupt(&mut self, message: &mut JupyterMessage, members: &Members) {
+        let Some(stopping) = self.current.as_mut().filter(|it| it.stage.0 >= Stage::Interrupted) else {
             return;
         };
         stopping.stage.0 = Stage::Ending;
         let mut content = serde_json::from_slice::<Value>(&message.content).unwrap_or_default();
         if content["ename"] == "KeyboardInterrupt" {
-            let (code, what) = (ErrorCode::PlannedStop, self.what_happens());
+            let (code, what) = (ErrorCode::PlannedStop, self.what_happens(members));
             let text = format!("{code}: the cell was interrupted, because {what}; its changes up to here are kept");
             if let Some(lines) = content["traceback"].as_array_mut() {
                 lines.push(text.clone().into());
@@ -231,87 +191,135 @@ impl Core {
         }
     }
 
-    fn what_happens(&self) -> String {
-        let what = if self.is_stopping() { "stopped" } else { "drained" };
-        format!("{} is being {what} on purpose", self.members.host())
+    fn what_happens(&self, members: &Members) -> String {
+        let what = if self.ends_node() { "stopped" } else { "drained" };
+        format!("{} is being {what} on purpose", members.host())
     }
 
     /// The host that is asked to take over, or is the next to be.
-    fn next_successor(&self) -> Option<&NodeName> {
-        let stopping = self.stopping.as_ref()?;
+    fn next_successor<'a>(&self, facts: Facts<'a>) -> Option<&'a NodeName> {
+        let stopping = self.current.as_ref()?;
         let may_take = |host: &&NodeName| match &stopping.plan.successors {
             // An endless stop is over only when the session has left, so it gives way only to what cannot leave the process.
             Some(successors) if stopping.plan.grace == ENDLESS => {
-                successors.contains(host) && !(stopping.has_left && self.process_is_kept())
+                successors.contains(host) && !(stopping.has_left && facts.process_is_kept())
             }
             Some(successors) => successors.contains(host) && !stopping.has_left,
             None => true,
         };
         // A session that sleeps has no process to keep warm, and a hand-over would wake it.
-        let mut hosts = self.members.others().filter(|_| !self.is_asleep());
-        hosts.find(|host| may_take(host) && self.members.is_up(host) && !stopping.refused.contains(host))
+        let mut hosts = facts.members.others().filter(|_| !facts.process.rests());
+        hosts.find(|host| may_take(host) && facts.members.is_up(host) && !stopping.refused.contains(host))
     }
 
     /// No cell is at hand: another replica is to take over. If none does, a full pass saves what it would have.
-    fn leave(&mut self) {
-        if !self.is_executor() || self.log.is_proposing() {
-            return;
+    fn leave(&mut self, facts: Facts<'_>, step: &mut Step) -> Option<StopOrder> {
+        if !facts.log.is_executor() || facts.log.is_proposing() {
+            return None;
         }
-        let now = self.step.now;
-        match (self.next_successor().cloned(), &mut self.stopping) {
+        let now = step.now;
+        match (self.next_successor(facts).cloned(), &mut self.current) {
             // A host that has not yet read that it lost the role agrees at once, and does nothing.
-            (Some(host), Some(stopping)) if stopping.asking.is_none() || now >= stopping.asked_at + ASK_AGAIN_US => {
+            (Some(host), Some(stopping))
+                if stopping.asking.is_none() || step.reached(stopping.asked_at + ASK_AGAIN_US) =>
+            {
                 (stopping.asking, stopping.asked_at) = (Some(host.clone()), now);
-                self.step.push(Action::AskHandover { host });
+                step.push(Action::AskHandover { host });
             }
-            (None, Some(stopping)) if stopping.plan.successors.is_none() => self.pass_early(),
+            (None, Some(stopping)) if stopping.plan.successors.is_none() => return Some(StopOrder::Pass),
             _ => {}
         }
+        None
     }
 
-    fn stop_cell(&mut self) {
+    fn stop_cell(&mut self, facts: Facts<'_>, saves: &Saves, step: &mut Step) -> Option<StopOrder> {
         // A drain cuts no cell of a session that has nowhere to go.
-        let (true, Some(stopping), Some(phase)) = (self.holds_cells_back(), &self.stopping, self.turn.phase()) else {
-            return;
+        let (true, Some(stopping), Some(phase)) = (self.holds_cells_back(facts), &self.current, facts.turn.phase())
+        else {
+            return None;
         };
-        let (now, (stage, stage_since)) = (self.step.now, stopping.stage);
+        let (now, (stage, stage_since)) = (step.now, stopping.stage);
         // A drained host serves cells while no other takes over, and each of these has the whole grace time.
         let grace_ends = stopping.idle_at + micros(stopping.plan.grace);
-        let is_late = now >= stage_since + STEP_US;
-        let next = match (phase, stage) {
-            (Phase::Asking { .. } | Phase::AwaitingGpus, _) => return self.requeue_cell(),
-            (&Phase::Ready { seq }, _) if now >= grace_ends => return self.cut_cell(seq, AbortReason::Stopped, None),
-            _ if stopping.plan.grace == ENDLESS => return,
-            (Phase::Running { .. }, Stage::Untold) if now >= (stopping.idle_at + NOTICE_US).min(grace_ends) => {
-                let (code, what) = (ErrorCode::PlannedStop, self.what_happens());
+        let (is_over, is_late) = (step.reached(grace_ends), step.reached(stage_since + STEP_US));
+        let (next, order) = match (phase, stage) {
+            (Phase::Asking { .. } | Phase::AwaitingGpus, _) => return Some(StopOrder::Requeue),
+            (&Phase::Ready { seq }, _) if is_over => return Some(StopOrder::Cut(seq)),
+            _ if stopping.plan.grace == ENDLESS => return None,
+            (Phase::Running { .. }, Stage::Untold) if is_over || step.reached(stopping.idle_at + NOTICE_US) => {
+                let (code, what) = (ErrorCode::PlannedStop, self.what_happens(facts.members));
                 let left = grace_ends.saturating_sub(now).div_ceil(1_000_000);
-                self.tell(&format!(
-                    "[{code}] {what}. The cell has {left} s to end, and is interrupted then\n"
-                ));
-                Stage::Told
+                let text = format!("[{code}] {what}. The cell has {left} s to end, and is interrupted then\n");
+                (Stage::Told, Some(StopOrder::Tell(text)))
             }
-            (Phase::Running { .. }, Stage::Told) if now >= grace_ends && self.can_save_on_request() => {
-                self.ask_for_save_point();
-                Stage::Saving
+            (Phase::Running { .. }, Stage::Told) if is_over && saves::can_save_on_request(facts.log, facts.turn) => {
+                (Stage::Saving, Some(StopOrder::Save))
             }
-            (Phase::Running { .. }, Stage::Saving) if self.stands_at_save_point() => return self.end_for_stop(),
-            (Phase::Running { .. }, Stage::Told | Stage::Saving)
-                if now >= grace_ends && (stage == Stage::Told || is_late) =>
-            {
-                self.step.push(Action::Child(ChildCommand::Interrupt));
-                Stage::Interrupted
+            (Phase::Running { .. }, Stage::Saving) if saves.stands(facts.turn) => return Some(StopOrder::EndCell),
+            (Phase::Running { .. }, Stage::Told | Stage::Saving) if is_over && (stage == Stage::Told || is_late) => {
+                step.push(Action::Child(ChildCommand::Interrupt));
+                (Stage::Interrupted, None)
             }
-            (Phase::Running { .. }, Stage::Interrupted) if is_late && self.turn.arrival().is_none() => {
-                return self.end_for_stop();
+            (Phase::Running { .. }, Stage::Interrupted) if is_late && facts.turn.arrival().is_none() => {
+                return Some(StopOrder::EndCell);
             }
-            _ => return,
+            _ => return None,
         };
-        if let Some(stopping) = &mut self.stopping {
-            stopping.stage = (next, now);
-        }
+        self.current.as_mut()?.stage = (next, now);
+        order
     }
 
-    fn end_for_stop(&mut self) {
-        self.end_cell(AbortReason::Stopped, "its host is stopped on purpose");
+    pub(super) fn is_planned(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// Nothing is lost or held up if the node ends now.
+    pub(super) fn is_done(&self, facts: Facts<'_>, lease: &ExecutionLease) -> bool {
+        let (Some(stopping), now) = (&self.current, facts.now) else {
+            return false;
+        };
+        if !facts.log.is_executor() {
+            // An executor that stops too needs this replica to commit its cell.
+            let is_needed = facts
+                .log
+                .state()
+                .permit()
+                .is_some_and(|(_, granted)| granted.is_stopping);
+            let may_be_needed = facts.log.state().running().is_some() && now < stopping.since + NOTICE_US;
+            return !(is_needed || may_be_needed) || !facts.members.quorum_is_up();
+        }
+        if facts.turn.cell().is_some() {
+            // The others have gone first, so this cell cannot be committed any more.
+            let works = facts.turn.is_running() && lease.is_valid(facts.members, facts.now);
+            return !works && !facts.members.quorum_is_up() && facts.log.silent_us(now) > ALONE_US;
+        }
+        let has_passed = !facts.process.is_current(facts.log) || facts.passes.have_passed_early(None);
+        let is_done = self.next_successor(facts).is_none()
+            && has_passed
+            && facts.log.is_quiet()
+            && !facts.passes.have_postponed();
+        let is_late = now >= (stopping.since + micros(stopping.plan.grace)).max(stopping.busy_at + HAND_OVER_US);
+        is_done || is_late || !facts.members.quorum_is_up()
+    }
+
+    pub(super) fn advance(&mut self, facts: Facts<'_>, saves: &Saves, step: &mut Step) -> Option<StopOrder> {
+        let (now, is_executor, is_stopping) = (step.now, facts.log.is_executor(), self.ends_node());
+        let stopping = self.current.as_mut()?;
+        if !is_executor {
+            stopping.has_left |= facts.log.state().executor().is_some();
+            stopping.asking = None;
+        } else if !is_stopping && !stopping.refused.is_empty() && step.reached(stopping.refused_at + ASK_AGAIN_US) {
+            stopping.refused.clear();
+        }
+        match facts.turn.phase() {
+            Some(_) => {
+                stopping.busy_at = now;
+                self.stop_cell(facts, saves, step)
+            }
+            None => {
+                (stopping.stage, stopping.idle_at) = ((Stage::Untold, now), now);
+                self.leave(facts, step)
+            }
+        }
     }
 }

@@ -8,6 +8,7 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use nbos_consensus::stored::{self, Unreadable};
+use nbos_protocol::internal::Pin;
 use nbos_protocol::{CellSeq, Epoch, JupyterMessage, Pinned, Version};
 use nbos_python::Group;
 use serde::de::DeserializeOwned;
@@ -30,8 +31,8 @@ const FIRST: u8 = 1;
 #[serde(bound = "Read: Deserialize<'de>")]
 struct Recoded<Read, Written>(Read, PhantomData<Written>);
 
-type OldPin = Recoded<Pinned, Pinned>;
-type NewPin = Recoded<Pinned, Pinned>;
+type OldPin = Recoded<Pinned, Pin>;
+type NewPin = Recoded<Pin, Pinned>;
 
 /// A field that the format lacks. It is read from no bytes, and written as its default.
 #[derive(Deserialize)]
@@ -213,9 +214,10 @@ impl<T: Default + Serialize> Serialize for Absent<T> {
 mod tests {
     use nbos_mesh::codec::to_bytes;
     use nbos_protocol::Level;
+    use nbos_protocol::internal::PinKind;
 
     use super::*;
-    use crate::state::{CellFinished, Delta};
+    use crate::state::{CellFinished, Delta, Seeded};
 
     #[test]
     fn a_cell_of_a_released_version_is_read_without_a_base() {
@@ -275,6 +277,42 @@ mod tests {
                 (vec![&group], 3)
             );
             assert!(state.pinned()[0].is_file());
+        }
+    }
+
+    #[test]
+    fn the_log_has_the_kind_of_a_pin_from_level_3_on() {
+        let pin = Pin {
+            name: "a".into(),
+            type_name: "b".into(),
+            why: "c".into(),
+            home: "h".into(),
+            cell: 1,
+            kind: PinKind::Autograd,
+        };
+        let delta = Delta {
+            pinned: vec![pin],
+            ..Delta::default()
+        };
+        let command = Command::Seeded(Box::new(Seeded {
+            delta,
+            is_asleep: false,
+        }));
+        assert_eq!(
+            command.encode_at(Level::RULES),
+            b"\xff\x03\x0c\0\0\x01\x01a\x01b\x01c\x01h\x01\0\0"[..]
+        );
+        for (level, kind) in [(Level::RULES, PinKind::Object), (Level::GAPS, PinKind::Autograd)] {
+            let (read, mut state) = (
+                Command::decode(&command.encode_at(level)).unwrap(),
+                KernelState::default(),
+            );
+            assert_eq!(read, command, "the proposer recognises its command");
+            state.apply(&read);
+            assert_eq!(
+                KernelState::decode(&state.encode_at(level)).unwrap().pinned()[0].kind,
+                kind
+            );
         }
     }
 

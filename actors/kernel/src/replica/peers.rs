@@ -79,14 +79,10 @@ pub(super) fn ask_gpus(cx: &Context, host: NodeName, gpus: GpuRequest) {
     ask(cx, host.clone(), request, within, move |reply| {
         let result = match reply {
             Ok(KernelReply::Done) => Ok(()),
-            Ok(KernelReply::Refused(refusal)) => Err(refusal.into()),
-            _ => Err(ErrorCode::GpusNotHeld.refusal("the replica did not answer")),
+            Ok(KernelReply::Refused(refusal)) => Err(refusal),
+            _ => Err(ErrorCode::GpusNotHeld.error("the replica did not answer")),
         };
-        Event::Reserved {
-            election: id.into(),
-            host,
-            result,
-        }
+        Event::Reserved { id, host, result }
     });
 }
 
@@ -96,11 +92,7 @@ pub(super) fn ask_place(cx: &Context, host: NodeName, id: GpuRequestId) {
         let place = place(cx);
         cx.pipe(async move {
             let place = place.await;
-            Event::Place {
-                election: id.into(),
-                host,
-                place,
-            }
+            Event::Place { id, host, place }
         });
         return;
     }
@@ -109,11 +101,7 @@ pub(super) fn ask_place(cx: &Context, host: NodeName, id: GpuRequestId) {
             Ok(KernelReply::Place(place)) => place,
             _ => None,
         };
-        Event::Place {
-            election: id.into(),
-            host,
-            place,
-        }
+        Event::Place { id, host, place }
     });
 }
 

@@ -54,7 +54,7 @@ impl State {
                 life: uuid::Uuid::new_v4().as_u64_pair().0,
             },
             services.mesh.local().clone(),
-            (&identity.spec).into(),
+            identity.spec.clone(),
             identity.membership.clone(),
             Settings {
                 defer_above: services.options.defer_above,
@@ -145,10 +145,7 @@ impl State {
             Message::Leased { asked, msg_id, lease } => {
                 let events = match self.leases.answered(asked, lease) {
                     Some(Ok(lease)) => self.cuda.admit(cx, process, &mut self.leases, msg_id, lease),
-                    Some(result) => vec![Event::Leased {
-                        msg_id,
-                        result: result.map_err(Into::into),
-                    }],
+                    Some(result) => vec![Event::Leased { msg_id, result }],
                     None => Vec::new(),
                 };
                 self.steps(events);
@@ -214,7 +211,7 @@ impl State {
     /// A replica that waits for nothing and serves no gateway does not tick at all.
     fn schedule_tick(&mut self) {
         let deadlines = [
-            self.core.is_busy().then(now),
+            self.core.deadline(),
             self.clients.deadline(),
             self.leases.deadline(),
             self.process.deadline(&self.core),
@@ -267,7 +264,7 @@ impl State {
             }
             _ => {}
         }
-        self.step(Event::Child(event.into()));
+        self.step(Event::Child(event));
     }
 
     fn end_process(&mut self, why: &str) {

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use nbos_mesh::NodeName;
 use nbos_objects::{BlobId, Chunks, FetchPriority, Hold, Peers};
+use nbos_protocol::internal::CodedError;
 use nbos_protocol::users::Limit;
-use nbos_protocol::{Member, Refusal, Version};
+use nbos_protocol::{Member, Version};
 use nbos_supervision::{ScopedTask, SpawnTask};
 
 use super::Assignment;
@@ -73,10 +74,11 @@ impl Storage {
         let allowed = self.may_store(cx, core, change);
         let storing = cx.pipe(async move {
             let waits = |failure| {
+                let failure = CodedError::from(failure);
                 let _ = myself.cast(Message::Event(Event::StoreWaits { change, failure }));
             };
             let result = match allowed.await {
-                Ok(()) => here.settle_change(&ids, bytes, waits).await,
+                Ok(()) => here.settle_change(&ids, bytes, waits).await.map_err(Into::into),
                 refused => refused,
             };
             Event::Stored { change, result }
@@ -108,7 +110,7 @@ impl Storage {
         cx: &Context,
         core: &Core,
         change: Arrival,
-    ) -> impl Future<Output = Result<(), Refusal>> + use<> {
+    ) -> impl Future<Output = Result<(), CodedError>> + use<> {
         self.limit = cx.services.meter.storage_limit(&cx.identity.spec.person());
         let bytes = self.limit.as_ref().map(|_| core.stored_after(change));
         self.told = bytes.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! A change of the session's state: what a cell did, or what the scrub found that a cell's capture had missed.
 
-use nbos_protocol::Pinned;
+use nbos_protocol::internal::Pin;
 use nbos_python::Group;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ pub(crate) struct Delta {
     /// Names and group keys that are gone.
     pub deleted: Vec<String>,
     /// All that is pinned after the change.
-    pub pinned: Vec<Pinned>,
+    pub pinned: Vec<Pin>,
     pub execution_count: u64,
     /// A released version wrote it, and it has the effect that it had there.
     #[serde(skip)]
@@ -25,7 +25,7 @@ impl KernelState {
     pub(super) fn take_in(&mut self, delta: &Delta) {
         self.version = self.version.next();
         // A variable whose home has ended or changed keeps its group, which holds all of it that can travel. Released versions dropped it.
-        let is_known = |new: &Pinned| {
+        let is_known = |new: &Pin| {
             self.pinned.iter().any(|old| {
                 if delta.is_released {
                     old == new

@@ -22,7 +22,8 @@ mod state_scrubbed;
 pub(crate) mod stored;
 mod work;
 
-use nbos_protocol::{CellSeq, Epoch, Pinned, Version};
+use nbos_protocol::internal::Pin;
+use nbos_protocol::{CellSeq, Epoch, Version};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use behind::{Behind, Unkept};
@@ -146,7 +147,7 @@ pub(crate) struct KernelState {
     generation: u64,
     execution_count: u64,
     manifest: Manifest,
-    pinned: Vec<Pinned>,
+    pinned: Vec<Pin>,
     outcomes: Outcomes,
     /// The permit of the running cell.
     granted: Granted,
@@ -221,7 +222,7 @@ impl KernelState {
         &self.manifest.history
     }
 
-    pub(crate) fn pinned(&self) -> &[Pinned] {
+    pub(crate) fn pinned(&self) -> &[Pin] {
         &self.pinned
     }
 

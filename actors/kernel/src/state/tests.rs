@@ -221,7 +221,8 @@ fn a_variable_keeps_its_group_when_the_home_of_its_pinned_part_ends() {
     for is_released in [false, true] {
         let change = |home: &str, groups| Delta {
             groups,
-            pinned: vec![nbos_protocol::Pinned {
+            pinned: vec![nbos_protocol::internal::Pin {
+                kind: Default::default(),
                 name: "model".to_owned(),
                 type_name: "generator".to_owned(),
                 why: "it runs".to_owned(),

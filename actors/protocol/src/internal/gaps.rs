@@ -39,9 +39,6 @@ pub struct Unfinished {
     pub can_resume: bool,
 }
 
-/// The gaps, or why this replica gives none.
-pub type GapsReply = Result<Gaps, crate::SessionReply>;
-
 impl Gaps {
     /// The key of the group in which an image has the record.
     pub const KEY: &'static str = "@gaps";

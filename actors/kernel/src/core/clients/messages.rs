@@ -1,6 +1,7 @@
 //! Messages that the replica makes itself, when no Python process can.
 
 use bytes::Bytes;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::{ExecutionState, JupyterMessage};
 use serde_json::{Value, json};
 
@@ -101,7 +102,10 @@ impl Clients {
     /// The reply to a cell whose outcome the log no longer has.
     pub(super) fn forgotten(&mut self, msg_id: &str, now: Micros) -> JupyterMessage {
         let parent = json!({ "msg_id": msg_id, "msg_type": "execute_request" }).to_string();
-        let evalue = "NB0403: this cell was run long ago; its reply is no longer kept and it was not run again";
+        let evalue = &format!(
+            "{}: this cell was run long ago; its reply is no longer kept and it was not run again",
+            ErrorCode::OutcomeForgotten
+        );
         let [_, reply] = self.failure(&parent.into(), "OutcomeForgotten", evalue, now);
         reply
     }

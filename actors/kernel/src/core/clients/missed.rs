@@ -1,6 +1,7 @@
 //! Tells one client again what a cell has shown.
 
 use bytes::Bytes;
+use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::{CellOutput, Channel, EventBody, JupyterMessage, Origin};
 
 use super::{Clients, place_of};
@@ -8,7 +9,12 @@ use crate::core::turn::Cell;
 use crate::core::{Action, Recipients, Step};
 use crate::state::{NumberedOutput, Outcome};
 
-pub(super) const MAY_BE_MISSING: &str = "[NB0515] output lost: not all that this cell has shown is kept, so some of it may be missing here, or stand twice\n";
+pub(super) fn may_be_missing() -> String {
+    format!(
+        "[{}] output lost: not all that this cell has shown is kept, so some of it may be missing here, or stand twice\n",
+        ErrorCode::OutputLost
+    )
+}
 
 /// The outputs of a cell that a client has. They matter where not all are kept: the client may have more than the kernel.
 #[derive(Clone, Copy)]
@@ -58,7 +64,7 @@ impl Clients {
         };
         let first = match are_all {
             true => self.clear_output(header.clone(), now),
-            false => self.stderr(Some(header.clone()), MAY_BE_MISSING, now),
+            false => self.stderr(Some(header.clone()), &may_be_missing(), now),
         };
         Self::tell_missed(client, None, first, step);
         for output in outputs {

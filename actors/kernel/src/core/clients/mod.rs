@@ -2,6 +2,8 @@
 
 mod messages;
 mod missed;
+mod progress;
+mod returning;
 mod states;
 #[cfg(test)]
 mod tests;
@@ -11,10 +13,10 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use nbos_protocol::{CellOutput, CellSeq, Channel, EventBody, JupyterMessage, KernelId, Origin};
 
-use super::turn::follow;
-use super::{Action, Micros, Recipients, Step};
+use super::turn::{Cell, follow};
+use super::{Action, Micros, Recipients, Step, Turn};
 use crate::state::{NumberedOutput, Outcome, ReplicaNumber};
-use missed::MAY_BE_MISSING;
+use missed::may_be_missing;
 use states::Recovery;
 
 pub(super) use missed::Has;
@@ -98,6 +100,10 @@ impl Clients {
             messages: 0,
             last_activity: 0,
         }
+    }
+
+    pub(super) fn kernel(&self) -> KernelId {
+        self.kernel
     }
 
     /// When a client asked for something, or was told something by a Python process.
@@ -255,7 +261,7 @@ impl Clients {
             if outcome.is_whole() {
                 return self.tell_outcome(origin, outcome, Has::Unknown, step);
             }
-            let message = self.stderr(Some(outcome.reply.parent_header.clone()), MAY_BE_MISSING, step.now);
+            let message = self.stderr(Some(outcome.reply.parent_header.clone()), &may_be_missing(), step.now);
             Self::tell_missed(origin, None, message, step);
         }
         for output in outcome
@@ -273,6 +279,26 @@ impl Clients {
         let mut reply = outcome.reply.clone();
         self.name_session(&mut reply);
         Self::reply(origin, Channel::Shell, reply, step);
+    }
+
+    pub(super) fn answer_cell(cell: &Cell, reply: &JupyterMessage, idle: Option<&NumberedOutput>, step: &mut Step) {
+        for origin in cell.origins() {
+            Self::reply(origin, Channel::Shell, reply.clone(), step);
+        }
+        if let Some(idle) = idle {
+            Self::publish_output(cell.msg_id(), idle, step);
+        }
+    }
+
+    /// Says something on the cell's stderr. Before it starts, that is not one of its outputs: it may run on another host, which numbers them
+    /// from the first, and clients are given each number once.
+    pub(super) fn tell(&mut self, text: &str, turn: &mut Turn, step: &mut Step) {
+        if let Some(cell) = turn.cell_mut() {
+            let header = cell.header().clone();
+            let message = self.stderr(Some(header), text, step.now);
+            let place = cell.phase().seq().map(|_| cell.add_output(&message, step));
+            Self::publish(place, message, step);
+        }
     }
 }
 

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use nbos_protocol::{ExecutionState, JupyterMessage};
 
 use super::Clients;
-use crate::core::{Micros, Step};
+use crate::core::turn::Phase;
+use crate::core::{Facts, Micros, Step};
 
 /// What clients know of a process that died under them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,5 +89,29 @@ impl Clients {
     /// Whether the `idle` of this cell was made here.
     pub(in crate::core) fn have_idle(&self, msg_id: &str) -> bool {
         self.idle_for.as_deref() == Some(msg_id)
+    }
+
+    /// Tells clients that a process is being replaced, and when that is done or given up.
+    pub(in crate::core) fn advance_recovery(&mut self, facts: Facts<'_>, step: &mut Step) {
+        if !self.await_recovery() {
+            return;
+        }
+        if !facts.members.acts_here(facts.log) {
+            // The executor speaks for the kernel.
+            return self.forget_recovery();
+        }
+        // The reason comes first: the end of the cell that the process ran.
+        if matches!(
+            facts.turn.phase(),
+            Some(Phase::Storing { .. } | Phase::Committing { .. })
+        ) {
+            return;
+        }
+        let over = if facts.process.failure().is_some() {
+            Some(ExecutionState::Dead)
+        } else {
+            facts.process.is_current(facts.log).then_some(ExecutionState::Idle)
+        };
+        self.tell_recovery(over, step);
     }
 }

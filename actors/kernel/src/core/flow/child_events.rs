@@ -2,30 +2,26 @@
 
 use std::sync::Arc;
 
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{Refusal, ReplicaReply};
-use nbos_python::{Captured, ChildEvent, Group, LeftOnDevice, RawDelta};
+use nbos_protocol::internal::{CodedError, ErrorCode, KernelReply};
+use nbos_python::internal::{Capture, ProcessEvent};
+use nbos_python::{Captured, Group};
 
 use crate::core::process::{After, Found, Pressure, Process, Wanted, delta_of, keys_of, pass_takes_us};
 use crate::core::role::YIELD_US;
+use crate::core::saves::Saved;
 use crate::core::turn::{Cell, Phase};
-use crate::core::{Action, Arrival, ChildCommand, Core, Micros, Suspension, Ticket};
-use crate::state::{Applied, Command, Record, SavePoint};
+use crate::core::{Action, Arrival, ChildCommand, Core, Micros, Residue, Suspension, Ticket, saves};
+use crate::state::{Applied, Command, Record, SavePoint, Written};
 
 /// A cell that has waited this long for its process to load the session is told so. Large libraries take half of it on a busy machine.
 const TELL_LOADING_US: Micros = 20_000_000;
 
 impl Core {
     pub(in crate::core) fn start_child(&mut self) {
-        if !self.awaits_origin() && self.process.start(&mut self.step) {
+        if !self.seeding.awaits_origin(&self.log) && self.process.start(&mut self.step) {
             self.passes.begin_process();
             self.sleep.wake(self.step.now);
         }
-    }
-
-    /// Ends the process: what it holds is not the session's state (or the session has none any more).
-    pub(in crate::core) fn kill_child(&mut self) {
-        self.process.kill(&mut self.step);
     }
 
     /// The child is up and holds the state of the last cell.
@@ -33,42 +29,43 @@ impl Core {
         self.process.is_current(&self.log)
     }
 
-    pub(in crate::core) fn child_event(&mut self, event: ChildEvent) {
+    pub(in crate::core) fn child_event(&mut self, event: ProcessEvent) {
         let now = self.step.now;
         match event {
-            ChildEvent::Ready { pid } => self.process.came_up(pid),
-            ChildEvent::Message { channel, message } => self.pass_on(channel, message, None),
-            ChildEvent::Delta(delta) => self.captured(delta),
-            ChildEvent::Chunk(chunk) => {
+            ProcessEvent::Ready { pid } => self.process.came_up(pid),
+            ProcessEvent::Message { channel, message } => self.pass_on(channel, message, None),
+            ProcessEvent::Delta(delta) => self.captured(delta),
+            ProcessEvent::Chunk(chunk) => {
                 self.passes.take_chunk(chunk);
-                self.keeper.chunk_arrived();
+                self.retention.chunk_arrived();
                 if let Some(cell) = self.turn.cell_mut() {
                     cell.hear_chunk(now);
                 }
             }
-            ChildEvent::ChunkWaits(failure) => {
+            ProcessEvent::ChunkWaits(failure) => {
                 if let Some(cell) = self.turn.cell_mut() {
                     cell.stall();
                 }
-                self.keeper.hear_obstacle(&failure);
+                self.retention.hear_obstacle(&failure);
                 self.tell_waiting(&failure);
             }
-            ChildEvent::ChunkLost(failure) => self.chunk_lost(failure),
-            ChildEvent::Applying { id, left } => self.process.apply_leaves(id, &left, &self.log, now),
-            ChildEvent::Applied { id, failed } => {
+            ProcessEvent::ChunkLost(failure) => self.chunk_lost(failure),
+            ProcessEvent::Applying { id, left } => self.process.apply_leaves(id, &left, &self.log, now),
+            ProcessEvent::Applied { id, failed } => {
                 self.process.has_applied(id);
-                self.tell_not_restored(&failed);
+                self.history
+                    .tell_not_restored(&failed, &mut self.clients, &mut self.step);
             }
-            ChildEvent::Need { id, keys } => self.process.needs(id, keys, &self.log, &mut self.step),
-            ChildEvent::Touched { id, names, gpu } => self.touched(id, &names, gpu),
-            ChildEvent::Released(released) => self.released(&released),
-            ChildEvent::Cuda { shown } => self.residue.cuda_started(&shown, &self.process),
+            ProcessEvent::Need { id, keys } => self.process.needs(id, keys, &self.log, &mut self.step),
+            ProcessEvent::Touched { id, names, gpu } => self.touched(id, &names, gpu),
+            ProcessEvent::Released(released) => self.released(&released),
+            ProcessEvent::Cuda { shown } => self.residue.cuda_started(&shown, &self.process),
             // The shell has heard it: it tells the host's ledger, or brings files to other hosts.
-            ChildEvent::Vacated { .. }
-            | ChildEvent::Aside { .. }
-            | ChildEvent::Ask { .. }
-            | ChildEvent::Files { .. } => {}
-            ChildEvent::Exited { why } => self.child_exited(why),
+            ProcessEvent::Vacated { .. }
+            | ProcessEvent::Aside { .. }
+            | ProcessEvent::Ask { .. }
+            | ProcessEvent::Files { .. } => {}
+            ProcessEvent::Exited { why } => self.child_exited(why),
         }
     }
 
@@ -76,16 +73,16 @@ impl Core {
     pub(in crate::core) fn sync_child(&mut self) {
         let serves = self.acting_here() && !self.process.rests();
         let wanted = self.process.is_off() && (serves || self.members.is_joining() || self.handovers.are_waiting());
-        if wanted || self.process.is_due(self.step.now) {
+        if wanted || self.process.is_due(&mut self.step) {
             self.start_child();
         }
         let can_apply = self.process.is_behind(&self.log) && !self.turn.has_begun() && !self.passes.have_finds();
         let is_needed = serves || !self.turn.is_idle() || self.handovers.are_waiting();
         if can_apply
-            && (is_needed || !self.process.gathers(self.step.now))
+            && (is_needed || !self.process.gathers(&mut self.step))
             && !self.process.catch_up(&self.log, &mut self.step)
         {
-            self.kill_child();
+            self.process.kill(&mut self.step);
             self.start_child();
         }
         self.flush_backlog();
@@ -99,37 +96,28 @@ impl Core {
         while let Some((channel, message)) = self.clients.next_kept() {
             // A widget's callback is user code, too.
             self.passes.outdate();
-            let message = self.subshells.address(self.process.number(), message);
+            let message = self.consoles.address(message, &self.process);
             Process::send(channel, message, &mut self.step);
         }
     }
 
     /// The session's state changed by this command.
     pub(in crate::core) fn remember_change(&mut self, command: &Arc<Command>) {
-        if !self.is_executor() {
+        if !self.log.is_executor() {
             let groups = delta_of(command).map_or(&[][..], |delta| &delta.groups);
             self.copies.want(groups.iter().flat_map(Group::chunks).copied());
         }
         self.process.remember(command, &self.log, self.step.now);
     }
 
-    pub(in crate::core) fn check_deadlines(&mut self) {
-        if let Some(why) = self.process.hangs(self.step.now) {
-            self.process.allow_more_time();
-            self.end_child(why);
-        }
-        self.check_cell_deadline();
-        self.tell_loading();
-    }
-
     /// Tells the client of a cell that waits for a process to load the session, once for each process.
-    fn tell_loading(&mut self) {
-        let (now, process) = (self.step.now, self.process.number());
+    pub(in crate::core) fn tell_loading(&mut self) {
+        let process = self.process.number();
         let waits = |cell: &&mut Cell| {
             matches!(cell.phase(), Phase::Asking { asked: None } | Phase::Ready { .. })
-                && now >= cell.phase_since() + TELL_LOADING_US
+                && self.step.reached(cell.phase_since() + TELL_LOADING_US)
         };
-        if self.is_loading()
+        if self.process.is_loading()
             && self
                 .turn
                 .cell_mut()
@@ -145,16 +133,6 @@ impl Core {
         }
     }
 
-    /// The process applies a change of the session.
-    pub(crate) fn is_loading(&self) -> bool {
-        self.process.is_live() && self.process.is_changing()
-    }
-
-    /// The process loads a change, and no cell, hand-over or move waits for that.
-    pub(crate) fn gives_way(&self) -> bool {
-        self.is_loading() && !self.acting_here() && !self.handovers.are_waiting() && !self.members.is_joining()
-    }
-
     /// Ends the process for what it did, as if it had died.
     pub(in crate::core) fn end_child(&mut self, why: &str) {
         self.step.push(Action::NoteKill { why: why.to_owned() });
@@ -168,15 +146,18 @@ impl Core {
         }
         self.clients.drop_kept();
         self.passes.lost_child(&self.log, &mut self.step);
-        self.drop_saves();
-        self.placing_lost_child();
+        self.saves.lost_child(&mut self.passes, &mut self.step);
+        // The next process is not asked about the same cell.
+        if matches!(self.turn.phase(), Some(Phase::Asking { asked: Some(_) })) {
+            self.run_here();
+        }
         self.cell_lost_child();
         self.clients.process_died();
     }
 
     /// The child reports a change of state.
-    fn captured(&mut self, mut delta: RawDelta) {
-        self.note_gaps(&mut delta);
+    fn captured(&mut self, mut delta: Capture) {
+        self.gaps.complete(&mut delta, &self.log, &mut self.process, &self.turn);
         let arrival = self.passes.next_arrival();
         let Captured::Scrub { order } = delta.of else {
             if self.turn.is_running() && self.turn.arrival().is_none() {
@@ -185,18 +166,19 @@ impl Core {
             return self.delta_captured(arrival, delta);
         };
         if self.turn.arrival().is_none() && SavePoint::among(&delta.groups).is_none() {
-            self.end_progress();
+            self.clients.end_progress(&mut self.turn, &mut self.step);
         }
         // A process that was started while the log has yet to take a cell's result lacks that result, and so does all that it finds.
         let process = self.process.number();
         let lacks_cell = |cell: &Cell| cell.has_begun() && !cell.ran_in(process);
         // What a process found on top of an older state would undo what came since.
-        let is_behind = !self.process.holds_newest(&self.log) || self.overtakes_process();
-        if self.is_executor() && !self.turn.cell().is_some_and(lacks_cell) && !is_behind {
+        let is_behind = !self.process.holds_newest(&self.log) || self.history.overtakes_process(&self.turn);
+        if self.log.is_executor() && !self.turn.cell().is_some_and(lacks_cell) && !is_behind {
             if let Some(delta) = self.admit_find(arrival, delta) {
                 self.passes.found(arrival, delta, &self.process);
             }
-        } else if (is_behind || !self.is_executor()) && (self.process.stands_by() || self.process_is_kept()) {
+        } else if (is_behind || !self.log.is_executor()) && (self.process.stands_by() || self.facts().process_is_kept())
+        {
             self.process.stand_by(keys_of(&delta).collect(), &mut self.step);
         } else if !delta.groups.is_empty() || !delta.deleted.is_empty() {
             // Left from when this replica was the executor, or the doing of a thread that a cell started: it is not the session's, and
@@ -206,17 +188,17 @@ impl Core {
                 ErrorCode::DeltaOutdated
             );
             self.step.push(Action::NoteKill { why });
-            self.kill_child();
+            self.process.kill(&mut self.step);
             self.start_child();
         }
         self.passes.answered(order, arrival);
-        self.keeper.pass_answered(order);
+        self.history.pass_answered(order);
         self.readers.passed(order, self.passes.next_arrival());
     }
 
     /// Moves what full passes have found towards the log.
     pub(in crate::core) fn advance_passes(&mut self) {
-        if self.is_finishing_early() {
+        if self.turn.is_finishing_early() {
             return;
         }
         let cell = self.turn.arrival();
@@ -226,10 +208,11 @@ impl Core {
     }
 
     /// The chunks of what a pass found are on a quorum, or could not be stored.
-    pub(in crate::core) fn find_stored(&mut self, change: Arrival, result: Result<(), Refusal>) {
-        if let Err(failure) = self.passes.stored(change, result)
-            && !self.save_failed(change, &failure)
-        {
+    pub(super) fn find_stored(&mut self, change: Arrival, result: Result<(), CodedError>) {
+        if let Err(failure) = self.passes.stored(change, result) {
+            if let Some(saved) = self.saves.failed(change, &failure, &mut self.passes) {
+                return self.answer_save(saved);
+            }
             // A cell of ten hours is not cut for the change of an earlier cell. Its own end waits for the next attempt.
             let code_runs = self.turn.is_running() && self.turn.arrival().is_none();
             if !(code_runs && self.passes.retry(self.step.now)) {
@@ -242,29 +225,31 @@ impl Core {
     pub(in crate::core) fn find_committed(&mut self, applied: Applied) {
         match self.passes.committed(applied, &self.process) {
             Found::HasNewest => self.process.has_newest(&self.log),
-            Found::IsVoid => self.kill_child(),
+            Found::IsVoid => self.process.kill(&mut self.step),
             Found::IsGone => {}
         }
     }
 
     /// Finds that are not committed are void with the executor's role; a child that holds one must not go on as if they were the session's.
-    pub(in crate::core) fn drop_finds(&mut self) {
+    pub(super) fn drop_finds(&mut self) {
         // The successor tells the user that postponed changes are lost, so they must not come back with a process that stays.
-        let had_stale = self.holds_stale();
+        let had_stale = self.process.holds_stale(&self.log);
         let has_lost_cells = self.passes.have_postponed() || had_stale;
-        self.forget_gaps();
+        self.process.forget_stale();
+        self.gaps.forget_unkept();
         let again = self.passes.drop_finds(&self.process, &mut self.step);
-        if self.process_is_kept() && !has_lost_cells {
+        if self.facts().process_is_kept() && !has_lost_cells {
             self.process.stand_by(again, &mut self.step);
         } else if had_stale || !again.is_empty() {
-            self.kill_child();
+            self.process.kill(&mut self.step);
         }
     }
 
     /// What a pass found cannot be stored, and the process holds it.
-    fn find_lost(&mut self, failure: &Refusal) {
+    fn find_lost(&mut self, failure: &CodedError) {
         let text = format!(
-            "[NB0410] a change that was found after the last cell could not be stored and is lost: {failure}\n"
+            "[{}] a change that was found after the last cell could not be stored and is lost: {failure}\n",
+            ErrorCode::LateChangeNotStored
         );
         self.clients.warn(None, &text, &mut self.step);
         self.passes.forget_finds();
@@ -277,7 +262,7 @@ impl Core {
     }
 
     /// The change that the chunk belongs to cannot be committed: what the child holds is lost.
-    fn chunk_lost(&mut self, failure: Refusal) {
+    fn chunk_lost(&mut self, failure: CodedError) {
         match self.turn.cell_mut().filter(|cell| cell.is_running()) {
             Some(cell) => {
                 cell.fail_to_store(failure);
@@ -288,34 +273,34 @@ impl Core {
     }
 
     /// Another replica is to become the executor: a full pass first, and no new cell meanwhile.
-    pub(in crate::core) fn pass_for(&mut self, ticket: Ticket) {
-        if self.delays_move() {
-            return self.step.answer(ticket, ReplicaReply::Busy);
+    pub(super) fn pass_for(&mut self, ticket: Ticket) {
+        if self.gaps.delays_move(facts!(self)) {
+            return self.step.answer(ticket, KernelReply::Busy);
         }
-        if self.is_executor() && matches!(self.turn.phase(), Some(Phase::Starting | Phase::Ready { .. })) {
+        if self.log.is_executor() && matches!(self.turn.phase(), Some(Phase::Starting | Phase::Ready { .. })) {
             // A pass would come before this cell, and miss what it changes. The other replica asks again.
             self.turn.yield_at_least_until(self.step.now + YIELD_US);
-            return self.step.answer(ticket, ReplicaReply::Busy);
+            return self.step.answer(ticket, KernelReply::Busy);
         }
         // A process that is still loading the session has run nothing since, so it holds nothing that the log does not have.
-        let holds_more = self.is_executor() && self.process.holds_newest(&self.log);
-        let passed = self.passes.have_passed_early(self.turn.arrival()) && !self.holds_stale();
+        let holds_more = self.log.is_executor() && self.process.holds_newest(&self.log);
+        let passed = self.passes.have_passed_early(self.turn.arrival()) && !self.process.holds_stale(&self.log);
         if holds_more && !passed {
             let deadline = self.passes.wait_for(ticket, &self.log, &mut self.step);
             self.turn.yield_at_least_until(deadline);
             return;
         }
-        if self.is_executor() {
+        if self.log.is_executor() {
             self.turn.promise_until(self.step.now + YIELD_US);
         }
         let version = self.log.state().version();
-        self.step.answer(ticket, ReplicaReply::Scrubbed { version });
+        self.step.answer(ticket, KernelReply::Scrubbed { version });
     }
 
     /// Answers the replicas that wait for a pass.
     pub(in crate::core) fn settle_passes(&mut self) {
         let cell = self.turn.arrival();
-        if self.holds_stale() && self.passes.are_made(cell) {
+        if self.process.holds_stale(&self.log) && self.passes.are_made(cell) {
             // The session stays, because a move would lose the values that the pass could not capture.
             self.passes.come_too_early(&mut self.step);
             self.turn.stop_yielding();
@@ -326,16 +311,8 @@ impl Core {
     }
 
     /// While a cell stands in line its process has time for a full pass.
-    pub(in crate::core) fn pass_early(&mut self) {
+    pub(super) fn pass_early(&mut self) {
         self.passes.pass_early(&self.process, &self.log, &mut self.step);
-    }
-
-    /// The running cell's process says what it could not take off its GPUs.
-    pub(in crate::core) fn left_behind(&mut self, left: &[LeftOnDevice]) {
-        let pins = self.process_is_kept();
-        if let Some(words) = self.residue.remains(left, pins, &self.process) {
-            self.tell(&words);
-        }
     }
 
     /// Another session needs GPUs that this replica's process has used. Copies of the session's memory go at once; a process that has more
@@ -362,7 +339,10 @@ impl Core {
         match self.residue.press(&self.process, self.step.now) {
             Some(Pressure::Warn(words)) => self.tell(&words),
             Some(Pressure::Interrupt) => self.step.push(Action::Child(ChildCommand::Interrupt)),
-            Some(Pressure::End) => self.end_child("NB0420: it kept GPUs from other sessions and ignored an interrupt"),
+            Some(Pressure::End) => self.end_child(&format!(
+                "{}: it kept GPUs from other sessions and ignored an interrupt",
+                ErrorCode::GpuMemoryLeft
+            )),
             None => {}
         }
     }
@@ -384,15 +364,15 @@ impl Core {
         }
         // What is pinned here would go with the process: it stays until that is gone.
         let is_in_use = !self.turn.leaves_process_alone() || self.log.is_proposing() || self.passes.have_finds();
-        if is_in_use || !self.child_is_to_go() {
+        if is_in_use || !self.residue.ends_process(facts!(self)) {
             return;
         }
-        if self.is_executor() {
+        if self.log.is_executor() {
             let deadline = self.residue.wait_for_pass(self.step.now + pass_takes_us(&self.log));
             self.turn.yield_at_least_until(deadline);
             self.pass_early();
             let has_passed = self.passes.have_passed_early(None);
-            if !has_passed && self.step.now < deadline {
+            if !has_passed && !self.step.reached(deadline) {
                 return;
             }
             self.turn.stop_yielding();
@@ -401,59 +381,50 @@ impl Core {
                 return;
             }
         }
-        if self.pins_here() {
-            self.tell_lost_pins();
+        if self.facts().pins_here() {
+            Residue::tell_lost_pins(&self.log, &self.members, &mut self.clients, &mut self.step);
         }
         if self.residue.replaced() == After::Rest && self.turn.is_idle() && !self.clients.has_kept() {
             return self.process.rest(&mut self.step);
         }
-        self.kill_child();
+        self.process.kill(&mut self.step);
         self.start_child();
-    }
-
-    /// The process runs no other cell.
-    pub(in crate::core) fn child_is_to_go(&self) -> bool {
-        self.residue.replaces(&self.process) && (self.residue.goes_at_any_price() || !self.process_is_kept())
-    }
-
-    /// The variables that could not leave the process go with it.
-    fn tell_lost_pins(&mut self) {
-        let here = self.members.host().as_str();
-        let pinned = self.log.state().pinned().iter();
-        let pinned = pinned.filter(|pinned| pinned.keeps_process_on(here));
-        let names: Vec<&str> = pinned.map(|pinned| pinned.name.as_str()).collect();
-        let text = format!(
-            "[NB0420] others need GPUs that this session has kept from them: it goes on in another process, without {}\n",
-            names.join(", ")
-        );
-        self.clients.warn(None, &text, &mut self.step);
-    }
-
-    pub(in crate::core) fn pins_here(&self) -> bool {
-        let here = self.members.host().as_str();
-        let mut pinned = self.log.state().pinned().iter();
-        pinned.any(|pinned| pinned.keeps_process_on(here))
     }
 
     /// Brings the process groups that it has yet to get, when no request waits for it.
     pub(in crate::core) fn advance_deferred(&mut self) {
         let is_idle = self.turn.is_idle() && !self.passes.have_finds() && !self.handovers.are_waiting();
-        let quiet_since = is_idle.then_some(self.asked_at);
+        let quiet_since = is_idle.then_some(self.sleep.asked_at());
         self.process.advance_deferred(quiet_since, &self.log, &mut self.step);
     }
 
-    /// Chunks of the session that this host is not known to have.
-    pub(crate) fn awaited_chunks(&self) -> Vec<nbos_objects::BlobId> {
-        self.copies.awaited(&self.log)
+    /// The executor's process reports a change outside the end of a cell. Gives what is to reach the log.
+    fn admit_find(&mut self, arrival: Arrival, mut delta: Capture) -> Option<Capture> {
+        let record = if let Some(point) = SavePoint::among(&delta.groups) {
+            let point = self.saves.begin_save(arrival, point, facts!(self));
+            point.map_err(|refused| self.answer_save(refused)).ok()?.group()
+        } else if let Some(written) = Written::among(&delta.groups) {
+            self.passes.drop_waiting(Written::KEY);
+            saves::written(written, &delta, &self.members, &self.turn)?.group()
+        } else {
+            return Some(delta);
+        };
+        delta.groups.retain(|group| group.key != record.key);
+        delta.groups.push(record);
+        Some(delta)
     }
 
-    /// Chunks that no committed state refers to yet, for the garbage collection.
-    pub(crate) fn arriving(&self) -> impl Iterator<Item = &nbos_objects::BlobId> {
-        self.passes.arriving()
+    pub(in crate::core) fn answer_save(&mut self, (need, result): Saved) {
+        self.clients.end_progress(&mut self.turn, &mut self.step);
+        self.step.push(Action::Child(ChildCommand::Saved { need, result }));
     }
 
-    /// Whether this change is still on its way to the log.
-    pub(crate) fn is_pending(&self, change: crate::core::Arrival) -> bool {
-        self.turn.arrival() == Some(change) || self.passes.find(change).is_some()
+    /// The session has been idle for long, or the host is short of memory: the process ends, and its state stays in the log.
+    pub(in crate::core) fn unload(&mut self) {
+        let is_awaited = self.members.is_joining() || self.handovers.are_waiting();
+        if self.turn.is_idle() && !self.consoles.runs() && !is_awaited && !self.facts().process_is_kept() {
+            self.propose(self.retention.trim_for_sleep(facts!(self), &self.history));
+            self.residue.unload(&self.process);
+        }
     }
 }

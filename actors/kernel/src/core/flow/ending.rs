@@ -1,47 +1,76 @@
 //! How a cell ends on its executor: its change is stored and committed, or it is cut, refused or void; then its clients hear.
 
-use nbos_protocol::internal::{ErrorCode, is_failure, stops_on_error};
-use nbos_protocol::{CellSeq, Channel, ExecutionState, JupyterMessage, Refusal};
+use nbos_protocol::internal::{CodedError, ErrorCode};
+use nbos_protocol::{CellSeq, ExecutionState, ReplyMeta};
 use nbos_python::Group;
 
+use crate::core::durable::Durable;
+use crate::core::gpus::Preference;
 use crate::core::process::complete_pinned;
-use crate::core::turn::{Cell, Finished, Phase, Queued};
-use crate::core::{Action, Arrival, Clients, Core};
-use crate::state::{AbortReason, CellAborted, CellFinished, Command, Delta, NumberedOutput};
-
-/// How a cell is cut.
-pub(in crate::core) struct Cut {
-    pub(in crate::core) reason: AbortReason,
-    /// More about it, for people.
-    pub(in crate::core) cause: Option<String>,
-    /// Of its last output, 0 when that is not known.
-    pub(in crate::core) last_number: u64,
-}
-
-impl Cut {
-    /// The cell is not the one at hand.
-    pub(in crate::core) fn from_outside(reason: AbortReason) -> Self {
-        Self {
-            reason,
-            cause: None,
-            last_number: 0,
-        }
-    }
-}
+use crate::core::turn::stops_queue;
+use crate::core::turn::{Cell, Finished, Phase};
+use crate::core::{Action, Clients, Core, aftermath, saves};
+use crate::state::{AbortReason, Asker, CellAborted, CellFinished, Command, Delta, NumberedOutput, Record};
 
 impl Core {
+    /// Proposes the end of the cell at hand with the records that the next cell reads. The cell keeps the rest of its change.
+    pub(super) fn finish_early(&mut self, seq: CellSeq) {
+        // A command that is on its way would change the version that this one names.
+        if !self.log.is_quiet() {
+            return;
+        }
+        self.clients.end_progress(&mut self.turn, &mut self.step);
+        let (spent, now) = (saves::spent_records(facts!(self), &self.gaps), self.step.now);
+        let Some(cell) = self.turn.cell_mut() else {
+            return;
+        };
+        let Some(Finished {
+            mut reply,
+            outputs,
+            mut delta,
+        }) = cell.finish(seq, now)
+        else {
+            return;
+        };
+        let state = self.log.state();
+        let mut behind = self.passes.behind(seq, &delta, state);
+        if let Some(asker) = Asker::of(cell.message()) {
+            asker.join(&mut behind.authors);
+        }
+        ReplyMeta::name_safe_cell(&mut reply, behind.safe);
+        let is_choice = |group: &mut Group| [Preference::KEY, Durable::KEY].contains(&group.key.as_str());
+        let records = delta.groups.extract_if(.., is_choice).chain([behind.group()]).collect();
+        delta.deleted.extend(spent);
+        cell.postpone(delta);
+        let delta = Delta {
+            groups: records,
+            pinned: state.pinned().to_vec(),
+            execution_count: state.execution_count(),
+            ..Delta::default()
+        };
+        self.propose(Command::CellFinished(Box::new(CellFinished {
+            seq,
+            epoch: state.epoch(),
+            base: Some(self.passes.cell_base()),
+            reply,
+            outputs,
+            delta,
+            history: None,
+        })));
+    }
+
     /// The session was restarted under a cell: its clients learn that it has no effect.
     pub(in crate::core) fn void_cell(&mut self, cell: &Cell) {
         self.gpus.give_back(&mut self.step);
         let header = cell.header().clone();
         let reply = self.clients.aborted_reply(header.clone(), self.step.now);
-        self.answer_cell(cell, &reply, None);
+        Clients::answer_cell(cell, &reply, None, &mut self.step);
         self.clients
             .publish_status(ExecutionState::Idle, header, &mut self.step);
     }
 
     /// The process that ran the cell is gone.
-    pub(in crate::core) fn cell_lost_child(&mut self) {
+    pub(super) fn cell_lost_child(&mut self) {
         let Some(cell) = self.turn.cell() else {
             return;
         };
@@ -64,7 +93,7 @@ impl Core {
         } else {
             AbortReason::KernelDied
         };
-        let not_stored = || cell.not_stored().map(Refusal::to_string);
+        let not_stored = || cell.not_stored().map(CodedError::to_string);
         let died = || {
             (reason == AbortReason::KernelDied)
                 .then(|| self.process.last_words())
@@ -86,7 +115,7 @@ impl Core {
     }
 
     /// Ends the cell at hand with an error, and leaves the session as it was before the cell.
-    pub(in crate::core) fn cut_cell(&mut self, seq: CellSeq, reason: AbortReason, cause: Option<String>) {
+    pub(super) fn cut_cell(&mut self, seq: CellSeq, reason: AbortReason, cause: Option<String>) {
         let Some(cell) = self.turn.cell() else {
             return;
         };
@@ -94,50 +123,43 @@ impl Core {
             // Found after the cell's own change, which is lost: no session has that.
             self.passes.drop_after(arrival);
         }
-        let header = cell.header().clone();
-        let end = Cut {
-            reason,
-            cause,
-            last_number: cell.last_output(),
-        };
-        self.end_progress();
-        let epoch = self.log.state().epoch();
-        let command = self.abort_command(seq, epoch, header, &end);
+        let (header, last_number) = (cell.header().clone(), cell.last_output());
+        self.clients.end_progress(&mut self.turn, &mut self.step);
         if let Some(cell) = self.turn.cell_mut() {
             cell.enter(Phase::Committing { seq }, self.step.now);
         }
         self.gpus.give_back(&mut self.step);
-        self.propose(command);
+        self.propose_cut(seq, self.log.state().epoch(), header, reason, cause, last_number);
     }
 
-    pub(in crate::core) fn abort_command(
+    /// `last_number` is the number of the cell's last output, or 0 when that is not known.
+    pub(super) fn propose_cut(
         &mut self,
         seq: CellSeq,
         epoch: nbos_protocol::Epoch,
         header: bytes::Bytes,
-        end: &Cut,
-    ) -> Command {
-        let Cut {
-            reason,
-            ref cause,
-            last_number,
-        } = *end;
+        reason: AbortReason,
+        cause: Option<String>,
+        last_number: u64,
+    ) {
         let mut evalue = format!("{}: {}", reason.code(), reason.explanation());
         if let Some(cause) = cause {
             evalue = format!("{evalue} ({cause})");
         }
-        let may_resume = !matches!(reason, AbortReason::NotStored | AbortReason::Outdated) && !self.vigil_was_ended();
-        if let Some(command) = self.suspension(seq, &evalue).filter(|_| may_resume) {
-            return command;
+        let may_resume = !matches!(reason, AbortReason::NotStored | AbortReason::Outdated)
+            && !self.failover.is_cancelled(&self.turn, &self.restarts);
+        if let Some(command) = self.saves.suspension(seq, &evalue, facts!(self)).filter(|_| may_resume) {
+            return self.propose(command);
         }
-        let evalue = format!("{evalue}; {}", self.aftermath());
+        let loss = self.gaps.loss_at_cut(facts!(self));
+        let evalue = format!("{evalue}; {}", aftermath::describe(loss, &self.log));
         let now = self.step.now;
         let [error, mut reply] = self.clients.failure(&header, reason.ename(), &evalue, now);
-        self.name_save_point(&mut reply);
+        aftermath::name_save_point(&mut reply, &self.log);
         let idle = self.clients.status(ExecutionState::Idle, header, now);
         // A successor does not know how far the lost executor's numbers went: these are beyond any.
         let first = if last_number > 0 { last_number + 1 } else { u64::MAX - 1 };
-        Command::CellAborted(CellAborted {
+        self.propose(Command::CellAborted(CellAborted {
             seq,
             epoch,
             executor: self.members.me(),
@@ -146,11 +168,11 @@ impl Core {
             outputs: [(first, error), (first + 1, idle)]
                 .map(|(number, message)| NumberedOutput { number, message })
                 .into(),
-        })
+        }));
     }
 
     /// The cell has run: its change has to be on a quorum before the log may refer to it.
-    pub(in crate::core) fn finish(&mut self, seq: CellSeq) {
+    pub(super) fn finish(&mut self, seq: CellSeq) {
         let Some(cell) = self.turn.cell_mut() else {
             return;
         };
@@ -165,22 +187,8 @@ impl Core {
         }
     }
 
-    /// Bytes in chunks that the session has once this change is committed.
-    pub(crate) fn stored_after(&self, change: Arrival) -> u64 {
-        let of_cell = self
-            .turn
-            .cell()
-            .filter(|cell| cell.arrival() == Some(change))
-            .and_then(Cell::delta);
-        let manifest = self.log.state().manifest();
-        match of_cell.or_else(|| self.passes.find(change)) {
-            Some(delta) => manifest.stored_bytes_after(&delta.groups, &delta.deleted),
-            None => manifest.stored_bytes_after(&[], &[]),
-        }
-    }
-
-    pub(in crate::core) fn propose_finish(&mut self, seq: CellSeq) {
-        self.end_progress();
+    pub(super) fn propose_finish(&mut self, seq: CellSeq) {
+        self.clients.end_progress(&mut self.turn, &mut self.step);
         let now = self.step.now;
         let Some(finished) = self.turn.cell_mut().and_then(|cell| cell.finish(seq, now)) else {
             return;
@@ -190,7 +198,7 @@ impl Core {
         let host = self.members.host().as_str();
         let delta = Delta {
             groups: delta.groups,
-            deleted: [delta.deleted, self.spent_records()].concat(),
+            deleted: [delta.deleted, saves::spent_records(facts!(self), &self.gaps)].concat(),
             pinned: complete_pinned(delta.pinned, before, host, delta.execution_count),
             execution_count: delta.execution_count,
             is_released: false,
@@ -206,131 +214,64 @@ impl Core {
         })));
     }
 
-    pub(in crate::core) fn cell_finished(&mut self, finished: &CellFinished, seq: CellSeq) {
+    pub(super) fn cell_finished(&mut self, finished: &CellFinished, seq: CellSeq) {
         let Some(cell) = self.take_cell(seq) else {
             return;
         };
-        let cell = match self.is_history_cell(&cell) {
-            true => self.history_cell_finished(cell, finished),
+        let cell = match self.history.owns(&cell) {
+            true => self
+                .history
+                .finished(cell, finished, &self.log, &mut self.process, &mut self.step),
             false => Some(cell),
         };
         let Some(cell) = cell else {
             return;
         };
         self.passes.cell_committed(self.log.state().version());
-        self.send_postponed(&cell);
+        self.passes.send_postponed(&cell);
         if cell.ran_in(self.process.number()) {
             self.process.has_newest(&self.log);
         }
-        self.answer_cell(&cell, &finished.reply, finished.outputs.last());
+        Clients::answer_cell(&cell, &finished.reply, finished.outputs.last(), &mut self.step);
         if stops_queue(cell.message(), &finished.reply) {
-            self.abort_queue();
+            self.turn.abort_queue(&mut self.clients, &mut self.step);
         }
     }
 
-    pub(in crate::core) fn cell_aborted(&mut self, aborted: &CellAborted, seq: CellSeq) {
+    pub(super) fn cell_aborted(&mut self, aborted: &CellAborted, seq: CellSeq) {
         let Some(cell) = self.take_cell(seq) else {
-            return self.ended_left_cell(seq);
+            return self.clients.ended_left_cell(seq, &self.log, &mut self.step);
         };
         if cell.ran_in(self.process.number()) {
             // It holds what the cell did before it was cut.
-            self.kill_child();
+            self.process.kill(&mut self.step);
         }
         if cell.has_told_end() {
             // Only clients that asked since then do not know it.
-            self.answer_cell(&cell, &aborted.reply, None);
+            Clients::answer_cell(&cell, &aborted.reply, None, &mut self.step);
         } else {
-            self.announce_cut(&cell, aborted);
-        }
-    }
-
-    /// Tells the clients of a cell why it was cut.
-    pub(in crate::core) fn announce_cut(&mut self, cell: &Cell, aborted: &CellAborted) {
-        let (idle, outputs) = match aborted.outputs.split_last() {
-            Some((idle, outputs)) => (Some(idle), outputs),
-            None => (None, &[][..]),
-        };
-        for output in outputs {
-            Clients::publish_output(cell.msg_id(), output, &mut self.step);
-        }
-        self.answer_cell(cell, &aborted.reply, idle);
-        if stops_queue(cell.message(), &aborted.reply) {
-            self.abort_queue();
+            self.turn
+                .announce_cut(&cell, aborted, &mut self.clients, &mut self.step);
         }
     }
 
     /// The cell at this position has its outcome. If it was still running here, what the child holds is not that outcome.
-    pub(in crate::core) fn take_cell(&mut self, seq: CellSeq) -> Option<Cell> {
+    pub(super) fn take_cell(&mut self, seq: CellSeq) -> Option<Cell> {
         let cell = self.turn.take_at(seq)?;
         if matches!(cell.phase(), Phase::Running { .. } | Phase::Storing { .. }) {
-            self.kill_child();
+            self.process.kill(&mut self.step);
         }
         // Another replica may have ended it, while it ran here.
         self.gpus.give_back(&mut self.step);
         Some(cell)
     }
 
-    pub(in crate::core) fn answer_cell(&mut self, cell: &Cell, reply: &JupyterMessage, idle: Option<&NumberedOutput>) {
-        for origin in cell.origins() {
-            Clients::reply(origin, Channel::Shell, reply.clone(), &mut self.step);
-        }
-        if let Some(idle) = idle {
-            Clients::publish_output(cell.msg_id(), idle, &mut self.step);
-        }
-    }
-
-    /// A cell failed: the cells that were sent with it are answered `aborted`, as a local kernel does.
-    pub(in crate::core) fn abort_queue(&mut self) {
-        for queued in self.turn.take_queue() {
-            self.abort(queued);
-        }
-    }
-
-    /// Aborts the next cells if they were sent with one that has failed before they came here.
-    pub(in crate::core) fn abort_stopped(&mut self) {
-        while let Some(queued) = self.turn.next_if(|next| self.failures.stop(next, self.log.state())) {
-            self.abort(queued);
-        }
-    }
-
-    fn abort(&mut self, queued: Queued) {
-        self.failures.note_unstarted(&queued.msg_id);
-        let (clients, step) = (&mut self.clients, &mut self.step);
-        let header = queued.message.header;
-        clients.publish_status(ExecutionState::Busy, header.clone(), step);
-        let reply = clients.aborted_reply(header.clone(), step.now);
-        for origin in &queued.origins {
-            Clients::reply(origin, Channel::Shell, reply.clone(), step);
-        }
-        clients.publish_status(ExecutionState::Idle, header, step);
-    }
-
     /// Ends the cell at hand, which never started, with an error.
-    pub(in crate::core) fn refuse_cell(&mut self, ename: &str, evalue: &str) {
+    pub(super) fn refuse_cell(&mut self, ename: &str, evalue: &str) {
         if let Some(cell) = self.turn.take() {
             self.gpus.give_back(&mut self.step);
-            self.refuse(&cell, ename, evalue);
+            self.turn
+                .refuse(&cell, ename, evalue, &mut self.clients, &mut self.step);
         }
     }
-
-    /// Ends a cell that never started, with an error.
-    pub(in crate::core) fn refuse(&mut self, cell: &Cell, ename: &str, evalue: &str) {
-        let header = cell.header().clone();
-        let now = self.step.now;
-        self.failures.note_unstarted(cell.msg_id());
-        self.clients.tell_busy_at_end(cell.msg_id(), &header, &mut self.step);
-        let [error, reply] = self.clients.failure(&header, ename, evalue, now);
-        Clients::publish(None, error, &mut self.step);
-        self.answer_cell(cell, &reply, None);
-        self.clients
-            .publish_status(ExecutionState::Idle, header, &mut self.step);
-        if stops_queue(cell.message(), &reply) {
-            self.abort_queue();
-        }
-    }
-}
-
-/// A failed cell stops the cells behind it, unless its request said otherwise (`stop_on_error`, true by default).
-fn stops_queue(request: &JupyterMessage, reply: &JupyterMessage) -> bool {
-    is_failure(reply) && stops_on_error(request)
 }

@@ -1,15 +1,18 @@
 //! The life of a cell on its executor: queue, lease, start (one commit), run, store, finish (one commit), reply.
 
-use nbos_protocol::{CellSeq, Origin, Refusal};
-use nbos_python::{Captured, RawDelta, Released};
+use nbos_protocol::CellSeq;
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
+use nbos_python::internal::Capture;
+use nbos_python::{Captured, Released};
 
 use crate::core::durable::Asked;
 use crate::core::event::Arrival;
 use crate::core::gpus::{Needs, Preference, for_python};
+use crate::core::history::{Handling, Leave};
 use crate::core::process::Subshells;
 use crate::core::turn::{Cell, Missing, Phase};
-use crate::core::{Action, ChildCommand, Clients, Core, Micros};
-use crate::state::{AbortReason, Applied, CellStarted, Command};
+use crate::core::{Action, ChildCommand, Core, HistoryCells, Micros, durable, gaps, saves};
+use crate::state::{AbortReason, Applied, Asker, CellStarted, Command};
 
 /// A session with something at work beside its cells waits this long for GPUs of its host, before another host may run the cell.
 const STAYS_US: Micros = 5_000_000;
@@ -26,7 +29,7 @@ impl Core {
     pub(in crate::core) fn advance_cell(&mut self) {
         // The cells that were sent with `exit()` do not run.
         if !self.turn.has_begun() && self.restarts.begin_own(self.step.now) {
-            self.abort_queue();
+            self.turn.abort_queue(&mut self.clients, &mut self.step);
         }
         if self.turn.cell().is_none() {
             self.start_next_cell();
@@ -37,17 +40,25 @@ impl Core {
         match *cell.phase() {
             Phase::Ready { .. } if self.gpus.lost().is_some() => self.cell_lost_child(),
             // The copy of earlier cells has failed since this one was started.
-            Phase::Ready { seq } if self.lost_cells().is_some() => self.cut_cell(seq, AbortReason::NotStored, None),
-            Phase::Ready { seq } if self.has_history_cell() => self.advance_history_cell(seq),
-            Phase::Ready { .. } if self.child_is_to_go() => {}
+            Phase::Ready { seq } if self.passes.lost_cells(&self.log).is_some() => {
+                self.cut_cell(seq, AbortReason::NotStored, None)
+            }
+            Phase::Ready { seq } if self.history.has_cell(&self.turn) => self.advance_history_cell(seq),
+            Phase::Ready { .. } if self.residue.ends_process(facts!(self)) => {}
             Phase::Ready { .. } if self.gpus.lease().is_some() && self.residue.is_leaving(&self.process) => {}
             Phase::Ready { seq } if self.gpus.lease().is_some() && self.residue.gpus_left(&self.process).is_some() => {
                 self.cut_cell(seq, AbortReason::GpusLost, Some(STAYS_SUSPENDED.to_owned()));
             }
-            Phase::Ready { seq } if self.child_is_current_before(seq) && self.has_permit() => {
+            Phase::Ready { seq }
+                if self.child_is_current_before(seq) && self.lease.is_valid(&self.members, self.step.now) =>
+            {
                 self.run(seq);
             }
-            Phase::Running { seq } if cell.complete().is_some_and(|arrival| self.postpones(cell, arrival)) => {
+            Phase::Running { seq }
+                if cell
+                    .complete()
+                    .is_some_and(|arrival| durable::postpones(cell, arrival, &self.log, &self.passes, &self.spec)) =>
+            {
                 self.finish_early(seq);
             }
             Phase::Running { seq } if cell.complete().is_some_and(|arrival| !self.passes.come_before(arrival)) => {
@@ -69,7 +80,7 @@ impl Core {
         self.fail_queue_without_child();
     }
 
-    pub(in crate::core) fn delta_captured(&mut self, arrival: Arrival, mut delta: RawDelta) {
+    pub(super) fn delta_captured(&mut self, arrival: Arrival, mut delta: Capture) {
         let Captured::Cell { msg_id } = &delta.of else {
             return;
         };
@@ -87,19 +98,22 @@ impl Core {
 
     /// The cell's code has ended and its GPUs are free, but for what could not leave them: the lease ends here, before its change
     /// is even captured.
-    pub(in crate::core) fn released(&mut self, released: &Released) {
+    pub(super) fn released(&mut self, released: &Released) {
         let runs = |cell: &Cell| cell.msg_id() == released.msg_id && cell.is_running();
         if self.turn.cell().is_some_and(runs) {
             self.gpus.give_back(&mut self.step);
-            self.left_behind(&released.left);
+            let pins = self.facts().process_is_kept();
+            if let Some(words) = self.residue.remains(&released.left, pins, &self.process) {
+                self.tell(&words);
+            }
         }
     }
 
     /// The chunks of a change are on a quorum, or could not be stored.
-    pub(in crate::core) fn stored(&mut self, change: Arrival, result: Result<(), Refusal>) {
+    pub(in crate::core) fn stored(&mut self, change: Arrival, result: Result<(), CodedError>) {
         let seq = match self.turn.phase() {
             Some(Phase::Storing { seq }) if self.turn.arrival() == Some(change) => *seq,
-            _ if self.keeper.stored(change, &result) => return,
+            _ if self.history.stored(change, &result) => return,
             _ => return self.find_stored(change, result),
         };
         match result {
@@ -115,23 +129,13 @@ impl Core {
     }
 
     /// Says once on the cell's stderr what its end waits for.
-    pub(in crate::core) fn tell_waiting(&mut self, failure: &Refusal) {
+    pub(in crate::core) fn tell_waiting(&mut self, failure: &CodedError) {
         if self.turn.cell_mut().is_some_and(Cell::tell_waiting) {
             self.tell(&format!(
                 "[{}] the cell has run; what it changed cannot be stored yet, trying again: {}\n",
-                failure.code, failure.message
+                failure.code.general(),
+                failure.refusal().message
             ));
-        }
-    }
-
-    /// Says something on the cell's stderr. Before it starts, that is not one of its outputs: it may run on another host, which numbers them
-    /// from the first, and clients are given each number once.
-    pub(in crate::core) fn tell(&mut self, text: &str) {
-        if let Some(cell) = self.turn.cell_mut() {
-            let header = cell.header().clone();
-            let message = self.clients.stderr(Some(header), text, self.step.now);
-            let place = cell.phase().seq().map(|_| cell.add_output(&message, &mut self.step));
-            Clients::publish(place, message, &mut self.step);
         }
     }
 
@@ -146,14 +150,21 @@ impl Core {
                 let is_it = |cell: &&mut Cell| cell.msg_id() == started.msg_id && *cell.phase() == Phase::Starting;
                 if let Some(cell) = self.turn.cell_mut().filter(is_it) {
                     cell.enter(Phase::Ready { seq }, self.step.now);
-                    self.tell_resumed();
+                    saves::tell_resumed(
+                        &self.log,
+                        &self.members,
+                        &mut self.turn,
+                        &mut self.clients,
+                        &mut self.step,
+                    );
                 }
             }
             (Command::CellStarted(started), Applied::AlreadyDone { seq }) => {
                 let is_it = |cell: &Cell| cell.msg_id() == started.msg_id && *cell.phase() == Phase::Starting;
                 if let Some(cell) = self.turn.take_if(is_it) {
                     self.gpus.give_back(&mut self.step);
-                    self.replay_to_all(seq, cell.msg_id(), cell.origins());
+                    self.clients
+                        .replay_to_all(seq, cell.msg_id(), cell.origins(), &self.log, &mut self.step);
                 }
             }
             (Command::CellStarted(_), Applied::Stale) if self.turn.phase() == Some(&Phase::Starting) => {
@@ -167,10 +178,10 @@ impl Core {
 
     /// Another replica is the executor now: what runs here is void, what waits here is sent again by its gateway.
     pub(in crate::core) fn lost_executor_role(&mut self) {
-        self.end_progress();
+        self.clients.end_progress(&mut self.turn, &mut self.step);
         if let Some(cell) = self.turn.take() {
             if cell.has_begun() {
-                self.kill_child();
+                self.process.kill(&mut self.step);
             }
             match cell.phase() {
                 Phase::Moving { .. } => self.forward(&cell),
@@ -188,12 +199,12 @@ impl Core {
     }
 
     /// The running cell will get no permit any more, or has lost its GPUs.
-    pub(in crate::core) fn fence(&mut self) {
+    pub(super) fn fence(&mut self) {
         self.end_cell(AbortReason::CutOff, "the replica lost its right to run");
     }
 
     /// Cuts the running cell by ending its process.
-    pub(in crate::core) fn end_cell(&mut self, reason: AbortReason, why: &str) {
+    pub(super) fn end_cell(&mut self, reason: AbortReason, why: &str) {
         if self.turn.cell_mut().is_some_and(|cell| cell.end_for(reason)) {
             self.end_child(why);
         }
@@ -201,7 +212,7 @@ impl Core {
 
     /// Ends the wait for a process that does not say all that it has to at the end of a cell.
     pub(in crate::core) fn check_cell_deadline(&mut self) {
-        match self.turn.cell().and_then(|cell| cell.lacks(self.step.now)) {
+        match self.turn.cell().and_then(|cell| cell.lacks(&mut self.step)) {
             Some(Missing::Change) => self.end_child("the shim did not report the cell's change of state"),
             Some(Missing::Idle) => self.end_without_idle(),
             None => {}
@@ -210,7 +221,10 @@ impl Core {
 
     /// The cell has ended, and the message that says so was lost: its clients get one from here.
     fn end_without_idle(&mut self) {
-        self.tell("[NB0515] output of this cell may be lost: its process wrote faster than this host could read\n");
+        self.tell(&format!(
+            "[{}] output of this cell may be lost: its process wrote faster than this host could read\n",
+            ErrorCode::OutputLost
+        ));
         if let Some(cell) = self.turn.cell_mut() {
             let header = cell.header().clone();
             cell.hear_idle(self.clients.make_idle(cell.msg_id(), header, self.step.now));
@@ -225,38 +239,60 @@ impl Core {
         if !self.turn.has_queue()
             || self.log.is_proposing()
             || self.turn.yields(self.step.now)
-            || self.holds_cells_back()
+            || self.stopping.holds_cells_back(facts!(self))
             || self.restarts.are_due() && self.members.quorum_is_up()
-            || self.keeper.owes_reply()
-            || self.awaits_origin()
-            || self.child_is_to_go()
+            || self.history.owes_reply()
+            || self.seeding.awaits_origin(&self.log)
+            || self.residue.ends_process(facts!(self))
             || self.residue.is_leaving(&self.process)
             || !self.acting_here()
             || self.log.state().running().is_some()
         {
             return;
         }
-        self.abort_stopped();
-        let is_behind_loss = self.turn.waiting().next().is_some_and(|it| self.is_behind_loss(it));
+        self.turn.abort_stopped(&self.log, &mut self.clients, &mut self.step);
+        let is_behind_loss = self
+            .turn
+            .waiting()
+            .next()
+            .is_some_and(|it| gaps::is_behind_loss(it, facts!(self)));
         let next = match is_behind_loss {
-            true => self.turn.take_next_before(self.step.now.saturating_sub(LOSS_WAITS_US)),
+            true => self.turn.take_next_after(LOSS_WAITS_US, &mut self.step),
             false => self.turn.take_next(),
         };
-        let Some(queued) = next else {
+        let Some(mut queued) = next else {
             return;
         };
-        self.failures.forget(&queued.msg_id);
+        self.turn.forget_failure(&queued.msg_id);
         if let Some(seq) = self.log.state().outcomes().seq_of(&queued.msg_id) {
-            self.replay_to_all(seq, &queued.msg_id, &queued.origins);
+            self.clients
+                .replay_to_all(seq, &queued.msg_id, &queued.origins, &self.log, &mut self.step);
             return self.start_next_cell();
         }
-        let Some(mut queued) = self.take_history_cell(queued) else {
+        if let Some(handling) = self.history.begin(&queued, facts!(self)) {
+            let cell = Cell::new(queued, Needs::asked(0), self.step.now);
+            match handling {
+                Handling::AtOnce(answer) => HistoryCells::answer_at_once(
+                    &cell,
+                    answer,
+                    &self.members,
+                    &mut self.turn,
+                    &mut self.clients,
+                    &mut self.step,
+                ),
+                Handling::Logged => {
+                    self.gpus.cancel(&mut self.step);
+                    self.return_claimed();
+                    self.turn.begin(cell);
+                    self.propose_start();
+                }
+            }
             if self.turn.cell().is_none() {
                 self.start_next_cell();
             }
             return;
-        };
-        let needs = self.resume(&mut queued).and_then(|()| {
+        }
+        let needs = saves::resume(&mut queued, &self.log).and_then(|()| {
             Asked::of(&queued.message)?;
             Needs::of(
                 &queued.message,
@@ -264,7 +300,7 @@ impl Core {
                 self.spec.gpus,
                 Preference::of(self.log.state()),
             )
-            .map_err(|why| format!("NB0414: {why}"))
+            .map_err(|why| format!("{}: {why}", ErrorCode::GpuCountUnclear))
         });
         match needs {
             Ok(needs) if is_behind_loss => {
@@ -275,21 +311,25 @@ impl Core {
             Ok(needs) => self.place_cell(Cell::new(queued, needs, self.step.now)),
             Err(why) => {
                 let cell = Cell::new(queued, Needs::asked(0), self.step.now);
-                self.refuse(&cell, "ValueError", &why);
+                self.turn
+                    .refuse(&cell, "ValueError", &why, &mut self.clients, &mut self.step);
                 self.start_next_cell();
             }
         }
     }
 
     /// The cell is this replica's to run: GPUs first, if it needs any.
-    pub(in crate::core) fn begin_cell(&mut self, mut cell: Cell) {
+    pub(super) fn begin_cell(&mut self, mut cell: Cell) {
         self.gpus.cancel(&mut self.step);
         self.return_claimed();
         if let Some(gpus) = self.residue.cuda_gpus(&self.process)
             && cell.needs().may_trespass()
         {
             // Only a new process cannot reach the GPUs. The cell gets one if its user wants no GPU and nothing is lost by it.
-            if cell.needs().are_declined() && !self.process_is_kept() && !self.residue.has_left_memory(&self.process) {
+            if cell.needs().are_declined()
+                && !self.facts().process_is_kept()
+                && !self.residue.has_left_memory(&self.process)
+            {
                 self.residue.cannot_follow(&self.process);
                 return self.turn.requeue(cell, self.step.now);
             }
@@ -299,13 +339,13 @@ impl Core {
             };
             cell.needs_mut().lease_anyway(gpus, because);
         }
-        if self.holds_stale() {
+        if self.process.holds_stale(&self.log) {
             cell.needs_mut().stay_here();
         }
         if cell.needs().gpus() > 0 {
             cell.enter(Phase::AwaitingGpus, self.step.now);
             let epoch = self.log.state().epoch();
-            let here_for = if self.is_at_work() { STAYS_US } else { 0 };
+            let here_for = if self.facts().is_at_work() { STAYS_US } else { 0 };
             self.gpus
                 .find(epoch, cell.msg_id(), cell.needs(), here_for, &mut self.step);
             self.turn.begin(cell);
@@ -315,17 +355,9 @@ impl Core {
         }
     }
 
-    /// The cell runs no code, so it cannot reach a GPU.
-    pub(in crate::core) fn begin_without_gpus(&mut self, cell: Cell) {
-        self.gpus.cancel(&mut self.step);
-        self.return_claimed();
-        self.turn.begin(cell);
-        self.propose_start();
-    }
-
     /// The cell at hand has all that it needs. Its start makes this replica the executor, if it is not.
-    pub(in crate::core) fn propose_start(&mut self) {
-        if self.is_executor() && self.turn.is_promised(self.step.now) {
+    pub(super) fn propose_start(&mut self) {
+        if self.log.is_executor() && self.turn.is_promised(self.step.now) {
             // The successor's command might reach the log after this cell, and no pass would find what the cell's capture has missed.
             return self.requeue_cell();
         }
@@ -333,18 +365,18 @@ impl Core {
             return;
         }
         self.passes.come_too_early(&mut self.step);
-        let epoch = if self.is_executor() {
+        let epoch = if self.log.is_executor() {
             self.log.state().epoch()
         } else {
             self.log.state().epoch().next()
         };
-        let point = self.point_before_cell();
-        self.note_unkept();
+        let point = self.retention.point_before_cell(facts!(self), &self.history);
+        self.gaps.note_unkept(facts!(self), &self.history);
         let Some(cell) = self.turn.cell_mut() else {
             return;
         };
         cell.enter(Phase::Starting, self.step.now);
-        self.permit.begin(cell.msg_id(), self.step.now);
+        self.lease.begin(cell.msg_id(), self.step.now);
         let command = CellStarted {
             msg_id: cell.msg_id().to_owned(),
             header: cell.header().clone(),
@@ -370,26 +402,21 @@ impl Core {
             // Only on the main thread a cell can be interrupted, and gets its tensors back on their GPUs.
             let message = Subshells::for_main_shell(for_python(cell.message()));
             let mut meta = Box::new(cell.meta().clone());
-            meta.ended = self.take_lost_homes();
-            self.show_waking();
+            meta.ended = self.homes.take_lost(&self.log, &self.members);
+            self.sleep
+                .show_waking(facts!(self), &self.history, &mut self.clients, &mut self.step);
             self.tell_gaps();
-            self.tell_work_left();
-            self.tell_durability();
+            if let Some(text) = self.homes.notice(facts!(self)) {
+                self.tell(&text);
+            }
+            durable::tell(&self.log, &mut self.turn, &self.spec, &mut self.clients, &mut self.step);
             self.step
                 .push(Action::Child(ChildCommand::Run { message, meta, lease }));
         }
     }
 
-    /// The cell had its outcome already: the clients that sent it again get that.
-    pub(in crate::core) fn replay_to_all(&mut self, seq: CellSeq, msg_id: &str, origins: &[Origin]) {
-        let outcome = self.log.state().outcomes().get(seq);
-        for origin in origins {
-            self.clients.replay(outcome, msg_id, origin, &mut self.step);
-        }
-    }
-
     /// The cell at hand has not started, and is tried again when the way is clear: here or at another executor.
-    pub(in crate::core) fn requeue_cell(&mut self) {
+    pub(super) fn requeue_cell(&mut self) {
         if let Some(cell) = self.turn.take() {
             self.gpus.give_back(&mut self.step);
             self.turn.requeue(cell, self.step.now);
@@ -401,17 +428,94 @@ impl Core {
         let Some(why) = self.process.failure() else {
             return;
         };
-        let evalue = format!("NB0406: the Python process cannot be started: {why}");
+        let evalue = format!(
+            "{}: the Python process cannot be started: {why}",
+            ErrorCode::PythonNotStarted
+        );
         match self.turn.phase() {
             // It started in the log: it must end there.
             Some(Phase::Ready { .. }) => self.cell_lost_child(),
             Some(_) => {}
-            None => {
-                while let Some(queued) = self.turn.take_next() {
-                    let cell = Cell::new(queued, Needs::asked(0), self.step.now);
-                    self.refuse(&cell, "KernelUnavailable", &evalue);
-                }
-            }
+            None => self
+                .turn
+                .refuse_queue(0, "KernelUnavailable", &evalue, &mut self.clients, &mut self.step),
         }
+    }
+
+    /// Ends the cell at hand with an error if it is behind a loss. The error also stops the cells that were sent with it.
+    fn refuse_after_loss(&mut self) -> bool {
+        if !self
+            .turn
+            .cell()
+            .is_some_and(|cell| gaps::is_behind_loss(cell.message(), facts!(self)))
+        {
+            return false;
+        }
+        let asker = self.turn.asker();
+        let loss = gaps::loss_for(asker.as_ref(), facts!(self));
+        // No person sees the reply to a silent request.
+        if asker.is_some() {
+            self.note_told(asker);
+        }
+        self.gpus.cancel(&mut self.step);
+        self.refuse_cell("SessionWentBack", &format!("{loss}. This cell has not run"));
+        true
+    }
+
+    /// The cell at hand begins to run. Its point has the records, so an undo of this cell brings them back.
+    fn tell_gaps(&mut self) {
+        let Some(gaps) = gaps::news(facts!(self)) else { return };
+        self.note_told(self.turn.asker());
+        if !gaps.is_empty() {
+            self.tell(&format!("[{}] {gaps}\n", ErrorCode::StateHasGaps));
+        }
+    }
+
+    pub(in crate::core) fn note_told(&mut self, to: Option<Asker>) {
+        self.propose(self.gaps.told(to, facts!(self)));
+    }
+
+    /// The log has started the cell at this position.
+    fn advance_history_cell(&mut self, seq: CellSeq) {
+        HistoryCells::announce(&mut self.turn, &mut self.clients, &mut self.step);
+        let works = self.facts().is_at_work() || self.homes.have_work(&self.log) || self.consoles.runs();
+        let leave = if works { Leave::MissingForWork } else { Leave::Missing };
+        let result = self.history.advance(
+            leave,
+            &self.log,
+            &self.process,
+            &mut self.passes,
+            &self.turn,
+            &mut self.step,
+        );
+        if let Some(result) = result {
+            let finish = HistoryCells::finish(
+                seq,
+                result,
+                &self.log,
+                &self.members,
+                &mut self.turn,
+                &mut self.clients,
+                &mut self.step,
+            );
+            self.propose(finish);
+        }
+    }
+
+    pub(in crate::core) fn advance_subshell_cells(&mut self) {
+        // In a process that stays for other reasons the cells go on, as threads of the notebook do.
+        if self.consoles.are_left_behind(&self.log, &self.process) && !self.facts().process_is_kept() {
+            self.process.kill(&mut self.step);
+            self.start_child();
+        }
+        self.consoles.advance(facts!(self), &mut self.clients, &mut self.step);
+        self.consoles.start(
+            self.access(),
+            &self.log,
+            &self.process,
+            &mut self.passes,
+            &mut self.turn,
+            &mut self.step,
+        );
     }
 }

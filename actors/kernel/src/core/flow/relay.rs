@@ -2,10 +2,14 @@
 
 use nbos_protocol::{Channel, ExecutionState, JupyterMessage, ReplyMeta};
 
-use crate::core::turn::{Cell, Phase};
+use crate::core::turn::Cell;
 use crate::core::{Action, ChildCommand, Clients, Core};
 
 impl Core {
+    pub(in crate::core) fn tell(&mut self, text: &str) {
+        self.clients.tell(text, &mut self.turn, &mut self.step);
+    }
+
     /// A message of the Python process for its clients. An `execute_reply` comes with its `meta`.
     pub(in crate::core) fn pass_on(&mut self, channel: Channel, mut message: JupyterMessage, meta: Option<ReplyMeta>) {
         if !self.acting_here() {
@@ -25,7 +29,7 @@ impl Core {
         let msg_type = message.header_fields().unwrap_or_default().msg_type;
         let status = (msg_type == "status").then(|| nbos_protocol::execution_state(&message).unwrap_or_default());
         if msg_type == "error" && self.cell() == Some(&parent.msg_id) {
-            self.explain_interrupt(&mut message);
+            self.stopping.explain_interrupt(&mut message, &self.members);
         }
         if msg_type == "shutdown_reply" {
             return self.restarts.ask_after_cell();
@@ -37,9 +41,7 @@ impl Core {
                 Clients::publish(None, message, &mut self.step);
             }
             // Front ends show the last status that they have heard, and the cell still runs.
-            if status.as_deref() == Some("idle")
-                && self.subshell_cells.is_diverted(&parent.msg_id)
-                && self.turn.is_running()
+            if status.as_deref() == Some("idle") && self.consoles.is_diverted(&parent.msg_id) && self.turn.is_running()
             {
                 self.clients
                     .publish_status(ExecutionState::Busy, bytes::Bytes::new(), &mut self.step);
@@ -66,10 +68,10 @@ impl Core {
 
     /// A reply or an input request of the child goes to the client that asked; the running cell's reply is held until the commit.
     fn reply_from_child(&mut self, channel: Channel, mut message: JupyterMessage, meta: Option<ReplyMeta>) {
-        self.subshells.hear(self.process.number(), channel, &message);
+        self.consoles.hear_process(&self.process, channel, &message);
         let parent = message.parent_fields();
         if channel == Channel::Shell && self.cell() == Some(&parent.msg_id) {
-            self.explain_interrupt(&mut message);
+            self.stopping.explain_interrupt(&mut message, &self.members);
         }
         let is_its = |cell: &&mut Cell| channel == Channel::Shell && cell.msg_id() == parent.msg_id;
         let cell = self.turn.cell_mut().filter(is_its);
@@ -80,17 +82,17 @@ impl Core {
             meta.write(&mut message);
         }
         let Some(cell) = cell else {
-            if channel == Channel::Shell && self.subshell_cells.was_cut(&parent.msg_id) {
+            if channel == Channel::Shell && self.consoles.was_cut(&parent.msg_id) {
                 return;
             }
-            if channel == Channel::Shell && self.subshell_cells.runs() {
+            if channel == Channel::Shell && self.consoles.runs() {
                 // A pass that was made while a console's cell ran lacks the rest of its changes.
                 self.passes.outdate();
-                if self.subshell_cells.holds(&parent.msg_id, &message) {
+                if self.consoles.holds(&parent.msg_id, &message) {
                     return;
                 }
             }
-            let channel = if self.subshell_cells.is_diverted(&parent.msg_id) {
+            let channel = if self.consoles.is_diverted(&parent.msg_id) {
                 Channel::Shell
             } else {
                 channel
@@ -101,33 +103,9 @@ impl Core {
     }
 
     /// The cell at hand waits, and its clients see that.
-    pub(in crate::core) fn tell_busy(&mut self) {
+    pub(super) fn tell_busy(&mut self) {
         if let Some(cell) = self.turn.cell() {
             self.clients.tell_busy(cell.msg_id(), cell.header(), &mut self.step);
         }
-    }
-
-    /// Tells clients that a process is being replaced, and when that is done or given up.
-    pub(in crate::core) fn tell_recovery(&mut self) {
-        if !self.clients.await_recovery() {
-            return;
-        }
-        if !self.acting_here() {
-            // The executor speaks for the kernel.
-            return self.clients.forget_recovery();
-        }
-        // The reason comes first: the end of the cell that the process ran.
-        if matches!(
-            self.turn.phase(),
-            Some(Phase::Storing { .. } | Phase::Committing { .. })
-        ) {
-            return;
-        }
-        let over = if self.process.failure().is_some() {
-            Some(ExecutionState::Dead)
-        } else {
-            self.child_is_current().then_some(ExecutionState::Idle)
-        };
-        self.clients.tell_recovery(over, &mut self.step);
     }
 }

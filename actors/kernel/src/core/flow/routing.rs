@@ -2,18 +2,16 @@
 //! it. The same question to the Python process says whether a cell can use a GPU at all: a cell that cannot gets none, unless it asks for
 //! some itself. A cell goes to another host as well when that host has its GPUs.
 
-use std::collections::BTreeMap;
-
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
-use nbos_protocol::{
-    Channel, ElectionId, GpuKind, GpuReservation, LentCell, Pinned, Refusal, ReplicaReply, ReplicaRequest, RequestMeta,
-};
+use nbos_protocol::internal::{GpuRequest, KernelReply, KernelRequest, Pin};
+use nbos_protocol::{Channel, LentCell, RequestMeta};
 use nbos_python::GpuUse;
 
-use crate::core::gpus::{Lost, NOT_READY, Needs, Neighbour, Outcome, Preference, code_of, for_python};
+use crate::core::gpus::{Lost, NOT_READY, Needs, Outcome, Preference, code_of, for_python};
+use crate::core::subshell_cells::GpuAccess;
 use crate::core::turn::{Cell, Phase, Queued};
-use crate::core::{Action, Core, Liveness, Micros, Ticket};
+use crate::core::{Action, Core, Micros, Ticket, background, saves};
 
 /// A child answers at any time, even while it runs a cell. The cell does not wait longer for a child that does not.
 const TOUCH_DEADLINE_US: Micros = 2_000_000;
@@ -23,10 +21,10 @@ const MOVE_DEADLINE_US: Micros = 35_000_000;
 
 impl Core {
     /// The next cell came to the front: where it must run is asked first, if it can matter.
-    pub(in crate::core) fn place_cell(&mut self, mut cell: Cell) {
-        let is_home = |pinned: &Pinned| pinned.home == self.members.host().as_str();
+    pub(super) fn place_cell(&mut self, mut cell: Cell) {
+        let is_home = |pinned: &Pin| pinned.home == self.members.host().as_str();
         let code_matters = match cell.needs().gpus() {
-            0 => self.reaches_gpus_unleased(),
+            0 => self.access() == GpuAccess::Unleased,
             _ => cell.needs().are_in_doubt() || self.log.state().pinned().iter().any(is_home),
         };
         if code_matters || self.may_belong_elsewhere(&cell) {
@@ -37,34 +35,24 @@ impl Core {
         }
     }
 
-    /// The session or the cell at hand would lose something if the process were replaced.
-    pub(crate) fn needs_its_process(&self) -> bool {
-        self.process_is_kept() || self.turn.cell().is_some_and(|cell| cell.needs().stays_here())
-    }
-
-    /// Code that runs in the process now could use GPUs that are not lent to it.
-    pub(in crate::core) fn reaches_gpus_unleased(&self) -> bool {
-        self.gpus.lease().is_none() && self.residue.cuda_gpus(&self.process).is_some()
-    }
-
     /// Moves on the question where the cell at hand runs.
-    pub(in crate::core) fn advance_placing(&mut self) {
+    pub(super) fn advance_placing(&mut self) {
         let Some(cell) = self.turn.cell() else {
             return;
         };
-        let waited = self.step.now.saturating_sub(cell.phase_since());
+        let mut has_waited = |time: Micros| self.step.reached(cell.phase_since() + time + 1);
         match cell.phase() {
-            Phase::Asking { asked: None } if self.child_is_current() => {
+            Phase::Asking { asked: None } if self.process.is_current(&self.log) => {
                 let code = code_of(&for_python(cell.message())).unwrap_or_default();
                 let pinned = self.log.state().pinned().iter();
                 let of = pinned.map(|pinned| pinned.name.clone()).collect();
                 let asked = Some(self.process.ask_touches(code, of, &mut self.step));
-                self.enter(Phase::Asking { asked });
+                self.turn.enter(Phase::Asking { asked }, self.step.now);
             }
             Phase::Asking { asked: None } if self.process.failure().is_some() => self.run_here(),
-            Phase::Asking { asked: Some(_) } if waited > TOUCH_DEADLINE_US => self.run_here(),
+            Phase::Asking { asked: Some(_) } if has_waited(TOUCH_DEADLINE_US) => self.run_here(),
             // Should it have started there, the log does not take a second start.
-            Phase::Moving { to, .. } if !self.members.is_up(to) || waited > MOVE_DEADLINE_US => self.run_here(),
+            Phase::Moving { to, .. } if !self.members.is_up(to) || has_waited(MOVE_DEADLINE_US) => self.run_here(),
             Phase::Asking { .. }
             | Phase::Moving { .. }
             | Phase::AwaitingGpus
@@ -77,7 +65,7 @@ impl Core {
     }
 
     /// The process has said what the cell at hand touches.
-    pub(in crate::core) fn touched(&mut self, id: u64, names: &[String], gpu: GpuUse) {
+    pub(super) fn touched(&mut self, id: u64, names: &[String], gpu: GpuUse) {
         let is_asked = |cell: &&mut Cell| *cell.phase() == Phase::Asking { asked: Some(id) };
         let Some(cell) = self.turn.cell_mut().filter(is_asked) else {
             return;
@@ -88,14 +76,18 @@ impl Core {
             cell.needs_mut().stay_here();
         }
         let msg_id = cell.msg_id().to_owned();
-        match self.may_be_sent_on(&msg_id).then(|| self.home_of(names)).flatten() {
+        match self
+            .may_be_sent_on(&msg_id)
+            .then(|| background::home_of(names, &self.log, &self.members))
+            .flatten()
+        {
             Some(to) => {
                 self.step.push(Action::AskMove {
                     host: to.clone(),
                     msg_id,
                     lent: None,
                 });
-                self.enter(Phase::Moving { to, lent: false });
+                self.turn.enter(Phase::Moving { to, lent: false }, self.step.now);
             }
             None => self.run_here(),
         }
@@ -109,47 +101,18 @@ impl Core {
         };
         // Done means that the log has another executor, which this replica is about to read; it sends the cell there then.
         if !done {
-            self.lost_home = ended.then(|| to.clone());
-            self.run_here();
-        }
-    }
-
-    /// Hosts that were to keep variables for the session, and whose processes are known to have ended.
-    pub(in crate::core) fn take_lost_homes(&mut self) -> Vec<String> {
-        let lost = self.lost_home.take();
-        let mut homes: Vec<&str> = self
-            .log
-            .state()
-            .pinned()
-            .iter()
-            .map(|pinned| pinned.home.as_str())
-            .collect();
-        homes.sort_unstable();
-        homes.dedup();
-        let is_lost = |home: &&str| {
-            let host = NodeName::from(*home);
-            let is_member = host == *self.members.host() || self.members.others().any(|other| *other == host);
-            let is_down = matches!(self.members.liveness(&host), Liveness::Down | Liveness::Ended { .. });
-            !is_member || is_down || lost.as_ref() == Some(&host)
-        };
-        let named = homes.into_iter().filter(|home| !home.is_empty());
-        named.filter(is_lost).map(str::to_owned).collect()
-    }
-
-    /// The child that was asked is gone; the next one is not asked about the same cell.
-    pub(in crate::core) fn placing_lost_child(&mut self) {
-        if matches!(self.turn.phase(), Some(Phase::Asking { asked: Some(_) })) {
+            self.homes.set_lost(ended.then(|| to.clone()));
             self.run_here();
         }
     }
 
     /// The cell waits here for a new executor, which it is sent to at once rather than when its gateway finds out.
-    pub(in crate::core) fn forward(&mut self, cell: &Cell) {
+    pub(super) fn forward(&mut self, cell: &Cell) {
         let Some(host) = self.members.executor_host(self.log.state()) else {
             return;
         };
-        let interrupt = cell.is_interrupted().then_some(ReplicaRequest::Interrupt);
-        let submits = cell.origins().iter().map(|origin| ReplicaRequest::Submit {
+        let interrupt = cell.is_interrupted().then_some(KernelRequest::Interrupt);
+        let submits = cell.origins().iter().map(|origin| KernelRequest::Submit {
             origin: origin.clone(),
             channel: Channel::Shell,
             fields: cell.message().header_fields().unwrap_or_default(),
@@ -162,7 +125,7 @@ impl Core {
     }
 
     /// The cell has no home elsewhere that lives and takes it: it runs here, and a placeholder that it touches says what to do.
-    fn run_here(&mut self) {
+    pub(super) fn run_here(&mut self) {
         if self.turn.cell().is_some_and(Cell::is_interrupted) {
             return self.refuse_cell("KeyboardInterrupt", "interrupted before the code ran");
         }
@@ -171,56 +134,25 @@ impl Core {
         }
     }
 
-    fn enter(&mut self, phase: Phase) {
-        if let Some(cell) = self.turn.cell_mut() {
-            cell.enter(phase, self.step.now);
-        }
-    }
-
     /// A cell is sent on once: the executor that was made for it keeps it, whatever its child says.
     fn may_be_sent_on(&self, msg_id: &str) -> bool {
-        self.is_executor() && self.log.state().routed() != Some(msg_id)
+        self.log.is_executor() && self.log.state().routed() != Some(msg_id)
     }
 
     fn may_belong_elsewhere(&self, cell: &Cell) -> bool {
         let mut pinned = self.log.state().pinned().iter();
-        self.may_be_sent_on(cell.msg_id()) && pinned.any(|pinned| self.live_home(&pinned.home).is_some())
-    }
-
-    /// The host where most of these names live. None when one of them lives here, or when none of their hosts answers.
-    fn home_of(&self, names: &[String]) -> Option<NodeName> {
-        let mut homes: BTreeMap<&NodeName, usize> = BTreeMap::new();
-        let pinned = self.log.state().pinned().iter();
-        for pinned in pinned.filter(|pinned| names.contains(&pinned.name)) {
-            if pinned.home == self.members.host().as_str() {
-                return None;
-            }
-            if let Some(host) = self.live_home(&pinned.home) {
-                *homes.entry(host).or_default() += 1;
-            }
-        }
-        // Ties by name: the first in order.
-        let most = homes.values().max().copied()?;
-        homes
-            .into_iter()
-            .find(|(_, names)| *names == most)
-            .map(|(host, _)| host.clone())
-    }
-
-    fn live_home(&self, home: &str) -> Option<&NodeName> {
-        let mut others = self.members.others();
-        others.find(|host| host.as_str() == home && self.members.is_up(host))
+        self.may_be_sent_on(cell.msg_id()) && pinned.any(|pinned| self.members.live_home(&pinned.home).is_some())
     }
 
     /// The cell at hand moves on in its search for GPUs.
-    pub(in crate::core) fn advance_gpus(&mut self) {
+    pub(super) fn advance_gpus(&mut self) {
         if !self.gpus.is_searching() {
             return;
         }
-        let neighbours = self.neighbours();
+        let neighbours = self.members.neighbours();
         let outcome = self.gpus.advance(&neighbours, &mut self.step);
         self.gpus_found(outcome);
-        if self.gpus.is_in_line() {
+        if self.gpus.is_queued() {
             self.tell_busy();
             self.pass_early();
         }
@@ -229,25 +161,8 @@ impl Core {
         }
     }
 
-    /// This host's ledger has answered a request for GPUs.
-    pub(in crate::core) fn leased(&mut self, msg_id: &str, result: Result<LeaseId, Refusal>) {
-        let outcome = self.gpus.leased(msg_id, result, &mut self.step);
-        self.gpus_found(outcome);
-    }
-
-    /// Another host keeps GPUs for the cell at hand, or will not.
-    pub(in crate::core) fn reservation_answered(
-        &mut self,
-        election: ElectionId,
-        host: NodeName,
-        result: Result<(), Refusal>,
-    ) {
-        let outcome = self.gpus.answered(election, host, result, &mut self.step);
-        self.gpus_found(outcome);
-    }
-
     /// The search for the cell's GPUs came to something.
-    fn gpus_found(&mut self, outcome: Option<Outcome>) {
+    pub(in crate::core) fn gpus_found(&mut self, outcome: Option<Outcome>) {
         match outcome {
             None => {}
             Some(Outcome::Granted) => self.propose_start(),
@@ -278,18 +193,18 @@ impl Core {
     pub(in crate::core) fn lease_lost(&mut self, lease: LeaseId, why: String) {
         match self.gpus.lease_lost(lease, why) {
             Lost::Own => self.fence(),
-            Lost::Claimed => self.forget_claimed(),
+            Lost::Claimed => self.handovers.drop_cell(),
             Lost::Neither => {}
         }
     }
 
     /// The executor's host has no room for a cell: this one may have.
-    pub(in crate::core) fn reserve(&mut self, ticket: Ticket, room: GpuReservation, kind: GpuKind) {
-        let refusal = if self.is_executor() || self.turn.cell().is_some() || self.gpus.has_claimed() {
+    pub(in crate::core) fn reserve(&mut self, ticket: Ticket, request: GpuRequest) {
+        let refusal = if self.log.is_executor() || self.turn.cell().is_some() || self.gpus.has_claimed() {
             Some("this replica is the executor, or about to be".to_owned())
-        } else if self.gpus.is_cancelled(room.election) || room.election.epoch < self.log.state().epoch() {
+        } else if self.gpus.is_cancelled(request.id) || request.id.epoch < self.log.state().epoch() {
             Some("that is over".to_owned())
-        } else if self.members.is_leaving() || self.members.is_joining() || self.stopping.is_some() {
+        } else if self.members.is_leaving() || self.members.is_joining() || self.stopping.is_planned() {
             Some("this replica is on its way to or from its host".to_owned())
         } else {
             self.process
@@ -298,14 +213,12 @@ impl Core {
         };
         if let Some(message) = refusal {
             self.gpus.cancel(&mut self.step);
-            return self
-                .step
-                .answer(ticket, ReplicaReply::Refused(NOT_READY.refusal(message)));
+            return self.step.answer(ticket, KernelReply::Refused(NOT_READY.error(message)));
         }
-        self.asked_at = self.step.now;
+        self.sleep.note_asked(self.step.now);
         // This replica may run the kernel's next cell, which needs a process.
         self.start_child();
-        self.gpus.reserve(ticket, room, kind, &mut self.step);
+        self.gpus.reserve(ticket, request, &mut self.step);
     }
 
     /// The executor that asked for GPUs here is gone.
@@ -317,18 +230,13 @@ impl Core {
     }
 
     /// A cell of this replica's own comes first: GPUs of a cell that was handed over go back, so that it may have them.
-    pub(in crate::core) fn return_claimed(&mut self) {
+    pub(super) fn return_claimed(&mut self) {
         self.gpus.release_claimed(&mut self.step);
-        self.forget_claimed();
-    }
-
-    /// The cell that was handed over has no GPUs here any more: it does not start here.
-    fn forget_claimed(&mut self) {
         self.handovers.drop_cell();
     }
 
     /// Starts the cell that was handed to this replica, which makes it the executor.
-    pub(in crate::core) fn start_claimed(&mut self, msg_id: String, lent: LentCell) {
+    pub(super) fn start_claimed(&mut self, msg_id: String, lent: LentCell) {
         let mut queued = Queued {
             msg_id,
             meta: RequestMeta::of(&lent.message),
@@ -337,7 +245,7 @@ impl Core {
             since: self.step.now,
         };
         // The cell may have run and been suspended since it was handed over. Only a cell that can go on is suspended.
-        let _ = self.resume(&mut queued);
+        let _ = saves::resume(&mut queued, &self.log);
         // Its clients have heard that it is busy, from the executor in whose lines it stood.
         self.clients.heard_busy(&queued.msg_id);
         let needs = Needs::lent(
@@ -351,12 +259,10 @@ impl Core {
         self.propose_start();
     }
 
-    /// The hosts of the other replicas, unless they are about to leave.
-    fn neighbours(&self) -> Vec<Neighbour> {
-        let neighbour = |host: &NodeName| Neighbour {
-            host: host.clone(),
-            is_up: self.members.is_up(host),
-        };
-        self.members.others().map(neighbour).collect()
+    pub(in crate::core) fn access(&self) -> GpuAccess {
+        match (self.gpus.lease(), self.residue.cuda_gpus(&self.process)) {
+            (None, Some(_)) => GpuAccess::Unleased,
+            _ => GpuAccess::Leased,
+        }
     }
 }

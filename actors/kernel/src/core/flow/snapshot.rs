@@ -12,14 +12,14 @@ impl Core {
         self.log.restore(state);
         self.clients.set_generation(self.log.state().generation());
         self.copies.want(self.log.state().manifest().blobs());
-        if self.is_executor() && self.log.state().epoch() != epoch {
+        if self.log.is_executor() && self.log.state().epoch() != epoch {
             self.step.push(Action::NewEpoch(self.log.state().epoch()));
         }
         if self.log.state().generation() != generation && executor.is_some() {
             self.session_restarted();
         }
         self.leave_ended_cell();
-        if self.log.state().executor() != executor && executor.is_some() && !self.is_executor() {
+        if self.log.state().executor() != executor && executor.is_some() && !self.log.is_executor() {
             self.lost_executor_role();
         }
         if self.log.state().version() != version {
@@ -39,10 +39,11 @@ impl Core {
         if let Some(cell) = self.take_cell(seq) {
             // The cell may have been cut, and then the process holds what no session has.
             if cell.ran_in(self.process.number()) {
-                self.kill_child();
+                self.process.kill(&mut self.step);
             }
             self.passes.forget_finds();
-            self.replay_to_all(seq, cell.msg_id(), cell.origins());
+            self.clients
+                .replay_to_all(seq, cell.msg_id(), cell.origins(), &self.log, &mut self.step);
         }
     }
 }

@@ -13,8 +13,8 @@ mod tests;
 
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{Awaited, ElectionId, Epoch, Place, Refusal};
+use nbos_protocol::internal::{CodedError, ErrorCode, GpuRequestId};
+use nbos_protocol::{Awaited, Epoch, Place};
 
 use super::{Action, Micros, Step};
 use reservation::Reservation;
@@ -31,7 +31,7 @@ pub(super) const NOT_READY: ErrorCode = ErrorCode::GpusNotHeld;
 pub(super) struct Gpus {
     host: NodeName,
     /// A cell waits this long for GPUs.
-    patience: Micros,
+    timeout: Micros,
     /// Searches so far.
     searches: u64,
     /// The cell at hand waits for GPUs.
@@ -41,7 +41,7 @@ pub(super) struct Gpus {
     /// GPUs of this host for a cell that another replica still has.
     reservation: Option<Reservation>,
     /// The last search for which another replica no longer needs GPUs of this host; it needs none for earlier ones either.
-    cancelled: ElectionId,
+    cancelled: GpuRequestId,
     /// GPUs of a cell that another replica has handed to this one, and that has yet to start.
     claimed: Option<LeaseId>,
 }
@@ -63,7 +63,7 @@ pub(super) enum Outcome {
     Refused(String),
 }
 
-/// The hosts in whose lines a cell stands.
+/// The hosts in whose queues a cell stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scope {
     AnyHost,
@@ -90,15 +90,15 @@ pub(super) enum Lost {
 }
 
 impl Gpus {
-    pub(super) fn new(host: NodeName, patience: Micros) -> Self {
+    pub(super) fn new(host: NodeName, timeout: Micros) -> Self {
         Self {
             host,
-            patience,
+            timeout,
             searches: 0,
             search: None,
             own: None,
             reservation: None,
-            cancelled: ElectionId::default(),
+            cancelled: GpuRequestId::default(),
             claimed: None,
         }
     }
@@ -106,7 +106,7 @@ impl Gpus {
     /// Begins the search for the GPUs of the cell at hand: at this host first, and for so long at this one alone.
     pub(super) fn find(&mut self, epoch: Epoch, msg_id: &str, needs: &Needs, here_for: Micros, step: &mut Step) {
         self.searches += 1;
-        let id = ElectionId {
+        let id = GpuRequestId {
             epoch,
             round: self.searches,
         };
@@ -117,7 +117,7 @@ impl Gpus {
     pub(super) fn leased(
         &mut self,
         msg_id: &str,
-        result: Result<LeaseId, Refusal>,
+        result: Result<LeaseId, CodedError>,
         step: &mut Step,
     ) -> Option<Outcome> {
         let Some(search) = self.search.as_mut().filter(|search| search.is_for(msg_id)) else {
@@ -132,7 +132,7 @@ impl Gpus {
                 Some(Outcome::Granted)
             }
             Err(why) => {
-                search.refused_here(step.now, self.patience, why);
+                search.refused_here(step.now, self.timeout, why);
                 None
             }
         }
@@ -141,12 +141,12 @@ impl Gpus {
     /// Another host keeps GPUs for the cell at hand, or does not.
     pub(super) fn answered(
         &mut self,
-        election: ElectionId,
+        id: GpuRequestId,
         host: NodeName,
-        result: Result<(), Refusal>,
+        result: Result<(), CodedError>,
         step: &mut Step,
     ) -> Option<Outcome> {
-        let search = self.search.as_mut().filter(|search| search.id() == election);
+        let search = self.search.as_mut().filter(|search| search.id() == id);
         match (search, result) {
             (Some(_), Ok(())) => {
                 self.end_search(Some(&host), step);
@@ -158,16 +158,16 @@ impl Gpus {
             }
             // The search has ended: another host was faster, or the cell does not wait any more.
             (None, Ok(())) => {
-                step.push(Action::CancelReservation { host, election });
+                step.push(Action::CancelReservation { host, id });
                 None
             }
             (None, Err(_)) => None,
         }
     }
 
-    /// A host has said where the cell stands in its line.
-    pub(super) fn placed(&mut self, election: ElectionId, host: NodeName, place: Option<Place>) {
-        if let Some(search) = self.search.as_mut().filter(|search| search.id() == election) {
+    /// A host has said where the cell stands in its queue.
+    pub(super) fn placed(&mut self, id: GpuRequestId, host: NodeName, place: Option<Place>) {
+        if let Some(search) = self.search.as_mut().filter(|search| search.id() == id) {
             search.placed(host, place);
         }
     }
@@ -177,7 +177,7 @@ impl Gpus {
         let refusal = self
             .search
             .as_mut()?
-            .advance(self.patience, &self.host, neighbours, step)?;
+            .advance(self.timeout, &self.host, neighbours, step)?;
         self.end_search(None, step);
         Some(Outcome::Refused(refusal))
     }
@@ -187,9 +187,9 @@ impl Gpus {
         self.search.as_mut()?.words(now)
     }
 
-    /// The cell at hand stands in the lines of its kernel's hosts, because this host had no room at once.
-    pub(super) fn is_in_line(&self) -> bool {
-        self.search.as_ref().is_some_and(Search::is_in_line)
+    /// The cell at hand stands in the queues of its kernel's hosts, because this host had no free capacity at once.
+    pub(super) fn is_queued(&self) -> bool {
+        self.search.as_ref().is_some_and(Search::is_queued)
     }
 
     /// The cell at hand has yet to get its GPUs.
@@ -239,7 +239,7 @@ impl Gpus {
         }
     }
 
-    /// Leaves all lines but that of the host that has lent the GPUs.
+    /// Leaves all queues but that of the host that has lent the GPUs.
     fn end_search(&mut self, lender: Option<&NodeName>, step: &mut Step) {
         if let Some(search) = self.search.take() {
             search.leave(&self.host, lender, step);

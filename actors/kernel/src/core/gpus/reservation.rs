@@ -1,7 +1,7 @@
 //! GPUs of this host that are kept for a cell of another replica, for as long as it takes to hand the cell over.
 
 use nbos_gpu::LeaseId;
-use nbos_protocol::{ElectionId, GpuKind, GpuReservation, GpuWish, Refusal, ReplicaReply};
+use nbos_protocol::internal::{CodedError, GpuRequest, GpuRequestId, KernelReply};
 
 use super::{Gpus, NOT_READY};
 use crate::core::{Action, Micros, Step, Ticket};
@@ -10,13 +10,13 @@ use crate::core::{Action, Micros, Step, Ticket};
 const HELD_US: Micros = 1_500_000;
 
 pub(super) struct Reservation {
-    election: ElectionId,
+    id: GpuRequestId,
     msg_id: String,
     stage: Stage,
 }
 
 enum Stage {
-    /// In this host's line; the executor waits for the answer.
+    /// In this host's queue; the executor waits for the answer.
     Waiting(Ticket),
     /// Lent on condition.
     Held { lease: LeaseId, until: Micros },
@@ -30,28 +30,28 @@ impl Reservation {
 
 impl Gpus {
     /// Why the executor no longer needs GPUs for this search, if it does not.
-    pub(in crate::core) fn is_cancelled(&self, election: ElectionId) -> bool {
-        election <= self.cancelled
+    pub(in crate::core) fn is_cancelled(&self, id: GpuRequestId) -> bool {
+        id <= self.cancelled
     }
 
     /// Asks this host's ledger for GPUs on behalf of the executor, whose own host has none. A new reservation takes the place of the last.
-    pub(in crate::core) fn reserve(&mut self, ticket: Ticket, room: GpuReservation, kind: GpuKind, step: &mut Step) {
+    pub(in crate::core) fn reserve(&mut self, ticket: Ticket, request: GpuRequest, step: &mut Step) {
         self.cancel(step);
         self.reservation = Some(Reservation {
-            election: room.election,
-            msg_id: room.msg_id.clone(),
+            id: request.id,
+            msg_id: request.msg_id.clone(),
             stage: Stage::Waiting(ticket),
         });
         step.push(Action::Lease {
-            msg_id: room.msg_id,
-            wish: GpuWish::new(room.gpus, kind),
-            within: room.within_us,
+            msg_id: request.msg_id,
+            wish: request.wish,
+            within: request.within_us,
             on_condition: true,
         });
     }
 
     /// The ledger has answered a request that is not for the cell at hand.
-    pub(super) fn reserved(&mut self, msg_id: &str, result: Result<LeaseId, Refusal>, step: &mut Step) {
+    pub(super) fn reserved(&mut self, msg_id: &str, result: Result<LeaseId, CodedError>, step: &mut Step) {
         let waiting = self
             .reservation
             .as_mut()
@@ -63,11 +63,11 @@ impl Gpus {
             (Some((ticket, stage)), Ok(lease)) => {
                 let until = step.now + HELD_US;
                 *stage = Stage::Held { lease, until };
-                step.answer(ticket, ReplicaReply::Done);
+                step.answer(ticket, KernelReply::Done);
             }
             (Some((ticket, _)), Err(refusal)) => {
                 self.reservation = None;
-                step.answer(ticket, ReplicaReply::Refused(refusal));
+                step.answer(ticket, KernelReply::Refused(refusal));
             }
             // The request was withdrawn while its answer was on the way.
             (None, Ok(lease)) => step.push(Action::ReleaseLease(lease)),
@@ -76,9 +76,9 @@ impl Gpus {
     }
 
     /// The executor needs no GPUs for this search any more, nor for an earlier one.
-    pub(in crate::core) fn cancel_upto(&mut self, election: ElectionId, step: &mut Step) {
-        self.cancelled = self.cancelled.max(election);
-        let is_over = |reservation: &Reservation| reservation.election <= election;
+    pub(in crate::core) fn cancel_upto(&mut self, id: GpuRequestId, step: &mut Step) {
+        self.cancelled = self.cancelled.max(id);
+        let is_over = |reservation: &Reservation| reservation.id <= id;
         if self.reservation.as_ref().is_some_and(is_over) {
             self.cancel(step);
         }
@@ -96,10 +96,10 @@ impl Gpus {
     pub(in crate::core) fn cancel(&mut self, step: &mut Step) {
         match self.reservation.take().map(|reservation| reservation.stage) {
             Some(Stage::Waiting(ticket)) => {
-                step.push(Action::LeaveLine);
+                step.push(Action::LeaveQueue);
                 step.answer(
                     ticket,
-                    ReplicaReply::Refused(NOT_READY.refusal("the cell no longer waits here")),
+                    KernelReply::Refused(NOT_READY.error("the cell no longer waits here")),
                 );
             }
             Some(Stage::Held { lease, .. }) => step.push(Action::ReleaseLease(lease)),
@@ -110,7 +110,7 @@ impl Gpus {
     /// Gives up a reservation whose cell was not handed over in time.
     pub(in crate::core) fn expire_reservation(&mut self, step: &mut Step) {
         let is_old =
-            |reservation: &Reservation| matches!(reservation.stage, Stage::Held { until, .. } if until <= step.now);
+            |reservation: &Reservation| matches!(reservation.stage, Stage::Held { until, .. } if step.reached(until));
         if self.reservation.as_ref().is_some_and(is_old) {
             self.cancel(step);
         }

@@ -1,20 +1,20 @@
 //! Why a cell waits for GPUs.
 //!
-//! The executor asks its own host first. If that has no room, the cell joins the lines of all hosts that live, at once: the first
-//! to grant wins, and the cell leaves the other lines, so that no cell waits for a silent host. Another host keeps the GPUs for two
+//! The executor asks its own host first. If that has no free capacity, the cell joins the queues of all hosts that live, at once: the first
+//! to grant wins, and the cell leaves the other queues, so that no cell waits for a silent host. Another host keeps the GPUs for two
 //! seconds, until the cell is handed to it or not. Replicas come and go meanwhile: a new one is asked like the others. When no host
-//! has room, the control nodes are told, which may move a replica to a host that has. A cell that touches what is pinned here waits for
+//! has free capacity, the control nodes are told, which may move a replica to a host that has. A cell that touches what is pinned here waits for
 //! this host alone.
 //!
-//! A cell whose user has reached a limit stands in no line: it asks its own host again until the limit has room, or fails if no wait helps.
+//! A cell whose user has reached a limit stands in no queue: it asks its own host again until the limit has free capacity, or fails if no wait helps.
 //!
-//! The cell's client reads where the cell stands in the line that is nearest to its end.
+//! The cell's client reads where the cell stands in the queue that is nearest to its end.
 
 use std::collections::BTreeMap;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::internal::{Coded, ErrorCode};
-use nbos_protocol::{Awaited, ElectionId, GpuReservation, GpuWish, Place, Refusal};
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode, GpuRequest, GpuRequestId};
+use nbos_protocol::{Awaited, GpuWish, Place};
 
 use super::{NOT_READY, Needs, Neighbour, Scope};
 use crate::core::{Action, Micros, Step};
@@ -38,7 +38,7 @@ const ANSWER_US: Micros = 600_000_000;
 /// Shorter waits are not worth a word.
 const TELL_AFTER_US: Micros = 2_000_000;
 
-/// A line moves a few times a minute; a front end keeps every word.
+/// A queue moves a few times a minute; a front end keeps every word.
 const TELL_AGAIN_US: Micros = 5_000_000;
 
 /// Early enough for the hosts' answers to be part of the first word.
@@ -50,41 +50,41 @@ const ASK_PLACES_EVERY_US: Micros = 2_000_000;
 const IMPOSSIBLE: ErrorCode = ErrorCode::GpusImpossible;
 
 /// The ledger's code for "no GPU became free in time".
-const NO_ROOM: ErrorCode = ErrorCode::NoRoomForGpus;
+const NO_CAPACITY: ErrorCode = ErrorCode::NoRoomForGpus;
 
 /// The search for the GPUs of one cell.
 pub(super) struct Search {
-    id: ElectionId,
+    id: GpuRequestId,
     msg_id: String,
     wish: GpuWish,
     scope: Scope,
     since: Micros,
     /// None while this host alone was asked.
-    lines: Option<Lines>,
+    queues: Option<Queues>,
     /// The limit that stands in the way, and whether the client has read of it.
-    limit: Option<Refusal>,
+    limit: Option<CodedError>,
     has_told_limit: bool,
 }
 
-/// The lines that the cell stands in.
-struct Lines {
+/// The queues that the cell stands in.
+struct Queues {
     /// The cell gives up then.
     until: Micros,
-    here: Line,
-    there: BTreeMap<NodeName, Line>,
+    here: Queue,
+    there: BTreeMap<NodeName, Queue>,
     /// How long to leave a host alone that was not ready, should it still not be.
     not_ready: BTreeMap<NodeName, Micros>,
-    /// When to tell the control nodes that no host has room.
+    /// When to tell the control nodes that no host has free capacity.
     relocate_at: Micros,
     standing: Standing,
 }
 
-enum Line {
+enum Queue {
     Waiting,
-    Out { why: Refusal, again_at: Micros },
+    Out { why: CodedError, again_at: Micros },
 }
 
-/// What the hosts have said of the cell's places in their lines.
+/// What the hosts have said of the cell's places in their queues.
 #[derive(Default)]
 struct Standing {
     places: BTreeMap<NodeName, Place>,
@@ -100,14 +100,14 @@ struct Told {
 
 impl Search {
     /// Asks this host, which answers within this time.
-    pub(super) fn begin(id: ElectionId, msg_id: &str, needs: &Needs, within: Micros, step: &mut Step) -> Self {
+    pub(super) fn begin(id: GpuRequestId, msg_id: &str, needs: &Needs, within: Micros, step: &mut Step) -> Self {
         let search = Self {
             id,
             msg_id: msg_id.to_owned(),
             wish: needs.wish().clone(),
             scope: needs.scope(),
             since: step.now,
-            lines: None,
+            queues: None,
             limit: None,
             has_told_limit: false,
         };
@@ -115,7 +115,7 @@ impl Search {
         search
     }
 
-    pub(super) fn id(&self) -> ElectionId {
+    pub(super) fn id(&self) -> GpuRequestId {
         self.id
     }
 
@@ -123,12 +123,12 @@ impl Search {
         self.msg_id == msg_id
     }
 
-    pub(super) fn is_in_line(&self) -> bool {
-        self.lines.is_some()
+    pub(super) fn is_queued(&self) -> bool {
+        self.queues.is_some()
     }
 
-    /// This host has no room. The first time, that sends the cell into the lines of all hosts.
-    pub(super) fn refused_here(&mut self, now: Micros, patience: Micros, why: Refusal) {
+    /// This host has no free capacity. The first time, that sends the cell into the queues of all hosts.
+    pub(super) fn refused_here(&mut self, now: Micros, timeout: Micros, why: CodedError) {
         self.limit = matches!(
             why.error_code().general(),
             ErrorCode::LimitReached | ErrorCode::LimitInUse
@@ -137,13 +137,13 @@ impl Search {
         if matches!(why.error_code().general(), IMPOSSIBLE | NOT_READY) {
             self.scope = Scope::AnyHost;
         }
-        match &mut self.lines {
-            Some(lines) => lines.here = Line::out(why, now + ASK_AGAIN_US),
+        match &mut self.queues {
+            Some(queues) => queues.here = Queue::out(why, now + ASK_AGAIN_US),
             None => {
                 self.since = now;
-                self.lines = Some(Lines {
-                    until: now.saturating_add(patience),
-                    here: Line::out(why, now),
+                self.queues = Some(Queues {
+                    until: now.saturating_add(timeout),
+                    here: Queue::out(why, now),
                     there: BTreeMap::new(),
                     not_ready: BTreeMap::new(),
                     relocate_at: now + RELOCATE_AFTER_US,
@@ -153,84 +153,85 @@ impl Search {
         }
     }
 
-    /// Another host has no room, or its replica is not ready to run the cell.
-    pub(super) fn refused_there(&mut self, now: Micros, host: NodeName, why: Refusal) {
-        if let Some(lines) = &mut self.lines {
-            let pause = lines.pause_for(&host, &why);
-            lines.there.insert(host, Line::out(why, now + pause));
+    /// Another host has no free capacity, or its replica is not ready to run the cell.
+    pub(super) fn refused_there(&mut self, now: Micros, host: NodeName, why: CodedError) {
+        if let Some(queues) = &mut self.queues {
+            let pause = queues.pause_for(&host, &why);
+            queues.there.insert(host, Queue::out(why, now + pause));
         }
     }
 
-    /// Joins each line that it is time to join. Tells why the cell gets no GPUs once no wait can help.
+    /// Joins each queue that it is time to join. Tells why the cell gets no GPUs once no wait can help.
     pub(super) fn advance(
         &mut self,
-        patience: Micros,
+        timeout: Micros,
         myself: &NodeName,
         neighbours: &[Neighbour],
         step: &mut Step,
     ) -> Option<String> {
         let (now, since) = (step.now, self.since);
-        let (election, wish, gpus) = (self.id, &self.wish, self.wish.count);
+        let (id, wish, gpus) = (self.id, &self.wish, self.wish.count);
         let neighbours = match self.scope {
             Scope::AnyHost => neighbours,
             Scope::ThisHost => &[],
         };
-        let Some(lines) = &mut self.lines else {
-            let late = now.saturating_sub(since) > ANSWER_US;
-            return late.then(|| "NB0407: no answer to the request for GPUs".to_owned());
+        let Some(queues) = &mut self.queues else {
+            let late = step.reached(since + ANSWER_US + 1);
+            return late.then(|| format!("{}: no answer to the request for GPUs", ErrorCode::GpuRequestUnanswered));
         };
-        lines.leave_gone(election, neighbours, step);
-        if let Line::Out { why, .. } = &lines.here
-            && lines.are_hopeless(neighbours)
+        queues.leave_gone(id, neighbours, step);
+        if let Queue::Out { why, .. } = &queues.here
+            && queues.are_hopeless(neighbours)
         {
             return Some(why.to_string());
         }
-        let left = lines.until.saturating_sub(now);
-        if left == 0 {
-            return Some(too_late(gpus, patience, &lines.here));
+        let left = queues.until.saturating_sub(now);
+        step.wake_at(since + TELL_AFTER_US);
+        step.wake_at(queues.standing.told.as_ref().map_or(0, |told| told.at + TELL_AGAIN_US));
+        if step.reached(queues.until) {
+            return Some(too_late(gpus, timeout, &queues.here));
         }
         if let Some(limit) = &self.limit {
             if limit.has_code(ErrorCode::LimitReached) {
                 return Some(limit.to_string());
             }
-            if lines.here.is_due(now) {
-                lines.here = Line::Waiting;
+            if queues.here.is_due(step) {
+                queues.here = Queue::Waiting;
                 step.push(request(&self.msg_id, wish, 0));
             }
             return None;
         }
-        if lines.here.is_due(now) {
-            lines.here = Line::Waiting;
+        if queues.here.is_due(step) {
+            queues.here = Queue::Waiting;
             step.push(request(&self.msg_id, wish, left));
         }
         for neighbour in neighbours.iter().filter(|neighbour| neighbour.is_up) {
             let host = neighbour.host.clone();
-            if lines.there.get(&host).is_none_or(|line| line.is_due(now)) {
-                lines.there.insert(host.clone(), Line::Waiting);
-                let room = GpuReservation {
-                    election,
+            if queues.there.get(&host).is_none_or(|queue| queue.is_due(step)) {
+                queues.there.insert(host.clone(), Queue::Waiting);
+                let request = GpuRequest {
+                    id,
                     msg_id: self.msg_id.clone(),
-                    gpus,
+                    wish: wish.clone(),
                     within_us: left,
                 };
-                let kind = wish.kind.clone();
-                step.push(Action::ReserveGpus { host, room, kind });
+                step.push(Action::ReserveGpus { host, request });
             }
         }
-        if lines.relocate_at <= now && self.scope == Scope::AnyHost {
-            lines.relocate_at = now + RELOCATE_AGAIN_US;
+        if step.reached(queues.relocate_at) && self.scope == Scope::AnyHost {
+            queues.relocate_at = now + RELOCATE_AGAIN_US;
             let waited = now - since;
             step.push(Action::AskRelocation {
                 wish: wish.clone(),
                 waited,
             });
         }
-        lines.ask_places(since, election, myself, step);
+        queues.ask_places(since, id, myself, step);
         None
     }
 
     pub(super) fn placed(&mut self, host: NodeName, place: Option<Place>) {
-        if let Some(Lines { standing, .. }) = &mut self.lines {
+        if let Some(Queues { standing, .. }) = &mut self.queues {
             match place {
                 Some(place) => standing.places.insert(host, place),
                 None => standing.places.remove(&host),
@@ -239,15 +240,15 @@ impl Search {
     }
 
     pub(super) fn words(&mut self, now: Micros) -> Option<String> {
-        if let Some(Refusal { code, message }) = &self.limit {
+        if let Some(limit) = self.limit.as_ref().map(Coded::refusal) {
             let is_due = now >= self.since + TELL_AFTER_US && !std::mem::replace(&mut self.has_told_limit, true);
-            return is_due.then(|| format!("[{code}] waiting for GPUs: {message}\n"));
+            return is_due.then(|| format!("[{}] waiting for GPUs: {}\n", limit.code, limit.message));
         }
-        self.lines.as_mut()?.standing.words(self.wish.count, self.since, now)
+        self.queues.as_mut()?.standing.words(self.wish.count, self.since, now)
     }
 
     pub(super) fn awaited(&self) -> Awaited {
-        let nearest = self.lines.as_ref().and_then(|lines| lines.standing.nearest());
+        let nearest = self.queues.as_ref().and_then(|queues| queues.standing.nearest());
         Awaited {
             gpus: self.wish.count,
             since_us: self.since,
@@ -255,42 +256,42 @@ impl Search {
         }
     }
 
-    /// The search is over: gives up every place in line but the lender's.
+    /// The search is over: gives up every place in a queue but the lender's.
     pub(super) fn leave(self, myself: &NodeName, lender: Option<&NodeName>, step: &mut Step) {
-        let Some(lines) = self.lines else {
+        let Some(queues) = self.queues else {
             return;
         };
-        if lines.here.waits() && lender != Some(myself) {
-            step.push(Action::LeaveLine);
+        if queues.here.waits() && lender != Some(myself) {
+            step.push(Action::LeaveQueue);
         }
-        for (host, line) in lines.there {
-            if line.waits() && lender != Some(&host) {
-                let election = self.id;
-                step.push(Action::CancelReservation { host, election });
+        for (host, queue) in queues.there {
+            if queue.waits() && lender != Some(&host) {
+                let id = self.id;
+                step.push(Action::CancelReservation { host, id });
             }
         }
     }
 }
 
-impl Lines {
-    /// Leaves the lines of hosts that have no replica of the kernel any more.
-    fn leave_gone(&mut self, election: ElectionId, neighbours: &[Neighbour], step: &mut Step) {
+impl Queues {
+    /// Leaves the queues of hosts that have no replica of the kernel any more.
+    fn leave_gone(&mut self, id: GpuRequestId, neighbours: &[Neighbour], step: &mut Step) {
         let is_gone = |host: &NodeName| !neighbours.iter().any(|neighbour| neighbour.host == *host);
-        for (host, line) in self.there.extract_if(.., |host, _| is_gone(host)) {
-            if line.waits() {
-                step.push(Action::CancelReservation { host, election });
+        for (host, queue) in self.there.extract_if(.., |host, _| is_gone(host)) {
+            if queue.waits() {
+                step.push(Action::CancelReservation { host, id });
             }
         }
     }
 
     /// No host has that many devices.
     fn are_hopeless(&self, neighbours: &[Neighbour]) -> bool {
-        let is_hopeless = |neighbour: &Neighbour| self.there.get(&neighbour.host).is_some_and(Line::is_hopeless);
+        let is_hopeless = |neighbour: &Neighbour| self.there.get(&neighbour.host).is_some_and(Queue::is_hopeless);
         self.here.is_hopeless() && neighbours.iter().all(is_hopeless)
     }
 
     /// How long to leave a host alone that has refused.
-    fn pause_for(&mut self, host: &NodeName, why: &Refusal) -> Micros {
+    fn pause_for(&mut self, host: &NodeName, why: &CodedError) -> Micros {
         if !why.has_code(NOT_READY) {
             return ASK_AGAIN_US;
         }
@@ -298,26 +299,30 @@ impl Lines {
         std::mem::replace(next, (*next * 2).min(ASK_AGAIN_US))
     }
 
-    /// Asks each host in whose line the cell stands for its place there.
-    fn ask_places(&mut self, since: Micros, election: ElectionId, myself: &NodeName, step: &mut Step) {
+    /// Asks each host in whose queue the cell stands for its place there.
+    fn ask_places(&mut self, since: Micros, id: GpuRequestId, myself: &NodeName, step: &mut Step) {
         let due = self
             .standing
             .asked_at
             .map_or(since + ASK_PLACES_AFTER_US, |asked| asked + ASK_PLACES_EVERY_US);
-        if step.now < due {
+        if !step.reached(due) {
             return;
         }
         self.standing.asked_at = Some(step.now);
-        let there = self.there.iter().filter(|(_, line)| line.waits()).map(|(host, _)| host);
+        let there = self
+            .there
+            .iter()
+            .filter(|(_, queue)| queue.waits())
+            .map(|(host, _)| host);
         let here = self.here.waits().then_some(myself);
         let hosts: Vec<NodeName> = here.into_iter().chain(there).cloned().collect();
         self.standing.places.retain(|host, _| hosts.contains(host));
-        step.extend(hosts.into_iter().map(|host| Action::AskPlace { host, election }));
+        step.extend(hosts.into_iter().map(|host| Action::AskPlace { host, id }));
     }
 }
 
-impl Line {
-    fn out(why: Refusal, again_at: Micros) -> Self {
+impl Queue {
+    fn out(why: CodedError, again_at: Micros) -> Self {
         Self::Out { why, again_at }
     }
 
@@ -331,8 +336,8 @@ impl Line {
     }
 
     /// The host is to be asked again.
-    fn is_due(&self, now: Micros) -> bool {
-        matches!(self, Self::Out { again_at, .. } if *again_at <= now) && !self.is_hopeless()
+    fn is_due(&self, step: &mut Step) -> bool {
+        matches!(self, Self::Out { again_at, .. } if step.reached(*again_at)) && !self.is_hopeless()
     }
 }
 
@@ -374,14 +379,19 @@ fn request(msg_id: &str, wish: &GpuWish, within: Micros) -> Action {
 }
 
 /// What the user of a cell reads that waited as long as it may.
-fn too_late(gpus: u32, waited: Micros, here: &Line) -> String {
+fn too_late(gpus: u32, waited: Micros, here: &Queue) -> String {
     let noun = if gpus == 1 { "GPU" } else { "GPUs" };
     let seconds = waited / 1_000_000;
-    let text = format!("NB0412: {gpus} {noun} did not come free on any of the kernel's hosts in {seconds} s");
+    let text = format!(
+        "{}: {gpus} {noun} did not come free on any of the kernel's hosts in {seconds} s",
+        ErrorCode::GpusNotFreeInTime
+    );
     match here {
-        // The cell was not even let into the line.
-        Line::Out { why, .. } if !why.has_code(NO_ROOM) => format!("{text}; {}: {}", why.code, why.message),
-        Line::Out { .. } | Line::Waiting => text,
+        // The cell was not even let into the queue.
+        Queue::Out { why, .. } if !why.has_code(NO_CAPACITY) => {
+            format!("{text}; {}: {}", why.code.general(), why.refusal().message)
+        }
+        Queue::Out { .. } | Queue::Waiting => text,
     }
 }
 
@@ -399,7 +409,6 @@ fn ordinal(number: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use nbos_protocol::Code;
 
     use super::*;
 
@@ -442,14 +451,14 @@ mod tests {
 
     #[test]
     fn the_user_of_a_cell_that_waited_in_vain_hears_whether_the_line_was_full() {
-        let out = |code: Code, message: &str| Line::out(Refusal::new(code, message), 0);
+        let out = |code: ErrorCode, message: &str| Queue::out(code.error(message), 0);
         let plain = "NB0412: 1 GPU did not come free on any of the kernel's hosts in 4 s";
-        assert_eq!(too_late(1, 4_000_000, &Line::Waiting), plain);
-        assert_eq!(too_late(1, 4_000_000, &out(NO_ROOM.into(), "no")), plain);
+        assert_eq!(too_late(1, 4_000_000, &Queue::Waiting), plain);
+        assert_eq!(too_late(1, 4_000_000, &out(NO_CAPACITY, "no")), plain);
         let full = too_late(
             1,
             4_000_000,
-            &out(Code::GpuLineFull, "256 requests already wait for this host's GPUs"),
+            &out(ErrorCode::GpuLineFull, "256 requests already wait for this host's GPUs"),
         );
         assert_eq!(
             full,

@@ -2,7 +2,8 @@
 
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
-use nbos_protocol::{Code, ElectionId, Epoch, GpuReservation, Refusal, ReplicaReply};
+use nbos_protocol::internal::{CodedError, ErrorCode, GpuRequest, GpuRequestId, KernelReply};
+use nbos_protocol::{Epoch, GpuWish};
 
 use super::{Gpus, Lost, NOT_READY, Needs, Neighbour, Outcome};
 use crate::core::{Action, Micros, Step, Ticket};
@@ -11,8 +12,8 @@ const PATIENCE: Micros = 60_000_000;
 
 const EPOCH: Epoch = Epoch(1);
 
-fn failure(code: Code) -> Refusal {
-    Refusal::new(code, "no")
+fn failure(code: ErrorCode) -> CodedError {
+    code.error("no")
 }
 
 fn step(now: Micros) -> Step {
@@ -31,8 +32,8 @@ fn waiting() -> Gpus {
     let mut gpus = Gpus::new(NodeName::from("h1"), PATIENCE);
     let mut step = step(0);
     gpus.find(EPOCH, "a", &Needs::asked(1), 0, &mut step);
-    let outcome = gpus.leased("a", Err(failure(Code::NoRoomForGpus)), &mut step);
-    assert_eq!((outcome, gpus.is_in_line()), (None, true));
+    let outcome = gpus.leased("a", Err(failure(ErrorCode::NoRoomForGpus)), &mut step);
+    assert_eq!((outcome, gpus.is_queued()), (None, true));
     let asked = step.end();
     assert!(matches!(asked[..], [Action::Lease { within: 0, .. }]), "{asked:?}");
     gpus
@@ -51,21 +52,21 @@ fn a_cell_that_touches_what_is_pinned_here_waits_for_this_host_if_it_has_such_gp
             |action: &Action| matches!(action, Action::ReserveGpus { .. } | Action::AskRelocation { .. });
         step.end().iter().any(is_elsewhere)
     };
-    let codes = [Code::NoRoomForGpus, Code::GpusImpossible, NOT_READY.into()];
+    let codes = [ErrorCode::NoRoomForGpus, ErrorCode::GpusImpossible, NOT_READY];
     assert_eq!(codes.map(looks_elsewhere), [false, true, true]);
 }
 
 /// When h2 is asked within this time, while it always answers so.
-fn asked(code: Code, within: Micros) -> Vec<Micros> {
+fn asked(code: ErrorCode, within: Micros) -> Vec<Micros> {
     let mut gpus = waiting();
     let mut times = Vec::new();
     for now in (0..within).step_by(10_000) {
         let mut step = step(now);
         gpus.advance(&neighbours(), &mut step);
         for action in step.end() {
-            if let Action::ReserveGpus { host, room, .. } = action {
+            if let Action::ReserveGpus { host, request } = action {
                 times.push(now);
-                gpus.answered(room.election, host, Err(failure(code)), &mut step);
+                gpus.answered(request.id, host, Err(failure(code)), &mut step);
             }
         }
     }
@@ -73,16 +74,16 @@ fn asked(code: Code, within: Micros) -> Vec<Micros> {
 }
 
 /// The executor's cell `b` finds room on this host, which keeps it.
-fn reserves(gpus: &mut Gpus, lease: LeaseId) -> ElectionId {
+fn reserves(gpus: &mut Gpus, lease: LeaseId) -> GpuRequestId {
     let mut step = step(0);
-    let election = ElectionId { epoch: EPOCH, round: 7 };
-    let room = GpuReservation {
-        election,
+    let id = GpuRequestId { epoch: EPOCH, round: 7 };
+    let request = GpuRequest {
+        id,
         msg_id: "b".to_owned(),
-        gpus: 1,
+        wish: GpuWish::any(1),
         within_us: 1_000,
     };
-    gpus.reserve(Ticket(1), room, Default::default(), &mut step);
+    gpus.reserve(Ticket(1), request, &mut step);
     gpus.leased("b", Ok(lease), &mut step);
     let actions = step.end();
     assert!(
@@ -92,13 +93,13 @@ fn reserves(gpus: &mut Gpus, lease: LeaseId) -> ElectionId {
                 Action::Lease { on_condition: true, .. },
                 Action::Answer {
                     ticket: Ticket(1),
-                    reply: ReplicaReply::Done
+                    reply: KernelReply::Done
                 }
             ]
         ),
         "{actions:?}"
     );
-    election
+    id
 }
 
 /// Leases that were given back in this step.
@@ -112,14 +113,14 @@ fn released(step: &mut Step) -> Vec<LeaseId> {
 
 #[test]
 fn a_member_that_is_not_ready_is_asked_again_soon_then_less_and_less() {
-    let times = asked(NOT_READY.into(), 5_000_000);
+    let times = asked(NOT_READY, 5_000_000);
     let millis: Vec<Micros> = times.iter().map(|at| at / 1_000).collect();
     assert_eq!(millis, [0, 50, 150, 350, 750, 1_550, 2_550, 3_550, 4_550]);
 }
 
 #[test]
 fn a_host_that_refuses_is_asked_once_a_second() {
-    assert_eq!(asked(Code::NoRoomForGpus, 3_000_000), [0, 1_000_000, 2_000_000]);
+    assert_eq!(asked(ErrorCode::NoRoomForGpus, 3_000_000), [0, 1_000_000, 2_000_000]);
 }
 
 #[test]
@@ -127,19 +128,19 @@ fn the_first_host_with_room_gets_the_cell_and_the_other_lines_are_left() {
     let mut gpus = waiting();
     let mut step = step(0);
     assert_eq!(gpus.advance(&neighbours(), &mut step), None);
-    let election = step.end().into_iter().find_map(|action| match action {
-        Action::ReserveGpus { room, .. } => Some(room.election),
+    let id = step.end().into_iter().find_map(|action| match action {
+        Action::ReserveGpus { request, .. } => Some(request.id),
         _ => None,
     });
-    let election = election.expect("h2 is asked");
+    let id = id.expect("h2 is asked");
     let host = NodeName::from("h2");
-    let outcome = gpus.answered(election, host.clone(), Ok(()), &mut step);
+    let outcome = gpus.answered(id, host.clone(), Ok(()), &mut step);
     assert_eq!(outcome, Some(Outcome::RunAt(host.clone())));
     let actions = step.end();
-    assert!(matches!(actions[..], [Action::LeaveLine]), "{actions:?}");
+    assert!(matches!(actions[..], [Action::LeaveQueue]), "{actions:?}");
     assert!(!gpus.is_searching());
 
-    gpus.answered(election, host, Ok(()), &mut step);
+    gpus.answered(id, host, Ok(()), &mut step);
     let actions = step.end();
     assert!(
         matches!(actions[..], [Action::CancelReservation { .. }]),
@@ -164,13 +165,13 @@ fn a_cell_that_no_host_can_serve_is_refused_at_once() {
     let mut gpus = Gpus::new(NodeName::from("h1"), PATIENCE);
     let mut step = step(0);
     gpus.find(EPOCH, "a", &Needs::asked(9), 0, &mut step);
-    gpus.leased("a", Err(failure(Code::GpusImpossible)), &mut step);
+    gpus.leased("a", Err(failure(ErrorCode::GpusImpossible)), &mut step);
     assert_eq!(gpus.advance(&neighbours(), &mut step), None, "h2 may have them");
-    let election = ElectionId { epoch: EPOCH, round: 1 };
+    let id = GpuRequestId { epoch: EPOCH, round: 1 };
     gpus.answered(
-        election,
+        id,
         NodeName::from("h2"),
-        Err(failure(Code::GpusImpossible)),
+        Err(failure(ErrorCode::GpusImpossible)),
         &mut step,
     );
     let outcome = gpus.advance(&neighbours(), &mut step);
@@ -186,8 +187,8 @@ fn the_end_of_a_reservation_leaves_the_lease_of_the_cell_at_hand_alone() {
     let mut gpus = waiting();
     let mut step = step(0);
     assert_eq!(gpus.leased("a", Ok(own), &mut step), Some(Outcome::Granted));
-    let election = reserves(&mut gpus, kept);
-    gpus.cancel_upto(election, &mut step);
+    let id = reserves(&mut gpus, kept);
+    gpus.cancel_upto(id, &mut step);
     assert_eq!((released(&mut step), gpus.lease()), (vec![kept], Some(own)));
 
     reserves(&mut gpus, kept);

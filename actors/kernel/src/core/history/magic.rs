@@ -1,7 +1,7 @@
 //! Reads the cells that consist of one magic of the history.
 
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{JupyterMessage, Refusal};
+use nbos_protocol::JupyterMessage;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 
 use crate::core::gpus::code_of;
 use crate::state::Point;
@@ -43,16 +43,16 @@ pub(super) enum Forget {
 
 impl Magic {
     /// None for a cell that is Python's to run.
-    pub(super) fn of(request: &JupyterMessage) -> Option<Result<Self, Refusal>> {
+    pub(super) fn of(request: &JupyterMessage) -> Option<Result<Self, CodedError>> {
         let words = words_of(request, &USAGE.map(|(magic, _)| magic))?;
         Some(Self::read(&words.iter().map(String::as_str).collect::<Vec<_>>()))
     }
 
-    fn read(words: &[&str]) -> Result<Self, Refusal> {
+    fn read(words: &[&str]) -> Result<Self, CodedError> {
         let misused = || {
             let usage = USAGE.iter().find(|(magic, _)| words.first() == Some(magic));
             let (magic, arguments) = usage.copied().unwrap_or_default();
-            ErrorCode::HistoryMisused.refusal(format!("write `{magic}{arguments}`"))
+            ErrorCode::HistoryMisused.error(format!("write `{magic}{arguments}`"))
         };
         let is_forced = words.contains(&"--force");
         let checkout = |to| Ok(Self::Checkout { to, is_forced });
@@ -76,12 +76,12 @@ impl Magic {
         }
     }
 
-    fn mark(name: &str, point: Option<&str>) -> Result<Self, Refusal> {
+    fn mark(name: &str, point: Option<&str>) -> Result<Self, CodedError> {
         let is_word = name.starts_with(char::is_alphabetic)
             && name.chars().all(|it| it.is_alphanumeric() || "_-.".contains(it))
             && name.chars().count() <= LONGEST_NAME;
         if !is_word || Point::version_in(name).is_some() {
-            return Err(ErrorCode::HistoryMisused.refusal(format!(
+            return Err(ErrorCode::HistoryMisused.error(format!(
                 "the name of a mark begins with a letter, has at most {LONGEST_NAME} letters, digits, `_`, `-` and `.`, \
                  and is not like `v12`, which names a point"
             )));
@@ -105,14 +105,13 @@ pub(in crate::core) fn words_of(request: &JupyterMessage, magics: &[&str]) -> Op
 
 #[cfg(test)]
 mod tests {
-    use nbos_protocol::Subcode;
     use serde_json::json;
 
     use super::*;
 
-    fn read(code: &str) -> Option<Result<Magic, Option<Subcode>>> {
+    fn read(code: &str) -> Option<Result<Magic, ErrorCode>> {
         let request = JupyterMessage::build(&json!({}), "{}".into(), &json!({ "code": code }));
-        Magic::of(&request).map(|magic| magic.map_err(|refusal| refusal.subcode()))
+        Magic::of(&request).map(|magic| magic.map_err(|refusal| refusal.code))
     }
 
     #[test]
@@ -138,7 +137,7 @@ mod tests {
         let undos = ["%undo 0", "%undo -1", "%undo x", "%undo 1 2", "%redo 1", "%checkout"];
         let marks = ["%mark", "%mark 7", "%mark v7", "%mark a/b", "%mark a --force", &long];
         for code in [&undos[..], &marks, &["%forget a b", "%timeline 1"]].concat() {
-            assert_eq!(read(code), Some(Err(Some(Subcode::HistoryMisused))), "{code}");
+            assert_eq!(read(code), Some(Err(ErrorCode::HistoryMisused)), "{code}");
         }
     }
 }

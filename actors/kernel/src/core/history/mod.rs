@@ -11,31 +11,28 @@ mod plan;
 mod reply;
 mod texts;
 
-use bounds::Trims;
 use cell::AtHand;
 use reply::Owed;
 
 pub use bounds::HistoryBounds;
+pub(super) use bounds::Retention;
+pub(super) use cell::Handling;
 pub(super) use magic::words_of;
+pub(super) use plan::Leave;
 
-pub(super) struct Keeper {
-    bounds: HistoryBounds,
-    /// The most bytes that the session's owner may store.
-    quota: Option<u64>,
-    trims: Trims,
+#[derive(Default)]
+pub(super) struct HistoryCells {
+    most_marks: u32,
     /// The last cell that came to the front, if it is one of these.
     at_hand: Option<AtHand>,
     owed: Option<Owed>,
 }
 
-impl Keeper {
-    pub(super) fn new(bounds: HistoryBounds, quota: Option<u64>) -> Self {
+impl HistoryCells {
+    pub(super) fn new(bounds: HistoryBounds) -> Self {
         Self {
-            bounds,
-            quota,
-            trims: Trims::default(),
-            at_hand: None,
-            owed: None,
+            most_marks: bounds.marks,
+            ..Self::default()
         }
     }
 

@@ -2,8 +2,8 @@
 
 use nbos_consensus::MAX_COMMAND;
 use nbos_objects::BlobId;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{Refusal, Version};
+use nbos_protocol::Version;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 use serde_json::{Value, json};
 
 use super::magic::{Forget, Target};
@@ -18,7 +18,7 @@ const LARGEST_DELTA: u64 = (MAX_COMMAND as u64) / 8 * 7;
 const MARKED_INLINE: u64 = 32 << 20;
 
 /// The result of a cell that runs no code.
-pub(super) struct Plan {
+pub(in crate::core) struct Plan {
     pub(super) delta: Delta,
     pub(super) act: HistoryAct,
     /// These have to be on a majority of the hosts first.
@@ -30,7 +30,7 @@ pub(super) struct Plan {
 
 /// The leave to end what lives only in the session's processes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Leave {
+pub(in crate::core) enum Leave {
     Given,
     Missing,
     /// The leave is missing, and threads, child processes or the cell of a console run.
@@ -38,8 +38,8 @@ pub(super) enum Leave {
 }
 
 impl Plan {
-    pub(super) fn checkout(state: &KernelState, to: &Target, leave: Leave, now: Micros) -> Result<Self, Refusal> {
-        let unknown = |why: &str| ErrorCode::PointUnknown.refusal(why);
+    pub(super) fn checkout(state: &KernelState, to: &Target, leave: Leave, now: Micros) -> Result<Self, CodedError> {
+        let unknown = |why: &str| ErrorCode::PointUnknown.error(why);
         let mut redo = state.history().redo();
         let point = match to {
             Target::Undo(cells) => state
@@ -56,7 +56,7 @@ impl Plan {
             difference.checkout.redo = redo;
         }
         if difference.weight() > LARGEST_DELTA {
-            return Err(ErrorCode::PointNotRestored.refusal(format!(
+            return Err(ErrorCode::PointNotRestored.error(format!(
                 "the small variables that would go back have more than {} MiB together; nothing was changed",
                 LARGEST_DELTA >> 20
             )));
@@ -68,7 +68,7 @@ impl Plan {
             let mut ends: Vec<String> = alive.map(|it| format!("`{}`", it.name)).collect();
             ends.extend((leave == Leave::MissingForWork).then(|| texts::work(state)));
             if !ends.is_empty() {
-                return Err(ErrorCode::CheckoutNeedsForce.refusal(texts::needs_force(state, report, &ends)));
+                return Err(ErrorCode::CheckoutNeedsForce.error(texts::needs_force(state, report, &ends)));
             }
         }
         Ok(Self {
@@ -86,11 +86,11 @@ impl Plan {
         point: Option<&str>,
         most: u32,
         now: Micros,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, CodedError> {
         let history = state.history();
         let point = point.map_or_else(|| Ok(state.version()), |text| history.find(text))?;
         let before = history.marks().get(name).filter(|before| **before != point);
-        let refused = |why: String| ErrorCode::MarkRefused.refusal(format!("{why}; `%forget NAME` removes a mark"));
+        let refused = |why: String| ErrorCode::MarkRefused.error(format!("{why}; `%forget NAME` removes a mark"));
         if !history.marks().contains_key(name) {
             if history.marks().len() >= most as usize {
                 return Err(refused(format!("a session may have {most} marks")));
@@ -110,7 +110,7 @@ impl Plan {
         Ok(Self::of_act(state, HistoryAct::Mark { name, point, at }, text, report))
     }
 
-    pub(super) fn forget(state: &KernelState, forget: &Forget) -> Result<Self, Refusal> {
+    pub(super) fn forget(state: &KernelState, forget: &Forget) -> Result<Self, CodedError> {
         let history = state.history();
         let (marks, points): (Vec<&str>, Vec<Version>) = match forget {
             Forget::Unmarked => (Vec::new(), history.unmarked().map(|(version, _)| version).collect()),

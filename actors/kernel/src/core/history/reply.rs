@@ -1,12 +1,12 @@
 //! The outputs and the reply of a cell that the replica answers itself.
 
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{CellSeq, ExecutionState, JupyterMessage, Refusal, ReplyMeta};
+use nbos_protocol::internal::{CodedError, ErrorCode};
+use nbos_protocol::{CellSeq, ExecutionState, JupyterMessage, ReplyMeta};
 use serde_json::Value;
 
 use super::plan::{Plan, no_change};
 use crate::core::turn::{Cell, Phase};
-use crate::core::{Clients, Core, Micros};
+use crate::core::{Clients, HistoryCells, Log, Members, Micros, Process, Step, Turn};
 use crate::state::{CellFinished, Command, HistoryAct, NumberedOutput};
 
 const ENAME: &str = "HistoryError";
@@ -14,8 +14,8 @@ const ENAME: &str = "HistoryError";
 /// The reply of a checkout waits so long for the process to apply it. If imports take longer, the next cell waits for them and says so.
 const APPLIED_WITHIN_US: Micros = 10_000_000;
 
-pub(super) enum Failure {
-    Refused(Refusal),
+pub(in crate::core) enum Failure {
+    Refused(CodedError),
     Interrupted,
 }
 
@@ -27,41 +27,52 @@ pub(super) struct Owed {
     until: Micros,
 }
 
-impl Core {
+impl HistoryCells {
     /// Answers a cell that only reads the session, without the log.
-    pub(in crate::core) fn answer_at_once(&mut self, cell: &Cell, answer: Result<String, Refusal>) {
+    pub(in crate::core) fn answer_at_once(
+        cell: &Cell,
+        answer: Result<String, CodedError>,
+        members: &Members,
+        turn: &mut Turn,
+        clients: &mut Clients,
+        step: &mut Step,
+    ) {
         let text = match answer {
             Ok(text) => text,
-            Err(refusal) => return self.refuse(cell, ENAME, &refusal.to_string()),
+            Err(refusal) => return turn.refuse(cell, ENAME, &refusal.to_string(), clients, step),
         };
-        self.clients
-            .tell_busy_at_end(cell.msg_id(), cell.header(), &mut self.step);
-        let [output, reply] = self.success(cell.header(), &text, None);
-        Clients::publish(None, output, &mut self.step);
-        self.answer_cell(cell, &reply, None);
-        self.clients
-            .publish_status(ExecutionState::Idle, cell.header().clone(), &mut self.step);
+        clients.tell_busy_at_end(cell.msg_id(), cell.header(), step);
+        let [output, reply] = success(cell.header(), &text, None, members, clients, step.now);
+        Clients::publish(None, output, step);
+        Clients::answer_cell(cell, &reply, None, step);
+        clients.publish_status(ExecutionState::Idle, cell.header().clone(), step);
     }
 
     /// The first output of the cell at hand is its `busy`.
-    pub(super) fn announce_history_cell(&mut self) {
-        if let Some(cell) = self.turn.cell_mut().filter(|cell| cell.last_output() == 0) {
-            let (header, now) = (cell.header().clone(), self.step.now);
-            let busy = self.clients.status(ExecutionState::Busy, header, now);
-            let place = cell.add_output(&busy, &mut self.step);
-            Clients::publish(Some(place), busy, &mut self.step);
+    pub(in crate::core) fn announce(turn: &mut Turn, clients: &mut Clients, step: &mut Step) {
+        if let Some(cell) = turn.cell_mut().filter(|cell| cell.last_output() == 0) {
+            let (header, now) = (cell.header().clone(), step.now);
+            let busy = clients.status(ExecutionState::Busy, header, now);
+            let place = cell.add_output(&busy, step);
+            Clients::publish(Some(place), busy, step);
         }
     }
 
     /// A cell that has failed ends in the log too, without a change.
-    pub(super) fn finish_history_cell(&mut self, seq: CellSeq, result: Result<Plan, Failure>) {
-        let Some(header) = self.turn.cell().map(|cell| cell.header().clone()) else {
-            return;
-        };
-        let now = self.step.now;
+    pub(in crate::core) fn finish(
+        seq: CellSeq,
+        result: Result<Plan, Failure>,
+        log: &Log,
+        members: &Members,
+        turn: &mut Turn,
+        clients: &mut Clients,
+        step: &mut Step,
+    ) -> Option<Command> {
+        let header = turn.cell().map(|cell| cell.header().clone())?;
+        let now = step.now;
         let ([output, reply], delta, history) = match result {
             Ok(plan) => (
-                self.success(&header, &plan.text, Some(plan.report)),
+                success(&header, &plan.text, Some(plan.report), members, clients, step.now),
                 plan.delta,
                 Some(plan.act),
             ),
@@ -70,80 +81,91 @@ impl Core {
                     Failure::Refused(refusal) => (ENAME, refusal.to_string()),
                     Failure::Interrupted => ("KeyboardInterrupt", "interrupted; nothing was changed".to_owned()),
                 };
-                let messages = self.clients.failure(&header, ename, &evalue, now);
-                (messages, no_change(self.log.state()), None)
+                let messages = clients.failure(&header, ename, &evalue, now);
+                (messages, no_change(log.state()), None)
             }
         };
-        let idle = self.clients.status(ExecutionState::Idle, header, now);
-        let Some(cell) = self.turn.cell_mut() else {
-            return;
-        };
+        let idle = clients.status(ExecutionState::Idle, header, now);
+        let cell = turn.cell_mut()?;
         for message in [output, idle] {
-            cell.add_output(&message, &mut self.step);
+            cell.add_output(&message, step);
         }
         cell.enter(Phase::Committing { seq }, now);
         let outputs = cell.outputs();
-        self.propose(Command::CellFinished(Box::new(CellFinished {
+        Some(Command::CellFinished(Box::new(CellFinished {
             seq,
-            epoch: self.log.state().epoch(),
-            base: Some(self.log.state().version()),
+            epoch: log.state().epoch(),
+            base: Some(log.state().version()),
             reply,
             outputs,
             delta,
             history,
-        })));
+        })))
     }
 
     /// The log has taken the finish of a cell that runs no code. Gives the cell back when its reply is due now.
-    pub(in crate::core) fn history_cell_finished(&mut self, cell: Cell, finished: &CellFinished) -> Option<Cell> {
+    pub(in crate::core) fn finished(
+        &mut self,
+        cell: Cell,
+        finished: &CellFinished,
+        log: &Log,
+        process: &mut Process,
+        step: &mut Step,
+    ) -> Option<Cell> {
         if let [.., output, _idle] = &finished.outputs[..] {
-            Clients::publish_output(cell.msg_id(), output, &mut self.step);
+            Clients::publish_output(cell.msg_id(), output, step);
         }
         if !matches!(finished.history, Some(HistoryAct::Checkout(_))) {
-            if self.process.version() == finished.base {
-                self.process.has_newest(&self.log);
+            if process.version() == finished.base {
+                process.has_newest(log);
             }
             return Some(cell);
         }
-        self.keeper.owed = Some(Owed {
+        self.owed = Some(Owed {
             cell,
             reply: finished.reply.clone(),
             idle: finished.outputs.last().cloned(),
-            until: self.step.now + APPLIED_WITHIN_US,
+            until: step.now + APPLIED_WITHIN_US,
         });
         None
     }
 
     /// The process has applied a change, but for these groups.
-    pub(in crate::core) fn tell_not_restored(&mut self, failed: &[String]) {
-        if let Some(owed) = &self.keeper.owed {
+    pub(in crate::core) fn tell_not_restored(&self, failed: &[String], clients: &mut Clients, step: &mut Step) {
+        if let Some(owed) = &self.owed {
             for failure in failed {
                 let text = format!("[{}] not restored: {failure}\n", ErrorCode::PointNotRestored);
-                self.clients
-                    .warn(Some(owed.cell.header().clone()), &text, &mut self.step);
+                clients.warn(Some(owed.cell.header().clone()), &text, step);
             }
         }
     }
 
     /// Answers a checkout when the process has applied it, or will not soon.
-    pub(in crate::core) fn advance_owed_reply(&mut self) {
-        let Some(owed) = &self.keeper.owed else {
+    pub(in crate::core) fn advance_reply(&mut self, log: &Log, process: &Process, step: &mut Step) {
+        let Some(owed) = &self.owed else {
             return;
         };
-        let is_over = self.step.now >= owed.until || self.process.failure().is_some() || !self.is_executor();
-        if (is_over || self.child_is_current())
-            && let Some(owed) = self.keeper.owed.take()
+        let is_over = step.reached(owed.until) || process.failure().is_some() || !log.is_executor();
+        if (is_over || process.is_current(log))
+            && let Some(owed) = self.owed.take()
         {
-            self.answer_cell(&owed.cell, &owed.reply, owed.idle.as_ref());
+            Clients::answer_cell(&owed.cell, &owed.reply, owed.idle.as_ref(), step);
         }
     }
+}
 
-    fn success(&mut self, parent: &bytes::Bytes, text: &str, report: Option<Value>) -> [JupyterMessage; 2] {
-        let [output, mut reply] = self.clients.success(parent, text, self.step.now);
-        let mut meta = ReplyMeta::default();
-        meta.host = self.members.host().to_string();
-        meta.history = report;
-        meta.write(&mut reply);
-        [output, reply]
-    }
+fn success(
+    parent: &bytes::Bytes,
+    text: &str,
+    report: Option<Value>,
+    members: &Members,
+    clients: &mut Clients,
+    now: Micros,
+) -> [JupyterMessage; 2] {
+    let [output, mut reply] = clients.success(parent, text, now);
+    let mut meta = ReplyMeta::default();
+    meta.host = members.host().to_string();
+    meta.history = report;
+    meta.write(&mut reply);
+    [output, reply]
 }

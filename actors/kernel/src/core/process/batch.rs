@@ -43,8 +43,8 @@ impl Pace {
         self.gathers_until = now + (now.saturating_sub(self.burst_since) / 2).min(MOST_LAG_US);
     }
 
-    pub(super) fn gathers(&self, now: Micros) -> bool {
-        now < self.gathers_until.min(self.changed_at + PAUSE_US)
+    pub(super) fn gathers_until(&self) -> Micros {
+        self.gathers_until.min(self.changed_at + PAUSE_US)
     }
 }
 
@@ -119,10 +119,10 @@ mod tests {
         let is_applied = |now: &Micros| {
             pace.changed(Some(&change(1, groups)), *now);
             assert!(
-                !pace.gathers(now + PAUSE_US),
+                pace.gathers_until() <= now + PAUSE_US,
                 "the last change of a burst is applied soon"
             );
-            (!pace.gathers(*now)).then(|| pace.caught_up(*now)).is_some()
+            (pace.gathers_until() <= *now).then(|| pace.caught_up(*now)).is_some()
         };
         (1_000_000..11_000_000).step_by(pause).filter(is_applied).collect()
     }

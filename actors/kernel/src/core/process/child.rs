@@ -17,7 +17,9 @@ const MOST_RAISES: u32 = 3;
 /// A slow disk's reading speed: 30 MB/s.
 const APPLY_BYTES_PER_US: u64 = 30;
 
+#[derive(Default)]
 pub(super) enum Child {
+    #[default]
     Off,
     /// Died or failed to start; the next start is due at `at`.
     Pausing {

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nbos_protocol::Version;
-use nbos_python::{Apply, FetchFailure, Group, about};
+use nbos_python::internal::Update;
+use nbos_python::{FetchFailure, Group, about};
 
 use super::Process;
 use super::child::{Applying, Child};
@@ -145,10 +146,10 @@ impl Process {
         if !unknown.is_empty() {
             // It was deleted: say so, or the cell waits in vain.
             let gone = unknown.into_iter().map(|key| (nameless(key), GONE.to_owned()));
-            let answer = Apply {
+            let answer = Update {
                 need: Some(id),
                 failed: gone.collect(),
-                ..Apply::default()
+                ..Update::default()
             };
             self.send_fill(answer, log, step);
         }
@@ -159,18 +160,6 @@ impl Process {
         if let Child::Live(live) = &mut self.child {
             live.deferred.fetched(key, result, now);
         }
-    }
-
-    /// Something is left for later that time, not an answer, brings nearer.
-    pub(in crate::core) fn deferred_is_due(&self, log: &Log) -> bool {
-        let Child::Live(live) = &self.child else {
-            return false;
-        };
-        live.deferred.groups.values().any(|waiting| match &waiting.stage {
-            Stage::Away { .. } => true,
-            Stage::Here | Stage::Nowhere(_) => self.wants(waiting, log),
-            Stage::Fetching | Stage::Sent(_) => false,
-        })
     }
 
     /// Moves on what was left for later. `quiet_since`: nothing has been asked of this replica since then, and nothing waits for the
@@ -189,7 +178,7 @@ impl Process {
         });
         self.fetch_deferred(log, step);
         self.answer_needs(log, step);
-        if self.is_current(log) && quiet_since.is_some_and(|since| step.now >= since + QUIET_US) {
+        if self.is_current(log) && quiet_since.is_some_and(|since| step.reached(since + QUIET_US)) {
             self.fill_between_requests(log, step);
         }
     }
@@ -205,7 +194,7 @@ impl Process {
             .deferred
             .groups
             .iter()
-            .filter(|(_, waiting)| matches!(waiting.stage, Stage::Away { retry_at } if retry_at <= step.now))
+            .filter(|(_, waiting)| matches!(waiting.stage, Stage::Away { retry_at } if step.reached(retry_at)))
             .map(|(key, _)| key.clone())
             .collect();
         for key in due {
@@ -228,9 +217,9 @@ impl Process {
         };
         let mut answers = Vec::new();
         for (id, keys) in &live.deferred.needs {
-            let mut answer = Apply {
+            let mut answer = Update {
                 need: Some(*id),
-                ..Apply::default()
+                ..Update::default()
             };
             for key in keys {
                 let waiting = live.deferred.groups.get(key);
@@ -266,7 +255,7 @@ impl Process {
             .collect();
         // In the order of application, the smallest first; ties by key.
         ready.sort_by_key(|(key, waiting)| (waiting.rank, waiting.memory, *key));
-        let mut fill = Apply::default();
+        let mut fill = Update::default();
         let mut bytes = 0;
         for (key, waiting) in ready {
             bytes += waiting.memory;
@@ -305,7 +294,7 @@ impl Process {
     }
 
     /// Sends groups that were left for later.
-    fn send_fill(&mut self, mut fill: Apply, log: &Log, step: &mut Step) -> u64 {
+    fn send_fill(&mut self, mut fill: Update, log: &Log, step: &mut Step) -> u64 {
         // Every apply states what is pinned after it and the count.
         fill.pinned = log.state().pinned().to_vec();
         fill.execution_count = log.state().execution_count();

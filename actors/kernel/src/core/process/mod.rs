@@ -13,11 +13,13 @@ mod tests;
 
 use std::sync::Arc;
 
+use nbos_protocol::internal::{ErrorCode, KernelReply};
 use nbos_protocol::{CellSeq, Channel, JupyterMessage, Version};
-use nbos_python::{Apply, FIRST_DEFERRABLE_RANK, Group, about};
+use nbos_python::internal::Update;
+use nbos_python::{FIRST_DEFERRABLE_RANK, Group, about};
 
 use super::{Action, ChildCommand, Log, Micros, Step};
-use crate::state::{Command, Delta};
+use crate::state::{Command, Delta, Record, Stale};
 use batch::Pace;
 use child::{Applying, Child, Held, Live};
 use recent::Recent;
@@ -43,8 +45,9 @@ const RESTART_PAUSE_US: Micros = 200_000;
 const START_DEADLINE_US: Micros = 60_000_000;
 
 /// A standby waits this long for chunks of a change, which the executor sends to it anyway; then it goes on without them.
-const CHUNK_PATIENCE_US: Micros = 5_000_000;
+const CHUNK_TIMEOUT_US: Micros = 5_000_000;
 
+#[derive(Default)]
 pub(super) struct Process {
     /// Groups with more stored bytes go to the child when a cell needs them, or when it has nothing to do.
     pub(super) defer_above: u64,
@@ -62,20 +65,15 @@ pub(super) struct Process {
     applies: u64,
     /// Questions to children so far.
     questions: u64,
+    /// The process that has reported stale variables last, and so has their newest values.
+    stale_in: Option<u64>,
 }
 
 impl Process {
     pub(super) fn new(defer_above: u64) -> Self {
         Self {
             defer_above,
-            child: Child::Off,
-            rests: false,
-            started: 0,
-            hung: 0,
-            recent: Recent::default(),
-            pace: Pace::default(),
-            applies: 0,
-            questions: 0,
+            ..Self::default()
         }
     }
 
@@ -102,13 +100,17 @@ impl Process {
         matches!(self.child, Child::Live(_))
     }
 
-    /// It waits for time to pass or for an answer.
-    pub(super) fn is_changing(&self) -> bool {
-        match &self.child {
-            Child::Off => false,
-            Child::Pausing { .. } | Child::Starting { .. } => true,
-            Child::Live(live) => live.applying.is_some(),
-        }
+    /// The process applies a change of the session.
+    pub(super) fn is_loading(&self) -> bool {
+        matches!(&self.child, Child::Live(live) if live.applying.is_some())
+    }
+
+    pub(super) fn note_stale(&mut self) {
+        self.stale_in = Some(self.started);
+    }
+
+    pub(super) fn forget_stale(&mut self) {
+        self.stale_in = None;
     }
 
     /// The child is up and holds the state of the last cell.
@@ -240,15 +242,15 @@ impl Process {
     }
 
     /// Why the process counts as hung, if it does.
-    pub(super) fn hangs(&self, now: Micros) -> Option<&'static str> {
+    pub(super) fn hangs(&self, step: &mut Step) -> Option<&'static str> {
         match &self.child {
-            Child::Starting { since, failures } => {
-                (now > since + (START_DEADLINE_US << failures)).then_some("it did not come up in time")
-            }
+            Child::Starting { since, failures } => step
+                .reached(since + (START_DEADLINE_US << failures) + 1)
+                .then_some("it did not come up in time"),
             Child::Live(live) => live
                 .applying
                 .as_ref()
-                .is_some_and(|applying| now > applying.deadline(self.hung))
+                .is_some_and(|applying| step.reached(applying.deadline(self.hung) + 1))
                 .then_some("it showed no progress while it loaded the session; the next one gets more time"),
             Child::Off | Child::Pausing { .. } => None,
         }
@@ -282,8 +284,8 @@ impl Process {
     }
 
     /// The pause after a failure is over, and the child is worth another start.
-    pub(super) fn is_due(&self, now: Micros) -> bool {
-        matches!(self.child, Child::Pausing { at, failures, .. } if at <= now && failures < MAX_FAILED_STARTS)
+    pub(super) fn is_due(&self, step: &mut Step) -> bool {
+        matches!(self.child, Child::Pausing { at, failures, .. } if failures < MAX_FAILED_STARTS && step.reached(at))
     }
 
     /// The process can take the next change of the session.
@@ -295,8 +297,8 @@ impl Process {
     }
 
     /// Changes come so fast that it is cheaper to apply them together.
-    pub(super) fn gathers(&self, now: Micros) -> bool {
-        self.pace.gathers(now)
+    pub(super) fn gathers(&self, step: &mut Step) -> bool {
+        !step.reached(self.pace.gathers_until())
     }
 
     /// The log starts from a snapshot. Only a fresh process can follow: no kept change leads to a snapshot.
@@ -345,7 +347,7 @@ impl Process {
             // What is here at once; the rest follows.
             (Held::newest(log), all, 0)
         } else if let Some((upto, delta)) = self.recent.batch_from(wanted) {
-            (upto, delta, CHUNK_PATIENCE_US)
+            (upto, delta, CHUNK_TIMEOUT_US)
         } else {
             return false;
         };
@@ -361,14 +363,14 @@ impl Process {
             entry.map_or(wanted, |entry| entry.changed)
         };
         let left = deferred.iter().map(|group| (group.clone(), changed(group))).collect();
-        let apply = Apply {
+        let apply = Update {
             groups,
             deferred,
             deleted: delta.deleted,
             pinned: delta.pinned,
             execution_count: delta.execution_count,
             patience,
-            ..Apply::default()
+            ..Update::default()
         };
         let id = self.send_apply(apply, step);
         if let Child::Live(live) = &mut self.child {
@@ -423,12 +425,27 @@ impl Process {
         }
     }
 
-    fn send_apply(&mut self, mut apply: Apply, step: &mut Step) -> u64 {
+    fn send_apply(&mut self, mut apply: Update, step: &mut Step) -> u64 {
         self.applies += 1;
         apply.id = self.applies;
         // The number of the next cell. An empty session's first has number 1, as in any notebook.
         apply.execution_count = apply.execution_count.max(1);
         step.push(Action::Child(ChildCommand::Apply(Box::new(apply))));
         self.applies
+    }
+
+    /// Why this replica cannot serve, if it has no Python process and will not get one.
+    pub(super) fn refusal(&self) -> Option<KernelReply> {
+        self.failure().map(|why| {
+            let why = format!("the Python process cannot be started: {why}");
+            KernelReply::Refused(ErrorCode::PythonNotStarted.error(why))
+        })
+    }
+
+    /// This replica's process has newer values than the log, and could not capture them.
+    pub(super) fn holds_stale(&self, log: &Log) -> bool {
+        let is_holder = self.stale_in == Some(self.number()) && self.is_live();
+        let record = || log.state().manifest().get(Stale::KEY);
+        is_holder && record().is_some_and(|entry| !entry.is_restored)
     }
 }

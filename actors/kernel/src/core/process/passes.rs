@@ -7,8 +7,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
-use nbos_protocol::{Pinned, Refusal, ReplicaReply, Version};
-use nbos_python::{Group, RawDelta};
+use nbos_protocol::Version;
+use nbos_protocol::internal::{CodedError, KernelReply, Pin};
+use nbos_python::Group;
+use nbos_python::internal::Capture;
 
 use super::{Process, complete_pinned};
 use crate::core::event::Arrival;
@@ -58,7 +60,7 @@ struct EarlyPass {
 /// What a pass found, on its way to the log.
 struct Find {
     arrival: Arrival,
-    delta: RawDelta,
+    delta: Capture,
     stage: Stage,
     base: Base,
     /// A cell that has its reply already made the change.
@@ -138,7 +140,7 @@ impl Passes {
         }
     }
 
-    pub(in crate::core) fn find(&self, arrival: Arrival) -> Option<&RawDelta> {
+    pub(in crate::core) fn find(&self, arrival: Arrival) -> Option<&Capture> {
         self.finds
             .iter()
             .find(|find| find.arrival == arrival)
@@ -161,13 +163,8 @@ impl Passes {
         self.is_unused
     }
 
-    /// Another replica waits for a pass.
-    pub(in crate::core) fn are_awaited(&self) -> bool {
-        !self.barriers.is_empty()
-    }
-
     /// A pass of the executor's process came to this.
-    pub(in crate::core) fn found(&mut self, arrival: Arrival, delta: RawDelta, process: &Process) {
+    pub(in crate::core) fn found(&mut self, arrival: Arrival, delta: Capture, process: &Process) {
         self.finds.push_back(Find {
             arrival,
             delta,
@@ -226,7 +223,7 @@ impl Passes {
         }
         let find = self.finds.front_mut()?;
         match find.stage {
-            Stage::Waiting if find.again_at.is_some_and(|at| step.now < at) => None,
+            Stage::Waiting if find.again_at.is_some_and(|at| !step.reached(at)) => None,
             Stage::Waiting => {
                 let groups = &find.delta.groups;
                 let chunks: Vec<_> = groups.iter().flat_map(Group::chunks).copied().collect();
@@ -245,7 +242,11 @@ impl Passes {
     }
 
     /// The chunks of a find are on a quorum, or could not be stored: then the process holds what no session has.
-    pub(in crate::core) fn stored(&mut self, change: Arrival, result: Result<(), Refusal>) -> Result<(), Refusal> {
+    pub(in crate::core) fn stored(
+        &mut self,
+        change: Arrival,
+        result: Result<(), CodedError>,
+    ) -> Result<(), CodedError> {
         let is_storing = |find: &&mut Find| find.arrival == change && find.stage == Stage::Storing;
         match self.finds.front_mut().filter(is_storing) {
             Some(find) => result.map(|()| find.stage = Stage::Stored),
@@ -334,7 +335,7 @@ impl Passes {
     pub(in crate::core) fn come_too_early(&mut self, step: &mut Step) {
         self.open_order = None;
         for Barrier { ticket, .. } in std::mem::take(&mut self.barriers) {
-            step.answer(ticket, ReplicaReply::Busy);
+            step.answer(ticket, KernelReply::Busy);
         }
     }
 
@@ -343,7 +344,7 @@ impl Passes {
         self.open_order = None;
         let version = log.state().version();
         for Barrier { ticket, .. } in std::mem::take(&mut self.barriers) {
-            step.answer(ticket, ReplicaReply::Scrubbed { version });
+            step.answer(ticket, KernelReply::Scrubbed { version });
         }
     }
 
@@ -363,7 +364,7 @@ impl Passes {
     /// While a cell stands in line its process has time for a full pass: the replica that becomes the executor for it need not wait for one.
     pub(in crate::core) fn pass_early(&mut self, process: &Process, log: &Log, step: &mut Step) {
         let lasts = EARLY_LASTS * pass_takes_us(log);
-        let is_fresh = self.early.as_ref().is_some_and(|early| step.now < early.at + lasts);
+        let is_fresh = self.early.as_ref().is_some_and(|early| !step.reached(early.at + lasts));
         if is_fresh || self.is_unused || !log.is_executor() || !process.is_current(log) {
             return;
         }
@@ -400,9 +401,9 @@ impl Passes {
             if passed {
                 has_passed = true;
                 let version = log.state().version();
-                step.answer(ticket, ReplicaReply::Scrubbed { version });
-            } else if barrier.deadline <= step.now {
-                step.answer(ticket, ReplicaReply::Busy);
+                step.answer(ticket, KernelReply::Scrubbed { version });
+            } else if step.reached(barrier.deadline) {
+                step.answer(ticket, KernelReply::Busy);
             } else {
                 self.barriers.push(barrier);
             }
@@ -481,14 +482,14 @@ impl Passes {
         })))
     }
 
-    fn is_empty(&self, delta: &RawDelta, log: &Log) -> bool {
+    fn is_empty(&self, delta: &Capture, log: &Log) -> bool {
         let before = log.state().pinned();
         let pinned = self.pinned(delta, log);
         let same_pinned = pinned.len() == before.len() && pinned.iter().all(|pinned| before.contains(pinned));
         delta.groups.is_empty() && delta.deleted.is_empty() && same_pinned
     }
 
-    fn pinned(&self, delta: &RawDelta, log: &Log) -> Vec<Pinned> {
+    fn pinned(&self, delta: &Capture, log: &Log) -> Vec<Pin> {
         complete_pinned(
             delta.pinned.clone(),
             log.state().pinned(),
@@ -499,7 +500,7 @@ impl Passes {
 }
 
 /// The groups that a change has, and what it deletes.
-pub(in crate::core) fn keys_of(delta: &RawDelta) -> impl Iterator<Item = String> {
+pub(in crate::core) fn keys_of(delta: &Capture) -> impl Iterator<Item = String> {
     let groups = delta.groups.iter().map(|group| &group.key);
     groups.chain(&delta.deleted).cloned()
 }

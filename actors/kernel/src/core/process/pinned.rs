@@ -2,33 +2,35 @@
 
 use std::collections::BTreeMap;
 
-use nbos_protocol::Pinned;
-use nbos_python::RawPinned;
+use nbos_protocol::internal::Pin;
+use nbos_python::internal::ReportedPin;
 
 /// Completes the child's report of what is pinned: the replica knows its host, the session knows what was pinned before.
 pub(in crate::core) fn complete_pinned(
-    raw: Vec<RawPinned>,
-    before: &[Pinned],
+    raw: Vec<ReportedPin>,
+    before: &[Pin],
     host: &str,
     execution_count: u64,
-) -> Vec<Pinned> {
-    let known: BTreeMap<&str, &Pinned> = before.iter().map(|pinned| (pinned.name.as_str(), pinned)).collect();
+) -> Vec<Pin> {
+    let known: BTreeMap<&str, &Pin> = before.iter().map(|pinned| (pinned.name.as_str(), pinned)).collect();
     raw.into_iter()
         .map(
             |pinned| match (pinned.home, pinned.cell, known.get(pinned.name.as_str())) {
-                (Some(home), Some(cell), _) => Pinned {
+                (Some(home), Some(cell), _) => Pin {
                     name: pinned.name,
                     type_name: pinned.type_name,
                     why: pinned.why,
+                    kind: pinned.kind,
                     home,
                     cell,
                 },
                 // Pinned here before and still here.
                 (_, _, Some(same)) if same.home == host && same.type_name == pinned.type_name => (*same).clone(),
-                _ => Pinned {
+                _ => Pin {
                     name: pinned.name,
                     type_name: pinned.type_name,
                     why: pinned.why,
+                    kind: pinned.kind,
                     home: host.to_owned(),
                     // The child reports the number that the next cell gets.
                     cell: execution_count.saturating_sub(1),

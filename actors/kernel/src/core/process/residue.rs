@@ -4,10 +4,11 @@
 //! A process leaves GPUs that others need in the first of these ways that does: copies of its tensors go; the driver suspends it, where that
 //! was chosen; it ends.
 
+use nbos_protocol::internal::ErrorCode;
 use nbos_python::LeftOnDevice;
 
 use super::Process;
-use crate::core::{Micros, Suspension};
+use crate::core::{Clients, Facts, Log, Members, Micros, Step, Suspension};
 
 /// What becomes of a process whose cell held devices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub(crate) enum GpuResiduePolicy {
 }
 
 /// Others wait this long for GPUs of a process with variables that cannot leave it. Then it is replaced, and the variables are lost.
-const MOST_PATIENCE_US: Micros = 60_000_000;
+const GRACE_PERIOD_US: Micros = 60_000_000;
 
 /// A cell without GPUs that still runs in such a process is warned, interrupted this much later, and then has this long to end. All three
 /// times together are less than the ten minutes that a cell waits for GPUs by default.
@@ -151,7 +152,7 @@ impl Residue {
             self.asked = Some((process.number(), now));
             return Wanted::Copies;
         };
-        let is_late = now >= since + MOST_PATIENCE_US;
+        let is_late = now >= since + GRACE_PERIOD_US;
         if self.policy == GpuResiduePolicy::Suspends && way != Some(Way::Stays) && !is_late {
             if way.is_some() || !may_leave {
                 return Wanted::Nothing;
@@ -174,8 +175,9 @@ impl Residue {
             (None, _) => {
                 replacement.warned = Some(now);
                 Some(Pressure::Warn(format!(
-                    "[NB0420] others have asked for GPUs that this session cannot take its memory off: unless that memory is gone in {} minutes, \
+                    "[{}] others have asked for GPUs that this session cannot take its memory off: unless that memory is gone in {} minutes, \
                      this cell is interrupted\n",
+                    ErrorCode::GpuMemoryLeft,
                     WARNED_US / 60_000_000
                 )))
             }
@@ -212,8 +214,9 @@ impl Residue {
             replacement.at_any_price = true;
         }
         Some(format!(
-            "[NB0422] others need GPUs that this session has memory on, and it could not be put aside ({why}): the session \
-             goes on in another process\n"
+            "[{}] others need GPUs that this session has memory on, and it could not be put aside ({why}): the session \
+             goes on in another process\n",
+            ErrorCode::ProcessNotSuspended
         ))
     }
 
@@ -289,12 +292,6 @@ impl Residue {
         self.replacement.as_ref().is_some_and(rests)
     }
 
-    /// A process makes its last full pass.
-    pub(in crate::core) fn awaits_pass(&self) -> bool {
-        let waits = |replacement: &Replacement| replacement.deadline.is_some();
-        self.replacement.as_ref().is_some_and(waits)
-    }
-
     /// Until when cells wait for the last full pass of the process: this, unless it was asked for earlier.
     pub(in crate::core) fn wait_for_pass(&mut self, until: Micros) -> Micros {
         match &mut self.replacement {
@@ -308,6 +305,25 @@ impl Residue {
         self.replacement
             .take()
             .map_or(After::Another, |replacement| replacement.then)
+    }
+
+    /// The process runs no other cell.
+    pub(in crate::core) fn ends_process(&self, facts: Facts<'_>) -> bool {
+        self.replaces(facts.process) && (self.goes_at_any_price() || !facts.process_is_kept())
+    }
+
+    /// The variables that could not leave the process go with it.
+    pub(in crate::core) fn tell_lost_pins(log: &Log, members: &Members, clients: &mut Clients, step: &mut Step) {
+        let here = members.host().as_str();
+        let pinned = log.state().pinned().iter();
+        let pinned = pinned.filter(|pinned| pinned.keeps_process_on(here));
+        let names: Vec<&str> = pinned.map(|pinned| pinned.name.as_str()).collect();
+        let text = format!(
+            "[{}] others need GPUs that this session has kept from them: it goes on in another process, without {}\n",
+            ErrorCode::GpuMemoryLeft,
+            names.join(", ")
+        );
+        clients.warn(None, &text, step);
     }
 }
 
@@ -325,7 +341,8 @@ fn words(left: &[LeftOnDevice], pins: bool) -> String {
         "when others need these GPUs, the session goes on in another process"
     };
     format!(
-        "[NB0420] memory stays on GPUs that this cell has given back: {}; {then}\n",
+        "[{}] memory stays on GPUs that this cell has given back: {}; {then}\n",
+        ErrorCode::GpuMemoryLeft,
         parts.join(", ")
     )
 }

@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
-use nbos_protocol::{Epoch, ReplicaReply};
-use nbos_python::{Captured, Group, LeftOnDevice, RawDelta};
+use nbos_protocol::Epoch;
+use nbos_protocol::internal::KernelReply;
+use nbos_python::internal::Capture;
+use nbos_python::{Captured, Group, LeftOnDevice};
 
 use super::{Found, GpuResiduePolicy, MAX_FAILED_STARTS, Passes, Process, Residue, Wanted, pass_takes_us};
+use crate::core::tests::step_at;
 use crate::core::{Action, ChildCommand, Log, Micros, Step, Suspension, Ticket};
 use crate::state::{Applied, Command, Delta, Executor, ExecutorChanged, StateScrubbed};
 
@@ -37,8 +40,8 @@ fn live() -> Process {
 }
 
 /// A pass found that a variable is gone, or nothing.
-fn find(found: bool) -> RawDelta {
-    RawDelta {
+fn find(found: bool) -> Capture {
+    Capture {
         of: Captured::Scrub { order: None },
         groups: Vec::new(),
         deleted: if found { vec!["x".to_owned()] } else { Vec::new() },
@@ -66,7 +69,7 @@ fn a_process_that_cannot_start_is_given_up_until_a_client_asks_again() {
         assert!(!process.exited("again".to_owned(), step.now), "old news");
     }
     assert_eq!(process.last_words().as_deref(), Some("no memory"));
-    assert!(process.failure().is_some() && !process.is_due(MINUTE));
+    assert!(process.failure().is_some() && !process.is_due(&mut step_at(MINUTE)));
     process.forgive();
     assert!(process.start(&mut step));
 }
@@ -75,10 +78,10 @@ fn a_process_that_cannot_start_is_given_up_until_a_client_asks_again() {
 fn a_process_that_hangs_is_found_out() {
     let mut process = Process::new(0);
     process.start(&mut Step::default());
-    assert_eq!(process.hangs(MINUTE), None);
-    assert!(process.hangs(MINUTE + 1).is_some());
+    assert_eq!(process.hangs(&mut step_at(MINUTE)), None);
+    assert!(process.hangs(&mut step_at(MINUTE + 1)).is_some());
     process.came_up(7);
-    assert_eq!(process.hangs(MINUTE + 1), None);
+    assert_eq!(process.hangs(&mut step_at(MINUTE + 1)), None);
 }
 
 #[test]
@@ -135,7 +138,7 @@ fn one_pass_serves_all_who_wait_and_is_over_when_its_find_is_in_the_log() {
             answers[..],
             [Action::Answer {
                 ticket: Ticket(1),
-                reply: ReplicaReply::Scrubbed { .. }
+                reply: KernelReply::Scrubbed { .. }
             }]
         ),
         "{answers:?}"

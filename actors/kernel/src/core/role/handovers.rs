@@ -2,10 +2,11 @@
 //! pass finds is not lost. It goes on with its cells for as long as this replica's process is loading the session.
 
 use nbos_mesh::NodeName;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{Epoch, LentCell, Refusal, ReplicaReply, Version};
+use nbos_protocol::internal::{CodedError, ErrorCode, KernelReply};
+use nbos_protocol::{Epoch, LentCell, Version};
 
-use crate::core::{Action, Micros, Step, Ticket};
+use crate::core::process::pass_takes_us;
+use crate::core::{Action, Liveness, Log, Members, Micros, Process, Step, Ticket};
 
 /// A hand-over waits this long for a Python process and for the log.
 const HANDOVER_DEADLINE_US: Micros = 30_000_000;
@@ -85,8 +86,8 @@ pub(in crate::core) enum Obstacle {
 }
 
 impl Obstacle {
-    fn refusal(self) -> Refusal {
-        let (loading, late) = (ErrorCode::SessionLoading.as_str(), ErrorCode::HandoverLate.as_str());
+    fn refusal(self) -> CodedError {
+        let (loading, late) = (ErrorCode::SessionLoading, ErrorCode::HandoverLate);
         let (code, why) = match self {
             Self::Loading => (
                 loading,
@@ -109,8 +110,11 @@ impl Obstacle {
                 "the hand-over did not finish in time; it may still happen when most of the kernel's hosts answer",
             ),
         };
-        // A client gets only the message, and asks again when it finds the code of a process that is loading in it.
-        ErrorCode::HandoverLate.refusal(format!("{code}: {why}"))
+        // A client gets only the message, so that has to show a general code too.
+        match code == late {
+            true => code.error(format!("{code}: {why}")),
+            false => code.error(why),
+        }
     }
 }
 
@@ -137,7 +141,7 @@ impl Handovers {
     }
 
     /// Answers all requests alike.
-    pub(in crate::core) fn settle_all(&mut self, reply: &ReplicaReply, step: &mut Step) {
+    pub(in crate::core) fn settle_all(&mut self, reply: &KernelReply, step: &mut Step) {
         self.forget();
         for Handover { ticket, .. } in std::mem::take(&mut self.waiting) {
             step.answer(ticket, reply.clone());
@@ -149,11 +153,11 @@ impl Handovers {
     pub(in crate::core) fn settle_late(&mut self, overtaken: bool, obstacle: Obstacle, step: &mut Step) {
         let is_late = |handover: &mut Handover| {
             let is_lost = overtaken && matches!(handover.wanted, Wanted::LentCell { lent: None, .. });
-            is_lost || handover.deadline <= step.now
+            is_lost || step.reached(handover.deadline)
         };
         let late: Vec<Handover> = self.waiting.extract_if(.., is_late).collect();
         for Handover { ticket, .. } in late {
-            step.answer(ticket, ReplicaReply::Refused(obstacle.refusal()));
+            step.answer(ticket, KernelReply::Refused(obstacle.refusal()));
         }
         if self.waiting.is_empty() {
             self.forget();
@@ -216,7 +220,7 @@ impl Handovers {
             return true;
         }
         let is_stale = pass.version.take().is_some();
-        if is_stale || pass.asked == 0 || pass.again_at <= step.now {
+        if is_stale || pass.asked == 0 || step.reached(pass.again_at) {
             self.asked += 1;
             pass.asked = self.asked;
             // Not while the answer is under way.
@@ -254,5 +258,43 @@ impl Handovers {
             }
         }
         Take::Role { cell }
+    }
+
+    pub(in crate::core) fn obstacle(log: &Log, process: &Process) -> Obstacle {
+        if log.is_proposing() {
+            Obstacle::Log
+        } else if log.is_executor() {
+            Obstacle::LoadingAsExecutor
+        } else if !process.is_current(log) {
+            Obstacle::Loading
+        } else if log.state().running().is_some() {
+            Obstacle::Cell
+        } else {
+            Obstacle::Pass
+        }
+    }
+
+    /// The old executor has committed what a full pass found, or is lost.
+    pub(in crate::core) fn predecessor_has_passed(&mut self, log: &Log, members: &Members, step: &mut Step) -> bool {
+        let state = log.state();
+        let Some(executor) = state.executor().filter(|it| it.replica != members.me().replica) else {
+            return true;
+        };
+        let incarnation = executor.incarnation;
+        let host = match members.host_of(executor.replica) {
+            Some(host) if members.liveness(host) == (Liveness::Up { incarnation }) => host.clone(),
+            // A new replica may not have heard of all members yet.
+            None if members.is_joining() => return false,
+            // No process runs there that could hold more than the log.
+            Some(_) | None => return true,
+        };
+        let before = Predecessor {
+            host,
+            epoch: state.epoch(),
+
+            version: state.version(),
+            patience: pass_takes_us(log),
+        };
+        self.has_passed(before, step)
     }
 }

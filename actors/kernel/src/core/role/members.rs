@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{Member, Membership, ReplicaReply};
+use nbos_protocol::internal::{ErrorCode, KernelReply};
+use nbos_protocol::{Member, Membership};
 
 use crate::core::event::Liveness;
+use crate::core::gpus::Neighbour;
+use crate::core::{Action, Log, Step};
 use crate::state::{Executor, KernelState, ReplicaNumber};
 
 /// Where requests belong at this moment.
@@ -95,6 +97,10 @@ impl Members {
         }
     }
 
+    pub(in crate::core) fn acts_here(&self, log: &Log) -> bool {
+        self.acting(log.state()) == Acting::Here
+    }
+
     /// The kernel has no other replica.
     pub(in crate::core) fn is_alone(&self) -> bool {
         self.membership.members.len() == 1 && !self.is_joining()
@@ -157,10 +163,10 @@ impl Members {
     }
 
     /// Why this replica takes no role any more, if it is about to leave.
-    pub(in crate::core) fn refuse_leaving(&self) -> Option<ReplicaReply> {
+    pub(in crate::core) fn refuse_leaving(&self) -> Option<KernelReply> {
         let why = "this replica is moving to another host and takes no role any more";
         self.is_leaving()
-            .then(|| ReplicaReply::Refused(ErrorCode::ReplicaLeaving.refusal(why)))
+            .then(|| KernelReply::Refused(ErrorCode::ReplicaLeaving.error(why)))
     }
 
     fn leaves(&self, replica: ReplicaNumber) -> bool {
@@ -173,6 +179,34 @@ impl Members {
         match up.or_else(|| self.membership.members.first()) {
             Some(member) => Acting::There(member.host.clone()),
             None => Acting::Here,
+        }
+    }
+
+    pub(in crate::core) fn live_home(&self, home: &str) -> Option<&NodeName> {
+        let mut others = self.others();
+        others.find(|host| host.as_str() == home && self.is_up(host))
+    }
+
+    /// The hosts of the other replicas, unless they are about to leave.
+    pub(in crate::core) fn neighbours(&self) -> Vec<Neighbour> {
+        let neighbour = |host: &NodeName| Neighbour {
+            host: host.clone(),
+            is_up: self.is_up(host),
+        };
+        self.others().map(neighbour).collect()
+    }
+
+    /// An old executor that cannot reach the log's leader would keep its stopped cell and the cell's GPUs, so every replica tells it of the
+    /// new epoch.
+    pub(in crate::core) fn tell_superseded(&self, before: Option<Executor>, log: &Log, step: &mut Step) {
+        let now = log.state().executor().map(|executor| executor.replica);
+        let old = before
+            .map(|executor| executor.replica)
+            .filter(|old| *old != self.me().replica && Some(*old) != now);
+        if let Some(host) = old.and_then(|old| self.host_of(old)) {
+            let host = host.clone();
+            let epoch = log.state().epoch();
+            step.push(Action::TellSuperseded { host, epoch });
         }
     }
 }

@@ -7,7 +7,7 @@ mod restarts;
 #[cfg(test)]
 mod tests;
 
-pub(super) use handovers::{Handovers, Obstacle, Predecessor, Take, Wanted, YIELD_US};
+pub(super) use handovers::{Handovers, Take, Wanted, YIELD_US};
 pub(super) use leadership::Leadership;
 pub(super) use members::{Acting, Members};
 pub(super) use restarts::Restarts;

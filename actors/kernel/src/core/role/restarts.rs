@@ -1,6 +1,6 @@
 //! Requests for an empty session, by the kernel's users or by its own code.
 
-use nbos_protocol::ReplicaReply;
+use nbos_protocol::internal::KernelReply;
 
 use crate::core::{Micros, Step, Ticket};
 
@@ -76,7 +76,7 @@ impl Restarts {
     }
 
     /// Answers all requests alike. None of them has an effect any more.
-    pub(in crate::core) fn settle(&mut self, reply: &ReplicaReply, step: &mut Step) {
+    pub(in crate::core) fn settle(&mut self, reply: &KernelReply, step: &mut Step) {
         self.is_due = false;
         self.own.take_if(|own| *own == Own::Begun);
         for ticket in std::mem::take(&mut self.waiting) {

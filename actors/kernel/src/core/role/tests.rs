@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Epoch, Member, Membership, Replacement, ReplicaReply, Version};
+use nbos_protocol::internal::KernelReply;
+use nbos_protocol::{Epoch, Member, Membership, Replacement, Version};
 
-use super::{Acting, Handovers, Members, Obstacle, Predecessor, Restarts, Take, Wanted};
+use super::handovers::{Obstacle, Predecessor};
+use super::{Acting, Handovers, Members, Restarts, Take, Wanted};
 use crate::core::event::Liveness;
 use crate::core::{Action, Micros, Step, Ticket};
 use crate::state::{Command, Executor, ExecutorChanged, KernelState};
@@ -163,7 +165,7 @@ fn a_request_that_waits_too_long_is_refused() {
             answers[..],
             [Action::Answer {
                 ticket: Ticket(1),
-                reply: ReplicaReply::Refused(_)
+                reply: KernelReply::Refused(_)
             }]
         ),
         "{answers:?}"
@@ -191,6 +193,6 @@ fn a_restart_is_due_until_the_log_has_it() {
     restarts.applied();
     assert_eq!((restarts.are_due(), restarts.due_since()), (false, None));
     let mut step = Step::default();
-    restarts.settle(&ReplicaReply::Done, &mut step);
+    restarts.settle(&KernelReply::Done, &mut step);
     assert_eq!((restarts.are_waiting(), step.end().len()), (false, 1));
 }

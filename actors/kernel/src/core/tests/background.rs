@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nbos_protocol::{CellSeq, Channel, Code, JupyterMessage, ReplicaReply, ReplicaRequest};
-use nbos_python::{Captured, ChildEvent, Group, RawDelta};
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
+use nbos_protocol::{CellSeq, Channel, JupyterMessage};
+use nbos_python::internal::{Capture, ProcessEvent};
+use nbos_python::{Captured, Group};
 use serde_json::{Value, json};
 
 use super::solo::Solo;
@@ -23,8 +25,8 @@ fn record(host: &str, pid: u32) -> Group {
     }
 }
 
-fn change(of: Captured, groups: Vec<Group>, deleted: &[&str]) -> ChildEvent {
-    ChildEvent::Delta(RawDelta {
+fn change(of: Captured, groups: Vec<Group>, deleted: &[&str]) -> ProcessEvent {
+    ProcessEvent::Delta(Capture {
         of,
         groups,
         deleted: deleted.iter().map(|key| (*key).to_owned()).collect(),
@@ -134,7 +136,7 @@ fn works_elsewhere() -> Solo {
 
 /// This replica takes the role, and its process has the session.
 fn takes_over(kernel: &mut Solo) {
-    kernel.ask(ReplicaRequest::Handover);
+    kernel.ask(KernelRequest::Handover);
     kernel.python_starts();
     brought_up_to_date(kernel);
     let version = kernel.core.state().version();
@@ -143,7 +145,7 @@ fn takes_over(kernel: &mut Solo) {
         version: Some(version),
     });
     kernel.commit();
-    assert!(kernel.core.is_executor());
+    assert!(kernel.core.log.is_executor());
 }
 
 fn brought_up_to_date(kernel: &mut Solo) {
@@ -153,7 +155,7 @@ fn brought_up_to_date(kernel: &mut Solo) {
     });
     for id in applies.collect::<Vec<_>>() {
         let failed = Vec::new();
-        kernel.child(ChildEvent::Applied { id, failed });
+        kernel.child(ProcessEvent::Applied { id, failed });
     }
     kernel.orders.clear();
 }
@@ -161,9 +163,9 @@ fn brought_up_to_date(kernel: &mut Solo) {
 #[test]
 fn convenience_does_not_move_a_session_that_is_at_work_and_an_order_does() {
     let mut kernel = works_elsewhere();
-    let reply = kernel.ask(ReplicaRequest::Seat);
+    let reply = kernel.ask(KernelRequest::Seat);
     assert!(
-        matches!(&reply, Some(ReplicaReply::Refused(refusal)) if refusal.code == Code::WorkLeftBehind),
+        matches!(&reply, Some(KernelReply::Refused(refusal)) if refusal.code == ErrorCode::WorkLeftBehind),
         "{reply:?}"
     );
     takes_over(&mut kernel);

@@ -9,11 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nbos_mesh::NodeName;
 use nbos_objects::{BlobId, Buffer, Group, Image};
-use nbos_protocol::{
-    Channel, EventBody, JupyterMessage, KernelId, KernelSpec, Member, Membership, Origin, ReplicaRequest, SessionReply,
-    Subcode,
-};
-use nbos_python::ChildEvent;
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest, Specification};
+use nbos_protocol::{Channel, EventBody, JupyterMessage, KernelId, Member, Membership, Origin};
+use nbos_python::internal::ProcessEvent;
 use serde_json::json;
 
 use super::seeds;
@@ -62,7 +60,7 @@ struct Replica {
     /// The groups that its Python process has been told of.
     keys: BTreeSet<String>,
     /// Answers of its Python process that are on their way.
-    answers: VecDeque<ChildEvent>,
+    answers: VecDeque<ProcessEvent>,
 }
 
 struct World {
@@ -204,9 +202,9 @@ impl World {
             incarnation: 1,
             life: self.crashes,
         };
-        let mut spec = KernelSpec::default();
+        let mut spec = Specification::default();
         if self.bug != Some(Bug::OriginNotNamed) {
-            spec.env.insert(KernelSpec::ORIGIN.to_owned(), "mark".to_owned());
+            spec.origin = Some("mark".to_owned());
         }
         let kernel = KernelId::parse("00000000-0000-4000-8000-000000000001").expect("a UUID");
         self.hosts[host].replica = Some(Replica {
@@ -246,7 +244,7 @@ impl World {
         self.tickets += 1;
         let header = json!({"msg_id": format!("cell-{}", self.tickets), "msg_type": "execute_request"});
         let message = JupyterMessage::build(&header, Bytes::from_static(b"{}"), &json!({"code": "a"}));
-        let request = ReplicaRequest::Submit {
+        let request = KernelRequest::Submit {
             origin: Origin {
                 gateway: NodeName::from("g"),
                 connection: 1,
@@ -293,7 +291,7 @@ impl World {
                 .any(|host| self.hosts[*host].disk.contains(chunk))
         };
         if !chunks.iter().all(is_there) {
-            return self.step(host, Event::Gathered(Err(Subcode::OriginGone.refusal("gone"))));
+            return self.step(host, Event::Gathered(Err(ErrorCode::OriginGone.error("gone"))));
         }
         let mut others = self.members.iter().copied().filter(|other| *other != host);
         let other = others
@@ -354,13 +352,13 @@ impl World {
                     ..
                 } => self.has_refused |= String::from_utf8_lossy(&message.content).contains("NB0466"),
                 Action::Child(command) => self.command(host, command),
-                Action::Reply { reply, .. } if self.gateway == Gateway::Asks => match reply {
-                    SessionReply::Seeded => {
+                Action::Answer { reply, .. } if self.gateway == Gateway::Asks => match reply {
+                    KernelReply::Seeded => {
                         let is_true = !self.state.is_new() || self.bug == Some(Bug::OriginNotNamed);
                         self.check(is_true, "a fork is reported before the log has it");
                         self.end_request(Gateway::Succeeded);
                     }
-                    SessionReply::Refused(_) => self.end_request(Gateway::Failed),
+                    KernelReply::Refused(_) => self.end_request(Gateway::Failed),
                     _ => {}
                 },
                 _ => {}
@@ -373,13 +371,13 @@ impl World {
         match command {
             ChildCommand::Start => {
                 replica.keys.clear();
-                replica.answers = [ChildEvent::Ready { pid: 7 }].into();
+                replica.answers = [ProcessEvent::Ready { pid: 7 }].into();
             }
             ChildCommand::Apply(apply) => {
                 let groups = apply.groups.iter().chain(&apply.deferred);
                 replica.keys.extend(groups.map(|group| group.key.clone()));
                 let (id, failed) = (apply.id, Vec::new());
-                replica.answers.push_back(ChildEvent::Applied { id, failed });
+                replica.answers.push_back(ProcessEvent::Applied { id, failed });
             }
             ChildCommand::Run { .. } => {
                 let has_origin = VARIABLES.iter().all(|key| replica.keys.contains(*key));

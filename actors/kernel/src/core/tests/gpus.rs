@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use nbos_gpu::LeaseId;
-use nbos_protocol::{Code, Place};
+use nbos_protocol::Place;
+use nbos_protocol::internal::ErrorCode;
 
 /// Devices of each host.
 const INSTALLED: u32 = 2;
@@ -50,7 +51,7 @@ impl Gpus {
     }
 
     /// The answer to who is first in the line, if it can be given now.
-    pub(super) fn serve(&mut self, now: u64) -> Option<(String, Result<LeaseId, Code>)> {
+    pub(super) fn serve(&mut self, now: u64) -> Option<(String, Result<LeaseId, ErrorCode>)> {
         let first = self.line.front()?;
         if self.free() >= first.count {
             let until = first.on_condition.then_some(now + CONDITIONAL_US);
@@ -63,7 +64,7 @@ impl Gpus {
         if first.until > now {
             return None;
         }
-        Some((self.line.pop_front()?.msg_id, Err(Code::NoRoomForGpus)))
+        Some((self.line.pop_front()?.msg_id, Err(ErrorCode::NoRoomForGpus)))
     }
 
     pub(super) fn expire(&mut self, now: u64) {

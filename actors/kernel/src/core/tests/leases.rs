@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nbos_gpu::LeaseId;
-use nbos_protocol::{ElectionId, Epoch, GpuReservation, JupyterMessage, LentCell, ReplicaReply, ReplicaRequest};
+use nbos_protocol::internal::{GpuRequest, GpuRequestId, KernelReply, KernelRequest};
+use nbos_protocol::{Epoch, GpuWish, JupyterMessage, LentCell};
 use serde_json::json;
 
 use super::solo::Solo;
@@ -14,7 +15,7 @@ use crate::state::{CellStarted, Command};
 
 const EPOCH: Epoch = Epoch(1);
 
-const ELECTION: ElectionId = ElectionId { epoch: EPOCH, round: 1 };
+const REQUEST: GpuRequestId = GpuRequestId { epoch: EPOCH, round: 1 };
 
 /// A standby of a kernel whose executor lives on another host and runs the cell `before`.
 fn standby() -> Solo {
@@ -35,13 +36,13 @@ fn standby() -> Solo {
 
 /// The executor asks for GPUs for its cell `a`, and this host lends them on condition.
 fn promises(kernel: &mut Solo) -> LeaseId {
-    kernel.ask(ReplicaRequest::ReserveGpus(GpuReservation {
-        election: ELECTION,
+    kernel.ask(KernelRequest::ReserveGpus(GpuRequest {
+        id: REQUEST,
         msg_id: "a".to_owned(),
-        gpus: 1,
+        wish: GpuWish::any(1),
         within_us: 1_000_000,
     }));
-    assert!(matches!(kernel.leased("a", Ok(())), Some(ReplicaReply::Done)));
+    assert!(matches!(kernel.leased("a", Ok(())), Some(KernelReply::Done)));
     *kernel.lent.last().expect("it was just granted")
 }
 
@@ -68,7 +69,7 @@ fn a_hand_over_that_came_too_late_takes_no_gpus_from_the_cell_that_runs() {
         origins: Vec::new(),
         gpus: 1,
     };
-    kernel.ask(ReplicaRequest::BecomeExecutorFor {
+    kernel.ask(KernelRequest::BecomeExecutorFor {
         msg_id: "a".to_owned(),
         lent: Some(Box::new(cell)),
     });
@@ -84,7 +85,7 @@ fn a_promise_that_is_withdrawn_gives_back_its_own_lease_only() {
     let mut kernel = standby();
     promises(&mut kernel);
     let own = runs_its_own(&mut kernel, "b");
-    kernel.ask(ReplicaRequest::CancelReservation { election: ELECTION });
+    kernel.ask(KernelRequest::CancelReservation { request: REQUEST });
     assert_eq!(kernel.lent, [own]);
 }
 

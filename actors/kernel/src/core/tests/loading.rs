@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nbos_protocol::{Channel, Code, ReplicaReply, ReplicaRequest, Subcode, Version};
-use nbos_python::{Buffer, Captured, ChildEvent, Group, RawDelta};
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
+use nbos_protocol::{Channel, Version};
+use nbos_python::internal::{Capture, ProcessEvent};
+use nbos_python::{Buffer, Captured, Group};
 use serde_json::json;
 
 use super::solo::Solo;
@@ -21,8 +23,8 @@ fn group(key: &str, value: &str) -> Group {
     }
 }
 
-fn change(of: Captured, key: &str, value: &str) -> ChildEvent {
-    ChildEvent::Delta(RawDelta {
+fn change(of: Captured, key: &str, value: &str) -> ProcessEvent {
+    ProcessEvent::Delta(Capture {
         of,
         groups: vec![group(key, value)],
         deleted: Vec::new(),
@@ -81,7 +83,7 @@ impl Solo {
             _ => None,
         });
         let (id, failed) = (id.expect("an apply"), Vec::new());
-        self.child(ChildEvent::Applied { id, failed });
+        self.child(ProcessEvent::Applied { id, failed });
     }
 
     fn value(&self, key: &str) -> &[u8] {
@@ -110,8 +112,8 @@ impl Solo {
 fn an_executor_that_is_behind_makes_no_pass_and_reports_no_change() {
     let mut kernel = Solo::loading();
     kernel.role_goes_to(1);
-    let reply = kernel.ask(ReplicaRequest::Scrub);
-    assert!(matches!(reply, Some(ReplicaReply::Scrubbed { .. })), "{reply:?}");
+    let reply = kernel.ask(KernelRequest::Scrub);
+    assert!(matches!(reply, Some(KernelReply::Scrubbed { .. })), "{reply:?}");
     assert!(
         !kernel
             .orders
@@ -133,13 +135,13 @@ fn an_executor_that_has_run_nothing_makes_no_pass() {
     kernel.has_loaded();
     kernel.role_goes_to(1);
     assert!(matches!(
-        kernel.ask(ReplicaRequest::Scrub),
-        Some(ReplicaReply::Scrubbed { .. })
+        kernel.ask(KernelRequest::Scrub),
+        Some(KernelReply::Scrubbed { .. })
     ));
     kernel.wait(6);
     kernel.has_run("a");
     assert!(
-        kernel.ask(ReplicaRequest::Scrub).is_none(),
+        kernel.ask(KernelRequest::Scrub).is_none(),
         "now it may hold more than the log"
     );
 }
@@ -155,7 +157,7 @@ fn the_log_refuses_a_cell_that_ran_on_an_older_version() {
     kernel.says_state("a", "idle");
     kernel.commit();
     assert_eq!(kernel.value("log"), b"newer");
-    assert!(kernel.said(Subcode::DeltaOutdated) > 0 && kernel.core.state().running().is_none());
+    assert!(kernel.said(ErrorCode::DeltaOutdated) > 0 && kernel.core.state().running().is_none());
     assert_eq!(kernel.kills(), 1);
 }
 
@@ -178,12 +180,10 @@ fn changes_of_one_process_build_on_each_other_before_the_log_has_any() {
 #[test]
 fn a_hand_over_to_a_process_that_loads_has_not_happened() {
     let mut kernel = Solo::loading();
-    kernel.ask(ReplicaRequest::Handover);
+    kernel.ask(KernelRequest::Handover);
     kernel.wait(31);
     assert!(!kernel.old_executor_passes(), "the old executor is left to its cells");
-    assert!(
-        matches!(&kernel.answers[..], [ReplicaReply::Refused(it)] if it.subcode() == Some(Subcode::SessionLoading))
-    );
+    assert!(matches!(&kernel.answers[..], [KernelReply::Refused(it)] if it.code == ErrorCode::SessionLoading));
     kernel.has_loaded();
     assert!(kernel.proposed.is_empty(), "nor does it happen later");
 }
@@ -191,7 +191,7 @@ fn a_hand_over_to_a_process_that_loads_has_not_happened() {
 #[test]
 fn a_hand_over_happens_when_its_process_has_the_last_change() {
     let mut kernel = Solo::loading();
-    kernel.ask(ReplicaRequest::Handover);
+    kernel.ask(KernelRequest::Handover);
     kernel.has_loaded();
     kernel.log_becomes("a slow import", Vec::new());
     assert!(kernel.old_executor_passes());
@@ -204,16 +204,16 @@ fn a_hand_over_happens_when_its_process_has_the_last_change() {
     );
     assert!(kernel.old_executor_passes());
     kernel.commit();
-    assert!(matches!(kernel.answers[..], [ReplicaReply::Done]) && kernel.core.is_executor());
+    assert!(matches!(kernel.answers[..], [KernelReply::Done]) && kernel.core.log.is_executor());
 }
 
 #[test]
 fn a_process_that_a_hand_over_waits_for_does_not_go_to_sleep() {
     let mut kernel = Solo::loading();
-    kernel.ask(ReplicaRequest::Handover);
+    kernel.ask(KernelRequest::Handover);
     kernel.step(Event::Unload);
     kernel.has_loaded();
-    assert!(kernel.old_executor_passes() && !kernel.core.is_asleep());
+    assert!(kernel.old_executor_passes() && !kernel.core.process.rests());
 }
 
 #[test]
@@ -235,11 +235,11 @@ fn a_silent_import_of_ten_minutes_ends_in_the_second_process_and_its_cell_is_tol
     kernel.submit("a", 0);
     kernel.commit();
     kernel.wait(21);
-    assert_eq!(kernel.said(Subcode::SessionLoading), 1);
+    assert_eq!(kernel.said(ErrorCode::SessionLoading), 1);
     kernel.wait(101);
     kernel.python_starts();
     kernel.wait(600);
-    assert_eq!((kernel.kills(), kernel.said(Subcode::SessionLoading)), (1, 2));
+    assert_eq!((kernel.kills(), kernel.said(ErrorCode::SessionLoading)), (1, 2));
     kernel.has_loaded();
     assert_eq!(kernel.ran(), ["a"]);
 }
@@ -250,13 +250,10 @@ fn a_cell_whose_change_waits_for_a_disk_is_kept() {
     kernel.runs("a");
     kernel.says_state("a", "idle");
     kernel.wait(5);
-    kernel.child(ChildEvent::ChunkWaits(nbos_protocol::Refusal::new(
-        Code::ChunkLate,
-        "it stands still",
-    )));
+    kernel.child(ProcessEvent::ChunkWaits(ErrorCode::ChunkLate.error("it stands still")));
     kernel.wait(60);
     kernel.ends("a");
     kernel.commit();
     assert_eq!((kernel.core.state().version(), kernel.kills()), (Version(1), 0));
-    assert_eq!(kernel.said(Code::ChunkLate), 1);
+    assert_eq!(kernel.said(ErrorCode::ChunkLate), 1);
 }

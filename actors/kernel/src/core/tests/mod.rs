@@ -8,6 +8,7 @@
 //! The cells of consoles run beside them, processes are suspended for their GPUs, and a host may be a witness.
 //!
 //! After every step the log, each replica and each process that counts as current have the values of a plain dictionary (`world/oracle.rs`).
+//! A tick before the deadline that the core has named does nothing (`invariants.rs`).
 //! No code runs twice, in two places at once or without its GPUs. No move ends without its chunks. Once faults stop, every cell gets its
 //! reply, a refused cell has left no trace, every host has all chunks, and no GPU stays lent.
 //!
@@ -17,6 +18,7 @@ mod background;
 mod copies;
 mod forks;
 mod gpus;
+pub(super) mod invariants;
 mod leadership;
 mod leases;
 mod loading;
@@ -93,4 +95,10 @@ fn planted_bugs_are_caught() {
         };
         assert!((0..SEEDS).any(is_caught), "no schedule catches {bug:?}");
     }
+}
+
+pub(super) fn step_at(now: super::Micros) -> super::Step {
+    let mut step = super::Step::default();
+    step.begin(now);
+    step
 }

@@ -1,14 +1,16 @@
 //! What full passes find, and which process found it.
 
-use nbos_protocol::{Channel, ReplicaReply, ReplicaRequest};
-use nbos_python::{Captured, ChildEvent, RawDelta, RawPinned};
+use nbos_protocol::Channel;
+use nbos_protocol::internal::{KernelReply, KernelRequest};
+use nbos_python::Captured;
+use nbos_python::internal::{Capture, ProcessEvent, ReportedPin};
 
 use super::solo::Solo;
 use crate::core::ChildCommand;
 use crate::state::Command;
 
-fn change(of: Captured, pinned: Vec<RawPinned>) -> ChildEvent {
-    ChildEvent::Delta(RawDelta {
+fn change(of: Captured, pinned: Vec<ReportedPin>) -> ProcessEvent {
+    ProcessEvent::Delta(Capture {
         of,
         groups: Vec::new(),
         deleted: Vec::new(),
@@ -22,7 +24,8 @@ fn change(of: Captured, pinned: Vec<RawPinned>) -> ChildEvent {
 fn a_process_that_was_started_before_the_log_took_a_cell_does_not_undo_it() {
     let mut kernel = Solo::new();
     kernel.runs("a");
-    let pinned = RawPinned {
+    let pinned = ReportedPin {
+        kind: Default::default(),
         name: "x".to_owned(),
         type_name: "generator".to_owned(),
         why: "it runs".to_owned(),
@@ -36,7 +39,7 @@ fn a_process_that_was_started_before_the_log_took_a_cell_does_not_undo_it() {
     kernel.says_state("a", "idle");
     assert!(matches!(*kernel.proposed[0], Command::CellFinished(_)));
     let why = "killed".to_owned();
-    kernel.child(ChildEvent::Exited { why });
+    kernel.child(ProcessEvent::Exited { why });
     kernel.wait(1);
     kernel.python_starts();
     kernel.child(change(Captured::Scrub { order: None }, Vec::new()));
@@ -57,7 +60,7 @@ fn asked_for_a_pass() -> Solo {
     let mut kernel = Solo::new();
     kernel.has_run("a");
     kernel.submit("b", 1);
-    assert!(kernel.leases == 1 && kernel.ask(ReplicaRequest::Scrub).is_none());
+    assert!(kernel.leases == 1 && kernel.ask(KernelRequest::Scrub).is_none());
     kernel
 }
 
@@ -65,7 +68,7 @@ fn asked_for_a_pass() -> Solo {
 fn a_cell_that_gets_its_gpus_after_a_pass_waits_for_the_hand_over() {
     let mut kernel = asked_for_a_pass();
     kernel.passes();
-    assert!(matches!(kernel.answers.last(), Some(ReplicaReply::Scrubbed { .. })));
+    assert!(matches!(kernel.answers.last(), Some(KernelReply::Scrubbed { .. })));
     kernel.leased("b", Ok(()));
     assert!(kernel.proposed.is_empty() && kernel.lent.is_empty());
     // The other replica does not take the role after all.
@@ -78,10 +81,10 @@ fn a_cell_that_gets_its_gpus_after_a_pass_waits_for_the_hand_over() {
 #[test]
 fn a_slow_pass_does_not_count_for_a_cell_that_has_started_meanwhile() {
     let mut kernel = asked_for_a_pass();
-    assert!(matches!(kernel.leased("b", Ok(())), Some(ReplicaReply::Busy)));
+    assert!(matches!(kernel.leased("b", Ok(())), Some(KernelReply::Busy)));
     kernel.commit();
-    assert!(kernel.ask(ReplicaRequest::Scrub).is_none());
+    assert!(kernel.ask(KernelRequest::Scrub).is_none());
     kernel.passes();
-    let is_promise = |answer: &ReplicaReply| matches!(answer, ReplicaReply::Scrubbed { .. });
+    let is_promise = |answer: &KernelReply| matches!(answer, KernelReply::Scrubbed { .. });
     assert!(!kernel.answers.iter().any(is_promise), "that pass came before the cell");
 }

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use nbos_objects::BlobId;
-use nbos_protocol::{Channel, JupyterMessage, Pinned};
-use nbos_python::{Apply, Buffer, Captured, ChildEvent, GpuUse, Group, LeftOnDevice, RawDelta, RawPinned, Released};
+use nbos_protocol::internal::Pin;
+use nbos_protocol::{Channel, JupyterMessage};
+use nbos_python::internal::{Capture, ProcessEvent, ReportedPin, Update};
+use nbos_python::{Buffer, Captured, GpuUse, Group, LeftOnDevice, Released};
 use serde_json::json;
 
 use super::training::Training;
@@ -69,13 +71,13 @@ pub(super) struct Python {
     pub(super) subshells: Vec<serde_json::Value>,
     /// The cells that run in subshells.
     pub(super) beside: VecDeque<JupyterMessage>,
-    pins: Vec<Pinned>,
+    pins: Vec<Pin>,
     pub(super) tasks: VecDeque<ChildCommand>,
     /// A cell that waits for what it needs.
     waiting: Option<JupyterMessage>,
     pub(super) training: Option<Training>,
     pub(super) needs: u64,
-    pub(super) inbox: VecDeque<ChildEvent>,
+    pub(super) inbox: VecDeque<ProcessEvent>,
     /// Chunks that it made, with their content.
     pub(super) made: Vec<(BlobId, String)>,
 }
@@ -87,7 +89,7 @@ impl Python {
             let names = if code.contains("touch") { of.clone() } else { Vec::new() };
             let may = !code.contains("gpu-free");
             let gpu = GpuUse { may, why: None };
-            return self.inbox.push_back(ChildEvent::Touched { id: *id, names, gpu });
+            return self.inbox.push_back(ProcessEvent::Touched { id: *id, names, gpu });
         }
         self.tasks.push_back(command);
     }
@@ -173,10 +175,10 @@ impl Python {
             groups.push(small(LIST, &self.values[LIST]));
         }
         let delta = self.delta(Captured::Scrub { order }, groups);
-        self.inbox.push_back(ChildEvent::Delta(delta));
+        self.inbox.push_back(ProcessEvent::Delta(delta));
     }
 
-    fn apply(&mut self, apply: &Apply, contents: &BTreeMap<BlobId, String>) {
+    fn apply(&mut self, apply: &Update, contents: &BTreeMap<BlobId, String>) {
         for name in &apply.deleted {
             self.values.remove(name);
             self.arriving.remove(name);
@@ -209,7 +211,7 @@ impl Python {
             self.arriving.insert(group.key.clone());
         }
         self.pins.clone_from(&apply.pinned);
-        self.inbox.push_back(ChildEvent::Applied {
+        self.inbox.push_back(ProcessEvent::Applied {
             id: apply.id,
             failed: Vec::new(),
         });
@@ -223,7 +225,7 @@ impl Python {
     fn begin_cell(&mut self, message: JupyterMessage) {
         if values::reads_large(&code_of(&message)) && !self.arriving.is_empty() {
             self.needs += 1;
-            self.inbox.push_back(ChildEvent::Need {
+            self.inbox.push_back(ProcessEvent::Need {
                 id: self.needs,
                 keys: self.arriving.iter().cloned().collect(),
             });
@@ -295,7 +297,7 @@ impl Python {
                 bytes: 1 << 20,
                 why: "a graph".to_owned(),
             };
-            self.inbox.push_back(ChildEvent::Released(Released {
+            self.inbox.push_back(ProcessEvent::Released(Released {
                 msg_id: id.clone(),
                 took_us: 1,
                 left: if self.left { vec![left] } else { Vec::new() },
@@ -306,7 +308,7 @@ impl Python {
             .into_keys()
             .filter(|name| !self.values.contains_key(name))
             .collect();
-        self.inbox.push_back(ChildEvent::Delta(delta));
+        self.inbox.push_back(ProcessEvent::Delta(delta));
         let status = if touches_in_vain { "error" } else { "ok" };
         self.say(message, Channel::Shell, "execute_reply", &json!({"status": status}));
         self.say(message, Channel::Iopub, "status", &json!({"execution_state": "idle"}));
@@ -318,7 +320,7 @@ impl Python {
         }
         let chunk = BlobId::of(value.as_bytes());
         self.made.push((chunk, value));
-        self.inbox.push_back(ChildEvent::Chunk(chunk));
+        self.inbox.push_back(ProcessEvent::Chunk(chunk));
         let mut group = small(name, "");
         group.buffers.push(Buffer {
             size: 100,
@@ -327,22 +329,24 @@ impl Python {
         group
     }
 
-    pub(super) fn delta(&self, of: Captured, groups: Vec<Group>) -> RawDelta {
-        let own = self.live_pin.then(|| RawPinned {
+    pub(super) fn delta(&self, of: Captured, groups: Vec<Group>) -> Capture {
+        let own = self.live_pin.then(|| ReportedPin {
+            kind: Default::default(),
             name: "pin".to_owned(),
             type_name: "generator".to_owned(),
             why: "it runs".to_owned(),
             home: None,
             cell: None,
         });
-        let inherited = self.pins.iter().filter(|_| !self.live_pin).map(|pin| RawPinned {
+        let inherited = self.pins.iter().filter(|_| !self.live_pin).map(|pin| ReportedPin {
+            kind: Default::default(),
             name: pin.name.clone(),
             type_name: pin.type_name.clone(),
             why: pin.why.clone(),
             home: Some(pin.home.clone()),
             cell: Some(pin.cell),
         });
-        RawDelta {
+        Capture {
             of,
             groups,
             deleted: Vec::new(),
@@ -360,7 +364,7 @@ impl Python {
     ) {
         let header = json!({"msg_id": "x", "msg_type": msg_type});
         let message = JupyterMessage::build(&header, parent.header.clone(), content);
-        self.inbox.push_back(ChildEvent::Message { channel, message });
+        self.inbox.push_back(ProcessEvent::Message { channel, message });
     }
 }
 

@@ -1,6 +1,7 @@
 //! When a session sleeps, and when its replica offers to hibernate.
 
-use nbos_protocol::{CellSeq, ReplicaRequest};
+use nbos_protocol::CellSeq;
+use nbos_protocol::internal::KernelRequest;
 
 use super::solo::Solo;
 use crate::core::{Action, Attendance, Event};
@@ -29,10 +30,10 @@ fn a_session_sleeps_a_minute_after_its_last_cell_and_wakes_for_the_next() {
     rest(&mut kernel, 59, Attendance::Clients);
     assert!(kernel.orders.is_empty(), "the second cell has put the sleep off");
     rest(&mut kernel, 1, Attendance::Clients);
-    assert!(!kernel.core.is_asleep(), "a last pass comes first");
+    assert!(!kernel.core.process.rests(), "a last pass comes first");
     kernel.passes();
     let is_note = |it: &Action| matches!(it, Action::FellAsleep { since, cells: CellSeq(2) } if *since == idle_since);
-    assert!(kernel.core.is_asleep() && kernel.others.iter().any(is_note));
+    assert!(kernel.core.process.rests() && kernel.others.iter().any(is_note));
     kernel.submit("c", 0);
     assert!(kernel.others.iter().any(|it| matches!(it, Action::Woke)));
 }
@@ -57,11 +58,11 @@ fn a_sleeping_replica_hibernates_only_when_it_is_left_alone() {
     kernel.passes();
     assert_eq!(kernel.core.alarm(Attendance::Clients), None);
     assert!(!rest(&mut kernel, 10, Attendance::Traffic));
-    kernel.ask(ReplicaRequest::Cells { since: None });
+    kernel.ask(KernelRequest::Cells { since: None });
     assert!(!rest(&mut kernel, 4, Attendance::None), "a page may be open");
     assert!(rest(&mut kernel, 3, Attendance::None));
     assert!(rest(&mut kernel, 2, Attendance::None), "the offer is repeated");
-    kernel.ask(ReplicaRequest::Cells { since: None });
+    kernel.ask(KernelRequest::Cells { since: None });
     assert!(
         !kernel.core.may_hibernate(Attendance::None),
         "a request has overtaken it"

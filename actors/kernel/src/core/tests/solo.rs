@@ -8,11 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use nbos_gpu::LeaseId;
 use nbos_mesh::{NodeName, Timing};
-use nbos_protocol::{
-    Channel, Code, EventBody, JupyterMessage, KernelId, KernelSpec, Listener, Member, Membership, Origin, Refusal,
-    ReplicaReply, ReplicaRequest,
-};
-use nbos_python::{Captured, ChildEvent, RawDelta};
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest, Specification};
+use nbos_protocol::{Channel, EventBody, JupyterMessage, KernelId, Listener, Member, Membership, Origin};
+use nbos_python::Captured;
+use nbos_python::internal::{Capture, ProcessEvent};
 use serde_json::{Value, json};
 
 use crate::core::{Action, ChildCommand, Core, Event, GpuResiduePolicy, Liveness, Settings, Ticket};
@@ -49,7 +48,7 @@ pub(super) struct Solo {
     /// Actions for which there is no other list here.
     pub(super) others: Vec<Action>,
     /// Answers to all requests so far.
-    pub(super) answers: Vec<ReplicaReply>,
+    pub(super) answers: Vec<KernelReply>,
 }
 
 pub(super) fn settings(sleep_after: Option<Duration>) -> Settings {
@@ -99,7 +98,7 @@ impl Solo {
             KernelId::random(),
             me,
             host,
-            KernelSpec::default(),
+            Specification::default(),
             membership,
             settings(sleep_after),
         );
@@ -129,7 +128,7 @@ impl Solo {
         self.step(Event::Peers(peers.collect::<BTreeMap<_, _>>()));
     }
 
-    pub(super) fn step(&mut self, event: Event) -> Option<ReplicaReply> {
+    pub(super) fn step(&mut self, event: Event) -> Option<KernelReply> {
         let mut answer = None;
         for action in self.core.step(self.now, event) {
             match action {
@@ -199,18 +198,18 @@ impl Solo {
             .collect()
     }
 
-    pub(super) fn ask(&mut self, request: ReplicaRequest) -> Option<ReplicaReply> {
+    pub(super) fn ask(&mut self, request: KernelRequest) -> Option<KernelReply> {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.step(Event::Request { ticket, request })
     }
 
     /// A client sends a cell that needs so many GPUs.
-    pub(super) fn submit(&mut self, id: &str, gpus: u32) -> Option<ReplicaReply> {
+    pub(super) fn submit(&mut self, id: &str, gpus: u32) -> Option<KernelReply> {
         let header = json!({"msg_id": id, "msg_type": "execute_request", "session": "client"});
         let mut message = JupyterMessage::build(&header, Bytes::from_static(b"{}"), &json!({"code": "x"}));
         message.metadata = json!({"nbos": {"gpus": gpus}}).to_string().into();
-        self.ask(ReplicaRequest::Submit {
+        self.ask(KernelRequest::Submit {
             origin: Origin {
                 gateway: NodeName::from("g"),
                 connection: 1,
@@ -222,13 +221,13 @@ impl Solo {
     }
 
     /// The client's gateway says that it is there, and whether it does not know it yet.
-    pub(super) fn listens(&mut self, gateway: &str, is_new: bool) -> Option<ReplicaReply> {
+    pub(super) fn listens(&mut self, gateway: &str, is_new: bool) -> Option<KernelReply> {
         let listener = Listener {
             connection: 1,
             session: "client".to_owned(),
             is_new,
         };
-        self.ask(ReplicaRequest::Subscribe {
+        self.ask(KernelRequest::Subscribe {
             gateway: NodeName::from(gateway),
             listeners: vec![listener],
             seen: None,
@@ -251,12 +250,12 @@ impl Solo {
         }
     }
 
-    pub(super) fn child(&mut self, event: ChildEvent) {
+    pub(super) fn child(&mut self, event: ProcessEvent) {
         self.step(Event::Child(event));
     }
 
     pub(super) fn python_starts(&mut self) {
-        self.child(ChildEvent::Ready { pid: 7 });
+        self.child(ProcessEvent::Ready { pid: 7 });
     }
 
     /// A message of the process with this session id, about a request.
@@ -265,7 +264,7 @@ impl Solo {
         let header = json!({"msg_id": "p", "msg_type": kind, "session": session, "date": date});
         let parent = json!({"msg_id": id, "msg_type": "execute_request", "session": "client"}).to_string();
         let message = JupyterMessage::build(&header, parent.into(), content);
-        self.child(ChildEvent::Message { channel, message });
+        self.child(ProcessEvent::Message { channel, message });
     }
 
     pub(super) fn says_state(&mut self, id: &str, state: &str) {
@@ -280,7 +279,7 @@ impl Solo {
 
     /// The cell's code has ended; its `idle` is yet to come.
     pub(super) fn ends(&mut self, id: &str) {
-        self.child(ChildEvent::Delta(RawDelta {
+        self.child(ProcessEvent::Delta(Capture {
             of: Captured::Cell { msg_id: id.to_owned() },
             groups: Vec::new(),
             deleted: Vec::new(),
@@ -298,7 +297,7 @@ impl Solo {
         });
         assert!(order.is_some(), "no pass was ordered");
         self.orders.clear();
-        self.child(ChildEvent::Delta(RawDelta {
+        self.child(ProcessEvent::Delta(Capture {
             of: Captured::Scrub { order },
             groups: Vec::new(),
             deleted: Vec::new(),
@@ -338,7 +337,7 @@ impl Solo {
     }
 
     /// The ledger answers a request for GPUs.
-    pub(super) fn leased(&mut self, id: &str, result: Result<(), Code>) -> Option<ReplicaReply> {
+    pub(super) fn leased(&mut self, id: &str, result: Result<(), ErrorCode>) -> Option<KernelReply> {
         let result = match result {
             Ok(()) => {
                 self.granted += 1;
@@ -346,7 +345,7 @@ impl Solo {
                 self.lent.push(lease);
                 Ok(lease)
             }
-            Err(code) => Err(Refusal::new(code, "no room")),
+            Err(code) => Err(code.error("no room")),
         };
         let msg_id = id.to_owned();
         self.step(Event::Leased { msg_id, result })

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use nbos_protocol::{Channel, ReplicaReply, ReplicaRequest, Subcode};
+use nbos_protocol::Channel;
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
 use serde_json::json;
 
 use super::solo::Solo;
@@ -42,7 +43,7 @@ fn a_cell_ends_within_its_grace_and_the_next_one_waits_for_the_successor() {
     kernel.node_stops();
     kernel.runs_on(19);
     assert!(!kernel.was_interrupted() && !kernel.core.may_stop());
-    assert_eq!(kernel.said(Subcode::PlannedStop), 1);
+    assert_eq!(kernel.said(ErrorCode::PlannedStop), 1);
     kernel.ends("a");
     kernel.says_state("a", "idle");
     kernel.commit();
@@ -53,8 +54,8 @@ fn a_cell_ends_within_its_grace_and_the_next_one_waits_for_the_successor() {
     kernel.role_goes_to(3);
     assert!(kernel.core.may_stop());
     assert!(matches!(
-        kernel.ask(ReplicaRequest::Handover),
-        Some(ReplicaReply::Refused(_))
+        kernel.ask(KernelRequest::Handover),
+        Some(KernelReply::Refused(_))
     ));
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{ReplicaReply, ReplicaRequest};
+use nbos_protocol::internal::{KernelReply, KernelRequest};
 
 use super::solo::Solo;
 use crate::core::{Action, ChildCommand, Event};
@@ -15,9 +15,9 @@ fn an_executor_that_is_told_of_a_later_epoch_ends_its_cell() {
     kernel.runs("a");
     kernel.orders.clear();
     let epoch = kernel.core.state().epoch();
-    kernel.ask(ReplicaRequest::Superseded { epoch });
+    kernel.ask(KernelRequest::Superseded { epoch });
     assert!(kernel.core.runs_cell(), "that epoch is its own");
-    kernel.ask(ReplicaRequest::Superseded { epoch: epoch.next() });
+    kernel.ask(KernelRequest::Superseded { epoch: epoch.next() });
     assert!(!kernel.core.runs_cell());
     assert!(kernel.orders.iter().any(|order| matches!(order, ChildCommand::Kill)));
 }
@@ -53,12 +53,12 @@ fn a_replica_tells_the_old_executor_who_took_over() {
 fn an_executor_without_a_permit_takes_no_further_cell() {
     let mut kernel = Solo::new();
     kernel.runs("a");
-    assert!(matches!(kernel.submit("b", 0), Some(ReplicaReply::Accepted)));
+    assert!(matches!(kernel.submit("b", 0), Some(KernelReply::Accepted)));
     kernel.now += 10_000_000;
-    assert!(matches!(kernel.submit("c", 0), Some(ReplicaReply::Busy)));
+    assert!(matches!(kernel.submit("c", 0), Some(KernelReply::Busy)));
     for repeated in ["a", "b"] {
-        assert!(matches!(kernel.submit(repeated, 0), Some(ReplicaReply::Accepted)));
+        assert!(matches!(kernel.submit(repeated, 0), Some(KernelReply::Accepted)));
     }
     kernel.commit();
-    assert!(matches!(kernel.submit("c", 0), Some(ReplicaReply::Accepted)));
+    assert!(matches!(kernel.submit("c", 0), Some(KernelReply::Accepted)));
 }

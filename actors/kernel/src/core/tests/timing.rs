@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nbos_mesh::Timing;
-use nbos_protocol::{ReplicaReply, ReplicaRequest, Subcode};
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
 
 use super::solo::Solo;
 use crate::core::{Action, ChildCommand, Event, Liveness};
@@ -85,14 +85,32 @@ fn a_cell_without_a_quorum_is_paused_and_goes_on() {
     kernel.submit("behind", 0);
     kernel.peers(Liveness::Down);
     kernel.wait(3);
-    assert!(!kernel.core.is_paused(), "a hiccup stops nothing");
+    assert!(
+        !kernel
+            .core
+            .lease
+            .is_paused(&kernel.core.members, &kernel.core.turn, kernel.core.step.now),
+        "a hiccup stops nothing"
+    );
     kernel.wait(300);
-    assert!(kernel.core.is_paused() && !kernel.was_killed());
-    assert_eq!(kernel.said(Subcode::HostSilent), 1);
+    assert!(
+        kernel
+            .core
+            .lease
+            .is_paused(&kernel.core.members, &kernel.core.turn, kernel.core.step.now)
+            && !kernel.was_killed()
+    );
+    assert_eq!(kernel.said(ErrorCode::HostSilent), 1);
     kernel.peers(Liveness::Up { incarnation: 1 });
     kernel.commit();
-    assert!(kernel.core.runs_cell() && !kernel.core.is_paused());
-    assert_eq!(kernel.said(Subcode::HostSilent), 2);
+    assert!(
+        kernel.core.runs_cell()
+            && !kernel
+                .core
+                .lease
+                .is_paused(&kernel.core.members, &kernel.core.turn, kernel.core.step.now)
+    );
+    assert_eq!(kernel.said(ErrorCode::HostSilent), 2);
     assert!(kernel.core.turn.has_queue(), "the next cell has waited too");
 }
 
@@ -102,7 +120,7 @@ fn an_interrupt_ends_a_paused_cell_at_once() {
     kernel.runs("a");
     kernel.peers(Liveness::Down);
     kernel.wait(10);
-    kernel.ask(ReplicaRequest::Interrupt);
+    kernel.ask(KernelRequest::Interrupt);
     assert!(kernel.was_killed() && kernel.heard().contains(&"execute_reply a".to_owned()));
     assert!(kernel.said("lost its network") > 0);
 }
@@ -161,10 +179,10 @@ fn an_interrupt_ends_the_wait_but_not_the_permit() {
     kernel.wait(10);
     let told = kernel.listens("g", false);
     assert!(
-        matches!(&told, Some(ReplicaReply::Refused(it)) if it.message.contains("h2 runs this cell") && it.message.contains("590 s")),
+        matches!(&told, Some(KernelReply::Refused(it)) if it.message.contains("h2 runs this cell") && it.message.contains("590 s")),
         "{told:?}"
     );
-    kernel.ask(ReplicaRequest::Interrupt);
+    kernel.ask(KernelRequest::Interrupt);
     assert_eq!(kernel.cuts_after(), (23, AbortReason::Silent));
 }
 
@@ -173,9 +191,9 @@ fn an_executor_that_is_back_in_time_gets_the_interrupt() {
     let mut kernel = Solo::standby();
     kernel.other_renews(36_000, false);
     kernel.executor_is(Liveness::Suspected);
-    kernel.ask(ReplicaRequest::Interrupt);
+    kernel.ask(KernelRequest::Interrupt);
     kernel.executor_is(Liveness::Up { incarnation: 1 });
-    let is_interrupt = |request: &ReplicaRequest| matches!(request, ReplicaRequest::Interrupt);
+    let is_interrupt = |request: &KernelRequest| matches!(request, KernelRequest::Interrupt);
     let is_passed_on =
         |it: &Action| matches!(it, Action::Forward { host, request } if host.as_str() == "h2" && is_interrupt(request));
     assert!(kernel.others.iter().any(is_passed_on) && kernel.proposed.is_empty());

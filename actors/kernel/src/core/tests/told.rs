@@ -1,8 +1,9 @@
 //! What the clients of a kernel are told, message by message.
 
 use nbos_mesh::NodeName;
-use nbos_protocol::{Channel, Code, JupyterMessage, Origin, ReplicaReply, ReplicaRequest};
-use nbos_python::ChildEvent;
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
+use nbos_protocol::{Channel, JupyterMessage, Origin};
+use nbos_python::internal::ProcessEvent;
 use serde_json::{Value, json};
 
 use super::solo::Solo;
@@ -11,7 +12,7 @@ use crate::state::Command;
 
 fn dies(kernel: &mut Solo) {
     let why = "signal: 9 (SIGKILL)\nand much more".to_owned();
-    kernel.child(ChildEvent::Exited { why });
+    kernel.child(ProcessEvent::Exited { why });
 }
 
 /// A front end that hears `restarting` drops the cell in which the reason stands.
@@ -49,7 +50,7 @@ fn a_process_that_dies_between_cells_makes_the_kernel_busy_for_a_while() {
     let id = apply.expect("the session is brought to it");
     assert_eq!(kernel.heard(), [""; 0], "not yet");
     let failed = Vec::new();
-    kernel.child(ChildEvent::Applied { id, failed });
+    kernel.child(ProcessEvent::Applied { id, failed });
     assert_eq!(kernel.heard(), ["idle"]);
 }
 
@@ -94,7 +95,7 @@ fn all_messages_of_a_kernel_have_one_session_until_its_user_restarts_it() {
     };
     let before = sessions(&mut kernel);
     assert_eq!(before.len(), 1, "{before:?}");
-    kernel.ask(ReplicaRequest::Restart);
+    kernel.ask(KernelRequest::Restart);
     kernel.commit();
     kernel.python_starts();
     kernel.submit("b", 0);
@@ -130,7 +131,7 @@ fn a_cell_that_waits_for_gpus_is_busy_once_and_idle_once() {
     let mut kernel = Solo::new();
     kernel.submit("a", 1);
     assert_eq!((kernel.leases, kernel.heard().len()), (1, 0));
-    kernel.leased("a", Err(Code::NoRoomForGpus));
+    kernel.leased("a", Err(ErrorCode::NoRoomForGpus));
     assert_eq!(kernel.heard(), ["busy a"]);
     kernel.leased("a", Ok(()));
     kernel.commit();
@@ -143,8 +144,8 @@ fn a_cell_that_waits_for_gpus_is_busy_once_and_idle_once() {
     assert_eq!(kernel.heard(), ["execute_reply a", "idle a"]);
 
     kernel.submit("b", 1);
-    kernel.leased("b", Err(Code::NoRoomForGpus));
-    kernel.ask(ReplicaRequest::Interrupt);
+    kernel.leased("b", Err(ErrorCode::NoRoomForGpus));
+    kernel.ask(KernelRequest::Interrupt);
     assert_eq!(kernel.heard(), ["busy b", "error b", "execute_reply b", "idle b"]);
     kernel.submit("c", 1);
     kernel.leased("c", Ok(()));
@@ -158,7 +159,7 @@ fn a_cell_that_waits_for_gpus_is_busy_once_and_idle_once() {
 fn what_a_waiting_cell_is_told_is_none_of_its_outputs() {
     let mut kernel = Solo::new();
     kernel.submit("a", 1);
-    kernel.leased("a", Err(Code::NoRoomForGpus));
+    kernel.leased("a", Err(ErrorCode::NoRoomForGpus));
     kernel.wait(20);
     assert!(
         kernel.heard().contains(&"stream a".to_owned()),
@@ -178,7 +179,7 @@ fn what_a_waiting_cell_is_told_is_none_of_its_outputs() {
 fn a_refused_cell_is_busy_before_it_is_idle() {
     let mut kernel = Solo::new();
     kernel.submit("a", 9);
-    kernel.ask(ReplicaRequest::Interrupt);
+    kernel.ask(KernelRequest::Interrupt);
     assert_eq!(kernel.heard(), ["busy a", "error a", "execute_reply a", "idle a"]);
 }
 
@@ -192,14 +193,14 @@ fn an_interrupt_reaches_the_process_when_no_cell_runs() {
     };
     let mut kernel = Solo::new();
     kernel.runs("a");
-    kernel.ask(ReplicaRequest::Interrupt);
+    kernel.ask(KernelRequest::Interrupt);
     assert_eq!(interrupts(&mut kernel), 1);
     kernel.ends("a");
     kernel.says_state("a", "idle");
-    kernel.ask(ReplicaRequest::Interrupt);
+    kernel.ask(KernelRequest::Interrupt);
     assert_eq!(interrupts(&mut kernel), 1, "while the log takes its result");
     kernel.commit();
-    kernel.ask(ReplicaRequest::Interrupt);
+    kernel.ask(KernelRequest::Interrupt);
     assert_eq!(interrupts(&mut kernel), 1, "between cells");
 }
 
@@ -207,7 +208,7 @@ fn an_interrupt_reaches_the_process_when_no_cell_runs() {
 fn the_first_cell_after_a_restart_has_number_one() {
     let mut kernel = Solo::new();
     kernel.has_run("a");
-    kernel.ask(ReplicaRequest::Restart);
+    kernel.ask(KernelRequest::Restart);
     assert!(matches!(*kernel.proposed[0], Command::Restarted(_)));
     kernel.commit();
     kernel.orders.clear();
@@ -282,7 +283,7 @@ fn an_answer_to_a_question_of_the_code_is_passed_on_once() {
     let answer = |id: &str| {
         let header = json!({"msg_id": id, "msg_type": "input_reply", "session": "client"});
         let message = JupyterMessage::build(&header, "{}".into(), &json!({"value": "x"}));
-        ReplicaRequest::Submit {
+        KernelRequest::Submit {
             origin: Origin {
                 gateway: NodeName::from("g"),
                 connection: 1,
@@ -293,7 +294,7 @@ fn an_answer_to_a_question_of_the_code_is_passed_on_once() {
         }
     };
     for id in ["x", "x", "y"] {
-        assert!(matches!(kernel.ask(answer(id)), Some(ReplicaReply::Accepted)));
+        assert!(matches!(kernel.ask(answer(id)), Some(KernelReply::Accepted)));
     }
     let is_answer = |order: &&ChildCommand| {
         matches!(

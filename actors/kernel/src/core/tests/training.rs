@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use nbos_protocol::JupyterMessage;
-use nbos_python::{Captured, ChildEvent, Group};
+use nbos_python::internal::ProcessEvent;
+use nbos_python::{Captured, Group};
 
 use super::python::{Python, code_of};
 use super::values::{self, ITERATIONS, MOMENTS, WEIGHTS};
@@ -83,7 +84,7 @@ impl Python {
         let mut groups = self.capture_unsaved(&training);
         groups.push(point.group());
         let delta = self.delta(Captured::Scrub { order: None }, groups);
-        self.inbox.push_back(ChildEvent::Delta(delta));
+        self.inbox.push_back(ProcessEvent::Delta(delta));
         training.waits = Some(point.need);
         self.training = Some(training);
     }

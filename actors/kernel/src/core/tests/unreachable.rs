@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use nbos_protocol::{Code, ReplicaReply, ReplicaRequest};
-use nbos_python::ChildEvent;
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
+use nbos_python::internal::ProcessEvent;
 
 use super::solo::Solo;
 use crate::core::Liveness;
@@ -18,7 +18,7 @@ fn a_cell_that_cannot_start_is_given_up_and_never_runs_later() {
     kernel.has_run("a");
     kernel.heard();
     kernel.peers(Liveness::Down);
-    assert!(matches!(kernel.submit("b", 0), Some(ReplicaReply::Accepted)));
+    assert!(matches!(kernel.submit("b", 0), Some(KernelReply::Accepted)));
     kernel.wait(MINUTE / 2);
     kernel.submit("c", 0);
     assert_eq!(kernel.heard(), [""; 0], "the hosts may come back");
@@ -38,7 +38,7 @@ fn a_cell_that_cannot_start_is_given_up_and_never_runs_later() {
     );
     let error = String::from_utf8_lossy(&kernel.messages[kernel.messages.len() - 6].content).into_owned();
     assert!(
-        error.contains("KernelUnreachable") && error.contains(Code::KernelUnreachable.as_str()),
+        error.contains("KernelUnreachable") && error.contains(ErrorCode::KernelUnreachable.as_str()),
         "{error}"
     );
 
@@ -70,7 +70,7 @@ fn a_cell_that_was_cut_without_a_majority_says_so_once() {
     kernel.runs("a");
     kernel.heard();
     let why = "killed".to_owned();
-    kernel.child(ChildEvent::Exited { why });
+    kernel.child(ProcessEvent::Exited { why });
     kernel.wait(MINUTE);
     assert_eq!(kernel.heard(), ["error a", "execute_reply a", "idle a"]);
     kernel.submit("b", 0);
@@ -98,15 +98,12 @@ fn a_standby_that_cannot_take_over_takes_no_cells() {
     let mut kernel = Solo::new();
     kernel.role_goes_to(2);
     kernel.python_starts();
-    assert!(matches!(kernel.submit("a", 0), Some(ReplicaReply::Redirect { .. })));
+    assert!(matches!(kernel.submit("a", 0), Some(KernelReply::Redirect { .. })));
     kernel.peers(Liveness::Down);
-    assert!(
-        matches!(kernel.submit("a", 0), Some(ReplicaReply::Accepted)),
-        "it tries"
-    );
+    assert!(matches!(kernel.submit("a", 0), Some(KernelReply::Accepted)), "it tries");
     kernel.wait(MINUTE / 6);
     assert!(
-        matches!(kernel.submit("a", 0), Some(ReplicaReply::Busy)),
+        matches!(kernel.submit("a", 0), Some(KernelReply::Busy)),
         "again, as gateways do"
     );
     kernel.wait(MINUTE);
@@ -121,7 +118,7 @@ fn a_restart_that_failed_does_not_empty_the_session_later() {
     let mut kernel = Solo::new();
     kernel.has_run("a");
     kernel.peers(Liveness::Down);
-    kernel.ask(ReplicaRequest::Restart);
+    kernel.ask(KernelRequest::Restart);
     kernel.wait(MINUTE);
     kernel.peers(Liveness::Up { incarnation: 2 });
     kernel.wait(1);
@@ -135,10 +132,10 @@ fn a_restart_that_waits_follows_the_executor_and_does_not_come_back() {
     let mut kernel = Solo::new();
     kernel.has_run("a");
     kernel.peers(Liveness::Down);
-    kernel.ask(ReplicaRequest::Restart);
+    kernel.ask(KernelRequest::Restart);
     kernel.role_goes_to(2);
     kernel.peers(Liveness::Up { incarnation: 1 });
-    assert!(matches!(kernel.answers.last(), Some(ReplicaReply::Redirect { .. })));
+    assert!(matches!(kernel.answers.last(), Some(KernelReply::Redirect { .. })));
     kernel.commit();
     kernel.role_goes_to(1);
     kernel.commit();

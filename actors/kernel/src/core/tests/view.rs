@@ -79,7 +79,7 @@ impl View {
             "the child differs from the session: {context}"
         );
         assert!(
-            python.arriving.is_empty() || core.process.defer_above == 0 && !core.is_executor(),
+            python.arriving.is_empty() || core.process.defer_above == 0 && !core.log.is_executor(),
             "it had time to arrive: {context}"
         );
     }

@@ -26,10 +26,8 @@ use std::time::Duration;
 
 use nbos_mesh::{NodeName, Timing};
 use nbos_objects::BlobId;
-use nbos_protocol::{
-    Channel, EventBody, HeaderFields, JupyterMessage, Membership, Origin, Refusal, ReplicaReply, ReplicaRequest,
-    Subcode,
-};
+use nbos_protocol::internal::{CodedError, ErrorCode, KernelReply, KernelRequest};
+use nbos_protocol::{Channel, EventBody, HeaderFields, JupyterMessage, Membership, Origin};
 
 use super::values::WORDS;
 use super::view::View;
@@ -197,13 +195,13 @@ impl World {
             let mut redirects = 0;
             loop {
                 match self.submit(target, &id) {
-                    Some(ReplicaReply::Redirect { executor })
+                    Some(KernelReply::Redirect { executor })
                         if redirects < 2 && self.is_reachable(position(&executor)) =>
                     {
                         target = position(&executor);
                         redirects += 1;
                     }
-                    Some(ReplicaReply::Accepted) => break,
+                    Some(KernelReply::Accepted) => break,
                     // No cell is sent ahead of one that was not taken.
                     _ => return,
                 }
@@ -211,14 +209,14 @@ impl World {
         }
     }
 
-    fn submit(&mut self, node: usize, id: &str) -> Option<ReplicaReply> {
+    fn submit(&mut self, node: usize, id: &str) -> Option<KernelReply> {
         let id = &self.id_for(id);
         let made = || {
             let message = request_message(id, &self.codes[id]);
             (message.header_fields().expect("a header"), message)
         };
         let (fields, message) = self.requests.entry(id.to_owned()).or_insert_with(made).clone();
-        let request = ReplicaRequest::Submit {
+        let request = KernelRequest::Submit {
             origin: Origin {
                 gateway: NodeName::from("g"),
                 connection: 1,
@@ -228,13 +226,13 @@ impl World {
             message,
         };
         let reply = self.ask(node, request);
-        if matches!(reply, Some(ReplicaReply::Accepted)) {
+        if matches!(reply, Some(KernelReply::Accepted)) {
             self.note_accepted(id);
         }
         reply
     }
 
-    fn ask(&mut self, node: usize, request: ReplicaRequest) -> Option<ReplicaReply> {
+    fn ask(&mut self, node: usize, request: KernelRequest) -> Option<KernelReply> {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
         let answers = self.step(node, Event::Request { ticket, request });
@@ -251,7 +249,7 @@ impl World {
                 .replica
                 .is_some_and(|replica| self.membership.has(replica))
         {
-            self.ask(node, ReplicaRequest::Handover);
+            self.ask(node, KernelRequest::Handover);
         }
     }
 
@@ -262,7 +260,7 @@ impl World {
             if result.is_ok_and(|lease| self.holds_back(node, &msg_id, lease)) {
                 return;
             }
-            let result = result.map_err(|code| Refusal {
+            let result = result.map_err(|code| CodedError {
                 code,
                 message: "no room".to_owned(),
             });
@@ -299,7 +297,7 @@ impl World {
         self.nodes[node].gpus.others = self.chance.below(most as usize + 1) as u32;
     }
 
-    fn step(&mut self, node: usize, event: Event) -> Vec<(Ticket, ReplicaReply)> {
+    fn step(&mut self, node: usize, event: Event) -> Vec<(Ticket, KernelReply)> {
         if !self.nodes[node].runs() {
             return Vec::new();
         }
@@ -327,25 +325,25 @@ impl World {
                     .counts
                     .note("a process was ended as hung", why.contains("no progress")),
                 Action::TellSuperseded { host, epoch } => {
-                    self.ask_other(node, &host, ReplicaRequest::Superseded { epoch }, 0)
+                    self.ask_other(node, &host, KernelRequest::Superseded { epoch }, 0)
                 }
-                Action::AskHandover { host } => self.ask_other(node, &host, ReplicaRequest::Handover, 0),
-                Action::AskScrub { asked, host, .. } => self.ask_other(node, &host, ReplicaRequest::Scrub, asked),
+                Action::AskHandover { host } => self.ask_other(node, &host, KernelRequest::Handover, 0),
+                Action::AskScrub { asked, host, .. } => self.ask_other(node, &host, KernelRequest::Scrub, asked),
                 Action::AskMove { host, msg_id, lent } => {
-                    self.ask_other(node, &host, ReplicaRequest::BecomeExecutorFor { msg_id, lent }, 0);
+                    self.ask_other(node, &host, KernelRequest::BecomeExecutorFor { msg_id, lent }, 0);
                 }
-                Action::ReserveGpus { host, room, .. } => {
-                    self.ask_other(node, &host, ReplicaRequest::ReserveGpus(room), 0);
+                Action::ReserveGpus { host, request } => {
+                    self.ask_other(node, &host, KernelRequest::ReserveGpus(request), 0);
                 }
-                Action::CancelReservation { host, election } => {
-                    self.ask_other(node, &host, ReplicaRequest::CancelReservation { election }, 0);
+                Action::CancelReservation { host, id } => {
+                    self.ask_other(node, &host, KernelRequest::CancelReservation { request: id }, 0);
                 }
-                Action::AskPlace { host, election } => {
+                Action::AskPlace { host, id } => {
                     let place = self.nodes[position(&host)].gpus.place();
                     self.begin(
                         node,
                         What::Answer {
-                            event: Event::Place { election, host, place },
+                            event: Event::Place { id, host, place },
                         },
                     );
                 }
@@ -360,12 +358,14 @@ impl World {
                 }
                 Action::FellAsleep { since, cells } => {
                     self.nodes[node].slept = Some((since, cells));
-                    self.counts
-                        .note("a witness gave its process up", self.nodes[node].core.is_witness());
+                    self.counts.note(
+                        "a witness gave its process up",
+                        self.nodes[node].core.stopping.is_witness(),
+                    );
                 }
                 Action::Woke => self.nodes[node].slept = None,
                 Action::OfferHibernation => self.check_hibernation(node),
-                Action::LeaveLine => self.nodes[node].gpus.leave_line(),
+                Action::LeaveQueue => self.nodes[node].gpus.leave_line(),
                 Action::ReleaseLease(lease) => self.nodes[node].gpus.release(lease),
                 Action::ConfirmLease(lease) => {
                     if !self.nodes[node].gpus.confirm(lease) {
@@ -383,7 +383,6 @@ impl World {
                 Action::Publish { .. }
                 | Action::Forward { .. }
                 | Action::StopStoring
-                | Action::Reply { .. }
                 | Action::Hold { .. }
                 | Action::Pack { .. }
                 | Action::Gather { .. }
@@ -397,8 +396,7 @@ impl World {
             }
         }
         for (ticket, reply) in &answers {
-            let is_late =
-                matches!(reply, ReplicaReply::Refused(refusal) if refusal.subcode() == Some(Subcode::SessionLoading));
+            let is_late = matches!(reply, KernelReply::Refused(refusal) if refusal.code == ErrorCode::SessionLoading);
             self.counts.note("a hand-over timed out", is_late);
             self.answered(*ticket, Some(reply.clone()));
         }

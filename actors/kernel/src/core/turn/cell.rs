@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use nbos_mesh::NodeName;
-use nbos_protocol::{CellOutput, CellSeq, JupyterMessage, Origin, Refusal, RequestMeta};
-use nbos_python::{Group, RawDelta};
+use nbos_protocol::internal::CodedError;
+use nbos_protocol::{CellOutput, CellSeq, JupyterMessage, Origin, RequestMeta};
+use nbos_python::Group;
+use nbos_python::internal::Capture;
 
 use super::Queued;
 use super::outputs::Outputs;
@@ -83,7 +85,7 @@ pub(in crate::core) struct Cell {
     /// Its client was told how it ends before the log took that.
     told_end: bool,
     /// Its change could not be stored.
-    not_stored: Option<Refusal>,
+    not_stored: Option<CodedError>,
     /// An interrupt arrived before the code ran.
     interrupt_at_start: bool,
     /// Why this replica has ended its process.
@@ -99,7 +101,7 @@ pub(in crate::core) struct Cell {
 struct End {
     reply: Option<JupyterMessage>,
     idle: Option<JupyterMessage>,
-    delta: Option<RawDelta>,
+    delta: Option<Capture>,
     /// When the delta came, among all changes.
     arrival: Option<Arrival>,
     /// When the shim was last heard of.
@@ -107,7 +109,7 @@ struct End {
     /// A chunk of the change waits for a disk that is full or stands still.
     stalled: bool,
     /// The change that follows the cell's end to the log.
-    postponed: Option<RawDelta>,
+    postponed: Option<Capture>,
 }
 
 /// The cell's wait for its chunks, as its user sees it.
@@ -133,7 +135,7 @@ pub(in crate::core) enum Missing {
 pub(in crate::core) struct Finished {
     pub(in crate::core) reply: JupyterMessage,
     pub(in crate::core) outputs: Vec<NumberedOutput>,
-    pub(in crate::core) delta: RawDelta,
+    pub(in crate::core) delta: Capture,
 }
 
 impl Cell {
@@ -284,7 +286,7 @@ impl Cell {
     }
 
     /// The process has captured what the cell changed.
-    pub(in crate::core) fn hear_change(&mut self, arrival: Arrival, delta: RawDelta, now: Micros) {
+    pub(in crate::core) fn hear_change(&mut self, arrival: Arrival, delta: Capture, now: Micros) {
         self.end.delta = Some(delta);
         self.end.arrival = Some(arrival);
         self.hear_chunk(now);
@@ -313,21 +315,16 @@ impl Cell {
     }
 
     /// What the process should have said by now.
-    pub(in crate::core) fn lacks(&self, now: Micros) -> Option<Missing> {
+    pub(in crate::core) fn lacks(&self, step: &mut Step) -> Option<Missing> {
         if !self.is_running() {
             return None;
         }
-        let silent = now.saturating_sub(self.end.heard);
-        let End {
-            reply,
-            idle,
-            delta,
-            stalled,
-            ..
-        } = &self.end;
-        match (reply, idle, delta) {
-            (_, Some(_), None) if !stalled && silent > DELTA_DEADLINE_US => Some(Missing::Change),
-            (Some(_), None, Some(_)) if silent > IDLE_DEADLINE_US => Some(Missing::Idle),
+        let end = &self.end;
+        match (&end.reply, &end.idle, &end.delta) {
+            (_, Some(_), None) if !end.stalled && step.reached(end.heard + DELTA_DEADLINE_US + 1) => {
+                Some(Missing::Change)
+            }
+            (Some(_), None, Some(_)) if step.reached(end.heard + IDLE_DEADLINE_US + 1) => Some(Missing::Idle),
             _ => None,
         }
     }
@@ -337,7 +334,7 @@ impl Cell {
         self.end.delta.as_ref().map_or(&[], |delta| &delta.groups)
     }
 
-    pub(in crate::core) fn delta(&self) -> Option<&RawDelta> {
+    pub(in crate::core) fn delta(&self) -> Option<&Capture> {
         self.end.delta.as_ref()
     }
 
@@ -358,11 +355,11 @@ impl Cell {
     }
 
     /// The cell ends without this change.
-    pub(in crate::core) fn postpone(&mut self, delta: RawDelta) {
+    pub(in crate::core) fn postpone(&mut self, delta: Capture) {
         self.end.postponed = Some(delta);
     }
 
-    pub(in crate::core) fn postponed(&self) -> Option<&RawDelta> {
+    pub(in crate::core) fn postponed(&self) -> Option<&Capture> {
         self.end.postponed.as_ref()
     }
 
@@ -375,12 +372,12 @@ impl Cell {
     }
 
     /// Its change cannot be made safe: the session stays as before.
-    pub(in crate::core) fn fail_to_store(&mut self, failure: Refusal) {
+    pub(in crate::core) fn fail_to_store(&mut self, failure: CodedError) {
         self.not_stored = Some(failure);
     }
 
     /// Why its change could not be stored.
-    pub(in crate::core) fn not_stored(&self) -> Option<&Refusal> {
+    pub(in crate::core) fn not_stored(&self) -> Option<&CodedError> {
         self.not_stored.as_ref()
     }
 

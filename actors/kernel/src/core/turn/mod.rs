@@ -10,10 +10,12 @@ use std::collections::VecDeque;
 
 use nbos_protocol::{CellSeq, JupyterMessage, Origin, RequestMeta};
 
-use super::{Arrival, Micros};
+use super::{Arrival, Log, Micros, Step};
+use crate::state::Asker;
+use failures::Failures;
 
 pub(super) use cell::{Cell, Finished, Missing, Phase};
-pub(super) use failures::Failures;
+pub(super) use failures::stops_queue;
 
 /// Cells waiting at one executor. A front end's "run all" sends a few hundred at most.
 const MAX_QUEUED_CELLS: usize = 1_000;
@@ -26,6 +28,7 @@ pub(super) struct Turn {
     cell: Option<Cell>,
     queue: VecDeque<Queued>,
     queue_bytes: usize,
+    failures: Failures,
     /// No cell starts before: another replica is to become the executor.
     yield_until: Micros,
     /// Another replica has heard that the log has all that this process holds, and may act on that until this time.
@@ -187,12 +190,12 @@ impl Turn {
         self.next_if(|_| true)
     }
 
-    /// The next cell in the queue, if it has waited since this time or longer.
-    pub(super) fn take_next_before(&mut self, time: Micros) -> Option<Queued> {
-        self.next_if(|queued| queued.since <= time)
+    /// The next cell in the queue, if it has waited for so long.
+    pub(super) fn take_next_after(&mut self, wait: Micros, step: &mut Step) -> Option<Queued> {
+        self.next_if(|queued| step.reached(queued.since + wait))
     }
 
-    pub(super) fn next_if(&mut self, is_it: impl Fn(&Queued) -> bool) -> Option<Queued> {
+    pub(super) fn next_if(&mut self, is_it: impl FnOnce(&Queued) -> bool) -> Option<Queued> {
         let queued = self.queue.pop_front_if(|queued| is_it(queued))?;
         self.queue_bytes -= queued.message.size();
         Some(queued)
@@ -234,8 +237,39 @@ impl Turn {
         self.promise_until(0);
     }
 
+    /// A cell at hand needs regular ticks, because its deadlines do not count a standstill of this host.
+    pub(super) fn name_deadlines(&self, step: &mut Step) {
+        step.wake_at(self.yield_until);
+        step.wake_at(self.promised_until);
+        if self.cell.is_some() {
+            step.watch();
+        }
+    }
+
     /// Whether no cell may start now.
     pub(super) fn yields(&self, now: Micros) -> bool {
         now < self.yield_until
+    }
+
+    /// The end of such a cell is on its way to the log, and no find may be proposed on the version before it.
+    pub(super) fn is_finishing_early(&self) -> bool {
+        let is_it = |cell: &Cell| matches!(cell.phase(), Phase::Committing { .. }) && cell.postponed().is_some();
+        self.cell().is_some_and(is_it)
+    }
+
+    pub(super) fn enter(&mut self, phase: Phase, now: Micros) {
+        if let Some(cell) = self.cell_mut() {
+            cell.enter(phase, now);
+        }
+    }
+
+    /// The cell that runs by the log is the one at hand.
+    pub(super) fn has_logged_cell(&self, log: &Log) -> bool {
+        let running = log.state().running().map(|running| running.msg_id.as_str());
+        running.is_some() && running == self.cell().map(Cell::msg_id)
+    }
+
+    pub(super) fn asker(&self) -> Option<Asker> {
+        Asker::of(self.cell()?.message())
     }
 }

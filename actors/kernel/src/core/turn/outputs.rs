@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use nbos_protocol::JupyterMessage;
+use nbos_protocol::internal::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::state::NumberedOutput;
@@ -19,8 +20,12 @@ const HEAD_BYTES: usize = KEPT_BYTES / 4;
 /// A text of this size is joined with no other: each joining reads and writes all of it.
 const JOINED_BYTES: usize = 4 << 10;
 
-const GAP: &str =
-    "\n[NB0515] output lost: the kernel keeps only the beginning and the end of what this cell has shown\n";
+fn gap_notice() -> String {
+    format!(
+        "\n[{}] output lost: the kernel keeps only the beginning and the end of what this cell has shown\n",
+        ErrorCode::OutputLost
+    )
+}
 
 #[derive(Default)]
 pub(super) struct Outputs {
@@ -139,7 +144,7 @@ impl Outputs {
         if *kind != Kind::Gap {
             overflow.push(output.message.clone());
             self.bytes -= output.message.size();
-            (*kind, *output) = (Kind::Gap, NumberedOutput::gap(&output.message, GAP));
+            (*kind, *output) = (Kind::Gap, NumberedOutput::gap(&output.message, &gap_notice()));
             self.bytes += output.message.size();
         }
         while self.bytes > KEPT_BYTES
@@ -274,7 +279,7 @@ mod tests {
             let much = std::iter::repeat_n(print(&"x".repeat(size)), count);
             let all = kept([print("first")].into_iter().chain(much).chain([print("last")]));
             assert!(!NumberedOutput::are_whole(&all));
-            assert_eq!(text(&all).replace('x', ""), format!("first{GAP}last"));
+            assert_eq!(text(&all).replace('x', ""), format!("first{}last", gap_notice()));
         }
     }
 }

@@ -3,13 +3,15 @@
 use bytes::Bytes;
 use nbos_mesh::NodeName;
 use nbos_protocol::{CellSeq, JupyterMessage, Origin};
-use nbos_python::{Captured, RawDelta};
+use nbos_python::Captured;
+use nbos_python::internal::Capture;
 use serde_json::json;
 
 use super::{Cell, MAX_QUEUED_CELLS, Missing, Phase, Turn};
 use crate::core::Micros;
 use crate::core::event::Arrival;
 use crate::core::gpus::Needs;
+use crate::core::tests::step_at;
 
 const SEQ: CellSeq = CellSeq(1);
 
@@ -40,8 +42,8 @@ fn running() -> Cell {
     cell
 }
 
-fn change() -> RawDelta {
-    RawDelta {
+fn change() -> Capture {
+    Capture {
         of: Captured::Cell { msg_id: "a".to_owned() },
         groups: Vec::new(),
         deleted: Vec::new(),
@@ -70,7 +72,10 @@ fn a_cell_that_is_tried_again_comes_before_the_others() {
     submit(&mut turn, "b", 1);
     let first = turn.take_next().expect("two wait");
     turn.requeue(Cell::new(first, Needs::asked(0), 0), 5);
-    assert!(turn.take_next_before(4).is_none(), "its wait begins anew");
+    assert!(
+        turn.take_next_after(0, &mut step_at(4)).is_none(),
+        "its wait begins anew"
+    );
     assert_eq!(turn.take_next().expect("two wait").msg_id, "a");
 }
 
@@ -102,16 +107,16 @@ fn a_cell_is_complete_when_its_process_has_said_all_three_things() {
 #[test]
 fn a_process_that_falls_silent_at_the_end_of_a_cell_is_not_waited_for() {
     let mut cell = running();
-    assert_eq!(cell.lacks(MINUTE), None, "its code may run for days");
+    assert_eq!(cell.lacks(&mut step_at(MINUTE)), None, "its code may run for days");
     cell.hear_idle(message());
     cell.stall();
-    assert_eq!(cell.lacks(MINUTE), None, "a disk is full");
+    assert_eq!(cell.lacks(&mut step_at(MINUTE)), None, "a disk is full");
     cell.hear_chunk(MINUTE);
-    assert_eq!(cell.lacks(MINUTE), None);
-    assert_eq!(cell.lacks(2 * MINUTE), Some(Missing::Change));
+    assert_eq!(cell.lacks(&mut step_at(MINUTE)), None);
+    assert_eq!(cell.lacks(&mut step_at(2 * MINUTE)), Some(Missing::Change));
 
     let mut cell = running();
     cell.hear_change(Arrival(1), change(), 0);
     cell.hear_reply(message(), 0);
-    assert_eq!(cell.lacks(MINUTE), Some(Missing::Idle));
+    assert_eq!(cell.lacks(&mut step_at(MINUTE)), Some(Missing::Idle));
 }

@@ -140,7 +140,7 @@ impl Cuda {
     /// Gives the core the lease that was held back.
     pub(in crate::replica) fn grant(&mut self, leases: &Leases) -> Option<Event> {
         let (msg_id, lease) = self.held_back.take()?;
-        let is_over = || ErrorCode::LeaseOver.refusal("the lease ended before the process was on its GPUs");
+        let is_over = || ErrorCode::LeaseOver.error("the lease ended before the process was on its GPUs");
         let result = leases.lent(lease).map(|_| lease).ok_or_else(is_over);
         Some(Event::Leased { msg_id, result })
     }

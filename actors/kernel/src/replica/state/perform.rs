@@ -2,7 +2,7 @@
 //! beside the actor and comes back as an event.
 
 use nbos_gpu::Terms;
-use nbos_protocol::internal::{GpuRequest, KernelReply, KernelRequest};
+use nbos_protocol::internal::{KernelReply, KernelRequest};
 use nbos_python::internal::{ProcessHandle, ShimOrder};
 
 use super::State;
@@ -19,8 +19,8 @@ impl State {
             Action::OfferLeadership { to } => self.log.offer_leadership(cx, to),
 
             Action::Spill { gap, outputs } => self.clients.spill.add(&cx.services.spill, &gap, &outputs),
-            Action::Answer { ticket, reply } => self.clients.answer(ticket, reply.into()),
-            Action::Reply { ticket, reply } => self.clients.answer(ticket, reply.into()),
+            Action::Answer { ticket, reply } => self.clients.answer(ticket, reply),
+
             Action::Subscribe {
                 ticket,
                 gateway,
@@ -60,20 +60,14 @@ impl State {
             }
             Action::AskMove { host, msg_id, lent } => peers::ask_move(cx, host, msg_id, lent),
             Action::AskHandover { host } => peers::ask_handover(cx, host),
-            Action::Forward { host, request } => peers::tell(cx, host, (*request).into()),
+            Action::Forward { host, request } => peers::tell(cx, host, *request),
             Action::TellSuperseded { host, epoch } => peers::tell(cx, host, KernelRequest::Superseded { epoch }),
 
-            Action::ReserveGpus { host, room, kind } => {
-                let mut request = GpuRequest::from(room);
-                request.wish.kind = kind;
-                peers::ask_gpus(cx, host, request);
+            Action::ReserveGpus { host, request } => peers::ask_gpus(cx, host, request),
+            Action::CancelReservation { host, id } => {
+                peers::tell(cx, host, KernelRequest::CancelReservation { request: id })
             }
-            // Should this fail, what is held there ends by itself.
-            Action::CancelReservation { host, election } => {
-                let request = election.into();
-                peers::tell(cx, host, KernelRequest::CancelReservation { request });
-            }
-            Action::AskPlace { host, election } => peers::ask_place(cx, host, election.into()),
+            Action::AskPlace { host, id } => peers::ask_place(cx, host, id),
             Action::AskRelocation { wish, waited } => supply::ask_relocation(cx, &wish, waited),
             Action::Lease {
                 msg_id,
@@ -85,7 +79,7 @@ impl State {
                 let candidates = self.cuda.candidates(cx, core, wish);
                 self.leases.ask(cx, core, msg_id, candidates, within, terms);
             }
-            Action::LeaveLine => self.leases.leave_queue(),
+            Action::LeaveQueue => self.leases.leave_queue(),
             Action::ConfirmLease(lease) => self.leases.confirm(cx, lease),
             Action::ReleaseLease(lease) => self.leases.release(lease, |lent| self.cuda.stays_on(cx, process, lent)),
 
@@ -123,7 +117,7 @@ impl State {
             }
             ChildCommand::Send { channel, message } => self.directory.send(cx, process, channel, message),
             ChildCommand::Apply(update) => {
-                let mut update = (*update).into();
+                let mut update = *update;
                 self.directory.add_rename(cx, process, &mut update);
                 process.apply(cx, core, chunks.clone(), self.directory.files(cx), update);
             }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use nbos_mesh::internal::Caller;
 use nbos_mesh::{Delivery, codec};
-use nbos_protocol::SessionRequest;
 use nbos_protocol::internal::{KernelReply, KernelRequest};
 use nbos_supervision::SpawnTask;
 
@@ -50,15 +49,8 @@ impl State {
                 let (place, myself) = (leases::place(&self.cx), &self.cx.myself);
                 myself.spawn_task(async move { caller.answer(KernelReply::Place(place.await)) });
             }
-            KernelRequest::History => caller.answer(self.core.view(&SessionRequest::History).into()),
-            KernelRequest::Variables(query) => caller.answer(self.core.view(&SessionRequest::Variables(query)).into()),
-            KernelRequest::Gaps { at } => {
-                let gaps = self.core.view_gaps(at.as_deref());
-                caller.answer(gaps.map_or_else(Into::into, KernelReply::Gaps));
-            }
-            KernelRequest::Image { at } => {
-                let ticket = self.clients.ticket(caller);
-                self.step(Event::Read { ticket, at });
+            KernelRequest::History | KernelRequest::Variables(_) | KernelRequest::Gaps { .. } => {
+                caller.answer(self.core.view(&request))
             }
             KernelRequest::Seed { image, from, is_asleep } => match codec::decode(&image) {
                 Ok(image) => {
@@ -67,10 +59,6 @@ impl State {
                 }
                 Err(error) => caller.refuse_unreadable(&error),
             },
-            KernelRequest::ReserveGpus(gpus) => {
-                let (ticket, kind, room) = (self.clients.ticket(caller), gpus.wish.kind.clone(), gpus.into());
-                self.step(Event::Reserve { ticket, room, kind });
-            }
             request => {
                 // A gateway that submits a cell wants its outputs, from the first one on, wherever the cell runs.
                 let origins = match &request {
@@ -81,7 +69,6 @@ impl State {
                 for origin in origins {
                     self.clients.outbox.subscribe(now(), &origin.gateway, None, None);
                 }
-                let Ok(request) = request.try_into() else { return };
                 let ticket = self.clients.ticket(caller);
                 self.step(Event::Request { ticket, request });
             }

@@ -6,8 +6,7 @@ use std::time::Duration;
 use nbos_mesh::NodeName;
 use nbos_mesh::internal::Caller;
 use nbos_objects::{BlobId, Chunks, Error, FetchPriority, Image, Objects, Peers};
-use nbos_protocol::Refusal;
-use nbos_protocol::internal::{ADMIN, Coded, ErrorCode, KernelReply};
+use nbos_protocol::internal::{ADMIN, Coded, CodedError, ErrorCode, KernelReply};
 use nbos_supervision::ScopedTask;
 
 use super::Storage;
@@ -85,14 +84,15 @@ impl Storage {
                 meter.may_store(person, kernel, bytes).await?;
             }
             fetch(&objects, &chunks, &from).await?;
-            here.settle(&chunks, quota_bytes.unwrap_or_default(), |_waits| ()).await
+            let bytes = quota_bytes.unwrap_or_default();
+            Ok(here.settle(&chunks, bytes, |_waits| ()).await?)
         };
         let task = cx.pipe(async move { Event::Gathered(gathering.await) });
         self.gathering = Some((hold, ScopedTask::new(task)));
     }
 }
 
-async fn fetch(objects: &Objects, chunks: &[BlobId], from: &[NodeName]) -> Result<(), Refusal> {
+async fn fetch(objects: &Objects, chunks: &[BlobId], from: &[NodeName]) -> Result<(), CodedError> {
     loop {
         let has_moved = AtomicBool::new(false);
         let note = |bytes| has_moved.store(bytes > 0, Ordering::Relaxed);
@@ -100,9 +100,9 @@ async fn fetch(objects: &Objects, chunks: &[BlobId], from: &[NodeName]) -> Resul
             Ok(()) => return Ok(()),
             Err(Error::Late { .. }) if has_moved.load(Ordering::Relaxed) => {}
             Err(Error::NotFound(_) | Error::Late { .. }) => {
-                return Err(ErrorCode::OriginGone.refusal("the hosts that had the session's data no longer give it"));
+                return Err(ErrorCode::OriginGone.error("the hosts that had the session's data no longer give it"));
             }
-            Err(error) => return Err(error.refusal()),
+            Err(error) => return Err(error.coded()),
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use nbos_protocol::internal::{Gaps, Unfinished};
-use nbos_protocol::{Pinned, Version};
+use nbos_protocol::Version;
+use nbos_protocol::internal::{Gaps, Pin, Unfinished};
 use nbos_python::Group;
 
 use super::Entry;
@@ -39,7 +39,7 @@ pub(super) enum Lifetime {
 pub(crate) struct Contents<'a> {
     /// In the order in which a fresh process applies them.
     pub groups: Vec<&'a Group>,
-    pub pinned: &'a [Pinned],
+    pub pinned: &'a [Pin],
     pub execution_count: u64,
     pub unfinished: Option<Unfinished>,
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use nbos_objects::BlobId;
-use nbos_protocol::internal::Gaps;
-use nbos_protocol::{Pinned, Version};
+use nbos_protocol::Version;
+use nbos_protocol::internal::{Gaps, Pin, PinKind};
 use nbos_python::{Group, about};
 use serde::Serialize;
 
@@ -214,22 +214,22 @@ impl KernelState {
 }
 
 /// The pinned variables after a checkout, the names of those whose objects live on, and the names of those whose objects have ended.
-fn pinned_after(now: &[Pinned], then: &[Pinned], is_fresh: bool) -> (Vec<Pinned>, Vec<String>, Vec<String>) {
+fn pinned_after(now: &[Pin], then: &[Pin], is_fresh: bool) -> (Vec<Pin>, Vec<String>, Vec<String>) {
     let (mut pinned, mut kept, mut lost) = (Vec::new(), Vec::new(), Vec::new());
     for old in then.iter().filter(|old| !old.is_file()) {
-        let is_same = |it: &&Pinned| it.name == old.name && it.cell == old.cell && it.type_name == old.type_name;
+        let is_same = |it: &&Pin| it.name == old.name && it.cell == old.cell && it.type_name == old.type_name;
         let alive = now.iter().find(is_same).filter(|it| !is_fresh && !it.home.is_empty());
         if old.keeps_process_on(&old.home) {
             let names = if alive.is_some() { &mut kept } else { &mut lost };
             names.push(old.name.clone());
         }
-        pinned.push(alive.cloned().unwrap_or_else(|| Pinned {
+        pinned.push(alive.cloned().unwrap_or_else(|| Pin {
             home: String::new(),
             ..old.clone()
         }));
     }
     // State inside a library is no variable, and so is not deleted.
-    let of_libraries = now.iter().filter(|it| !is_fresh && !is_variable(it) && !it.is_file());
+    let of_libraries = now.iter().filter(|it| !is_fresh && it.kind == PinKind::Library);
     for new in of_libraries.filter(|new| then.iter().all(|old| old.name != new.name)) {
         kept.push(new.name.clone());
         pinned.push(new.clone());
@@ -271,9 +271,8 @@ fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     names.into_iter().map(str::to_owned).collect()
 }
 
-/// Files are listed as `./PATH`, and the state of a library as `LIBRARY.*`.
-fn is_variable(pinned: &Pinned) -> bool {
-    !pinned.name.contains('.')
+fn is_variable(pinned: &Pin) -> bool {
+    matches!(pinned.kind, PinKind::Object | PinKind::Autograd)
 }
 
 /// IPython keeps the value that cell 7 has shown as `_7`.

@@ -17,8 +17,8 @@ mod trim;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{Pinned, Refusal, Version};
+use nbos_protocol::Version;
+use nbos_protocol::internal::{CodedError, ErrorCode, Pin};
 use serde::{Deserialize, Serialize};
 
 use super::manifest::Entry;
@@ -91,7 +91,7 @@ impl History {
     }
 
     /// Reads a point as people write it: the name of a mark, `v12`, or the number of the cell that followed it.
-    pub(crate) fn find(&self, text: &str) -> Result<Version, Refusal> {
+    pub(crate) fn find(&self, text: &str) -> Result<Version, CodedError> {
         let before_cell = || {
             let number = text.parse().ok()?;
             let is_it = |point: &Point| matches!(&point.cause, Cause::Cell(cell) if cell.number == Some(number));
@@ -103,12 +103,12 @@ impl History {
         let found = self.marks.get(text).copied().or(by_name).or_else(before_cell);
         found.ok_or_else(|| {
             let why = format!("the history has no point {text:.80}; `%timeline` lists its points");
-            ErrorCode::PointUnknown.refusal(why)
+            ErrorCode::PointUnknown.error(why)
         })
     }
 
     /// Keeps the present state, which has this version, as the one before a cell or a restart.
-    pub(super) fn add(&mut self, version: Version, new: &NewPoint, pinned: &[Pinned]) {
+    pub(super) fn add(&mut self, version: Version, new: &NewPoint, pinned: &[Pin]) {
         self.trim(new.keep_from);
         self.insert(version, new.cause.clone(), new.at, pinned);
         self.head = Some(version);
@@ -156,7 +156,7 @@ impl History {
     }
 
     /// A cell that was cut has made no version, so the next point may be the same one.
-    fn insert(&mut self, version: Version, cause: Cause, at: u64, pinned: &[Pinned]) {
+    fn insert(&mut self, version: Version, cause: Cause, at: u64, pinned: &[Pin]) {
         if let Some(point) = self.points.get_mut(&version) {
             (point.cause, point.at) = (cause, at);
             return;

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use nbos_protocol::{Pinned, Version};
+use nbos_protocol::Version;
+use nbos_protocol::internal::Pin;
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, Size};
@@ -14,7 +15,7 @@ pub(crate) struct Point {
     pub at: u64,
     /// The point that this state comes from.
     pub parent: Option<Version>,
-    pub pinned: Vec<Pinned>,
+    pub pinned: Vec<Pin>,
     /// The session's size then.
     pub size: Size,
     pub(super) era: u64,
@@ -65,7 +66,7 @@ impl Point {
 
     /// The bytes of its list of pinned variables. All else of a point is short.
     pub(super) fn weight(&self) -> u64 {
-        let weight = |pinned: &Pinned| (pinned.name.len() + pinned.type_name.len() + pinned.why.len()) as u64;
+        let weight = |pinned: &Pin| (pinned.name.len() + pinned.type_name.len() + pinned.why.len()) as u64;
         self.pinned.iter().map(weight).sum()
     }
 }

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use nbos_protocol::CellSeq;
-use nbos_python::{Group, RawDelta};
+use nbos_python::Group;
+use nbos_python::internal::Capture;
 
 use super::{Find, Passes, Stage};
-use crate::core::{Arrival, Micros};
+use crate::core::turn::Cell;
+use crate::core::{Arrival, Log, Micros};
 use crate::state::{Behind, Delta, KernelState, Record, SavePoint, Written};
 
 /// A cell waits for the log when so many bytes that travel in its entries wait already. A command may have eight times as many.
@@ -37,7 +39,7 @@ impl Passes {
     }
 
     /// The log has taken the end of the cell that made this change. A void change is dropped, so that the record names the cell as lost.
-    pub(in crate::core) fn postpone(&mut self, arrival: Arrival, delta: RawDelta) {
+    pub(in crate::core) fn postpone(&mut self, arrival: Arrival, delta: Capture) {
         if self.is_cell_void {
             return;
         }
@@ -90,7 +92,7 @@ impl Passes {
     }
 
     /// The record for the cell at this position, whose change is postponed.
-    pub(in crate::core) fn behind(&self, seq: CellSeq, delta: &RawDelta, state: &KernelState) -> Behind {
+    pub(in crate::core) fn behind(&self, seq: CellSeq, delta: &Capture, state: &KernelState) -> Behind {
         let before = Behind::of(state).filter(|_| self.have_postponed());
         let newest = delta.execution_count.saturating_sub(1);
         let (safe, authors) = before.map_or_else(|| (newest.saturating_sub(1), Vec::new()), |it| (it.safe, it.authors));
@@ -101,6 +103,18 @@ impl Passes {
             authors,
         }
     }
+
+    /// The log has taken the end of this cell.
+    pub(in crate::core) fn send_postponed(&mut self, cell: &Cell) {
+        if let Some((arrival, delta)) = cell.arrival().zip(cell.postponed()) {
+            self.postpone(arrival, Capture::clone(delta));
+        }
+    }
+
+    /// The cells whose changes the log will never get.
+    pub(in crate::core) fn lost_cells(&self, log: &Log) -> Option<Behind> {
+        Behind::of(log.state()).filter(|_| !self.have_postponed())
+    }
 }
 
 impl Find {
@@ -110,7 +124,7 @@ impl Find {
 }
 
 /// One change with the effect that both have in turn.
-fn join(mut earlier: RawDelta, mut later: RawDelta) -> RawDelta {
+fn join(mut earlier: Capture, mut later: Capture) -> Capture {
     fn names(group: &Group) -> impl Iterator<Item = &String> {
         group.names.iter().chain([&group.key])
     }
@@ -124,7 +138,7 @@ fn join(mut earlier: RawDelta, mut later: RawDelta) -> RawDelta {
     earlier.deleted.retain(|name| !later.deleted.contains(name));
     earlier.groups.append(&mut later.groups);
     earlier.deleted.append(&mut later.deleted);
-    RawDelta {
+    Capture {
         groups: earlier.groups,
         deleted: earlier.deleted,
         ..later

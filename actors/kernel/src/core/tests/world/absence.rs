@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nbos_protocol::ReplicaReply;
+use nbos_protocol::internal::KernelReply;
 
 use super::{HOSTS, World};
 use crate::state::Command;
@@ -23,7 +23,7 @@ impl World {
             self.tick(node);
         }
         for id in self.pending.clone() {
-            if !self.has_begun(&id) && matches!(self.submit(node, &id), Some(ReplicaReply::Busy)) {
+            if !self.has_begun(&id) && matches!(self.submit(node, &id), Some(KernelReply::Busy)) {
                 self.pending.retain(|pending| *pending != id);
                 self.replies.insert(id, "error".to_owned());
                 self.counts.note("no replica took a cell", true);

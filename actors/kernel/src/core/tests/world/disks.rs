@@ -10,7 +10,8 @@ use nbos_objects::decisions::{
     self, Age, Dependents, FetchPlan, Followers, Has, Holder, Holds, Level, Outcomes, PushQueue, Rank, Source, Step,
 };
 use nbos_objects::{BlobId, Census, MAX_CHUNK, SWEEP_GRACE, Sweep};
-use nbos_protocol::{Code, KernelId, Member, Refusal, Version};
+use nbos_protocol::internal::{CodedError, ErrorCode};
+use nbos_protocol::{KernelId, Member, Version};
 
 use super::hosts::What;
 use super::{Bug, HOSTS, World, position};
@@ -68,8 +69,8 @@ impl Transfers {
     }
 }
 
-pub(super) fn no_room() -> Refusal {
-    Refusal::new(Code::ChunkDiskFull, "full")
+pub(super) fn no_room() -> CodedError {
+    ErrorCode::ChunkDiskFull.error("full")
 }
 
 impl World {

@@ -1,8 +1,8 @@
 //! NVIDIA's driver, which takes a process off its GPUs and brings it back, and the part of the shell that waits for it.
 
 use nbos_gpu::LeaseId;
-use nbos_protocol::{Code, Refusal};
-use nbos_python::ChildEvent;
+use nbos_protocol::internal::ErrorCode;
+use nbos_python::internal::ProcessEvent;
 
 use super::World;
 use crate::core::tests::python::Place;
@@ -35,7 +35,7 @@ impl World {
         if gpus > 0 && !std::mem::replace(&mut python.has_started_cuda, true) {
             let shown = (0..gpus).map(|gpu| gpu.to_string()).collect();
             python.used = true;
-            python.inbox.push_back(ChildEvent::Cuda { shown });
+            python.inbox.push_back(ProcessEvent::Cuda { shown });
         }
     }
 
@@ -87,7 +87,7 @@ impl World {
             return false;
         };
         let result = match self.nodes[node].gpus.lent_by(lease) {
-            0 => Err(Refusal::new(Code::LeaseOver, "the lease has ended")),
+            0 => Err(ErrorCode::LeaseOver.error("the lease has ended")),
             _ => Ok(lease),
         };
         self.step(node, Event::Leased { msg_id, result });

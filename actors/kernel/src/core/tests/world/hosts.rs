@@ -2,8 +2,9 @@
 
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
-use nbos_protocol::{Code, Refusal, ReplicaReply, ReplicaRequest};
-use nbos_python::{ChildEvent, FetchFailure, Group};
+use nbos_protocol::internal::{CodedError, ErrorCode, KernelReply, KernelRequest};
+use nbos_python::internal::ProcessEvent;
+use nbos_python::{FetchFailure, Group};
 
 use super::{HOSTS, World, gpus_in, position};
 use crate::core::tests::python::{HIDDEN, Python};
@@ -33,7 +34,7 @@ pub(super) enum What {
     Members,
     Ask {
         host: usize,
-        request: ReplicaRequest,
+        request: KernelRequest,
         asked: u64,
     },
     Answer {
@@ -45,7 +46,7 @@ pub(super) struct Call {
     node: usize,
     life: u64,
     pub(super) to: usize,
-    request: ReplicaRequest,
+    request: KernelRequest,
     asked: u64,
 }
 
@@ -106,7 +107,7 @@ impl World {
         self.errands.push_back(Errand { node, life, due, what });
     }
 
-    fn call(&mut self, node: usize, to: usize, request: ReplicaRequest, asked: u64) {
+    fn call(&mut self, node: usize, to: usize, request: KernelRequest, asked: u64) {
         let life = self.nodes[node].life;
         let reachable = self.are_linked(node, to) && (self.calm || !self.chance.one_in(10));
         self.next_ticket += 1;
@@ -126,20 +127,20 @@ impl World {
         }
     }
 
-    pub(super) fn answered(&mut self, ticket: Ticket, reply: Option<ReplicaReply>) {
+    pub(super) fn answered(&mut self, ticket: Ticket, reply: Option<KernelReply>) {
         let Some(call) = self.calls.remove(&ticket) else {
             return;
         };
         let event = match call.request {
-            ReplicaRequest::Scrub => Event::Scrubbed {
+            KernelRequest::Scrub => Event::Scrubbed {
                 asked: call.asked,
                 version: match reply {
-                    Some(ReplicaReply::Scrubbed { version }) => Some(version),
+                    Some(KernelReply::Scrubbed { version }) => Some(version),
                     _ => None,
                 },
             },
-            ReplicaRequest::BecomeExecutorFor { msg_id, lent } => {
-                let done = matches!(reply, Some(ReplicaReply::Done));
+            KernelRequest::BecomeExecutorFor { msg_id, lent } => {
+                let done = matches!(reply, Some(KernelReply::Done));
                 self.counts
                     .note("a cell went to its pinned variable", done && lent.is_none());
                 self.counts.note("a cell went to its GPUs", done && lent.is_some());
@@ -149,19 +150,19 @@ impl World {
                     ended: false,
                 }
             }
-            ReplicaRequest::ReserveGpus(room) => Event::Reserved {
-                election: room.election,
+            KernelRequest::ReserveGpus(request) => Event::Reserved {
+                id: request.id,
                 host: NodeName::from(HOSTS[call.to]),
                 result: match reply {
-                    Some(ReplicaReply::Done) => Ok(()),
-                    Some(ReplicaReply::Refused(Refusal { code, message })) => Err(Refusal { code, message }),
-                    _ => Err(Refusal {
-                        code: Code::GpusNotHeld,
+                    Some(KernelReply::Done) => Ok(()),
+                    Some(KernelReply::Refused(CodedError { code, message })) => Err(CodedError { code, message }),
+                    _ => Err(CodedError {
+                        code: ErrorCode::GpusNotHeld,
                         message: "silent".to_owned(),
                     }),
                 },
             },
-            ReplicaRequest::Handover if !matches!(reply, Some(ReplicaReply::Done)) => {
+            KernelRequest::Handover if !matches!(reply, Some(KernelReply::Done)) => {
                 Event::HandoverFailed(NodeName::from(HOSTS[call.to]))
             }
             _ => return,
@@ -184,7 +185,7 @@ impl World {
         });
     }
 
-    pub(super) fn ask_other(&mut self, node: usize, host: &NodeName, request: ReplicaRequest, asked: u64) {
+    pub(super) fn ask_other(&mut self, node: usize, host: &NodeName, request: KernelRequest, asked: u64) {
         let host = position(host);
         self.begin(node, What::Ask { host, request, asked });
     }
@@ -220,7 +221,7 @@ impl World {
                 let here = |group: &Group| group.chunks().all(|chunk| chunks.contains_key(chunk));
                 let (groups, left): (Vec<Group>, Vec<Group>) = apply.groups.into_iter().partition(here);
                 apply.groups = groups;
-                let event = ChildEvent::Applying {
+                let event = ProcessEvent::Applying {
                     id: apply.id,
                     left: left.iter().map(|group| group.key.clone()).collect(),
                 };
@@ -264,7 +265,7 @@ impl World {
                 assert!(held >= needs, "a cell runs on {held} GPUs and needs {needs}");
                 self.use_gpus(node, code, held);
                 self.counts
-                    .note("a witness ran a cell", self.nodes[node].core.is_witness());
+                    .note("a witness ran a cell", self.nodes[node].core.stopping.is_witness());
                 if let Some(python) = self.nodes[node].child.as_mut() {
                     if lease.is_some() {
                         python.asked = 0;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use nbos_protocol::Subcode;
+use nbos_protocol::internal::ErrorCode;
 use serde_json::Value;
 
 use super::{World, status_of};
@@ -98,7 +98,7 @@ impl World {
     /// A refusal is not in the log, so a gateway that has sent the cell again may have it run as well.
     pub(super) fn note_reply(&mut self, id: &str, reply: &Value) {
         let evalue = reply["evalue"].as_str().unwrap_or_default();
-        if evalue.starts_with(Subcode::SessionWentBack.as_str()) {
+        if evalue.starts_with(ErrorCode::SessionWentBack.as_str()) {
             self.undecided.insert(id.to_owned());
         }
     }

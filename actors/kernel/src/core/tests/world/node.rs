@@ -6,7 +6,8 @@ use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
 use nbos_objects::BlobId;
 use nbos_objects::decisions::Age;
-use nbos_protocol::{CellSeq, KernelId, KernelSpec, Membership};
+use nbos_protocol::internal::Specification;
+use nbos_protocol::{CellSeq, KernelId, Membership};
 
 use super::HOSTS;
 use super::disks::{Disk, Transfers};
@@ -72,9 +73,9 @@ impl Node {
             incarnation,
             life,
         };
-        let spec = KernelSpec {
+        let spec = Specification {
             gpus: KERNEL_GPUS,
-            ..KernelSpec::default()
+            ..Specification::default()
         };
         Self {
             core: Core::new(

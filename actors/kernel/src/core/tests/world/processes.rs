@@ -1,6 +1,6 @@
 //! The hosts' Python processes at work: quick, slow or stuck.
 
-use nbos_python::ChildEvent;
+use nbos_python::internal::ProcessEvent;
 
 use super::World;
 use super::disks::{Disk, no_room};
@@ -19,26 +19,26 @@ impl World {
             return false;
         };
         let event = if !std::mem::replace(&mut python.ready, true) {
-            ChildEvent::Ready { pid: 7 }
-        } else if !has_room && matches!(python.inbox.front(), Some(ChildEvent::Chunk(_))) {
+            ProcessEvent::Ready { pid: 7 }
+        } else if !has_room && matches!(python.inbox.front(), Some(ProcessEvent::Chunk(_))) {
             // Its side channel is not read any further, and Jupyter's messages pass.
             let message = python
                 .inbox
                 .iter()
-                .position(|event| matches!(event, ChildEvent::Message { .. }));
+                .position(|event| matches!(event, ProcessEvent::Message { .. }));
             let message = message.and_then(|at| python.inbox.remove(at));
             self.counts.note("a chunk waited for a disk", message.is_some());
-            message.unwrap_or_else(|| ChildEvent::ChunkWaits(no_room()))
+            message.unwrap_or_else(|| ProcessEvent::ChunkWaits(no_room()))
         } else if let Some(event) = python.inbox.pop_front() {
             event
         } else {
             return self.work(node);
         };
         match &event {
-            ChildEvent::Chunk(chunk) => self.take_in(node, *chunk),
-            ChildEvent::Cuda { shown } => python.cuda = Some(shown.len() as u32),
-            ChildEvent::Need { .. } => self.counts.note("a cell waited for a variable", true),
-            ChildEvent::Touched { names, .. } => {
+            ProcessEvent::Chunk(chunk) => self.take_in(node, *chunk),
+            ProcessEvent::Cuda { shown } => python.cuda = Some(shown.len() as u32),
+            ProcessEvent::Need { .. } => self.counts.note("a cell waited for a variable", true),
+            ProcessEvent::Touched { names, .. } => {
                 self.counts.note("a cell touched a pinned variable", !names.is_empty())
             }
             _ => {}
@@ -72,7 +72,7 @@ impl World {
         self.contents.extend(std::mem::take(&mut python.made));
         if !has_worked && !self.calm && self.faults.deaths && self.chance.one_in(60) {
             let why = "killed".to_owned();
-            self.step(node, Event::Child(ChildEvent::Exited { why }));
+            self.step(node, Event::Child(ProcessEvent::Exited { why }));
         } else {
             self.nodes[node].child = Some(python);
         }

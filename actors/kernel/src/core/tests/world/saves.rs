@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use nbos_protocol::Subcode;
-use nbos_python::ChildEvent;
+use nbos_protocol::internal::ErrorCode;
+use nbos_python::internal::ProcessEvent;
 
 use super::World;
 use crate::core::Event;
@@ -57,7 +57,7 @@ impl World {
                     |done| format!("before iteration {done} "),
                 );
                 assert!(
-                    error.contains(&promise) || done.is_none() && error.contains(Subcode::SessionWentBack.as_str()),
+                    error.contains(&promise) || done.is_none() && error.contains(ErrorCode::SessionWentBack.as_str()),
                     "the session is {promise}, and the user reads {error}"
                 );
                 self.counts.note("a cut cell stayed at its save point", done.is_some());
@@ -90,12 +90,12 @@ impl World {
     /// The host wants to stop: a training is asked for a save point, and its process is ended when it stands there.
     pub(super) fn stop_training(&mut self, node: usize) {
         let core = &mut self.nodes[node].core;
-        if core.can_save_on_request() && !self.calm && self.chance.one_in(40) {
-            core.ask_for_save_point();
+        if crate::core::saves::can_save_on_request(&core.log, &core.turn) && !self.calm && self.chance.one_in(40) {
+            core.saves.ask_to_stand(&core.turn, &mut core.step);
         }
-        if core.stands_at_save_point() && self.nodes[node].child.take().is_some() {
+        if core.saves.stands(&core.turn) && self.nodes[node].child.take().is_some() {
             let why = "its host stops".to_owned();
-            self.step(node, Event::Child(ChildEvent::Exited { why }));
+            self.step(node, Event::Child(ProcessEvent::Exited { why }));
         }
     }
 }

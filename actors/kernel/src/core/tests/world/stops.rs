@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nbos_protocol::ReplicaRequest;
+use nbos_protocol::internal::KernelRequest;
 
 use super::{HOSTS, World};
 use crate::core::{Event, PlannedStop, micros};
@@ -32,7 +32,7 @@ impl World {
     /// At rest, a witness has a process only for what cannot leave it.
     pub(super) fn check_witness(&self, node: usize) {
         let host = &self.nodes[node];
-        if host.runs() && host.core.is_witness() && !host.core.process_is_kept() {
+        if host.runs() && host.core.stopping.is_witness() && !host.core.facts().process_is_kept() {
             assert!(host.child.is_none(), "a witness keeps its process\n{}", self.describe());
         }
     }
@@ -66,7 +66,7 @@ impl World {
         };
         let cell = self.nodes[node].core.state().running().map(|cell| cell.msg_id.clone());
         self.oracle.interrupted.extend(cell);
-        self.ask(node, ReplicaRequest::Interrupt);
+        self.ask(node, KernelRequest::Interrupt);
     }
 
     /// The log is about to take this command. No cell loses its permit before the patience for it is over, unless its user wants that.

@@ -1,36 +1,31 @@
 //! The sentences about the session in the error of a cut cell: which variables it has now, how to go on, and which files are safe.
 
+use nbos_protocol::JupyterMessage;
 use nbos_protocol::time::iso8601;
-use nbos_protocol::{HeaderFields, JupyterMessage};
 
-use crate::core::Core;
-use crate::core::resume::MOST_RESUMES;
-use crate::state::{Asker, Paths, Record, SavePoint, Stale, Written};
+use super::Log;
+use crate::core::saves::MOST_RESUMES;
+use crate::state::{Paths, Record, SavePoint, Stale, Written};
 
-impl Core {
-    /// The sentences about the running cell, which is being cut.
-    pub(in crate::core) fn aftermath(&self) -> String {
-        let point = self.newest_record(|point: &SavePoint| &point.msg_id);
-        let written = self.newest_record(|written: &Written| &written.msg_id);
-        let state = self.log.state();
-        let sentence = match (&point, state.running()) {
-            (None, Some(running)) if self.lost_cells().is_some() => {
-                let header: HeaderFields = serde_json::from_slice(&running.header).unwrap_or_default();
-                self.loss_for(Some(&Asker::notebook(&header.session)))
-            }
-            (None, _) if Stale::of(state).is_some() => {
-                "the cell was not run again; some variables are older than it, and the next cell names them".to_owned()
-            }
-            _ => variables(point.as_ref()),
-        };
-        sentence + &written.as_ref().map(files).unwrap_or_default()
-    }
-
-    /// The log takes the end of a cut cell only if its reply names the cell's newest save point.
-    pub(in crate::core) fn name_save_point(&self, reply: &mut JupyterMessage) {
-        if let Some(point) = self.newest_record(|point: &SavePoint| &point.msg_id) {
-            point.name_in(reply);
+/// The sentences about the running cell, which is being cut.
+pub(super) fn describe(loss: Option<String>, log: &Log) -> String {
+    let point = log.newest_record(|point: &SavePoint| &point.msg_id);
+    let written = log.newest_record(|written: &Written| &written.msg_id);
+    let state = log.state();
+    let sentence = match (&point, loss) {
+        (_, Some(loss)) => loss,
+        (None, _) if Stale::of(state).is_some() => {
+            "the cell was not run again; some variables are older than it, and the next cell names them".to_owned()
         }
+        _ => variables(point.as_ref()),
+    };
+    sentence + &written.as_ref().map(files).unwrap_or_default()
+}
+
+/// The log takes the end of a cut cell only if its reply names the cell's newest save point.
+pub(super) fn name_save_point(reply: &mut JupyterMessage, log: &Log) {
+    if let Some(point) = log.newest_record(|point: &SavePoint| &point.msg_id) {
+        point.name_in(reply);
     }
 }
 
