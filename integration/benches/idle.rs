@@ -1,6 +1,6 @@
 //! What sleeping sessions cost, and how fast one wakes: `just bench-idle`.
 
-#![allow(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
+#![allow(clippy::disallowed_methods, reason = "a measurement lets the machine rest")]
 
 use std::time::{Duration, Instant};
 

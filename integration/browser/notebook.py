@@ -236,9 +236,9 @@ def loses(page: Page, address: str, token: str) -> None:
     Path("seen").unlink(missing_ok=True)
     cell = notebook.start(SLOW_LINES)
     expect(cell.locator(".jp-OutputArea-output")).to_contain_text("line 9")
-    page.keyboard.press("Control+s")
+    with page.expect_response(lambda answer: answer.request.method == "PUT" and "/api/contents/" in answer.url and answer.ok):
+        page.keyboard.press("Control+s")
     expect(page.locator(".jp-Dialog")).to_have_count(0)
-    page.wait_for_timeout(500)
     number = notebook.cells.count() - 2
     page.reload()
     cell = notebook.cells.nth(number)

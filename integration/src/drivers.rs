@@ -30,8 +30,8 @@ impl Drivers {
     /// # Panics
     /// When the test fails there, or there is none of this name.
     pub fn with_gpus(gpus: u32, test: &str) -> Option<Self> {
-        if let Some(dir) = std::env::var_os(HERE) {
-            return Some(Self { dir: dir.into() });
+        if let Some(drivers) = Self::of_this_process() {
+            return Some(drivers);
         }
         let dir = TempDir::with_prefix("nbos-drivers-").expect("a temporary directory");
         let make = Path::new(env!("CARGO_MANIFEST_DIR")).join("drivers/make");
@@ -54,6 +54,17 @@ impl Drivers {
             "{test} failed in a process of its own"
         );
         None
+    }
+
+    pub(crate) fn of_this_process() -> Option<Self> {
+        std::env::var_os(HERE).map(|dir| Self { dir: dir.into() })
+    }
+
+    /// The times at which a process has worked on any GPU.
+    pub(crate) fn work_of(&self, pid: u32) -> Vec<f64> {
+        let gpus = (0..).take_while(|gpu| self.dir.join(format!("gpus/{gpu}")).exists());
+        let work = gpus.flat_map(|gpu| self.work(gpu));
+        work.filter(|(worker, _)| *worker == pid).map(|(_, at)| at).collect()
     }
 
     /// A cluster of one node that has these GPUs, for cells that say how many they need; not started yet.

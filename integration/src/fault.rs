@@ -1,6 +1,7 @@
 //! A node as a machine that fails.
 
 use std::net::TcpListener;
+use std::time::Duration;
 
 use nbos::connection::NodeEntry;
 use nix::sys::signal::Signal;
@@ -99,6 +100,13 @@ impl<'a> Node<'a> {
         })
         .await;
         frozen
+    }
+
+    /// Freezes the process for this time.
+    pub async fn stall(&self, time: Duration) {
+        let frozen = self.freeze().await;
+        tokio::time::sleep(time).await;
+        frozen.wake().await;
     }
 
     /// Returns when another process than `old` runs; gives it.

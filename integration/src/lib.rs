@@ -5,7 +5,10 @@
 //! true afterwards. A step that does not end panics with what it waited for, and a failed scenario shows the end of every
 //! node's log. The scenarios are in `tests/scenarios`, in folders by subject. The simulator is in `actors/kernel/src/core/tests`.
 
-#![allow(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the harness polls, and gives faults their moments and lengths"
+)]
 
 mod apart;
 mod campaign;
@@ -57,7 +60,7 @@ pub use lease_load::{LeaseFigures, LeaseLoad};
 pub use lease_watch::Watched;
 pub use ledger::Ledger;
 pub use network::{Barrier, Isolation, Network};
-pub use oracle::{assert_distinct_hosts, whole};
+pub use oracle::{assert_distinct_hosts, times_down, whole};
 pub use person::Person;
 pub use process::{MARK, Process, is_alive, kill_9, listening_ports, marked, memory_kib, pause_all, this_test};
 pub use raw::{Answer, Closed, Http, RawSocket};
@@ -66,6 +69,6 @@ pub use sample::{Sample, facts, millis, root, write_results};
 pub use seed::Seed;
 pub use trace::Trace;
 pub use training::{Example, Training, assert_work_was_leased, python_with_torch};
-pub use wait::{LONG, SHORT, eventually, holds, within};
+pub use wait::{LONG, SHORT, eventually, holds, lasts, stays, stays_pending, within};
 pub use walled::Walled;
 pub use wire::{Heard, Wire, answer_to_plain_text};

@@ -210,6 +210,13 @@ impl Network {
         self.machine(name).set_rules(&barrier.rules());
     }
 
+    /// Separates a machine for this time.
+    pub async fn outage(&self, name: &str, barrier: Barrier, time: Duration) {
+        self.separate(name, barrier);
+        tokio::time::sleep(time).await;
+        self.join(name);
+    }
+
     /// Cuts the link between these two machines; both still reach all others. [`Network::join`] of the first joins them again.
     pub fn cut_link(&self, one: &str, other: &str) {
         println!("{one} and {other}: cut");

@@ -33,3 +33,11 @@ pub async fn whole(client: &Client, hosts: usize) {
     })
     .await;
 }
+
+/// How often the node with this log has given up a peer.
+pub fn times_down(log: &str, peer: &str) -> usize {
+    let change = format!("node={peer} from=");
+    log.lines()
+        .filter(|line| line.contains(&change) && line.contains("to=Down"))
+        .count()
+}

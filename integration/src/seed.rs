@@ -1,5 +1,6 @@
 //! Random choices that can be made again.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// A stream of choices (splitmix64). Its start is printed, so that a failure can be repeated.
@@ -33,6 +34,12 @@ impl Seed {
     /// A time from nothing to `limit`.
     pub fn up_to(&mut self, limit: Duration) -> Duration {
         Duration::from_micros(self.between(0, limit.as_micros() as u64))
+    }
+
+    /// Returns at a random moment within these times, so that a fault or a request meets the cluster in another state each run.
+    pub async fn moment(&mut self, milliseconds: RangeInclusive<u64>) {
+        let micros = self.between(milliseconds.start() * 1_000, milliseconds.end() * 1_000);
+        tokio::time::sleep(Duration::from_micros(micros)).await;
     }
 
     pub fn one_of<'a, T>(&mut self, choices: &'a [T]) -> &'a T {

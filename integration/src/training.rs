@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nbos::client::{Client, Execute, Framing, KernelSession, UsageQuery};
+use nbos_protocol::time::now;
 use serde_json::{Value, json};
 
 use crate::client::Kernel;
@@ -15,6 +16,15 @@ use crate::wait::{LONG, SHORT, eventually, within};
 
 /// A cell imports large libraries or waits for a GPU, on two processors beside seven others.
 const CELL_WITHIN: Duration = Duration::from_secs(900);
+
+/// NB0423 says that a GPU has rested for a minute. The node samples its work, so it may see each end one sample late.
+const UNUSED_FOR: Duration = Duration::from_secs(56);
+
+/// The node asks the driver so often whether a GPU has worked in the last second. It can miss a shorter burst of work.
+const SAMPLED_EVERY: Duration = Duration::from_secs(2);
+
+/// NB0417 comes when a cell has waited so long for a process to load the session.
+const LOADING_FOR: Duration = Duration::from_secs(20);
 
 /// A notebook of `docs/examples`.
 #[derive(Clone, Debug)]
@@ -103,11 +113,12 @@ impl Training {
         }
     }
 
-    /// Runs the next cell; false when there is none. The cell must end well, have a lease only if it may use a GPU, and get no notice.
+    /// Runs the next cell; false when there is none. The cell must end well, have a lease only if it may use a GPU, and get no false notice.
     pub async fn step(&mut self) -> bool {
         let Some((code, may_use_gpu)) = self.cells.next() else {
             return false;
         };
+        let sent = now();
         let outcome = within(&code, CELL_WITHIN, self.session.execute(&Execute::new(&code))).await;
         let outcome = outcome.unwrap_or_else(|error| panic!("no answer to `{code}`: {error}"));
         assert!(
@@ -122,14 +133,40 @@ impl Training {
             "`{code}`: {}",
             outcome.metadata
         );
-        // On a slow machine an import holds a GPU for a minute, which is said rightly.
-        let mut notices = outcome.stderr().replace("[NB0423]", "");
+        // A slow machine makes two notices true. They pass only if the cell's own times bear them out.
+        let mut notices = outcome.stderr();
+        let time = |key: &str| Duration::from_micros(outcome.metadata["nbos"][key].as_u64().unwrap_or(0));
+        if notices.contains("[NB0423]")
+            && self
+                .longest_gpu_rest(sent + time("waited_us"))
+                .await
+                .min(time("held_us"))
+                >= UNUSED_FOR
+        {
+            notices = notices.replacen("[NB0423]", "", 1);
+        }
+        let silent = outcome.spoke_after.unwrap_or(outcome.replied_after);
         if self.shares_gpus {
-            notices = notices.replace("[NB0417]", "");
+            // A cell is told once for each process that it waits for.
+            let waits = silent.saturating_sub(time("waited_us")).as_secs() / LOADING_FOR.as_secs();
+            notices = notices.replacen("[NB0417]", "", waits as usize);
         }
         assert!(!notices.contains("NB0"), "`{code}`: {notices}");
         self.printed += &outcome.stdout();
         true
+    }
+
+    /// The longest time since then in which the driver has seen no lasting work of the executor's process.
+    async fn longest_gpu_rest(&self, since: Duration) -> Duration {
+        let drivers = Drivers::of_this_process().expect("the stand-in GPUs");
+        let until = now();
+        let replicas = self.kernel.record().await.replicas;
+        let executor = replicas
+            .iter()
+            .find(|replica| replica.role == "executor")
+            .and_then(|replica| replica.pid);
+        let work = executor.into_iter().flat_map(|pid| drivers.work_of(pid));
+        longest_rest(since, work.map(Duration::from_secs_f64), until)
     }
 
     /// Runs the other cells. Gives the losses and devices of the whole run.
@@ -179,9 +216,43 @@ pub async fn assert_work_was_leased(client: &Client, drivers: &Drivers, gpus: u3
     }
 }
 
+fn longest_rest(since: Duration, work: impl Iterator<Item = Duration>, until: Duration) -> Duration {
+    let mut times: Vec<_> = work.filter(|at| (since..until).contains(at)).collect();
+    times.sort();
+    let bursts = times.chunk_by(|earlier, later| *later - *earlier < Duration::from_secs(1));
+    let seen = bursts.filter(|burst| burst[burst.len() - 1] - burst[0] >= SAMPLED_EVERY);
+    let times: Vec<_> = [since]
+        .into_iter()
+        .chain(seen.flatten().copied())
+        .chain([until])
+        .collect();
+    times
+        .windows(2)
+        .map(|pair| pair[1].saturating_sub(pair[0]))
+        .max()
+        .unwrap_or_default()
+}
+
 fn results(printed: &str) -> Vec<String> {
     let lines = printed
         .lines()
         .filter(|line| line.starts_with("losses:") || line.starts_with("device of"));
     lines.map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_work_that_a_sample_must_see_ends_a_rest() {
+        let rest = |milliseconds: std::ops::RangeInclusive<u64>| {
+            let work = milliseconds.step_by(100).map(Duration::from_millis);
+            longest_rest(Duration::from_secs(10), work, Duration::from_secs(80)).as_secs()
+        };
+        assert_eq!(
+            [0..=9_000, 40_000..=40_500, 40_000..=43_000, 0..=90_000].map(rest),
+            [70, 70, 37, 0]
+        );
+    }
 }

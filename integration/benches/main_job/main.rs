@@ -2,7 +2,7 @@
 //!
 //! Runs of the two alternate, so that both see the same noise. The client is an ordinary one: no TCP_QUICKACK, except in `cost`.
 
-#![allow(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
+#![allow(clippy::disallowed_methods, reason = "a measurement lets the machine rest")]
 
 mod acknowledging;
 mod cost;

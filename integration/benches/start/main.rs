@@ -3,6 +3,8 @@
 //!
 //! All ways run at once on this machine and start their kernels in turns, so that all see the same noise.
 
+#![allow(clippy::disallowed_methods, reason = "a measurement lets the machine rest")]
+
 #[path = "../main_job/jupyter.rs"]
 mod jupyter;
 mod report;

@@ -3,8 +3,6 @@
 //! All scenarios are one program, so that they are linked once. Each folder has one subject. A scenario whose name begins with
 //! `heavy_` runs only in `.ci/run --all`.
 
-#![allow(clippy::disallowed_methods, reason = "the tasks of a test end with its runtime")]
-
 mod cells;
 mod cli;
 mod corpus;

@@ -50,29 +50,39 @@ async fn an_interrupt_ends_what_the_cell_started_and_waits_for() {
     let (mut cells, mut others) = (kernel.open(Framing::V1).await, other.open(Framing::V1).await);
     cells.ok("import os, subprocess, time").await;
     let nodes: Vec<u32> = cluster.nodes().map(|node| node.pid()).collect();
-    let working = "import time\nprint('begun', flush=True)\nfor _ in range(100):\n    time.sleep(0.1)\nprint('whole')";
-    let untouched = begin_cell(&mut others, working).await;
+    let (over, started) = (cluster.path("over"), cluster.path("started"));
+    let working =
+        format!("import os, time\nprint('begun', flush=True)\nwhile not os.path.exists({over:?}): time.sleep(0.1)");
+    let untouched = begin_cell(&mut others, &working).await;
 
     let seconds = ENDLESS.as_secs();
+    // Each child process adds a byte to a file when it has started.
+    let shell = format!("echo >> {started:?}; sleep {seconds}");
+    let python = format!(
+        "import os, time; os.write(os.open({started:?}, os.O_WRONLY | os.O_APPEND), b'.'); time.sleep({seconds})"
+    );
+    let pool = "from concurrent.futures import ProcessPoolExecutor\nwith ProcessPoolExecutor(2) as pool";
     let waiting = [
-        format!("print('begun', flush=True)\nos.system('sleep {seconds}')"),
-        format!("print('begun', flush=True)\nsubprocess.run(['sh', '-c', 'sleep {seconds}; true'])"),
-        format!(
-            "from concurrent.futures import ProcessPoolExecutor\nprint('begun', flush=True)\n\
-             with ProcessPoolExecutor(2) as pool:\n    list(pool.map(time.sleep, [{seconds}, {seconds}]))"
-        ),
+        (1, format!("os.system('{shell}')")),
+        (1, format!("subprocess.run(['sh', '-c', '{shell}; true'])")),
+        (2, format!("{pool}: list(pool.map(exec, [{python:?}] * 2))")),
     ];
-    for code in waiting {
+    for (children, code) in waiting {
+        std::fs::write(&started, "").expect("an empty file");
+        let code = format!("print('begun', flush=True)\n{code}");
         let began = Instant::now();
         let cell = begin_cell(&mut cells, &code).await;
-        // The subprocess is to be there, too.
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        holds("the children run", SHORT, async || {
+            started.metadata().is_ok_and(|file| file.len() == children)
+        })
+        .await;
         kernel.interrupt().await;
         let ended = reply(&mut cells, &cell).await;
         assert!(began.elapsed() < ENDLESS / 2, "{code}: {ended}");
         println!("{:?}: {}", began.elapsed(), ended["ename"]);
     }
     assert_eq!(cells.ok("print('still here')").await, "still here\n");
+    std::fs::write(over, "").expect("a file");
     assert_eq!(
         reply(&mut others, &untouched).await["status"],
         "ok",

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use nbos::client::{Execute, Framing};
 use nbos::notebook::Notebook;
-use nbos_integration::{Cluster, Ended, LONG, SHORT, Shape, eventually};
+use nbos_integration::{Cluster, Ended, LONG, SHORT, Shape, eventually, holds, stays_pending};
 use serde_json::{Value, json};
-use tokio::time::sleep;
 
 fn cell(source: &str, tags: &[&str]) -> Value {
     json!({"cell_type": "code", "metadata": {"tags": tags}, "source": source, "outputs": [], "execution_count": null})
@@ -178,13 +177,21 @@ async fn heavy_the_time_of_a_cell_begins_when_it_has_its_gpu() {
         gpus.all(|gpu| gpu.lease.is_some()).then_some(())
     })
     .await;
-    put(&cluster, "quick.ipynb", &[cell("print('done')", &[])]);
+    // Code that provably uses no GPU would run at once.
+    put(&cluster, "quick.ipynb", &[cell("%%gpu 1\nprint('done')", &[])]);
     let words = ["run", "quick.ipynb", "--gpus", "1", "--execution-timeout", "2"];
-    let (ran, ()) = tokio::join!(cluster.nbos(&words), async {
-        sleep(Duration::from_secs(6)).await;
-        fs::write(&flag, "").expect("a file");
-    });
-    ended(&ran, 0, &["wrote quick.out.ipynb"]);
+    let mut run = Box::pin(cluster.nbos(&words));
+    let is_queued = async || {
+        let kernels = cluster.client().cluster_kernels().await.unwrap_or_default();
+        kernels.iter().any(|kernel| kernel.resources.awaited.is_some())
+    };
+    tokio::select! {
+        ran = &mut run => panic!("it has ended without a GPU: {ran:?}"),
+        () = holds("the cell waits for a GPU", LONG, is_queued) => {}
+    }
+    stays_pending("the cell waits beyond its time", Duration::from_secs(5), &mut run).await;
+    fs::write(&flag, "").expect("a file");
+    ended(&run.await, 0, &["wrote quick.out.ipynb"]);
 }
 
 #[tokio::test]
@@ -202,17 +209,28 @@ async fn heavy_a_cell_keeps_its_outputs_when_its_gateway_dies() {
     fs::write(&file, nodes).expect("cluster.toml");
     cluster.up().await;
 
-    let slow = "import os, time\nprint('before', flush=True)\nopen('begun', 'w')\nwhile not os.path.exists('killed'):\n    time.sleep(0.01)\nprint('after')";
+    let slow = "import os, time\nprint('before', flush=True)\nwhile not os.path.exists('killed'):\n    time.sleep(0.01)\nprint('after')";
     put(&cluster, "a.ipynb", &[cell(slow, &[]), cell("print('next')", &[])]);
-    let (ran, ()) = tokio::join!(cluster.nbos(&["run", "a.ipynb"]), async {
-        eventually("the cell runs", LONG, async || {
-            cluster.path("begun").exists().then_some(())
+    let connections = async || {
+        let mut sum = 0;
+        for node in cluster.nodes() {
+            let status = cluster.client_of(node.name()).get("/api/status", SHORT).await;
+            sum += status.map_or(0, |status| status["connections"].as_u64().expect("a number"));
+        }
+        sum
+    };
+    let words = ["run", "a.ipynb", "--autosave-cell-every", "1"];
+    let (ran, ()) = tokio::join!(cluster.nbos(&words), async {
+        holds("the client has the first output", LONG, async || {
+            fs::read_to_string(cluster.path("a.out.ipynb")).is_ok_and(|saved| saved.contains("\"stdout\""))
         })
         .await;
-        // Its first output is at the gateway, and after that the client is at another one.
-        sleep(Duration::from_millis(500)).await;
+        let before = connections().await;
         cluster.node("h1").kill_9();
-        sleep(Duration::from_secs(1)).await;
+        holds("the client is connected again", LONG, async || {
+            connections().await == before
+        })
+        .await;
         fs::write(cluster.path("killed"), "").expect("a file");
     });
     ended(&ran, 0, &["wrote a.out.ipynb"]);

@@ -175,6 +175,7 @@ async fn settles<T: std::fmt::Debug>(what: &str, mut look: impl FnMut() -> T, is
             return;
         }
         assert!(began.elapsed() < SHORT, "not within {SHORT:?}: {what}: {seen:#?}");
+        #[expect(clippy::disallowed_methods, reason = "the loop polls a condition")]
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -403,6 +404,7 @@ async fn heavy_every_child_of_the_tree_can_fail_and_the_node_works_on() {
         settles("no loop runs twice", tasks, |tasks| *tasks <= tasks_before).await;
         if path.matches('/').count() == 1 {
             // The root has many children, and rightly ends the node at more than ten failures in ten seconds.
+            #[expect(clippy::disallowed_methods, reason = "the time is the rate of the faults")]
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }

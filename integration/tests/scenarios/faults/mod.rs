@@ -6,6 +6,6 @@ mod failover;
 mod networks;
 mod restart;
 mod returning_hosts;
-mod sigstop;
+pub(crate) mod sigstop;
 pub(crate) mod silence;
 mod slow;

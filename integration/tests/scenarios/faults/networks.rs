@@ -6,14 +6,12 @@ use std::time::{Duration, Instant};
 
 use nbos::client::{Execute, ExecuteOutcome, Framing};
 use nbos_integration::{
-    Barrier, Hosts, IMPATIENT, Isolation, Kernel, LONG, Ledger, Notebook, Seed, Trace, holds, this_test, within,
+    Barrier, Hosts, IMPATIENT, Isolation, Kernel, LONG, Ledger, Notebook, Seed, Trace, holds, stays_pending, this_test,
+    times_down, within,
 };
 
 /// Without patience a cell's permit lasts for 2.4 s; the successor then waits for a second more.
 const MOVES_ON_WITHIN: Duration = Duration::from_secs(8);
-
-/// How long a host stays behind its barrier: long enough to count as down.
-const SEPARATED: Duration = Duration::from_secs(6);
 
 fn rounds(short: usize) -> usize {
     let given = std::env::var("NBOS_RUNS").ok().and_then(|text| text.parse().ok());
@@ -52,8 +50,15 @@ async fn heavy_two_executors_never_run_at_once_whatever_separates_a_host() {
             let cell = traced(number, &trace, 3_000);
             let running = tokio::spawn(async move { (notebook.run(&cell).await, notebook) });
             holds("the cell runs", LONG, async || trace.steps() > 10).await;
-            tokio::time::sleep(seed.up_to(Duration::from_millis(400))).await;
+            seed.moment(0..=400).await;
 
+            let downs = || {
+                hosts
+                    .others(executor)
+                    .into_iter()
+                    .map(|other| times_down(&hosts.log(other), executor))
+            };
+            let before: Vec<_> = downs().collect();
             hosts.network.separate(executor, barrier);
             let since = Instant::now();
             let (outcome, mut notebook) = running.await.expect("the cell ends");
@@ -66,7 +71,10 @@ async fn heavy_two_executors_never_run_at_once_whatever_separates_a_host() {
                 "moved on after {:?}",
                 since.elapsed()
             );
-            tokio::time::sleep(SEPARATED.saturating_sub(since.elapsed())).await;
+            holds("the others count the host as down", LONG, async || {
+                downs().zip(&before).all(|(now, before)| now > *before)
+            })
+            .await;
 
             hosts.network.join(executor);
             ledger.record(number + 2, &notebook.run(&traced(number + 2, &trace, 10)).await);
@@ -97,8 +105,14 @@ async fn heavy_a_single_cut_link_makes_no_second_executor() {
             let cell = traced(number, &trace, 250);
             let running = tokio::spawn(async move { (notebook.run(&cell).await, notebook) });
             holds("the cell runs", LONG, async || trace.steps() > 10).await;
+            let downs =
+                || [(executor, unheard), (unheard, executor)].map(|(at, peer)| times_down(&hosts.log(at), peer));
+            let before = downs();
             hosts.network.cut_link(executor, unheard);
-            tokio::time::sleep(SEPARATED).await;
+            holds("each counts the other as down", LONG, async || {
+                downs().iter().zip(before).all(|(now, before)| *now > before)
+            })
+            .await;
             hosts.network.join(executor);
             let (outcome, mut notebook) = running.await.expect("the cell ends");
             println!("{executor} without {unheard}, at {gateway}: {:?}", outcome.error());
@@ -131,9 +145,10 @@ async fn heavy_links_that_come_and_go_end_no_cell() {
             let running = tokio::spawn(async move { (notebook.run(&cell).await, notebook) });
             let before = trace.steps();
             holds("the cell runs", LONG, async || trace.steps() > before + 10).await;
-            hosts.network.separate(&executor, barrier);
-            tokio::time::sleep(Duration::from_millis(500)).await;
-            hosts.network.join(&executor);
+            hosts
+                .network
+                .outage(&executor, barrier, Duration::from_millis(500))
+                .await;
             let outcome;
             (outcome, notebook) = running.await.expect("the cell ends");
             assert!(outcome.is_ok(), "{barrier:?} for half a second: {:?}", outcome.error());
@@ -152,9 +167,11 @@ async fn heavy_links_that_come_and_go_end_no_cell() {
     };
     let flapping = async {
         while Instant::now() < until {
-            hosts.network.separate(&executor, Barrier::Refused);
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            hosts.network.join(&executor);
+            hosts
+                .network
+                .outage(&executor, Barrier::Refused, Duration::from_millis(300))
+                .await;
+            #[expect(clippy::disallowed_methods, reason = "the rhythm is the fault")]
             tokio::time::sleep(Duration::from_millis(700)).await;
         }
     };
@@ -188,8 +205,12 @@ async fn heavy_hosts_that_are_all_separated_acknowledge_nothing_and_go_on_togeth
             .for_each(|name| hosts.network.separate(name, barrier));
         let cell = Execute::new(Ledger::cell(number));
         let mut running = tokio::spawn(async move { (notebook.run(&cell).await, notebook) });
-        let early = tokio::time::timeout(Duration::from_secs(4), &mut running).await;
-        assert!(early.is_err(), "a cell was answered while no two hosts were together");
+        stays_pending(
+            "no cell is answered while no two hosts are together",
+            Duration::from_secs(4),
+            &mut running,
+        )
+        .await;
         hosts.names().iter().for_each(|name| hosts.network.join(name));
         let outcome: ExecuteOutcome;
         (outcome, notebook) = within("the cell ends", LONG, running).await.expect("no panic");

@@ -1,7 +1,6 @@
 //! Everything is killed, or the node that decides.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use nbos::client::{Execute, Framing, StartOptions};
 use nbos_integration::{Cluster, LONG, Ledger, Seed, assert_distinct_hosts, holds, within};
@@ -59,8 +58,7 @@ async fn heavy_kernels_are_created_once_while_the_control_leader_dies() {
                 tokio::spawn(async move { client.start_kernel(&StartOptions::default()).await })
             })
             .collect();
-        // A moment of the creation, not a wait for it.
-        tokio::time::sleep(seed.up_to(Duration::from_millis(30))).await;
+        seed.moment(0..=30).await;
         let old = cluster.node(victim).kill_9();
         let mut created = BTreeSet::new();
         for creation in creating {

@@ -3,14 +3,21 @@
 use std::time::{Duration, Instant};
 
 use nbos::client::{Execute, Framing};
-use nbos_integration::{Cluster, LONG, Ledger, Trace, holds, within};
+use nbos_integration::{Cluster, LONG, Ledger, Trace, holds, times_down, within};
 use serde_json::json;
-
-/// How long it hangs.
-const FROZEN_FOR: Duration = Duration::from_secs(6);
 
 /// Silence is noticed within 1.5 s; then another replica takes over.
 const MOVES_ON_WITHIN: Duration = Duration::from_secs(5);
+
+/// Returns when all other nodes have given this one up.
+pub(crate) async fn counts_as_down(cluster: &Cluster, name: &str) {
+    for other in cluster.nodes().filter(|other| other.name() != name) {
+        holds("the node counts as down", LONG, async || {
+            times_down(&cluster.log(other.name()), name) > 0
+        })
+        .await;
+    }
+}
 
 #[tokio::test]
 async fn a_node_that_hangs_during_a_young_cell_loses_it_and_rejoins() {
@@ -39,7 +46,7 @@ async fn a_node_that_hangs_during_a_young_cell_loses_it_and_rejoins() {
         since.elapsed()
     );
     println!("moved on after {:?}", since.elapsed());
-    tokio::time::sleep(FROZEN_FOR.saturating_sub(since.elapsed())).await;
+    counts_as_down(&cluster, &executor).await;
 
     frozen.wake().await;
     notebook.ok(&trace.cell(20)).await;
@@ -72,7 +79,7 @@ async fn heavy_a_node_that_hangs_between_cells_is_passed_over() {
         "moved on after {:?}",
         since.elapsed()
     );
-    tokio::time::sleep(FROZEN_FOR.saturating_sub(since.elapsed())).await;
+    counts_as_down(&cluster, &executor).await;
     frozen.wake().await;
     notebook.ok("log.append(4)").await;
     cluster.whole().await;

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use nbos::client::{Execute, ExecuteOutcome, Framing};
 use nbos_integration::{
-    Barrier, Cluster, Hosts, Isolation, Kernel, LONG, Notebook, Shape, Trace, holds, pause_all, this_test, within,
+    Barrier, Cluster, Hosts, Isolation, Kernel, LONG, Notebook, Shape, Trace, holds, lasts, pause_all, stays,
+    stays_pending, this_test, within,
 };
 use serde_json::json;
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
 
 /// A cell that prints numbers until it is told to end. It and a daemon that it has started leave a trace each.
 pub(crate) struct Counting {
@@ -71,8 +71,7 @@ impl Counting {
     async fn stands_still(&self) -> bool {
         let steps = || (self.trace.steps(), self.daemon.steps());
         let before = steps();
-        sleep(Duration::from_secs(1)).await;
-        steps() == before
+        lasts(Duration::from_secs(1), async || steps() == before).await
     }
 }
 
@@ -90,18 +89,15 @@ async fn a_cell_with_a_gpu_and_its_daemon_wait_while_their_node_hangs() {
     let cell = Counting::start(&kernel, cluster.client_of("h2"), "%%gpu 1\n", cluster.path("a")).await;
     let mut behind = kernel.notebook(cluster.client_of("h3"));
     let (frozen, since) = (cluster.node("h1").freeze().await, Instant::now());
-    let queued = tokio::spawn(async move { behind.value("before").await });
+    let mut queued = tokio::spawn(async move { behind.value("before").await });
     assert!(!cell.stands_still().await, "a hiccup stops nothing");
     holds("the cell is paused", LONG, async || cell.stands_still().await).await;
     // A lease of a GPU lasts for ten seconds.
-    sleep(Duration::from_secs(11).saturating_sub(since.elapsed())).await;
+    let lease = Duration::from_secs(11).saturating_sub(since.elapsed());
+    stays_pending("the next cell waits beyond the lease", lease, &mut queued).await;
     frozen.wake().await;
-    holds("the daemon goes on", LONG, async || {
-        let before = cell.daemon.steps();
-        sleep(Duration::from_millis(200)).await;
-        cell.daemon.steps() > before
-    })
-    .await;
+    let before = cell.daemon.steps();
+    holds("the daemon goes on", LONG, async || cell.daemon.steps() > before).await;
     let notices = cell.goes_on().await;
     assert!(
         notices.contains("[NB0418] h1 runs this cell and does not answer. nbos waits 1"),
@@ -122,9 +118,7 @@ async fn heavy_a_cell_outlives_stalls_of_every_length() {
             cluster.path(&seconds.to_string()),
         )
         .await;
-        let frozen = cluster.node("h1").freeze().await;
-        sleep(Duration::from_secs(seconds)).await;
-        frozen.wake().await;
+        cluster.node("h1").stall(Duration::from_secs(seconds)).await;
         cell.goes_on().await;
     }
 }
@@ -134,10 +128,18 @@ async fn heavy_a_cell_outlives_its_standbys_a_pause_of_everything_and_a_busy_mac
     let cluster = Cluster::start().await;
     let kernel = on_h1(cluster.kernel().await).await;
     let cell = Counting::start(&kernel, cluster.client_of("h1"), "%%gpu 1\n", cluster.path("a")).await;
+    let other = cluster.kernel().await;
+    other.handover(Some("h2")).await;
+    let mut other = other.open_at(&cluster.client_of("h1"), Framing::V1).await;
+    other.ok("pass").await;
     let frozen = [cluster.node("h2").freeze().await, cluster.node("h3").freeze().await];
     holds("the cell is paused", LONG, async || cell.stands_still().await).await;
-    // Gateways give up other cells after a minute.
-    sleep(Duration::from_secs(65)).await;
+    // The pause outlasts the minute after which the gateway gives up a cell that has not begun.
+    let given_up = other.run(&Execute::new("pass")).await;
+    assert!(
+        !given_up.is_ok() && given_up.replied_after >= Duration::from_secs(59),
+        "{given_up:?}"
+    );
     drop(frozen);
     cluster.whole().await;
     let standbys = [cluster.node("h2"), cluster.node("h3")];
@@ -175,9 +177,7 @@ async fn heavy_a_cell_outlives_the_loss_of_its_network() {
         .into_iter()
         .flat_map(|barrier| [(barrier, 800), (barrier, 2_000)]);
     for (barrier, ms) in outages.chain([(Barrier::Cut, 30_000), (Barrier::Refused, 10_000)]) {
-        hosts.network.separate("h1", barrier);
-        sleep(Duration::from_millis(ms)).await;
-        hosts.network.join("h1");
+        hosts.network.outage("h1", barrier, Duration::from_millis(ms)).await;
         hosts.whole().await;
     }
     cell.goes_on().await;
@@ -196,9 +196,10 @@ async fn heavy_the_only_replica_is_never_paused() {
     let kernel = cluster.kernel().await;
     let cell = Counting::start(&kernel, cluster.client(), "%%gpu 1\n", cluster.path("a")).await;
     let frozen = cluster.node("h1").freeze().await;
-    for _ in 0..12 {
-        assert!(!cell.stands_still().await);
-    }
+    stays("the cell runs", Duration::from_secs(12), async || {
+        !cell.stands_still().await
+    })
+    .await;
     frozen.wake().await;
     assert_eq!(cell.goes_on().await, "");
 }

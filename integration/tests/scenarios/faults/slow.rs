@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nbos::client::{Execute, Framing};
-use nbos_integration::{Cells, Cluster, Kernel, LONG, Shape, Trace, holds, small_disks_work, within};
+use nbos_integration::{Cells, Cluster, Kernel, LONG, Shape, Trace, holds, small_disks_work, stays_pending, within};
 use serde_json::json;
 
 /// A library whose import on a host does not end while a file with that host's name lies beside it.
@@ -137,13 +137,9 @@ async fn heavy_an_import_beyond_the_first_deadline_gives_a_standby_and_its_cell_
     let _gone = cluster.node("h1").kill_for_good().await;
     let mut notebook = kernel.notebook(cluster.client_of("h2"));
     let cell = Execute::new("print(log)");
+    let mut window = kernel.open_at(&cluster.client_of("h2"), Framing::V1).await;
     let import = async {
-        holds("the cell waits", LONG, async || {
-            kernel.record().await.executor.as_deref() != Some("h1")
-        })
-        .await;
-        // A cell is told after 20 s.
-        tokio::time::sleep(Duration::from_secs(35)).await;
+        window.until_printed("NB0417").await;
         open(&gates);
     };
     let (outcome, ()) = tokio::join!(notebook.run(&cell), import);
@@ -226,8 +222,7 @@ async fn heavy_a_move_to_a_full_disk_waits_until_the_chunks_are_there() {
         .await;
     let moving = client.migrate(&kernel.id, Some("h2"), Some("h4"));
     tokio::pin!(moving);
-    let early = tokio::time::timeout(Duration::from_secs(35), &mut moving).await;
-    assert!(early.is_err(), "it has ended without the chunks: {early:?}");
+    stays_pending("the move waits for the chunks", Duration::from_secs(35), &mut moving).await;
     let replicas = kernel.record().await.replicas;
     assert!(
         replicas.iter().any(|it| it.host == "h4" && it.lacks >= Some(6)),
@@ -279,9 +274,7 @@ async fn heavy_patient_settings_of_the_mesh_cut_no_healthy_cell() {
     let cell = trace.cell(1_500);
     let stall = async {
         holds("the cell runs", LONG, async || trace.steps() > 10).await;
-        let frozen = cluster.node("h1").freeze().await;
-        tokio::time::sleep(Duration::from_secs(3)).await;
-        frozen.wake().await;
+        cluster.node("h1").stall(Duration::from_secs(3)).await;
     };
     tokio::join!(notebook.ok(&cell), stall);
 }

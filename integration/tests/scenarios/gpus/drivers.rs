@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use nbos::client::{Execute, Framing, Gpu};
-use nbos_integration::{Cells, Cluster, Drivers, Ended, Kernel, LONG, SHORT, eventually, holds, this_test, within};
+use nbos_integration::{
+    Cells, Cluster, Drivers, Ended, Kernel, LONG, SHORT, eventually, holds, lasts, this_test, within,
+};
 use serde_json::json;
 
 /// Takes a gibibyte of the cell's GPU and gives it back. What stays is the context, as after any use of CUDA.
@@ -246,8 +248,18 @@ async fn heavy_a_small_slice_keeps_no_large_kernel_off_its_host() {
     drivers.divide(1, &["1g.10gb"]);
     let mut cluster = drivers.cluster("");
     cluster.up().await;
-    // The scheduler hears once a second what GPUs a host has.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    holds(
+        "the scheduler knows the memory of the GPUs",
+        SHORT,
+        async || match large_kernel(&cluster, 1, 1_000).await {
+            Ok(unchecked) => {
+                unchecked.delete().await;
+                false
+            }
+            Err(refused) => refused.contains("too little memory on a GPU"),
+        },
+    )
+    .await;
     for (gib, gpu) in [(60, drivers.uuid(0)), (5, drivers.slice_uuid(1, 0))] {
         let kernel = large_kernel(&cluster, 1, gib).await.expect("the host has such a GPU");
         let mut cells = kernel.open(Framing::V1).await;
@@ -291,8 +303,8 @@ async fn a_gpu_that_is_lost_takes_no_other_with_it() {
     // The driver does not keep those that it reports before the node waits again.
     holds("the node hears of xids", SHORT, async || {
         drivers.report_xid(1, 13);
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        cluster.log("h1").contains("gpu reported an xid")
+        let is_unheard = async || !cluster.log("h1").contains("gpu reported an xid");
+        !lasts(Duration::from_millis(100), is_unheard).await
     })
     .await;
     drivers.report_xid(2, 79);

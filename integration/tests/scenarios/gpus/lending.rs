@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nbos::client::{Execute, Framing};
-use nbos_integration::{Cells, Cluster, Kernel, LONG, SHORT, Shape, eventually, holds, within};
+use nbos_integration::{Cells, Cluster, Kernel, LONG, SHORT, Shape, eventually, holds, stays, within};
 use nbos_protocol::SUBSCRIPTION_LEASE;
 use serde_json::json;
 use tokio::task::JoinHandle;
@@ -167,8 +167,9 @@ async fn heavy_a_cell_waits_for_its_turn_and_can_be_interrupted() {
         told.starts_with("[nbos] waiting for 1 GPU: 1st in line on h") && names_holder(&told),
         "{told}"
     );
-    // By now the other hosts have forgotten the gateway, which asks its executor for outputs.
-    tokio::time::sleep(SUBSCRIPTION_LEASE + Duration::from_secs(1)).await;
+    // After this time the other hosts have forgotten the gateway, which asks its executor for outputs.
+    let forgotten = SUBSCRIPTION_LEASE + Duration::from_secs(1);
+    stays("the cell waits", forgotten, async || !waiting.is_finished()).await;
     // The cell goes to the first host with room, not to the one that it waits on by itself.
     let (_, second, flag) = holders.remove(1);
     std::fs::write(&flag, "").expect("the flag");

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use nbos::client::{Execute, Framing, Gpu};
-use nbos_integration::{Cells, Cluster, Drivers, Kernel, LONG, SHORT, Seed, eventually, holds, kill_9, this_test};
+use nbos_integration::{
+    Cells, Cluster, Drivers, Kernel, LONG, SHORT, Seed, eventually, holds, is_alive, kill_9, stays, this_test,
+};
 use serde_json::json;
 
 /// Works on the cell's GPUs for some seconds, alone: a lock for each, which ends with its process, says who else does. CUDA has to see these
@@ -88,7 +90,10 @@ async fn what_a_session_cannot_move_goes_when_another_needs_the_gpu() {
     work(&mut cells, 1, "done.append(work(keep=40_000))").await;
     let before = pid(&first).await;
     // Nobody needs the GPU: the process keeps what it has there, however long that is.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    stays("the process lives", Duration::from_secs(2), async || {
+        before.is_some_and(is_alive)
+    })
+    .await;
     work(&mut cells, 1, "done.append(work())").await;
     assert_eq!(pid(&first).await, before, "two cells in a row run in one process");
     let gpu = &gpus(&cluster).await[0];
@@ -300,9 +305,8 @@ async fn take_turns_with_kills(drivers: &Drivers, options: &str) {
                 let outcome = match victim {
                     None => cell.await,
                     Some(pid) => {
-                        let after = seed.up_to(Duration::from_millis(200));
                         let dies = async {
-                            tokio::time::sleep(after).await;
+                            seed.moment(0..=200).await;
                             kill_9(pid);
                         };
                         tokio::join!(cell, dies).0

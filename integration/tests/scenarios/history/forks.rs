@@ -374,6 +374,7 @@ async fn heavy_a_fork_of_a_gibibyte_answers_at_once_and_sends_no_chunk() {
         times.push((began.elapsed(), forked));
         assert_eq!(chunk_files(&cluster), before, "a chunk was sent");
         fork.delete().await;
+        #[expect(clippy::disallowed_methods, reason = "the machine rests between two measurements")]
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     println!("until the first cell's reply, and until the fork's answer: {times:.0?}");

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use nbos::client::{Channel, Execute, ExecuteOutcome, Framing, Message, Outputs};
-use nbos_integration::{Cluster, Http, Kernel, LONG, Notebook, SHORT, Shape, eventually, within};
+use nbos_integration::{Cluster, Http, Kernel, LONG, Notebook, SHORT, Shape, eventually, holds, within};
 use serde_json::{Value, json};
 
 /// A page has everything so soon after its gateway was killed.
@@ -16,7 +16,7 @@ fn all_lines() -> String {
     (0..100).map(|line| format!("{line}\n")).collect()
 }
 
-/// Runs a cell and kills a node when it has been at work for a moment. Gives the page's view of the cell, how long after the kill it was
+/// Runs a cell and kills a node when the cell has called `midway()`. Gives the page's view of the cell, how long after the kill it was
 /// complete, and the page.
 async fn kill_meanwhile(
     cluster: &Cluster,
@@ -24,9 +24,10 @@ async fn kill_meanwhile(
     node: &str,
     code: &str,
 ) -> (ExecuteOutcome, Duration, Notebook) {
-    let cell = Execute::new(code);
+    let mark = cluster.path("midway");
+    let cell = Execute::new(format!("def midway(): open({mark:?}, 'w').close()\n{code}"));
     let running = tokio::spawn(async move { (page.run(&cell).await, Instant::now(), page) });
-    tokio::time::sleep(Duration::from_millis(700)).await;
+    holds("the cell is midway", LONG, async || std::fs::remove_file(&mark).is_ok()).await;
     let killed = Instant::now();
     cluster.node(node).kill_9();
     let (outcome, ended, page) = within("the cell ends", LONG, running).await.expect("the page lives");
@@ -51,7 +52,8 @@ async fn a_page_whose_gateway_is_killed_shows_every_line_once() {
         ("another gateway", cluster.client_first_at("h2")),
     ] {
         let page = kernel.notebook(client);
-        let (outcome, after, mut page) = kill_meanwhile(&cluster, page, "h2", LINES).await;
+        let code = format!("{LINES}\n    if line == 30: midway()");
+        let (outcome, after, mut page) = kill_meanwhile(&cluster, page, "h2", &code).await;
         println!("{way}: complete {after:?} after the kill");
         assert_eq!(
             (outcome.is_ok(), outcome.stdout()),
@@ -70,8 +72,13 @@ async fn heavy_a_page_whose_gateway_dies_with_the_executor_learns_why_its_cell_e
     let cluster = Cluster::shaped(Shape::default()).await;
     let kernel = kernel_on_h1(&cluster).await;
     let page = kernel.notebook(cluster.client_of("h1"));
-    let (outcome, after, mut page) =
-        kill_meanwhile(&cluster, page, "h1", "print('begun')\nimport time; time.sleep(600)").await;
+    let (outcome, after, mut page) = kill_meanwhile(
+        &cluster,
+        page,
+        "h1",
+        "print('begun')\nimport time; time.sleep(0.7); midway(); time.sleep(600)",
+    )
+    .await;
     println!("told {after:?} after the kill");
     assert_eq!(outcome.stdout(), "begun\n", "what the page had stays");
     let error = outcome.error().expect("its host is lost");

@@ -97,7 +97,9 @@ async fn heavy_a_day_of_work_in_one_page() {
         python("python-extensions"),
         has_torch && has_chromium(),
     ) else {
-        return println!("skipped: it needs chromium, torch, and the environments that `.ci/python --all` makes");
+        return println!(
+            "skipped: it needs chromium, torch, and the environments that `.ci/python --for-scenarios` makes"
+        );
     };
     let shape = Shape {
         pages: true,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
-use nbos_integration::{Cells, Cluster, Kernel, LONG, Person, SHORT, Shape, Walled, holds, within};
+use nbos_integration::{Cells, Cluster, Kernel, LONG, Person, SHORT, Shape, Walled, holds, stays, within};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -290,10 +290,11 @@ async fn heavy_an_app_keeps_its_session_awake() {
         &ada.token,
     )
     .await;
-    for _ in 0..40 {
+    stays("the used session is awake", Duration::from_secs(10), async || {
         get(h1, &root, "").await.is(200, "Directory listing");
-        tokio::time::sleep(Duration::from_millis(250)).await;
-    }
+        !kernel.record().await.asleep
+    })
+    .await;
     holds("the unused session sleeps", LONG, async || kernel.record().await.asleep).await;
     let root = enter(h1, &format!("/proxy/{unasked}/"), &ada.token).await;
     get(h1, &root, "").await.is(200, "Directory listing");

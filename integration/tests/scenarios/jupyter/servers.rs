@@ -70,7 +70,7 @@ fn servers(processes: Vec<Process>) -> Vec<u32> {
 
 pub(crate) fn with_extensions() -> Option<PathBuf> {
     python("python-extensions").or_else(|| {
-        println!("skipped: it needs the environment with extensions that `.ci/python --all` makes");
+        println!("skipped: it needs the environment with extensions that `.ci/python --for-scenarios` makes");
         None
     })
 }

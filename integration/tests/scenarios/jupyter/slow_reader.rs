@@ -45,6 +45,7 @@ async fn heavy_a_slow_reader_costs_bounded_memory_and_holds_no_kernel_up() {
                 .as_str()
                 .is_some_and(|text| text.contains("NB05"));
             if !done.exists() {
+                #[expect(clippy::disallowed_methods, reason = "the time is the speed of the slow line")]
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }

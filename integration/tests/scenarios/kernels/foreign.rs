@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use nbos::client::{Execute, StartOptions};
-use nbos_integration::{Cluster, Kernel, LONG, eventually};
+use nbos_integration::{Cluster, Kernel, LONG, Trace, eventually, holds, is_alive, stays};
 use serde_json::{Value, json};
 
 /// A kernelspec as any language has it. This one starts ipykernel, which every test cluster has.
@@ -70,11 +70,13 @@ async fn a_kernel_of_an_installed_kernelspec_is_used_like_the_others() {
     assert_eq!(leased().await, Some(1));
 
     // Interrupted, restarted, and never moved.
+    let trace = Trace::new(cluster.path("trace"));
+    let long = trace.cell(3_000);
     let interrupted = async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        holds("the cell runs", LONG, async || trace.steps() > 0).await;
         kernel.interrupt().await;
     };
-    let (error, ()) = tokio::join!(cells.fails("time.sleep(60)"), interrupted);
+    let (error, ()) = tokio::join!(cells.fails(&long), interrupted);
     assert_eq!(error.ename, "KeyboardInterrupt");
     let moved = cluster.nbos(&["handover", &kernel.id]).await;
     assert!(
@@ -86,7 +88,14 @@ async fn a_kernel_of_an_installed_kernelspec_is_used_like_the_others() {
 
     // Its process dies: the cell is told, and the next one too that the variables are gone.
     cells.ok("x = 2").await;
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    // Only a process that has lived for five seconds is replaced unasked.
+    let pid = cells
+        .ok("import os; print(os.getpid())")
+        .await
+        .trim()
+        .parse()
+        .expect("a number");
+    stays("the process lives", Duration::from_secs(5), async || is_alive(pid)).await;
     let error = cells.fails("import os; os._exit(3)").await;
     assert!(error.evalue.contains("NB0430"), "{error:?}");
     let next = cells.run(&Execute::new("print('x' in globals())")).await;
@@ -124,6 +133,10 @@ async fn heavy_hosts_that_read_their_kernelspecs_slowly_still_have_them() {
         .open(&slow)
         .expect("its writer");
     let recovers = async {
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the time is the length of the file server's stall"
+        )]
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         fs::remove_file(&slow).expect("the pipe is removed");
         drop(writer);
@@ -147,9 +160,10 @@ async fn heavy_a_foreign_kernel_begins_anew_elsewhere_when_its_host_is_lost() {
     let other = cluster.other_than(&[&host]);
     let mut notebook = kernel.program(cluster.client_of(other.name()));
     notebook.ok("x = 1").await;
-    let cut = Execute::new("import time; time.sleep(600)");
+    let trace = Trace::new(cluster.path("trace"));
+    let cut = Execute::new(trace.cell(30_000));
     let lost = async {
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        holds("the cell runs", LONG, async || trace.steps() > 50).await;
         cluster.node(&host).kill_for_good().await
     };
     let (outcome, gone) = tokio::join!(notebook.run(&cut), lost);

@@ -1,7 +1,6 @@
 //! Sleeping sessions without clients end their actors too, and whatever needs them brings them back.
 
 use std::fs;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_integration::{Cluster, Kernel, LONG, Seed, Shape, holds};
@@ -104,7 +103,7 @@ async fn heavy_cells_that_come_while_replicas_begin_to_hibernate_run_once() {
     let user = async |mut seed: Seed| {
         let kernel = session(&cluster).await;
         for run in 0..rounds {
-            tokio::time::sleep(Duration::from_millis(seed.between(2_000, 9_000))).await;
+            seed.moment(2_000..=9_000).await;
             goes_on(&kernel, run).await;
         }
     };

@@ -307,6 +307,7 @@ async fn the_guard_of_a_silent_node_stops_or_kills_as_it_was_armed() {
     let began = std::time::Instant::now();
     while is_alive(killed) || !is_stopped(stopped) {
         assert!(began.elapsed() < SHORT, "the guard does not act");
+        #[expect(clippy::disallowed_methods, reason = "the blocked thread is the fault")]
         std::thread::sleep(SHORT / 1_000);
     }
     assert!(is_alive(disarmed) && !is_stopped(disarmed));

@@ -4,11 +4,12 @@ use std::fs;
 
 use nbos::client::{Client, Framing, StartOptions};
 use nbos::state_dir::StateDir;
-use nbos_integration::{Cluster, Kernel, LONG, Person, Shape, holds};
+use nbos_integration::{Cluster, Kernel, LONG, Person, SHORT, Shape, holds, stays};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
+use crate::faults::sigstop::counts_as_down;
 use crate::faults::silence::{Counting, on_h1};
 
 fn shape(nodes: usize, extra: &str) -> Shape {
@@ -67,8 +68,13 @@ async fn one_of_three_hosts_is_drained_and_comes_back() {
 async fn heavy_a_kernel_starts_while_one_of_three_hosts_is_lost() {
     let cluster = Cluster::start().await;
     let gone = cluster.node("h3").kill_for_good().await;
-    // A host counts as lost after 2.5 s.
-    tokio::time::sleep(std::time::Duration::from_secs(9)).await;
+    counts_as_down(&cluster, "h3").await;
+    // A host that is down counts as lost after 2.5 s, which no answer shows.
+    stays("h3 is away", std::time::Duration::from_secs(3), async || {
+        let hosts = cluster.client().hosts(SHORT).await.expect("the hosts");
+        !hosts.iter().any(|host| host.name == "h3" && host.is_up())
+    })
+    .await;
     let started = cluster.client().start_kernel(&StartOptions::default()).await;
     let kernel = Kernel::new(cluster.client(), started.expect("a kernel").id);
     kernel.visit().await.ok("x = 1").await;

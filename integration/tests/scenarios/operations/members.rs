@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos::client::{Access, Execute, UsageQuery, UserRole};
-use nbos_integration::{Fleet, Kernel, LONG, assert_distinct_hosts, eventually, holds};
+use nbos_integration::{Fleet, Kernel, LONG, assert_distinct_hosts, eventually, holds, stays};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -79,7 +79,6 @@ async fn one_machine_grows_to_three_and_leaves() {
 async fn bad_tokens_and_requests_get_one_error_and_change_nothing() {
     let mut fleet = Fleet::found(&["h1"], ONE_REPLICA).await;
     let (expired, used) = (fleet.join_token(&["--ttl", "1s"]).await, fleet.join_token(&[]).await);
-    let over = tokio::time::sleep(Duration::from_secs(1));
     // A node that could not run does not use the token up.
     let squatter = TcpListener::bind(fleet.mesh("h4")).await.expect("a free port");
     fleet.begin_join("h4", "gateway", &used);
@@ -87,7 +86,17 @@ async fn bad_tokens_and_requests_get_one_error_and_change_nothing() {
     drop(squatter);
     fleet.begin_join("h2", "gateway", &used);
     fleet.is_up("h2").await;
-    over.await;
+    holds("no token is valid any more", LONG, async || {
+        let listed = fleet.client().get("/api/cluster/join-tokens", LONG).await;
+        listed.is_ok_and(|tokens| {
+            tokens
+                .as_array()
+                .expect("a list")
+                .iter()
+                .all(|token| token["uses_left"] == 0)
+        })
+    })
+    .await;
     let before = fleet.members().await;
     for (token, code) in [
         ("wrong", "NB0221"),
@@ -179,7 +188,7 @@ async fn heavy_every_machine_is_replaced_while_cells_run() {
         backups.push((place, before, after));
     };
     let replacing = async {
-        let minutes = tokio::time::sleep(Duration::from_secs(120));
+        let began = std::time::Instant::now();
         // The host of the long cell goes last, and has to wait for that cell.
         let others = ["h1", "h2", "h3"].into_iter().filter(|name| *name != first);
         for (old, new) in others.zip(["h4", "h5"]) {
@@ -193,7 +202,11 @@ async fn heavy_every_machine_is_replaced_while_cells_run() {
             removal.is_ok_and(|it| it.left.iter().map(|left| &left.kernel).eq([&long.id]))
         })
         .await;
-        minutes.await;
+        let rest = Duration::from_secs(120).saturating_sub(began.elapsed());
+        stays("the removal waits for a cell of two minutes", rest, async || {
+            long.executor().await == first
+        })
+        .await;
         fs::write(&end, "").expect("the long cell is told to end");
         remove(&mut fleet, &first).await;
         is_over.set(true);
@@ -324,6 +337,7 @@ async fn heavy_a_dead_control_node_is_replaced_under_another_name_from_the_file(
     // The peers are slow to answer, and the file has another number for h3.
     ["h2", "h4"].iter().for_each(|name| fleet.signal(name, Signal::SIGSTOP));
     fleet.boot("h3");
+    #[expect(clippy::disallowed_methods, reason = "the time is the length of the peers' stall")]
     tokio::time::sleep(Duration::from_secs(4)).await;
     ["h2", "h4"].iter().for_each(|name| fleet.signal(name, Signal::SIGCONT));
     holds(

@@ -109,6 +109,7 @@ async fn heavy_no_cell_fails_while_the_nodes_are_restarted_one_by_one() {
     let mut notebook = kernel.program(cluster.client());
     notebook.ok("import time; log = []").await;
     let (mut ledger, is_over) = (Ledger::default(), std::cell::Cell::new(false));
+    let answered = std::cell::Cell::new(0);
     let cells = async {
         for number in (0..).take_while(|_| !is_over.get()) {
             let outcome = notebook
@@ -116,13 +117,18 @@ async fn heavy_no_cell_fails_while_the_nodes_are_restarted_one_by_one() {
                 .await;
             assert!(outcome.is_ok(), "{:?}", outcome.error());
             ledger.record(number, &outcome);
+            answered.set(number);
         }
     };
     let restarts = async {
         for node in cluster.nodes().chain(cluster.nodes()) {
             node.restarted(node.terminate()).await;
             cluster.whole().await;
-            tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+            let before = answered.get();
+            holds("cells run between the restarts", LONG, async || {
+                answered.get() > before + 5
+            })
+            .await;
         }
         is_over.set(true);
     };

@@ -8,7 +8,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use nbos::client::{Execute, StartOptions};
 use nbos_integration::{Ended, Fleet, Kernel, LONG, eventually, holds, within};
@@ -504,7 +503,11 @@ async fn heavy_one_machine_becomes_three_and_its_session_outlives_it() {
         record.replicas.len() == 3 && record.moves.is_empty()
     })
     .await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    let before = kernel.record().await.cells;
+    holds("cells run with three replicas", LONG, async || {
+        kernel.record().await.cells > before + 8
+    })
+    .await;
     worker.has_failed_no_cell().await;
 
     fleet.kill_9("h1");

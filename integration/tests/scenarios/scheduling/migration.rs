@@ -293,8 +293,7 @@ async fn heavy_a_move_goes_on_when_those_who_lead_it_are_killed() {
         let moving = migrate(client.clone(), &kernel, None, None);
         let known = Kernel::new(client.clone(), kernel.id.clone());
         under_way(&known).await;
-        // A moment of the move, not a wait for it.
-        tokio::time::sleep(seed.up_to(Duration::from_millis(300))).await;
+        seed.moment(0..=300).await;
         let old = cluster.node(victim).kill_9();
         moving.await.expect("it moves in the end");
         cluster.node(victim).restarted(old).await;

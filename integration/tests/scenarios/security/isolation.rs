@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use nbos::client::{Execute, Framing};
-use nbos_integration::{Cells, Cluster, Kernel, LONG, SHORT, Shape, Walled, holds, is_alive};
+use nbos_integration::{Cells, Cluster, Kernel, LONG, SHORT, Shape, Walled, holds, is_alive, stays};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -260,7 +260,13 @@ async fn heavy_the_helper_pauses_the_processes_of_a_cell_whose_node_hangs() {
     let left = daemon(&mut cells).await;
     let executor = kernel.executor().await;
     begin_to_sleep(&mut cells).await;
-    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    // A young cell is ended and not paused, so this one has to outlast its first permit.
+    stays(
+        "the daemon runs while its node answers",
+        std::time::Duration::from_secs(2),
+        async || !is_stopped(left),
+    )
+    .await;
     walled.signal(&executor, Signal::SIGSTOP);
     holds("the daemon is stopped", LONG, async || is_stopped(left)).await;
     walled.signal(&executor, Signal::SIGCONT);

@@ -180,7 +180,6 @@ async fn heavy_a_full_quota_stops_its_owner_alone_and_a_deleted_kernels_chunks_g
     kernel.delete().await;
     uses(&ada, Resource::StoredBytes, |bytes| bytes == 0).await;
     holds("only bob's chunks are left", Duration::from_secs(60), async || {
-        tokio::time::sleep(Duration::from_millis(250)).await;
         on_disks() == [5; 3]
     })
     .await;

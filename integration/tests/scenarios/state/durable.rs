@@ -1,7 +1,7 @@
 //! `%nbos durable later`: a reply does not wait for the copy, and a lost host returns the session to its last safe cell.
 
 use nbos::client::{Execute, Framing};
-use nbos_integration::{Cells, Cluster, Kernel, LONG, Shape, holds, small_disks_work, within};
+use nbos_integration::{Cells, Cluster, Kernel, LONG, Shape, holds, small_disks_work, stays_pending, within};
 use serde_json::json;
 
 /// MiB that the store leaves to the log on every disk, and a little more.
@@ -96,13 +96,18 @@ async fn heavy_a_long_cell_outlives_a_copy_that_finds_no_room_and_only_the_newes
     for _ in 0..5 {
         cells.ok(&step(32)).await;
     }
-    let long = "import time; time.sleep(20); steps += 1";
-    let make_room = async {
-        tokio::time::sleep(std::time::Duration::from_secs(12)).await;
-        // Two versions fit, and five do not.
-        ["h2", "h3"].map(|host| cluster.leave_room(host, NEARLY_FULL + 80))
-    };
-    tokio::join!(cells.ok(long), make_room);
+    let mut long = Box::pin(cells.ok("import time; time.sleep(20); steps += 1"));
+    stays_pending(
+        "the cell outlasts `store_within` twice",
+        std::time::Duration::from_secs(12),
+        &mut long,
+    )
+    .await;
+    // Two versions fit, and five do not.
+    for host in ["h2", "h3"] {
+        cluster.leave_room(host, NEARLY_FULL + 80);
+    }
+    long.await;
     assert!(cells.ok("%nbos durable now").await.starts_with("durable now"));
     let _gone = cluster.node("h1").kill_for_good().await;
     let mut cells = kernel.open_at(&cluster.client_of("h2"), Framing::V1).await;
@@ -115,10 +120,11 @@ async fn heavy_a_wait_for_the_copy_shows_its_progress_in_the_cell() {
         return;
     }
     let (cluster, kernel, mut cells) = with_full_standbys("").await;
+    let reports = std::cell::Cell::new(0);
     let make_room = async {
         let waits = async || kernel.record().await.replicating.is_some();
         holds("the end of the cell waits", LONG, waits).await;
-        tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+        holds("the progress is shown and updated", LONG, async || reports.get() >= 2).await;
         cluster.leave_room("h2", NEARLY_FULL + 80);
     };
     let watch = async {
@@ -127,6 +133,7 @@ async fn heavy_a_wait_for_the_copy_shows_its_progress_in_the_cell() {
         connection.send(&request).await.expect("it is sent");
         let mut shown = Vec::new();
         loop {
+            reports.set(shown.len());
             let message = within("a message", LONG, connection.recv()).await.expect("a message");
             match message.header["msg_type"].as_str() {
                 Some("execute_reply") => break shown,

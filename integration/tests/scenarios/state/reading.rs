@@ -2,7 +2,7 @@
 //! through everything that can happen to a session.
 
 use nbos::client::Framing;
-use nbos_integration::{Cells, Cluster, LONG, Shape, holds};
+use nbos_integration::{Cells, Cluster, LONG, Shape, holds, stays};
 use serde_json::json;
 
 const ROWS: &str = "rows = [{'a': i, 'tags': [i]} for i in range(100_000)]";
@@ -65,22 +65,29 @@ async fn heavy_standbys_leave_many_small_objects_on_their_disks_until_a_cell_nee
     cells.ok(&ROWS.replace("100_000", "400_000")).await;
     cells.ok("first = rows[9]; tags = first['tags']").await;
     let record = kernel.settled().await;
-    // A standby loads what it has put off when nothing has happened for a moment, so a wrong load would show after this time.
-    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-    for replica in &record.replicas {
-        let pages =
-            std::fs::read_to_string(format!("/proc/{}/statm", replica.pid.expect("a process"))).expect("it runs");
-        let resident: u64 = pages
-            .split(' ')
-            .nth(1)
-            .and_then(|it| it.parse().ok())
-            .expect("a number");
-        assert_eq!(
-            resident * 4096 > 120_000_000,
-            replica.role == "executor",
-            "{replica:?}: {pages}"
-        );
-    }
+    // A standby loads what it has put off when nothing has happened for a moment, so a wrong load would show within this time.
+    stays(
+        "only the executor has the rows in memory",
+        std::time::Duration::from_secs(3),
+        async || {
+            for replica in &record.replicas {
+                let pages = std::fs::read_to_string(format!("/proc/{}/statm", replica.pid.expect("a process")))
+                    .expect("it runs");
+                let resident: u64 = pages
+                    .split(' ')
+                    .nth(1)
+                    .and_then(|it| it.parse().ok())
+                    .expect("a number");
+                assert_eq!(
+                    resident * 4096 > 120_000_000,
+                    replica.role == "executor",
+                    "{replica:?}: {pages}"
+                );
+            }
+            true
+        },
+    )
+    .await;
     kernel.handover(None).await;
     assert_first_is(&mut cells, 9, 400_000).await;
 }

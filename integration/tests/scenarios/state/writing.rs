@@ -37,9 +37,8 @@ async fn steps(cluster: &Cluster, cells: &mut Cells, hosts: &[&str], count: u32)
         let work = cells.run(&run);
         tokio::pin!(work);
         let outcome = loop {
-            tokio::select! {
-                outcome = &mut work => break outcome,
-                () = tokio::time::sleep(Duration::from_millis(20)) => {}
+            if let Ok(outcome) = tokio::time::timeout(Duration::from_millis(20), &mut work).await {
+                break outcome;
             }
             most = hosts.iter().map(|host| stored_mib(cluster, host)).fold(most, u64::max);
         };
