@@ -20,9 +20,6 @@ pub use reader::{Part, Reader};
 /// A tar archive consists of blocks of this size.
 const BLOCK: usize = 512;
 
-/// The place of an entry's size in its header, in octal digits.
-const SIZE: std::ops::Range<usize> = 124..135;
-
 const INDEX: &str = "index.json";
 const INDEX_HASH: &str = "index.blake3";
 const CHUNKS: &str = "chunks/";
@@ -46,7 +43,11 @@ pub fn entry(id: BlobId, chunk: Bytes) -> [Bytes; 3] {
 
 fn named(name: &str, content: Bytes) -> [Bytes; 3] {
     let (header, padding) = (header(name, content.len()), padding(content.len()));
-    [header.to_vec().into(), content, Bytes::from_static(&ZEROS[..padding])]
+    [
+        header.as_bytes().to_vec().into(),
+        content,
+        Bytes::from_static(&ZEROS[..padding]),
+    ]
 }
 
 fn padding(size: usize) -> usize {
@@ -54,27 +55,21 @@ fn padding(size: usize) -> usize {
 }
 
 /// The ustar header of a file that only its owner can read. Name and size decide all of it, so a reader checks it by making it again.
-fn header(name: &str, size: usize) -> [u8; BLOCK] {
-    const CHECKSUM: usize = 148;
-    let size = format!("{size:011o}");
-    let mut block = [0; BLOCK];
-    let fields = [
-        (0, name),
-        (100, "0000600"),
-        (108, "0000000"),
-        (116, "0000000"),
-        (SIZE.start, &size),
-        (136, "00000000000"),
-        (CHECKSUM, "        0"),
-        (257, "ustar"),
-        (263, "00"),
-    ];
-    for (at, text) in fields {
-        block[at..at + text.len()].copy_from_slice(text.as_bytes());
-    }
-    let sum: u32 = block.iter().copied().map(u32::from).sum();
-    block[CHECKSUM..CHECKSUM + 7].copy_from_slice(format!("{sum:06o}\0").as_bytes());
-    block
+fn header(name: &str, size: usize) -> tar::Header {
+    let mut header = tar::Header::new_ustar();
+    // `set_path` would refuse or tidy some names that a damaged file has.
+    header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+    header.set_entry_type(tar::EntryType::Regular);
+    header.set_mode(0o600);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_size(size as u64);
+    header.set_cksum();
+    // Released readers take a checksum only as six digits, a zero byte and a space. The library writes seven digits.
+    let checksum = &mut header.as_old_mut().cksum;
+    checksum[0] = b' ';
+    checksum.rotate_left(1);
+    header
 }
 
 fn damaged(why: impl std::fmt::Display) -> Refusal {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, Bytes, BytesMut};
 use nbos_protocol::Refusal;
 
-use super::{BLOCK, CHUNKS, INDEX, INDEX_HASH, Index, SIZE, ZEROS, damaged, header, padding};
+use super::{BLOCK, CHUNKS, INDEX, INDEX_HASH, Index, ZEROS, damaged, header, padding};
 use crate::{BlobId, Buffer, MAX_CHUNK};
 
 /// The largest image in base64, with room for its names.
@@ -163,8 +163,9 @@ impl Expected {
 }
 
 fn parse(block: &[u8]) -> Option<(String, usize)> {
-    const MAX_NAME: usize = 100;
-    let name = str::from_utf8(block[..MAX_NAME].split(|byte| *byte == 0).next()?).ok()?;
-    let size = usize::from_str_radix(str::from_utf8(&block[SIZE]).ok()?, 8).ok()?;
-    (!name.is_empty() && block == header(name, size)).then(|| (name.to_owned(), size))
+    let read = tar::Header::from_byte_slice(block);
+    let name = String::from_utf8(read.path_bytes().into_owned()).ok()?;
+    let size = usize::try_from(read.entry_size().ok()?).ok()?;
+    let fits = (1..=read.as_old().name.len()).contains(&name.len());
+    (fits && block == header(&name, size).as_bytes()).then_some((name, size))
 }

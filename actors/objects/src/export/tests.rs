@@ -85,3 +85,10 @@ fn a_newer_format_is_named_whatever_else_it_has() {
     let newer = head(&Bytes::from_static(br#"{"format": 2, "nbos": "9.0", "groups": 5}"#));
     assert_eq!(read(&newer).unwrap_err(), Some(Subcode::ExportNewer));
 }
+
+#[test]
+fn a_header_has_the_bytes_that_released_programs_write_and_demand() {
+    let numbers = "0000600.0000000.0000000.00000001750.00000000000.007742. 0".replace('.', "\0");
+    let released = format!("{INDEX:\0<100}{numbers:\0<157}ustar\0{:\0<249}", "00");
+    assert_eq!(header(INDEX, 1_000).as_bytes(), released.as_bytes());
+}
