@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nbos_client::Client;
+use nbos_client::web::Request;
 use nbos_control::TokenHash;
 use nbos_web::{Error, Proof};
 use parking_lot::Mutex;
@@ -107,11 +107,13 @@ impl Hub {
 
     async fn ask(&self, token: &str) -> Result<Option<Identity>, String> {
         let _turn = self.turns.acquire().await;
-        let client = Client::at(&self.api, token).map_err(|error| error.to_string())?;
-        let user = match client.get("/user", ANSWER_WITHIN).await {
-            Ok(user) => user,
-            Err(nbos_client::Error::Refused { status: 401 | 403, .. }) => return Ok(None),
-            Err(error) => return Err(error.to_string()),
+        let url = format!("{}/user", self.api.trim().trim_end_matches('/'));
+        let mut request = Request::new("GET", &url).on_site();
+        request.authorization = Some(format!("token {token}"));
+        let user = match request.send().await? {
+            (200..300, user) if !user.is_null() => user,
+            (401 | 403, _) => return Ok(None),
+            (status, answer) => return Err(format!("{url} answers {status} {}", answer["message"])),
         };
         let texts = |key: &str| {
             user[key]

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use nbos_client::web::Request;
 use nbos_control::internal::Subject;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 use nbos_protocol::time::now_us;
 use serde::Deserialize;
 use serde_json::Value;
@@ -94,6 +95,16 @@ impl LoginOptions {
         }
     }
 
+    /// The warning for a Hub on another machine that is asked without TLS. A private network may protect it, so it is no mistake.
+    #[doc(hidden)]
+    pub fn warning(&self) -> Option<CodedError> {
+        let why =
+            "`[login] hub` has no https://, so the client's secret and users' tokens cross the network unencrypted";
+        require_tls(self.hub.as_deref()?)
+            .is_err()
+            .then(|| ErrorCode::PlainHttp.error(why))
+    }
+
     pub(super) fn allows_all(&self) -> bool {
         let has_no_list = self.allowed_groups.is_empty() && self.allowed_users.is_empty();
         self.allow_all.unwrap_or(has_no_list)
@@ -173,7 +184,7 @@ impl LoginOptions {
             .extend_pairs(fields)
             .finish();
         request.body = Some(("application/x-www-form-urlencoded", form));
-        let tokens = ask(request).await?;
+        let tokens = ask(if self.hub.is_some() { request.on_site() } else { request }).await?;
         let mut granted = Granted {
             access_token: text(&tokens, "access_token")?,
             claims: Value::Null,
@@ -330,6 +341,14 @@ mod tests {
             assert!(!read(claim, value), "{claim}");
         }
         assert!(options.claims("no token", "https://i", "n", 100).is_err());
+    }
+
+    #[test]
+    fn a_hub_elsewhere_without_tls_is_taken_with_a_warning() {
+        for (hub, warns) in [("http://hub", true), ("https://hub", false), ("http://[::1]", false)] {
+            let options = LoginOptions::deserialize(json!({"hub": hub, "client_id": "nbos"})).unwrap();
+            assert_eq!((options.check(), options.warning().is_some()), (Ok(()), warns));
+        }
     }
 
     #[test]

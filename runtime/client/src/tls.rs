@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, aws_lc_rs};
+use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{self, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
@@ -50,19 +51,25 @@ async fn open(
     let Some(name) = endpoint.tls_name.clone() else {
         return Ok(Box::new(stream));
     };
-    let provider = aws_lc_rs::default_provider();
-    let verifier = Verifier {
-        known,
-        algorithms: provider.signature_verification_algorithms,
-    };
-    let config = ClientConfig::builder_with_provider(Arc::new(provider))
-        .with_safe_default_protocol_versions()
-        .map_err(io::Error::other)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth();
+    let config = trusting_system(known).map_err(io::Error::other)?;
     let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
     Ok(Box::new(stream))
+}
+
+pub(super) fn trusting_system(known: Option<Arc<[u8]>>) -> Result<ClientConfig, rustls::Error> {
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+    let (mut config, verifier) = (trusting_only(&[])?, Verifier { known, algorithms });
+    config.dangerous().set_certificate_verifier(Arc::new(verifier));
+    Ok(config)
+}
+
+/// `pem` has the certificates of the authorities.
+pub(super) fn trusting_only(pem: &[u8]) -> Result<ClientConfig, rustls::Error> {
+    let mut anchors = RootCertStore::empty();
+    anchors.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten());
+    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+    let config = config.with_safe_default_protocol_versions()?;
+    Ok(config.with_root_certificates(anchors).with_no_client_auth())
 }
 
 /// The system's authorities, or those of `SSL_CERT_FILE`, as they are and as anchors.

@@ -98,7 +98,7 @@ async fn ask(method: &'static str, path: &str, body: Option<Value>) -> Outcome<O
         "https://{api}/api/v1/namespaces/{}/{path}",
         read("namespace").await?.trim()
     );
-    let mut request = Request::new(method, url);
+    let mut request = Request::new(method, url).on_site();
     request.authorization = Some(format!("Bearer {}", read("token").await?.trim()));
     request.authorities = Some(read("ca.crt").await?.into_bytes());
     request.body = body.map(|body| ("application/json", body.to_string()));
