@@ -21,6 +21,7 @@ mod metrics;
 mod model;
 mod options;
 mod output_saver;
+mod released;
 mod reload;
 mod renames;
 mod rest;
@@ -40,8 +41,15 @@ pub use nbos_lab::{LabFiles, ShellWrapper};
 pub use nbos_protocol::rules::Prices;
 pub use nbos_web::Error;
 pub use options::Options;
+pub use released::{Gateway, GatewayExtras, GatewayOptions};
 pub use reload::Reloader;
 pub use rest::Endpoint;
-pub use server::{Gateway, GatewayExtras, GatewayHandle, GatewayOptions};
+pub use server::GatewayHandle;
 pub use tls::Tls;
 pub use user_server::{FetchPackages, UserServerOptions};
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::server::GatewayPlan;
+}

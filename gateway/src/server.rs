@@ -12,10 +12,9 @@ use nbos_files::Files;
 use nbos_lab::{Lab, LabFiles, ServerParts};
 use nbos_mesh::Mesh;
 use nbos_protocol::internal::Coded;
-use nbos_protocol::rules::{Prices, Rules};
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::Users;
-use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
+use nbos_supervision::{ChildSpec, Restart, SupervisorHandle};
 use nbos_web::Error;
 use parking_lot::Mutex;
 
@@ -44,9 +43,8 @@ const NAME: &str = "gateway";
 const GOODBYE: Duration = Duration::from_secs(1);
 const GOODBYE_PAUSE: Duration = Duration::from_millis(10);
 
-/// What a gateway is started with.
-#[derive(Clone)]
-pub struct GatewayOptions {
+/// A gateway that is not started yet.
+pub struct GatewayPlan {
     /// Where HTTP is served; port 0 takes a free one.
     pub listen: SocketAddr,
     /// The admin's token; not empty.
@@ -63,24 +61,16 @@ pub struct GatewayOptions {
     /// The last bytes on the disk of the homes, of which no user's uploads get all; 0 keeps none.
     pub disk_reserve: u64,
     pub accounts: Accounts,
-    pub prices: Prices,
     pub audit: AuditOptions,
     /// Where the audit log is written.
     pub audit_file: PathBuf,
-}
-
-/// The further settings of a gateway, which all have defaults.
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct GatewayExtras {
     /// The GPUs that new kernels have without asking.
     pub kernel_defaults: KernelDefaults,
     /// Ways to log in beside the gateway's own, in the order in which they are asked.
     pub authenticators: Vec<Arc<dyn Authenticator>>,
     /// The node's directories that a backup has beside the notebooks, each with its name there.
     pub backed_up: Vec<(&'static str, PathBuf)>,
-    /// The rules that the gateway follows. Without them, its options count as the file.
-    pub rules: Option<LiveRules>,
+    pub rules: LiveRules,
     /// The command that gives a terminal the Python of its folder's notebooks.
     pub shell_wrapper: Option<nbos_lab::ShellWrapper>,
     pub base_url: BaseUrl,
@@ -92,9 +82,6 @@ pub struct GatewayExtras {
     pub user_servers: Option<UserServerOptions>,
 }
 
-/// Starts gateways.
-pub struct Gateway;
-
 /// A running gateway.
 pub struct GatewayHandle {
     address: SocketAddr,
@@ -105,49 +92,23 @@ pub struct GatewayHandle {
     parent: SupervisorHandle,
 }
 
-impl Gateway {
+impl GatewayPlan {
     /// Binds the port and starts the gateway's actors as child `gateway` of the supervisor.
     ///
     /// # Errors
     /// [`Error::Bind`] when the port cannot be used, [`Error::Refused`] when supervision fails.
     pub async fn start(
-        options: GatewayOptions,
-        mesh: Mesh,
-        control: ControlHandle,
-        _tree: &Tree,
-        parent: &SupervisorHandle,
-    ) -> Result<GatewayHandle, Error> {
-        Self::start_with(options, GatewayExtras::default(), mesh, control, parent).await
-    }
-
-    /// As [`Self::start`], with further settings.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
-    pub async fn start_with(
-        GatewayOptions {
-            listen,
-            token,
-            options,
-            lab,
-            closed,
-            files,
-            users,
-            disk_reserve,
-            accounts,
-            prices,
-            audit,
-            audit_file,
-        }: GatewayOptions,
-        extras: GatewayExtras,
+        self,
         mesh: Mesh,
         control: ControlHandle,
         parent: &SupervisorHandle,
     ) -> Result<GatewayHandle, Error> {
+        let (listen, token, options, files, users) = (self.listen, self.token, self.options, self.files, self.users);
         let certificate = options.tls.as_ref().map(Certificate::read).transpose()?;
         let tls = certificate.clone().map(Certificate::server);
-        let fixed = || LiveRules::with_fixed_file(control.watch(), Rules::new(0, &users, prices));
-        let rules = extras.rules.unwrap_or_else(fixed);
+        if let Some(warning) = self.login.as_ref().and_then(LoginOptions::warning) {
+            tracing::warn!(code = %warning.code, "{}", warning.message);
+        }
         if !options.is_protected() && !listen.ip().is_loopback() {
             let error = Error::PlainHttp(listen);
             tracing::warn!(code = %error.error_code(), %error, "the token and all code cross the network unencrypted");
@@ -156,30 +117,30 @@ impl Gateway {
         let listener = TcpListener::bind(listen).map_err(unusable)?;
         let address = listener.local_addr().map_err(unusable)?;
         let (options, metrics, registry) = (Arc::new(options), Arc::<Metrics>::default(), Arc::<Registry>::default());
-        let audit = Audit::open(audit_file, audit).map_err(|error| Error::Server(error.to_string()))?;
+        let audit = Audit::open(self.audit_file, self.audit).map_err(|error| Error::Server(error.to_string()))?;
         let supervisor = parent.nest(NAME, nbos_supervision::Options::one_for_one()).await;
         let supervisor = supervisor.map_err(|error| supervision(&error))?;
         let cluster = Arc::new(Cluster::new(mesh.clone(), control.clone()));
         let mut contents = nbos_contents::Options::default();
         (contents.root, contents.homes) = (options.notebooks.clone(), users.homes.clone());
         (contents.max_bytes, contents.trash) = (options.max_contents_bytes, options.trash);
-        (contents.closed, contents.reserve, contents.files) = (closed, disk_reserve, files.clone());
-        contents.allow_hidden = extras.allow_hidden;
+        (contents.closed, contents.reserve, contents.files) = (self.closed, self.disk_reserve, files.clone());
+        contents.allow_hidden = self.allow_hidden;
         contents.token.clone_from(&token);
-        let folders = crate::rest::folders(&contents, extras.backed_up);
+        let folders = crate::rest::folders(&contents, self.backed_up);
         let homes = Arc::new(Homes::new(contents));
         let mut pages = nbos_lab::Options::default();
-        pages.files = if options.lab { lab } else { LabFiles::default() };
+        pages.files = if options.lab { self.lab } else { LabFiles::default() };
         let user_servers = UserServers::new(
-            extras.user_servers,
+            self.user_servers,
             ServerParts::find(&pages.files),
             cluster.control.clone(),
         );
         homes.directory().clone_into(&mut pages.homes);
         pages.terminals = options.terminals;
-        pages.allow_hidden = extras.allow_hidden;
-        pages.shell_wrapper = extras.shell_wrapper;
-        extras.base_url.prefix().clone_into(&mut pages.prefix);
+        pages.allow_hidden = self.allow_hidden;
+        pages.shell_wrapper = self.shell_wrapper;
+        self.base_url.prefix().clone_into(&mut pages.prefix);
         (pages.ping_interval, pages.pong_timeout) = (options.ping_interval(), options.pong_timeout());
         let renames = Arc::new(Renames::new(Arc::clone(&cluster), Arc::clone(&homes)));
         let output_saver = Arc::new(OutputSaver {
@@ -197,8 +158,8 @@ impl Gateway {
         };
         let authenticators = Authenticators::new(
             &token,
-            extras.authenticators,
-            extras.login,
+            self.authenticators,
+            self.login,
             &options,
             users,
             Arc::clone(&cluster),
@@ -211,8 +172,8 @@ impl Gateway {
         let app = Arc::new(App {
             authenticators,
             audit,
-            rules,
-            accounts,
+            rules: self.rules,
+            accounts: self.accounts,
             user_servers,
             lab: Arc::new(Lab::new(pages, cluster.control.clone(), mesh.clone())),
             homes,
@@ -221,12 +182,12 @@ impl Gateway {
             output_saver,
             renames,
             options,
-            defaults: extras.kernel_defaults,
+            defaults: self.kernel_defaults,
             cluster,
             bridges: Bridges::new(context, supervisor.clone()),
             feed: Feed::new(),
             observer: Observer::default(),
-            base_url: extras.base_url,
+            base_url: self.base_url,
             metrics: Arc::clone(&metrics),
             started_us: now_us(),
         });

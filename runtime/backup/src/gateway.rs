@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use nbos_client::internal::special_refusal;
 use nbos_client::{Client, Error};
 use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::{Refusal, backup};
@@ -46,7 +45,7 @@ pub(crate) async fn get(client: &Client, part: &str) -> Result<Bytes, Error> {
 /// A refusal with a code of its own is shown with that code.
 pub(crate) async fn put(client: &Client, part: &str, body: Bytes) -> anyhow::Result<Bytes> {
     let answer = patiently(|| client.restore_part(part, body.clone())).await;
-    answer.map_err(|error| match special_refusal(&error) {
+    answer.map_err(|error| match error.special_refusal() {
         Some(special) => special.refusal().into(),
         None => error.into(),
     })

@@ -134,7 +134,7 @@ async fn sessions(
 }
 
 fn is_shut_down(error: &Error) -> bool {
-    error.status() == Some(404) && gateway::reason(error).contains(ErrorCode::NoSuchKernel.as_str())
+    error.status() == Some(404) && error.is_refused_with(ErrorCode::NoSuchKernel)
 }
 
 async fn session(client: &Client, writer: &Writer<'_>, kernel: &KernelName) -> anyhow::Result<(Part, Gaps)> {

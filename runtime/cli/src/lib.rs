@@ -6,6 +6,7 @@ mod explain;
 pub mod load;
 pub mod notebook;
 mod relay;
+mod released;
 mod show;
 pub mod sim;
 mod top;

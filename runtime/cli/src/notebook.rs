@@ -13,7 +13,7 @@ mod yaml;
 
 use std::path::{Path, PathBuf};
 
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use serde_json::{Value, json};
 
 use crate::client::{DisplayUpdate, Outputs};
@@ -52,21 +52,23 @@ pub enum Error {
     NotStarted(f64),
 }
 
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
+        match self {
+            Self::Unreadable { .. } => ErrorCode::NotebookUnreadable,
+            Self::Unwritable { .. } => ErrorCode::NotebookUnwritable,
+            Self::Parameters(_) => ErrorCode::ParametersUnusable,
+            Self::Place { .. } => ErrorCode::RunPlaceUnusable,
+            Self::NotStarted(_) => ErrorCode::KernelNotInTime,
+        }
+    }
+}
+
 impl Error {
     fn unwritable(path: &Path, error: &std::io::Error) -> Self {
         Self::Unwritable {
             path: path.to_path_buf(),
             why: error.to_string(),
-        }
-    }
-
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::Unreadable { .. } => ErrorCode::NotebookUnreadable.as_str(),
-            Self::Unwritable { .. } => ErrorCode::NotebookUnwritable.as_str(),
-            Self::Parameters(_) => ErrorCode::ParametersUnusable.as_str(),
-            Self::Place { .. } => ErrorCode::RunPlaceUnusable.as_str(),
-            Self::NotStarted(_) => ErrorCode::KernelNotInTime.as_str(),
         }
     }
 }
@@ -126,16 +128,11 @@ impl Notebook {
 
     /// Adds a cell that sets the parameters after the one with their defaults, at the top where there is none, or in the place of such a
     /// cell of an earlier run. Returns the names that have no default.
-    pub fn inject(&mut self, parameters: &Parameters) -> Vec<String> {
-        self.inject_source(parameters, &parameters.source())
-    }
-
-    /// The same in another language than Python.
     pub(crate) fn inject_in(&mut self, language: Language, parameters: &Parameters) -> Result<Vec<String>, Error> {
         Ok(self.inject_source(parameters, &parameters.source_in(language)?))
     }
 
-    fn inject_source(&mut self, parameters: &Parameters, code: &str) -> Vec<String> {
+    pub(crate) fn inject_source(&mut self, parameters: &Parameters, code: &str) -> Vec<String> {
         let tagged = |tag| self.cells().iter().position(|cell| has_tag(cell, tag));
         let (defaults, injected) = (tagged(DEFAULTS), tagged(INJECTED));
         let cell = json!({

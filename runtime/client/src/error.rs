@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nbos_protocol::internal::{CodedError, ErrorCode};
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -33,19 +33,19 @@ pub enum Error {
     Malformed(String),
 }
 
-impl Error {
-    pub fn code(&self) -> &'static str {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::BadUrl { .. } => ErrorCode::BadGatewayAddress.as_str(),
-            Self::Unreachable { .. } | Self::Timeout { .. } | Self::Broken { .. } => {
-                ErrorCode::GatewayUnreachable.as_str()
-            }
-            Self::Refused { .. } => ErrorCode::GatewayRefused.as_str(),
-            Self::Unexpected { .. } | Self::Malformed(_) => ErrorCode::AnswerNotUnderstood.as_str(),
-            Self::Lost { .. } => ErrorCode::ConnectionLost.as_str(),
+            Self::BadUrl { .. } => ErrorCode::BadGatewayAddress,
+            Self::Unreachable { .. } | Self::Timeout { .. } | Self::Broken { .. } => ErrorCode::GatewayUnreachable,
+            Self::Refused { .. } => ErrorCode::GatewayRefused,
+            Self::Unexpected { .. } | Self::Malformed(_) => ErrorCode::AnswerNotUnderstood,
+            Self::Lost { .. } => ErrorCode::ConnectionLost,
         }
     }
+}
 
+impl Error {
     /// HTTP status of a refusal.
     pub fn status(&self) -> Option<u16> {
         match self {
@@ -59,12 +59,4 @@ impl Error {
             | Self::Malformed(_) => None,
         }
     }
-}
-
-/// The gateway's reason, if it has refused with a special code.
-pub fn special_refusal(error: &Error) -> Option<CodedError> {
-    let Error::Refused { message, .. } = error else {
-        return None;
-    };
-    CodedError::from_special(message)
 }

@@ -31,6 +31,7 @@ mod message;
 mod operation;
 mod people;
 mod pool;
+mod released;
 mod session;
 mod tls;
 #[doc(hidden)]
@@ -62,6 +63,5 @@ pub use nbos_protocol::users::{Access, Resource, UserRole};
 /// Items for the other crates of nbos. They are no part of a release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::error::special_refusal;
     pub use crate::http::client_without_gateways;
 }

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::client::{self, Client};
-use crate::config::{ClusterConfig, Settings};
+use crate::config::Config;
 use crate::secrets::Secrets;
 use crate::state_dir::{Error, StateDir, write_private};
 
@@ -34,13 +34,17 @@ pub struct NodeEntry {
 
 impl Connection {
     /// A cluster none of whose nodes has started: every `pid` is 0.
-    pub fn of(config: &ClusterConfig, secrets: &Secrets) -> Self {
-        let scheme = if config.gateway.tls.is_some() { "https" } else { "http" };
+    pub(crate) fn new(config: &Config, secrets: &Secrets) -> Self {
+        let scheme = if config.gateway.options.tls.is_some() {
+            "https"
+        } else {
+            "http"
+        };
         let nodes = config.nodes.iter().map(|node| NodeEntry {
             name: node.name.clone(),
             pid: 0,
             gateway: node.gateway.map(|listens| url(scheme, listens)),
-            mesh: node.mesh.to_string(),
+            mesh: node.mesh.local.to_string(),
         });
         let nodes: Vec<_> = nodes.collect();
         let urls = nodes.iter().filter_map(|node| node.gateway.clone()).collect();
@@ -85,19 +89,19 @@ impl Connection {
     }
 
     /// Notes the gateways for [`Self::find`], that of the node `name` first.
-    pub fn write_for_node(
-        state: &StateDir,
-        config: &ClusterConfig,
-        settings: &Settings,
-        name: &str,
-    ) -> Result<(), Error> {
-        let scheme = if config.gateway.tls.is_some() { "https" } else { "http" };
+    #[doc(hidden)]
+    pub fn note_gateways(state: &StateDir, config: &Config, name: &str) -> Result<(), Error> {
+        let scheme = if config.gateway.options.tls.is_some() {
+            "https"
+        } else {
+            "http"
+        };
         let mut nodes: Vec<_> = config.nodes.iter().collect();
         nodes.sort_by_key(|node| node.name != name);
         let urls = nodes.into_iter().filter_map(|node| {
             let listens = node.gateway?;
             Some(match listens.ip().is_unspecified() && node.name != name {
-                true => format!("{scheme}://{}:{}", settings.reached_at(node).host(), listens.port()),
+                true => format!("{scheme}://{}:{}", node.reached_at().host(), listens.port()),
                 false => url(scheme, listens),
             })
         });
@@ -106,7 +110,7 @@ impl Connection {
             token: String::new(),
             nodes: Vec::new(),
         };
-        if let Some(Ok(certificate)) = config.gateway.tls.as_ref().map(nbos_gateway::Tls::certificate) {
+        if let Some(Ok(certificate)) = config.gateway.certificate() {
             write_private(&state.certificate_file(), &certificate)?;
         }
         write_private(
@@ -152,7 +156,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::config::{Ports, Source, load};
+    use crate::config::{Ports, Source};
     use crate::secrets::Secret;
 
     #[test]
@@ -161,9 +165,7 @@ mod tests {
         let state = StateDir::open(dir.path()).unwrap();
         assert_eq!(Connection::read(&state).unwrap(), None);
 
-        let mut config = load(&Source::BuiltIn, &BTreeMap::new(), Ports::AsWritten)
-            .unwrap()
-            .config;
+        let mut config = Config::load(&Source::BuiltIn, &BTreeMap::new(), Ports::AsWritten).unwrap();
         config.nodes.truncate(2);
         config.nodes[0].gateway = Some("0.0.0.0:8888".parse().unwrap());
         config.nodes[1].gateway = None;
@@ -171,7 +173,7 @@ mod tests {
             token: Secret::new("t"),
             mesh: Secret::new("m"),
         };
-        let mut connection = Connection::of(&config, &secrets);
+        let mut connection = Connection::new(&config, &secrets);
         connection.nodes[0].pid = 42;
         connection.write(&state).unwrap();
 

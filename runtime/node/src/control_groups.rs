@@ -12,7 +12,7 @@ use nbos_protocol::internal::Coded;
 use nbos_supervision::{SupervisorHandle, Tree};
 use tokio::task::JoinSet;
 
-use crate::config::{ClusterConfig, Role};
+use crate::config::{Config, Role};
 
 /// A group goes on without one of its replicas, and can teach it again, when it has at least this many.
 const ENOUGH_COPIES: usize = 3;
@@ -36,7 +36,7 @@ pub(crate) struct ControlGroups {
 impl ControlGroups {
     /// Opens the node's log in `dir`. Without a `roster`, the control group in the log has to be that of the configuration.
     pub(crate) async fn open(
-        config: &ClusterConfig,
+        config: &Config,
         roster: Option<Arc<Roster>>,
         dir: &Path,
         mesh: &Mesh,
@@ -121,7 +121,7 @@ impl ControlGroups {
 }
 
 /// The control nodes of the configuration with their numbers: by name, so that every node counts alike.
-pub(crate) fn members(config: &ClusterConfig) -> BTreeMap<ReplicaId, NodeName> {
+pub(crate) fn members(config: &Config) -> BTreeMap<ReplicaId, NodeName> {
     let mut names: Vec<&str> = config.with_role(Role::Control).map(|node| node.name.as_str()).collect();
     names.sort_unstable();
     (1..)

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use nbos_protocol::internal::Coded;
 use nbos_python::{Leftovers, Options, PythonOptions, Pythons, Recipe, Recipes};
 use nbos_scheduler::{ControlHandle, ControlState};
 
-use crate::config::EnvironmentTable;
+use crate::config::{Config, EnvironmentTable};
 use crate::python::{Progress, PythonEnv, unused};
 
 /// After the start of a node, and from then on: nothing waits for the room.
@@ -28,13 +29,10 @@ pub(crate) struct Catalogue {
 }
 
 impl Catalogue {
-    pub(crate) fn new(
-        configured: BTreeMap<String, EnvironmentTable>,
-        control: ControlHandle,
-        common: PythonOptions,
-    ) -> Self {
+    pub(crate) fn new(config: &Config, control: ControlHandle, common: PythonOptions) -> Self {
+        let sections = config.environments.clone().into_iter();
         Self {
-            configured: Arc::new(configured),
+            configured: Arc::new(sections.map(|(name, it)| (name, it.options)).collect()),
             control,
             common: Arc::new(common),
         }
@@ -97,7 +95,7 @@ fn make(common: &PythonOptions, table: &EnvironmentTable, tell: &dyn Fn(String))
     // Where the common one's shim was unpacked: the state directory's place for such things.
     let dir: PathBuf = common.shim_path.parent().unwrap_or(&common.shim_path).to_owned();
     let found = PythonEnv::of(&dir, table, &mut |step| tell(told(step)));
-    let PythonEnv { interpreter, shim_path } = found.map_err(|error| format!("{}: {error}", error.code()))?;
+    let PythonEnv { interpreter, shim_path } = found.map_err(|error| format!("{}: {error}", error.error_code()))?;
     Ok(PythonOptions {
         interpreter,
         shim_path,

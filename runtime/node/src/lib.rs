@@ -12,6 +12,7 @@ mod platform;
 pub mod plugin;
 pub mod program;
 pub mod python;
+mod released;
 pub mod secrets;
 mod socket_dir;
 pub mod state_dir;
@@ -23,5 +24,8 @@ use nbos_client as client;
 /// Items for the other crates of nbos. They are no part of a release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::config::schema::Config;
+    pub use crate::node::life::run_node;
     pub use crate::operation::reported_version;
+    pub use crate::up::cluster::{ClusterPlan, wait_for_last_run};
 }

@@ -5,7 +5,7 @@ mod builder;
 mod gateway;
 mod handle;
 mod host;
-mod life;
+pub(crate) mod life;
 mod membership;
 mod operation;
 mod plugins;
@@ -13,17 +13,14 @@ mod pythons;
 mod services;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use self::boot::Boot;
-pub use self::builder::{Builder, Configuration, secrets_of};
+pub use self::builder::{Builder, Configuration};
 pub use self::handle::{Context, Node};
-use self::life::Plan;
 use self::plugins::Plugins;
-use crate::config::{ClusterConfig, Settings};
 pub use crate::operation::Reload;
 use crate::python::PythonEnv;
-use crate::secrets::Secrets;
+pub use crate::released::{run, run_reloading, run_with, secrets_of};
 use crate::stop::Stop;
 
 /// Where a node's things are, and the wish to end that it obeys.
@@ -46,47 +43,4 @@ impl NodePaths {
     fn projects(&self) -> PathBuf {
         self.state().join("projects")
     }
-}
-
-/// Runs until `paths.stop` fires, or until something failed that only a new process can mend.
-///
-/// A `config` that this process has loaded from a file keeps the [`Settings`] of that file.
-pub async fn run(config: Arc<ClusterConfig>, name: &str, paths: NodePaths, secrets: Secrets) -> anyhow::Result<()> {
-    let settings = crate::config::recall(&config);
-    run_with(config, &settings, name, paths, secrets).await
-}
-
-/// As [`run`], with the keys that [`Loaded::settings`](crate::config::Loaded::settings) gives.
-pub async fn run_with(
-    config: Arc<ClusterConfig>,
-    settings: &Settings,
-    name: &str,
-    paths: NodePaths,
-    secrets: Secrets,
-) -> anyhow::Result<()> {
-    run_reloading(config, settings, name, paths, secrets, None).await
-}
-
-/// As [`run_with`], for a node that reads its files again when `reload` says so.
-pub async fn run_reloading(
-    config: Arc<ClusterConfig>,
-    settings: &Settings,
-    name: &str,
-    paths: NodePaths,
-    secrets: Secrets,
-    reload: Option<Reload>,
-) -> anyhow::Result<()> {
-    let plan = Plan {
-        config,
-        settings: settings.clone(),
-        name: name.to_owned(),
-        paths,
-        secrets,
-        plugins: Plugins {
-            reload,
-            ..Plugins::default()
-        },
-    };
-    // The future is boxed, so that the caller's crate does not compile the node's start again.
-    plan.live(Box::new(drop)).await
 }

@@ -10,22 +10,21 @@ use std::time::Duration;
 
 use nbos_scheduler::{HostProvider, Provided};
 
-use crate::config::{ClusterConfig, Platform, Settings};
+use crate::config::{Config, Provider};
 
 type Outcome<T = Provided> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The provider that the configuration names, if it is one of these. `state` is this node's state directory.
 pub(crate) fn provider(
-    config: &ClusterConfig,
-    settings: &Settings,
+    config: &Config,
     state: &Path,
     takes_files: bool,
 ) -> std::io::Result<Option<Arc<dyn HostProvider>>> {
-    Ok(match settings.platform {
-        None => None,
-        Some(Platform::Slurm) => Some(Arc::new(slurm::Jobs::new(config, settings, state, takes_files)?)),
-        Some(Platform::Kubernetes) => Some(Arc::new(kubernetes::Pods {
-            template: settings.kubernetes.pod_template.clone().unwrap_or_default(),
+    Ok(match config.scheduler.hosts.provider {
+        Provider::None | Provider::Process | Provider::Command => None,
+        Provider::Slurm => Some(Arc::new(slurm::Jobs::new(config, state, takes_files)?)),
+        Provider::Kubernetes => Some(Arc::new(kubernetes::Pods {
+            template: config.kubernetes.pod_template.clone().unwrap_or_default(),
         })),
     })
 }

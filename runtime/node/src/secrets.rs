@@ -6,7 +6,7 @@ use std::io;
 
 use nbos_protocol::internal::ErrorCode;
 
-use crate::config::ClusterConfig;
+use crate::config::{Config, Role};
 use crate::state_dir::{Error, StateDir, write_private};
 
 /// Bytes of a generated secret: 256 bits, as strong as the hash that is keyed with it.
@@ -22,7 +22,7 @@ struct Kept {
 
 /// Tokens are guessed over the network, one request a try: eight characters are out of reach.
 const STRONG_TOKEN: usize = 8;
-/// The length that a token needs depends on where the gateways listen, so [`Secret::check_as_token`] looks at it.
+/// The length that a token needs depends on where the gateways listen, so [`Secret::check_strength`] looks at it.
 const TOKEN: Kept = Kept { name: "token", min: 1 };
 /// A recorded handshake lets an attacker try secrets without asking a node.
 const MESH: Kept = Kept { name: "mesh", min: 16 };
@@ -64,7 +64,8 @@ impl Secret {
     }
 
     /// Refuses a short token if a gateway of this cluster listens beyond loopback. Otherwise it gives the warning for a short token.
-    pub fn check_as_token(&self, config: &ClusterConfig) -> Result<Option<String>, Error> {
+    #[doc(hidden)]
+    pub fn check_strength(&self, config: &Config) -> Result<Option<String>, Error> {
         let Err(weak) = check_length("the token (given, or kept in secrets/token)", &self.0, STRONG_TOKEN) else {
             return Ok(None);
         };
@@ -102,9 +103,21 @@ pub(crate) enum Clients {
 }
 
 impl Secrets {
+    /// The secrets of the node `name`. Only a node that is a whole new cluster makes its secrets: no other node has them yet.
+    #[doc(hidden)]
+    pub fn for_node(state: &StateDir, config: &Config, name: &str) -> Result<Self, Error> {
+        let serves = config.node(name).is_some_and(|node| node.has(Role::Gateway));
+        // A host that has joined is alone in its file too. It would hand a token of its own making to gateways that join there.
+        let is_alone = config.nodes.len() == 1 && serves;
+        if is_alone && !state.has_log_of(name) {
+            return Self::open(state, None);
+        }
+        Self::shared(state, if serves { Clients::Served } else { Clients::None })
+    }
+
     /// Checks the token before gateways start with it.
-    pub(crate) fn check_token(&self, config: &ClusterConfig) -> Result<(), Error> {
-        if let Some(warning) = self.token.check_as_token(config)? {
+    pub(crate) fn check_token(&self, config: &Config) -> Result<(), Error> {
+        if let Some(warning) = self.token.check_strength(config)? {
             tracing::warn!("{warning}");
         }
         Ok(())
@@ -279,8 +292,8 @@ mod tests {
         assert_eq!(Secrets::open(&state, Some(" ")).unwrap_err().code(), "NB0126");
         let given = Secrets::open(&state, Some("xyz")).unwrap();
         assert_eq!(Secrets::shared(&state, Clients::Served).unwrap(), given);
-        let warning = given.token.check_as_token(&closed).unwrap().expect("a warning");
-        let refused = given.token.check_as_token(&open).unwrap_err();
+        let warning = given.token.check_strength(&closed).unwrap().expect("a warning");
+        let refused = given.token.check_strength(&open).unwrap_err();
         assert_eq!(refused.code(), "NB0126");
         for text in [warning, refused.to_string()] {
             assert!(
@@ -288,7 +301,7 @@ mod tests {
                 "{text}"
             );
         }
-        assert_eq!(Secret::new("released").check_as_token(&open).unwrap(), None);
+        assert_eq!(Secret::new("released").check_strength(&open).unwrap(), None);
     }
 
     #[test]

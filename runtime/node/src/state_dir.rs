@@ -19,7 +19,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 /// How often a lock that is expected to come free is tried again.
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -55,13 +55,13 @@ pub enum Error {
     WeakSecret { what: String, why: String },
 }
 
-impl Error {
-    pub fn code(&self) -> &'static str {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::InUse { .. } => ErrorCode::StateInUse.as_str(),
-            Self::Io { .. } => ErrorCode::StateUnusable.as_str(),
-            Self::NoSecret { .. } => ErrorCode::SecretMissing.as_str(),
-            Self::WeakSecret { .. } => ErrorCode::SecretWeak.as_str(),
+            Self::InUse { .. } => ErrorCode::StateInUse,
+            Self::Io { .. } => ErrorCode::StateUnusable,
+            Self::NoSecret { .. } => ErrorCode::SecretMissing,
+            Self::WeakSecret { .. } => ErrorCode::SecretWeak,
         }
     }
 }

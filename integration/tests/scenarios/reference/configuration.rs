@@ -1,6 +1,7 @@
 //! `configuration.md`: the keys that the configuration's structs read. Every default and every choice on the page is tried against the real parser.
 
-use nbos::config::{BUILT_IN, ClusterConfig, Settings};
+use nbos::config::BUILT_IN;
+use nbos_node::internal::Config;
 use toml::{Table, Value};
 
 use super::Page;
@@ -15,35 +16,13 @@ const INTRODUCTION: &str =
 
 pub(crate) fn page() -> String {
     let sources = Sources::read();
-    let mut tables = sources.fields("runtime/node/src/config/table.rs", "ClusterConfig");
-    merge(
-        &mut tables,
-        sources.fields("runtime/node/src/config/settings.rs", "Settings"),
-    );
+    let tables = sources.fields("runtime/node/src/config/schema.rs", "Config");
     let mut page = Page::new("Configuration", "the doc comments of the configuration's structs");
     page.paragraph(INTRODUCTION);
     for table in &tables {
         section(&mut page, &[table]);
     }
     page.0
-}
-
-/// Two structs read some of the tables.
-fn merge(fields: &mut Vec<Field>, more: Vec<Field>) {
-    for field in more {
-        match fields.iter_mut().find(|it| it.name == field.name) {
-            Some(known) => merge_shapes(&mut known.shape, field.shape),
-            None => fields.push(field),
-        }
-    }
-}
-
-fn merge_shapes(known: &mut Shape, more: Shape) {
-    match (known, more) {
-        (Shape::Table(fields), Shape::Table(more)) => merge(fields, more),
-        (Shape::List(known), Shape::List(more)) | (Shape::Map(known), Shape::Map(more)) => merge_shapes(known, *more),
-        _ => panic!("two structs read one key of the configuration"),
-    }
 }
 
 /// The keys of a table, of each table of a list, or of each table of a map.
@@ -170,7 +149,7 @@ fn empty(shape: &Shape) -> Option<Value> {
 }
 
 /// The result of reading the smallest file that has this table, with or without a value for `key`.
-fn read(path: &[&Field], key: &Field, value: Option<&Value>) -> Option<String> {
+fn read(path: &[&Field], key: &Field, value: Option<&Value>) -> Option<Config> {
     let mut inner = value.map(|value| (key.name.clone(), value.clone()));
     for field in path.iter().rev() {
         let required = keys(&field.shape)?
@@ -185,11 +164,7 @@ fn read(path: &[&Field], key: &Field, value: Option<&Value>) -> Option<String> {
         };
         inner = Some((field.name.clone(), value));
     }
-    let file = Table::from_iter(inner);
-    // Each of the two structs reads its own keys.
-    if key.place.ends_with("config/settings.rs") || path[0].place.ends_with("config/settings.rs") {
-        Some(format!("{:?}", file.try_into::<Settings>().ok()?))
-    } else {
-        Some(format!("{:?}", file.try_into::<ClusterConfig>().ok()?))
-    }
+    let mut config = Config::parse(&Table::from_iter(inner).to_string()).ok()?;
+    config.text.clear();
+    Some(config)
 }

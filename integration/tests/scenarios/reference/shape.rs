@@ -74,7 +74,7 @@ impl Sources {
             "f64" | "Ratio" => Shape::Scalar("number"),
             "String" => Shape::Scalar("string"),
             "PathBuf" => Shape::Scalar("path"),
-            "SocketAddr" => Shape::Scalar("address with port"),
+            "SocketAddr" | "NodeAddress" => Shape::Scalar("address with port"),
             "IpAddr" => Shape::Scalar("IP address"),
             "Value" => Shape::Scalar("any"),
             "Option" => inner(),
@@ -127,7 +127,14 @@ impl Sources {
                     .fields
                     .iter()
                     .filter(|field| !serde(&field.attrs).contains_key("skip"));
-                Shape::Table(read.map(|field| self.field(file, it, field)).collect())
+                let own = Vec::from_iter(read.map(|field| self.field(file, it, field)));
+                // A field named `*` has the other keys of the same table.
+                let is_other = |inner: &&Field| own.iter().all(|it| it.name != inner.name);
+                let keys = own.iter().flat_map(|field| match &field.shape {
+                    Shape::Table(inner) if field.name == "*" => inner.iter().filter(is_other).collect(),
+                    _ => vec![field],
+                });
+                Shape::Table(keys.cloned().collect())
             }
             Item::Enum(it) => {
                 let options = serde(&it.attrs);

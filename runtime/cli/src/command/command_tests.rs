@@ -127,3 +127,13 @@ fn a_cause_is_told_once() {
         "error NB0172: no gpus: no driver: no such file"
     );
 }
+
+#[test]
+fn a_coded_error_is_shown_as_its_refusal_is() {
+    for code in ErrorCode::ALL {
+        let both = [anyhow::Error::new(code.error("why")), code.refusal("why").into()];
+        assert!(both.iter().all(|it| describe(it) == format!("error {code}: why")));
+        let [coded, refusal] = both.map(|error| describe(&error.context("cannot")));
+        assert_eq!(coded, refusal);
+    }
+}

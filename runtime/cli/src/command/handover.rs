@@ -57,7 +57,9 @@ impl Handover {
 }
 
 fn is_loading(error: &Error) -> bool {
-    nbos_client::internal::special_refusal(error).is_some_and(|why| why.has_code(ErrorCode::SessionLoading))
+    error
+        .special_refusal()
+        .is_some_and(|why| why.has_code(ErrorCode::SessionLoading))
 }
 
 /// What the hand-over waits for. Without `to` the cluster takes the first standby by name.

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use nbos_isolation::helper::{Options, enter, serve};
+use nbos_node::internal::Config;
 use nbos_protocol::Refusal;
 use nbos_protocol::internal::ErrorCode;
 use nix::unistd::{Group, User};
 
 use super::start::log_to_stderr;
-use crate::config::ClusterConfig;
 
 /// Run the root helper that `[kernel] isolation` needs
 ///
@@ -64,11 +64,11 @@ impl Helper {
 }
 
 /// Fails when the configuration needs a helper and none serves this account.
-pub(super) async fn expect(config: &ClusterConfig) -> Result<(), Refusal> {
-    if !config.kernel.is_isolated() {
+pub(super) async fn expect(config: &Config) -> Result<(), Refusal> {
+    if !config.kernel.options.is_isolated() {
         return Ok(());
     }
-    let socket = config.kernel.helper.clone();
+    let socket = config.kernel.options.helper.clone();
     let greeted = nbos_isolation::Helper { socket }.greet().await;
     greeted
         .map_err(|why| ErrorCode::HelperUnreachable.refusal(format!("[kernel] isolation needs `nbos helper`: {why}")))

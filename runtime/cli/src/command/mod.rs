@@ -57,9 +57,10 @@ mod user;
 
 use std::process::ExitCode;
 
+use clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use nbos_protocol::Refusal;
-use nbos_protocol::internal::{CodedError, ErrorCode};
+use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
 
 /// The exit code for a command line that is not valid, as clap has it.
 const USAGE: u8 = 2;
@@ -134,20 +135,23 @@ pub fn main() -> ExitCode {
     let matches = help::grouped(Cli::command()).try_get_matches();
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(error) => match error.to_string().strip_prefix("error: ") {
-            Some(why) => {
-                eprint!("error {}: {why}", ErrorCode::BadCommandLine);
-                return ExitCode::from(USAGE);
-            }
-            // Help and the version come this way too.
-            None => error.exit(),
-        },
+        // Help and the version come as errors too.
+        Err(error) if !error.use_stderr() || error.kind() == DisplayHelpOnMissingArgumentOrSubcommand => error.exit(),
+        Err(error) => {
+            let why = error.to_string();
+            eprint!(
+                "error {}: {}",
+                ErrorCode::BadCommandLine,
+                why.trim_start_matches("error: ")
+            );
+            return ExitCode::from(USAGE);
+        }
     };
     cli.run().unwrap_or_else(|error| {
         let told = describe(&error);
         eprintln!("{told}");
-        let code = crate::explain::code_in(&told).filter(|_| !told.contains(ErrorCode::CodeUnknown.as_str()));
-        if let Some(code) = code {
+        let is_about_a_code = coded(error.as_ref()).is_some_and(|it| it.has_code(ErrorCode::CodeUnknown));
+        if let Some(code) = crate::explain::code_in(&told).filter(|_| !is_about_a_code) {
             eprintln!("For more, run `nbos explain {code}`.");
         }
         ExitCode::FAILURE
@@ -242,9 +246,8 @@ pub fn describe(error: &anyhow::Error) -> String {
     let mut told = String::new();
     for cause in error.chain() {
         // A refusal would say its code a second time.
-        let cause = cause
-            .downcast_ref::<Refusal>()
-            .map_or_else(|| cause.to_string(), |it| it.message.clone());
+        let refusal = coded(cause).filter(|_| cause.is::<Refusal>() || cause.is::<CodedError>());
+        let cause = refusal.map_or_else(|| cause.to_string(), |it| it.refusal().message);
         // Some libraries repeat their cause in their own words.
         if told.is_empty() {
             told = cause;
@@ -252,7 +255,7 @@ pub fn describe(error: &anyhow::Error) -> String {
             told = format!("{told}: {cause}");
         }
     }
-    match error.chain().find_map(code) {
+    match error.chain().find_map(coded).map(|it| it.code.general()) {
         Some(_) if CodedError::from_special(&told).is_some() => format!("error {told}"),
         Some(code) => format!("error {code}: {told}"),
         None if error.chain().any(|cause| cause.is::<std::io::Error>()) => {
@@ -262,12 +265,12 @@ pub fn describe(error: &anyhow::Error) -> String {
     }
 }
 
-/// The code of one cause. An error that only the command line knows is a [`Refusal`]; the others are types that programs match.
-fn code(cause: &(dyn std::error::Error + 'static)) -> Option<String> {
+/// A cause that has a code. Rust cannot downcast to a trait, so the types are listed.
+fn coded(cause: &(dyn std::error::Error + 'static)) -> Option<CodedError> {
     macro_rules! try_types {
         ($($error:ty),+) => {$(
             if let Some(error) = cause.downcast_ref::<$error>() {
-                return Some(error.code().to_string());
+                return Some(error.coded());
             }
         )+};
     }
@@ -275,9 +278,9 @@ fn code(cause: &(dyn std::error::Error + 'static)) -> Option<String> {
         crate::client::Error, crate::config::Error, crate::load::Error, crate::notebook::Error, crate::python::Error,
         crate::relay::spec::Error, crate::sim::Error, crate::state_dir::Error, crate::up::Error, nbos_consensus::Error,
         nbos_gateway::Error, nbos_gpu::Error, nbos_mesh::StartError, nbos_objects::Error, nbos_supervision::Error,
-        nbos_trace::Error
+        CodedError, Refusal
     }
-    cause.downcast_ref::<Refusal>().map(|refusal| refusal.code.to_string())
+    Some(ErrorCode::TraceUnreadable.error(cause.downcast_ref::<nbos_trace::Error>()?))
 }
 
 #[cfg(test)]

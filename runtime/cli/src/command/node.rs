@@ -3,19 +3,20 @@
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
-use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_mesh::Address;
+use nbos_node::internal::{Config, run_node};
 use nbos_node::membership::joined_config;
 use nbos_protocol::internal::{Coded, ErrorCode};
 
 use super::join::JoinOptions;
 use super::start::{environment, fetch_pages, log_to_stderr, python};
-use crate::config::{Ports, Role, Source, load};
+use crate::config::{Ports, Role, Source};
 use crate::connection::Connection;
-use crate::node::{self, NodePaths, Reload};
+use crate::node::{NodePaths, Reload};
 use crate::python::PythonEnv;
+use crate::secrets::Secrets;
 use crate::state_dir::StateDir;
 use crate::stop::Stop;
 
@@ -66,8 +67,7 @@ impl Node {
         }
         let source = Source::find(self.config.as_deref());
         let reload = Reload::on_sighup(source.clone(), environment())?;
-        let loaded = load(&source, &environment(), Ports::AsWritten)?;
-        let (settings, mut config) = (loaded.settings(), loaded.config);
+        let mut config = Config::load(&source, &environment(), Ports::AsWritten)?;
         if let Some(mesh) = self.mesh.filter(|_| config.node(&self.name).is_none()) {
             let needs_ip = || ErrorCode::BadCommandLine.refusal("--mesh takes a host name only with --join");
             config.add_host(&self.name, mesh.numeric().ok_or_else(needs_ip)?);
@@ -77,10 +77,10 @@ impl Node {
             super::helper::expect(&config).await?;
         }
         let state = StateDir::open(&self.state_dir)?;
-        let secrets = node::secrets_of(&state, &config, &self.name)?;
+        let secrets = Secrets::for_node(&state, &config, &self.name)?;
         let _lock = state.lock_node(&self.name, LOCK_WITHIN)?;
         if !self.supervised
-            && let Err(error) = Connection::write_for_node(&state, &config, &settings, &self.name)
+            && let Err(error) = Connection::note_gateways(&state, &config, &self.name)
         {
             tracing::warn!(%error, "commands on this machine need --url");
         }
@@ -95,9 +95,9 @@ impl Node {
                 python.mend()?;
                 python
             }
-            None => python(&state, self.python.as_deref(), &config.python)?,
+            None => python(&state, self.python.as_deref(), &config)?,
         };
-        if table.has(Role::Gateway) && config.gateway.lab && !self.supervised {
+        if table.has(Role::Gateway) && config.gateway.options.lab && !self.supervised {
             fetch_pages(&state, &python);
         }
         let paths = NodePaths {
@@ -106,9 +106,9 @@ impl Node {
             stop: stop.clone(),
         };
 
-        let running = node::run_reloading(Arc::new(config), &settings, &self.name, paths, secrets, Some(reload));
+        let grace = nbos_kernel::PlannedStop::of_node(config.cells.stop_grace()).within();
+        let running = run_node(config, &self.name, paths, secrets, Some(reload));
         let overdue = async {
-            let grace = nbos_kernel::PlannedStop::of_node(settings.cells.stop_grace()).within();
             stop.wait().await;
             let _ = tokio::time::timeout(grace, stop.hurried()).await;
             tokio::time::sleep(ENDS_WITHIN).await;

@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use nbos_node::internal::Config;
+
 use super::start::{environment, python};
-use crate::config::{Ports, Source, load};
+use crate::config::{Ports, Source};
 use crate::python::{lab, server};
 use crate::state_dir::StateDir;
 
@@ -27,10 +29,10 @@ pub(super) struct Prepare {
 
 impl Prepare {
     pub(super) fn run(self) -> anyhow::Result<ExitCode> {
-        let config = load(&Source::find(self.config.as_deref()), &environment(), Ports::Free)?.config;
+        let config = Config::load(&Source::find(self.config.as_deref()), &environment(), Ports::Free)?;
         let state = StateDir::open(&self.state_dir)?;
-        let python = python(&state, None, &config.python)?;
-        if config.gateway.lab {
+        let python = python(&state, None, &config)?;
+        if config.gateway.options.lab {
             lab::fetch(&state, &python, &mut || eprintln!("fetching JupyterLab's pages"))?;
             // Wheels that an earlier version has gathered lack these packages, and only exports need them.
             if let Err(error) = server::fetch(&python) {

@@ -38,7 +38,7 @@ impl Recover {
             return Err(ErrorCode::RecoveryRefused.refusal(why).into());
         }
         let answer = match self.target.client()?.recover(&self.lost).await {
-            Err(error) if let Some(why) = nbos_client::internal::special_refusal(&error) => {
+            Err(error) if let Some(why) = error.special_refusal() => {
                 return Err(why.refusal().into());
             }
             answer => answer?,

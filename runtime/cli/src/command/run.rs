@@ -311,7 +311,7 @@ impl Run {
         };
         eprintln!("no cluster is running, starting one");
         let (plan, _) = wanted.prepare(state, lock)?;
-        Ok(Some(Cluster::start(plan)?))
+        Ok(Some(plan.start()?))
     }
 
     /// Whether the cluster of this command alone is ready; false when the user has ended it.

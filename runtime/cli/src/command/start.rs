@@ -5,15 +5,16 @@ use std::path::Path;
 
 use anyhow::Context;
 use nbos_gpu::GpuOptions;
-use nbos_protocol::internal::ErrorCode;
+use nbos_node::internal::{ClusterPlan, Config, wait_for_last_run};
+use nbos_protocol::internal::{Coded, ErrorCode};
 
-use crate::config::{ClusterConfig, Error, FoundPorts, Loaded, Ports, PythonTable, Source, load_here};
+use crate::config::{Error, FoundPorts, Ports, Source};
 use crate::program::program;
 use crate::python::{PythonEnv, lab};
 use crate::secrets::{Secret, Secrets};
 use crate::show::PythonProgress;
 use crate::state_dir::{Lock, StateDir, write_private};
-use crate::up::{self, Plan, Turn};
+use crate::up::Turn;
 
 /// The cluster that a command asks for.
 #[derive(Debug)]
@@ -27,18 +28,14 @@ pub(super) struct ClusterRequest<'a> {
 impl ClusterRequest<'_> {
     /// Reads the configuration, makes the Python environment and the secrets. Blocks for minutes on the very first start. The turn is
     /// to be held until the nodes listen on their ports.
-    pub(super) fn prepare(mut self, state: StateDir, lock: Lock) -> anyhow::Result<(Plan, Option<Turn>)> {
+    pub(super) fn prepare(mut self, state: StateDir, lock: Lock) -> anyhow::Result<(ClusterPlan, Option<Turn>)> {
         if self.source == Source::BuiltIn {
             self.source = super::layout::choose(&state)?;
         }
         let mut found = last_found(&state);
-        let mut loaded = self.load(&mut found)?;
+        let mut config = self.load(&mut found)?;
         // These nodes have one environment, so each of them would find the same GPUs.
-        let mut lenders = loaded
-            .config
-            .nodes
-            .iter()
-            .filter(|node| node.gpus == Some(GpuOptions::Nvml));
+        let mut lenders = config.nodes.iter().filter(|node| node.gpus == Some(GpuOptions::Nvml));
         if let (Some(first), Some(second)) = (lenders.next(), lenders.next()) {
             let why = format!(
                 "nodes {} and {} would lend the same GPUs of this machine: keep `nvml = true` for one node, best with `replicas = 1`",
@@ -48,25 +45,25 @@ impl ClusterRequest<'_> {
         }
         if let Some(token) = self.token {
             // A token that is refused must not replace the kept one.
-            Secret::new(token).check_as_token(&loaded.config)?;
+            Secret::new(token).check_strength(&config)?;
         }
         let secrets = Secrets::open(&state, self.token)?;
-        let python = python(&state, self.python, &loaded.config.python)?;
-        environments(&state, &loaded.config);
+        let python = python(&state, self.python, &config)?;
+        environments(&state, &config);
         let mut turn = None;
         if found != FoundPorts::default() {
             // Once more: what is free changed while Python was installed, and changes while the nodes of a killed run end.
-            up::last_run_ended(&state, &loaded.config)?;
+            wait_for_last_run(&state, &config)?;
             turn = Turn::wait();
             found = last_found(&state);
-            loaded = self.load(&mut found)?;
+            config = self.load(&mut found)?;
             write_private(&state.ports_file(), &serde_json::to_vec_pretty(&found)?)?;
         }
         let program = program().context("cannot find the nbos program itself")?;
-        let plan = Plan {
+        let plan = ClusterPlan {
             state,
             lock,
-            loaded,
+            config,
             secrets,
             python,
             program,
@@ -74,8 +71,8 @@ impl ClusterRequest<'_> {
         Ok((plan, turn))
     }
 
-    fn load(&self, found: &mut FoundPorts) -> Result<Loaded, Error> {
-        load_here(&self.source, &environment(), self.ports, found)
+    fn load(&self, found: &mut FoundPorts) -> Result<Config, Error> {
+        Config::load_here(&self.source, &environment(), self.ports, found)
     }
 }
 
@@ -86,22 +83,22 @@ fn last_found(state: &StateDir) -> FoundPorts {
 }
 
 /// `--python` before `[python] interpreter` before a private environment.
-pub(super) fn python(state: &StateDir, asked: Option<&Path>, table: &PythonTable) -> anyhow::Result<PythonEnv> {
-    let own = asked.or(table.interpreter.as_deref());
+pub(super) fn python(state: &StateDir, asked: Option<&Path>, config: &Config) -> anyhow::Result<PythonEnv> {
+    let own = asked.or(config.python.interpreter.as_deref());
     let mut progress = PythonProgress::default();
-    Ok(PythonEnv::prepare(state, own, &table.packages, &mut |step| {
+    Ok(PythonEnv::prepare(state, own, &config.python.packages, &mut |step| {
         progress.show(step)
     })?)
 }
 
 /// Makes the Pythons of `[environments]`, which the nodes would otherwise do in silence. One that cannot be made costs its own kernels only.
-pub(super) fn environments(state: &StateDir, config: &ClusterConfig) {
+pub(super) fn environments(state: &StateDir, config: &Config) {
     for (name, table) in &config.environments {
         let mut progress = PythonProgress::of(name);
-        if let Err(error) = PythonEnv::of(&state.python_dir(), table, &mut |step| progress.show(step)) {
+        if let Err(error) = PythonEnv::of(&state.python_dir(), &table.options, &mut |step| progress.show(step)) {
             eprintln!(
                 "nbos: {}: no kernel of the environment `{name}` can start: {error}",
-                error.code()
+                error.error_code()
             );
         }
     }

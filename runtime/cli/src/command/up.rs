@@ -62,14 +62,14 @@ impl Up {
             python: self.python.as_deref(),
         };
         let (plan, turn) = wanted.prepare(state.clone(), lock)?;
-        super::helper::expect(&plan.loaded.config).await?;
+        super::helper::expect(&plan.config).await?;
         let (_handle, stop) = Stop::on_signals()?;
-        let has_pages = plan.loaded.config.gateway.lab;
+        let has_pages = plan.config.gateway.options.lab;
         if has_pages {
             fetch_pages(&state, &plan.python);
         }
-        let grace = plan.loaded.settings().cells.stop_grace();
-        let mut cluster = Cluster::start(plan)?;
+        let grace = plan.config.cells.stop_grace();
+        let mut cluster = plan.start()?;
         let ready = tokio::select! {
             ready = cluster.ready() => ready,
             () = stop.wait() => {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 use crate::client;
 
@@ -24,14 +24,12 @@ pub enum Error {
     Undrawable { path: PathBuf, why: String },
 }
 
-impl Error {
-    pub fn code(&self) -> &'static str {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Speed(_) | Self::Minutes { .. } | Self::NothingToDo(_) | Self::NoHost => {
-                ErrorCode::LoadImpossible.as_str()
-            }
-            Self::Unwritable { .. } | Self::Undrawable { .. } => ErrorCode::LoadResultsUnwritable.as_str(),
-            Self::Journal { .. } => ErrorCode::LoadJournalBrokeOff.as_str(),
+            Self::Speed(_) | Self::Minutes { .. } | Self::NothingToDo(_) | Self::NoHost => ErrorCode::LoadImpossible,
+            Self::Unwritable { .. } | Self::Undrawable { .. } => ErrorCode::LoadResultsUnwritable,
+            Self::Journal { .. } => ErrorCode::LoadJournalBrokeOff,
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_protocol::internal::Coded;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -267,7 +268,7 @@ impl Running {
             }
             Ok(Err(error)) => {
                 record.ending = Ending::Failed {
-                    kind: error.code().to_owned(),
+                    kind: error.error_code().to_string(),
                     what: error.to_string(),
                 };
                 After::Over

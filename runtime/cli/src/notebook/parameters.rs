@@ -99,7 +99,7 @@ impl Parameters {
     }
 
     /// The Python code that sets them.
-    pub(super) fn source(&self) -> String {
+    pub(crate) fn source(&self) -> String {
         let lines = self.values.iter().map(|(name, value)| python_assignment(name, value));
         std::iter::once(HEADING.to_owned()).chain(lines).collect()
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 use serde_json::json;
 
 use crate::state_dir::write_private;
@@ -23,9 +23,9 @@ pub(crate) enum Error {
     Io { path: String, source: io::Error },
 }
 
-impl Error {
-    pub(crate) fn code(&self) -> &'static str {
-        ErrorCode::KernelspecUnusable.as_str()
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
+        ErrorCode::KernelspecUnusable
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use nbos_protocol::users::METRICS_READER;
+use nbos_protocol::internal::TokenRole;
 use serde_json::Value;
 
 use super::table::table;
@@ -11,9 +11,8 @@ use crate::client::{Access, LimitInUse, MeasuredUsage, NamedToken, Resource, Usa
 pub(crate) fn tokens(tokens: &[NamedToken]) -> String {
     let rows = tokens.iter().map(|token| {
         let day = token.created.split('T').next().unwrap_or_default();
-        let reader = token.user.strip_prefix(METRICS_READER).map(|name| (name, "metrics"));
-        let (user, role) = reader.unwrap_or_else(|| (&token.user, token.role.name()));
-        [&token.id, user, role, day].map(str::to_owned)
+        let (user, role) = TokenRole::of_listed(&token.user, token.role);
+        [&token.id, user, role.name(), day].map(str::to_owned)
     });
     table_or("no named tokens", ["ID", "USER", "ROLE", "CREATED"], rows)
 }

@@ -144,7 +144,7 @@ pub(crate) fn kernels(kernels: &[NamedKernel]) -> String {
     let owners = kernels.iter().map(|listed| listed.kernel().owner.as_str());
     if owners
         .clone()
-        .all(|owner| matches!(owner, "" | nbos_protocol::KernelSpec::ADMIN))
+        .all(|owner| matches!(owner, "" | nbos_protocol::internal::ADMIN))
     {
         return table(
             ["KERNEL", "STATE", "EXECUTOR", "CELLS", "REPLICAS", "PINNED", "NOTEBOOK"],

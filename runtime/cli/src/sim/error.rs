@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -34,8 +34,8 @@ pub enum Error {
     Undrawable { path: PathBuf, why: String },
 }
 
-impl Error {
-    pub fn code(&self) -> &'static str {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
             Self::Time { .. }
             | Self::Speed(_)
@@ -43,9 +43,9 @@ impl Error {
             | Self::NoValue(_)
             | Self::Policy(_)
             | Self::Cost(_)
-            | Self::Price(_) => ErrorCode::SimulationImpossible.as_str(),
-            Self::Unwritable { .. } | Self::Undrawable { .. } => ErrorCode::SimulationResultsUnwritable.as_str(),
-            Self::Unreadable { .. } | Self::Journal { .. } => ErrorCode::JournalNotReplayable.as_str(),
+            | Self::Price(_) => ErrorCode::SimulationImpossible,
+            Self::Unwritable { .. } | Self::Undrawable { .. } => ErrorCode::SimulationResultsUnwritable,
+            Self::Unreadable { .. } | Self::Journal { .. } => ErrorCode::JournalNotReplayable,
         }
     }
 }

@@ -52,15 +52,7 @@ pub struct Seeds {
 }
 
 impl Plan {
-    /// Checks everything before it reads the trace.
-    ///
-    /// # Errors
-    /// [`Error`], or the trace's own.
-    pub fn new(wanted: &Wanted<'_>) -> anyhow::Result<Self> {
-        Self::computing(wanted, 1.0)
-    }
-
-    /// As [`Plan::new`], where the trace's GPUs computed only for this share (0 to 1) of the time for which they were held.
+    /// Checks everything before it reads the trace. Its GPUs computed only for this share (0 to 1) of the time for which they were held.
     ///
     /// # Errors
     /// [`Error`], or the trace's own.

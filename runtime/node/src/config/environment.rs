@@ -6,8 +6,8 @@ use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::{EnvironmentSpec, is_name, is_python_version};
 use serde::Deserialize;
 
-use super::error::Problem;
-use super::table::ClusterConfig;
+use super::error::Problems;
+use super::schema::Config;
 
 /// The kernelspec of the cluster's own Python.
 const TAKEN: &str = "python3";
@@ -35,30 +35,28 @@ impl EnvironmentTable {
     }
 }
 
-pub(super) fn check(config: &ClusterConfig) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for (name, table) in &config.environments {
-        let place = format!("[environments.{name}]");
+pub(super) fn check(config: &Config, problems: &mut Problems) {
+    for (name, section) in &config.environments {
+        let (table, place) = (&section.options, format!("[environments.{name}]"));
         if !is_name(name) || name == TAKEN {
             let why = format!(
                 "`{name}` cannot be the name of an environment: use letters, digits, `-` and `_`, and not `{TAKEN}`"
             );
-            problems.push(Problem::new(ErrorCode::ConfigBadName, place.clone(), why));
+            problems.add(ErrorCode::ConfigBadName, place.clone(), why);
         }
         let made = !table.packages.is_empty() || table.requirements.is_some() || table.python.is_some();
         if made == table.interpreter.is_some() {
             let why =
                 "say either `interpreter`, or what a new environment is to have: `packages`, `requirements`, `python`";
-            problems.push(Problem::new(ErrorCode::ConfigBadValue, place.clone(), why));
+            problems.add(ErrorCode::ConfigBadValue, place.clone(), why);
         }
         if let Some(version) = &table.python
             && !is_python_version(version)
         {
             let why = format!("`{version}` is not a version of Python: write for example `python = \"3.12\"`");
-            problems.push(Problem::new(ErrorCode::ConfigBadValue, place, why));
+            problems.add(ErrorCode::ConfigBadValue, place, why);
         }
     }
-    problems
 }
 
 /// An environment that was added while the cluster ran is as good as a table of `cluster.toml`.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -29,6 +29,12 @@ impl Error {
     }
 }
 
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
+        ErrorCode::parse(self.code()).unwrap_or(ErrorCode::ConfigBadValue)
+    }
+}
+
 /// One mistake and where it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -36,6 +42,16 @@ pub struct Problem {
     /// Table, key and line as far as they are known, for example ``[[node]] h2, `mesh`, line 14``; may be empty.
     pub place: String,
     pub message: String,
+}
+
+/// The mistakes that the checks have found so far.
+#[derive(Default)]
+pub(super) struct Problems(pub(super) Vec<Problem>);
+
+impl Problems {
+    pub(super) fn add(&mut self, code: ErrorCode, place: impl Into<String>, message: impl Into<String>) {
+        self.0.push(Problem::new(code, place, message));
+    }
 }
 
 impl Problem {
@@ -52,21 +68,6 @@ impl Problem {
             "" => self.message.clone(),
             place => format!("{place}: {}", self.message),
         }
-    }
-
-    /// Finds the code of what serde refused: our own deserializers begin their message with theirs.
-    pub(super) fn of_serde(place: String, message: &str) -> Self {
-        for own in [ErrorCode::ConfigUnknownRole, ErrorCode::ConfigBadAddress] {
-            if let Some((_, rest)) = message.split_once(&format!("{own}: ")) {
-                return Self::new(own, place, rest);
-            }
-        }
-        let code = if message.contains("unknown field") {
-            ErrorCode::ConfigUnknownKey
-        } else {
-            ErrorCode::ConfigBadValue
-        };
-        Self::new(code, place, message.replace("unknown field", "unknown key"))
     }
 }
 

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use config::{Config, Environment, File, FileFormat};
+use config::{Environment, File, FileFormat};
 use nbos_protocol::internal::ErrorCode;
 use toml::Table;
 
 use super::check::check;
 use super::error::{Error, Problem};
 use super::ports::{self, FoundPorts, Movable, Ports};
-use super::settings::{Settings, parse};
-use super::table::ClusterConfig;
+use super::schema::Config;
 
 /// The cluster that starts where no `cluster.toml` exists: the file shipped with the program.
 pub const BUILT_IN: &str = include_str!("../../../../cluster.toml");
@@ -39,87 +38,59 @@ impl Source {
     }
 }
 
-/// A valid configuration.
-#[derive(Clone, Debug)]
-pub struct Loaded {
-    pub config: ClusterConfig,
-    /// The same after environment and port changes, as TOML: what the nodes are started with.
-    pub effective: String,
-}
-
-impl Loaded {
-    /// Checks a configuration that is in no file. `origin` names it in errors.
-    pub(crate) fn of_text(origin: &str, text: &str) -> Result<Self, Error> {
-        load_text(origin.to_owned(), text, &BTreeMap::new(), |_, _| Ok(()))
+impl Config {
+    /// Reads and checks a configuration that is in no file. `origin` names it in errors.
+    pub(crate) fn of_text(origin: &str, text: &str, ports: Ports) -> Result<Self, Error> {
+        load_text(origin.to_owned(), text, &BTreeMap::new(), |table, _| {
+            ports::set(table, ports)
+        })
     }
 
-    /// The keys that `config` has no field for. Where `effective` is no valid configuration, they have their defaults.
-    pub fn settings(&self) -> Settings {
-        parse(&self.effective).map(|(_, settings)| settings).unwrap_or_default()
-    }
-}
-
-impl ClusterConfig {
-    /// A cluster of one node `h1` with all roles, on free ports of this machine. It has no GPUs, and only the packages that kernels need.
-    /// Change its fields as you would change the keys of `cluster.toml`.
-    ///
-    /// # Errors
-    /// The machine has no free ports.
-    pub fn single_node() -> Result<Self, Error> {
-        let free = |table: &mut Table, _: &str| ports::set(table, Ports::Free);
-        let mut config = load_text("the built-in configuration".into(), ONE_MACHINE, &BTreeMap::new(), free)?.config;
-        config.nodes.iter_mut().for_each(|node| node.gpus = None);
-        config.python.packages.clear();
-        Ok(config)
+    /// Reads `source`, lets `environment` override keys (`NBOS_CLUSTER__REPLICAS=1`: two underscores between table and key),
+    /// sets ports, and checks the result.
+    pub fn load(source: &Source, environment: &BTreeMap<String, String>, ports: Ports) -> Result<Self, Error> {
+        load_with(source, environment, |table, _| ports::set(table, ports))
     }
 
-    /// Checks a configuration that was made or changed in code, as [`load`] checks a file.
-    pub(crate) fn check(&self, settings: &Settings) -> Result<(), Error> {
-        let (origin, problems) = ("the program's configuration".to_owned(), check(self, settings));
-        if problems.is_empty() {
-            Ok(())
-        } else {
-            Err(Error::Invalid { origin, problems })
+    /// As [`Self::load`], for a cluster whose nodes all run on this machine: addresses that its owner did not choose get the ports in `found`, or
+    /// others that are free, which `found` then has. Without a configuration of one's own that is every address, `--port` aside.
+    pub fn load_here(
+        source: &Source,
+        environment: &BTreeMap<String, String>,
+        ports: Ports,
+        found: &mut FoundPorts,
+    ) -> Result<Self, Error> {
+        load_with(source, environment, |table, text| {
+            ports::set(table, ports)?;
+            // The owner of an unchanged copy of the file chose no ports either.
+            let is_shipped = [BUILT_IN, ONE_MACHINE].contains(&text);
+            let movable = match ports {
+                Ports::AsWritten if is_shipped => Movable::All,
+                Ports::GatewaysFrom(_) if is_shipped => Movable::Mesh,
+                Ports::AsWritten | Ports::GatewaysFrom(_) => Movable::Missing,
+                Ports::Free => {
+                    *found = FoundPorts::default();
+                    return Ok(());
+                }
+            };
+            ports::find(table, movable, found)
+        })
+    }
+
+    /// Refuses a configuration whose keys do not fit together. `origin` names it in errors.
+    pub(crate) fn checked(self, origin: String) -> Result<Self, Error> {
+        match check(&self) {
+            problems if problems.is_empty() => Ok(self),
+            problems => Err(Error::Invalid { origin, problems }),
         }
     }
-}
-
-/// Reads `source`, lets `environment` override keys (`NBOS_CLUSTER__REPLICAS=1`: two underscores between table and key),
-/// sets ports, and checks the result.
-pub fn load(source: &Source, environment: &BTreeMap<String, String>, ports: Ports) -> Result<Loaded, Error> {
-    load_with(source, environment, |table, _| ports::set(table, ports))
-}
-
-/// As [`load`], for a cluster whose nodes all run on this machine: addresses that its owner did not choose get the ports in `found`, or
-/// others that are free, which `found` then has. Without a configuration of one's own that is every address, `--port` aside.
-pub fn load_here(
-    source: &Source,
-    environment: &BTreeMap<String, String>,
-    ports: Ports,
-    found: &mut FoundPorts,
-) -> Result<Loaded, Error> {
-    load_with(source, environment, |table, text| {
-        ports::set(table, ports)?;
-        // The owner of an unchanged copy of the file chose no ports either.
-        let is_shipped = [BUILT_IN, ONE_MACHINE].contains(&text);
-        let movable = match ports {
-            Ports::AsWritten if is_shipped => Movable::All,
-            Ports::GatewaysFrom(_) if is_shipped => Movable::Mesh,
-            Ports::AsWritten | Ports::GatewaysFrom(_) => Movable::Missing,
-            Ports::Free => {
-                *found = FoundPorts::default();
-                return Ok(());
-            }
-        };
-        ports::find(table, movable, found)
-    })
 }
 
 fn load_with(
     source: &Source,
     environment: &BTreeMap<String, String>,
     set_ports: impl FnOnce(&mut Table, &str) -> Result<(), Problem>,
-) -> Result<Loaded, Error> {
+) -> Result<Config, Error> {
     let (origin, text) = match source {
         Source::File(path) => {
             let origin = path.display().to_string();
@@ -131,7 +102,7 @@ fn load_with(
         }
         Source::BuiltIn => ("the built-in cluster.toml".to_owned(), BUILT_IN.to_owned()),
     };
-    load_text(origin, &text, environment, set_ports).inspect(super::recall::remember)
+    load_text(origin, &text, environment, set_ports)
 }
 
 fn load_text(
@@ -139,22 +110,20 @@ fn load_text(
     text: &str,
     environment: &BTreeMap<String, String>,
     set_ports: impl FnOnce(&mut Table, &str) -> Result<(), Problem>,
-) -> Result<Loaded, Error> {
-    // Parsed alone first: only here is it known which line a mistake is on.
-    parse(text).map_err(|error| refuse(&origin, in_file(text, &error)))?;
+) -> Result<Config, Error> {
+    // The file is tried before the environment changes it, because only its own text has the line of a mistake.
+    Config::parse(text).map_err(|error| {
+        let place = error.span.map(|span| place_of(text, span)).unwrap_or_default();
+        refuse(&origin, Problem::new(error.code, place, error.message))
+    })?;
 
     let mut table = overridden(text, environment).map_err(|problem| refuse("environment", problem))?;
     set_ports(&mut table, text).map_err(|problem| refuse(&origin, problem))?;
-    let effective = table.to_string();
-    let (config, settings) = parse(&effective).map_err(|error| {
-        let place = "an NBOS_… environment variable".to_owned();
-        refuse("environment", Problem::of_serde(place, error.message()))
+    let config = Config::parse(&table.to_string()).map_err(|error| {
+        let place = "an NBOS_… environment variable";
+        refuse("environment", Problem::new(error.code, place, error.message))
     })?;
-    let problems = check(&config, &settings);
-    if !problems.is_empty() {
-        return Err(Error::Invalid { origin, problems });
-    }
-    Ok(Loaded { config, effective })
+    config.checked(origin)
 }
 
 fn refuse(origin: &str, problem: Problem) -> Error {
@@ -177,25 +146,12 @@ fn overridden(text: &str, environment: &BTreeMap<String, String>) -> Result<Tabl
         .list_separator(",")
         .with_list_parse_key("python.packages")
         .source(Some(overrides));
-    Config::builder()
+    config::Config::builder()
         .add_source(File::from_str(text, FileFormat::Toml))
         .add_source(environment)
         .build()
-        .and_then(Config::try_deserialize)
+        .and_then(config::Config::try_deserialize)
         .map_err(|error| Problem::new(ErrorCode::ConfigBadValue, "", error.to_string()))
-}
-
-fn in_file(text: &str, error: &toml::de::Error) -> Problem {
-    let place = error.span().map(|span| place_of(text, span)).unwrap_or_default();
-    let is_toml = toml::from_str::<Table>(text).is_ok();
-    match is_toml {
-        true => Problem::of_serde(place, error.message()),
-        false => Problem::new(
-            ErrorCode::ConfigUnreadable,
-            place,
-            format!("not valid TOML: {}", error.message()),
-        ),
-    }
 }
 
 /// Table header, key and line of a position.

@@ -3,7 +3,8 @@ use std::net::SocketAddr;
 use nbos_gpu::GpuOptions;
 
 use super::*;
-use crate::config::{ClusterTable, PythonTable, Role};
+use crate::config::Role;
+use crate::config::sections::{ClusterSection, PythonSection};
 
 const GOOD: &str = r#"
 [cluster]
@@ -17,14 +18,14 @@ gateway = "127.0.0.1:8888"
 gpus = { simulated = 4 }
 "#;
 
-fn load_text(text: &str, environment: &[(&str, &str)], ports: Ports) -> Result<Loaded, Error> {
+fn load_text(text: &str, environment: &[(&str, &str)], ports: Ports) -> Result<Config, Error> {
     let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
     std::fs::write(file.path(), text).unwrap();
     let environment = environment
         .iter()
         .map(|(k, v)| (k.to_string(), v.to_string()))
         .collect();
-    load(&Source::File(file.path().to_path_buf()), &environment, ports)
+    Config::load(&Source::File(file.path().to_path_buf()), &environment, ports)
 }
 
 #[track_caller]
@@ -40,20 +41,19 @@ fn refused(text: &str, code: &str, parts: &[&str]) {
 
 #[test]
 fn shipped_file_states_the_defaults() {
-    let loaded = load(&Source::BuiltIn, &BTreeMap::new(), Ports::AsWritten).unwrap();
-    let config = loaded.config;
-    assert_eq!(config.cluster, ClusterTable::default());
-    assert_eq!(config.python, PythonTable::default());
-    assert_eq!(config.kernel, nbos_python::Options::default());
-    assert_eq!(config.objects, nbos_objects::Options::default());
-    assert_eq!(config.scheduler, nbos_scheduler::Options::default());
-    assert_eq!(config.mesh, nbos_mesh::Options::default());
-    assert_eq!(config.gateway, nbos_gateway::Options::default());
+    let config = Config::load(&Source::BuiltIn, &BTreeMap::new(), Ports::AsWritten).unwrap();
+    assert_eq!(config.cluster, ClusterSection::default());
+    assert_eq!(config.python, PythonSection::default());
+    assert_eq!(config.kernel.options, nbos_python::Options::default());
+    assert_eq!(config.objects.options, nbos_objects::Options::default());
+    assert_eq!(config.scheduler.options(), nbos_scheduler::Options::default());
+    assert_eq!(config.mesh.options, nbos_mesh::Options::default());
+    assert_eq!(config.gateway.options, nbos_gateway::Options::default());
     let names: Vec<_> = config.nodes.iter().map(|node| node.name.as_str()).collect();
     assert_eq!(names, ["h1", "h2", "h3"]);
     for (n, node) in (0u16..).zip(&config.nodes) {
         assert_eq!(node.roles, [Role::Control, Role::Host, Role::Gateway]);
-        assert_eq!(node.mesh, SocketAddr::from(([127, 0, 0, 1], 7601 + n)));
+        assert_eq!(node.mesh.local, SocketAddr::from(([127, 0, 0, 1], 7601 + n)));
         assert_eq!(node.gateway, Some(SocketAddr::from(([127, 0, 0, 1], 8888 + n))));
         assert_eq!(node.gpus, Some(GpuOptions::Simulated(4)));
     }
@@ -61,26 +61,21 @@ fn shipped_file_states_the_defaults() {
 
 #[test]
 fn effective_text_loads_to_the_same() {
-    let first = load(&Source::BuiltIn, &BTreeMap::new(), Ports::GatewaysFrom(9100)).unwrap();
-    let again = load_text(&first.effective, &[], Ports::AsWritten).unwrap();
-    assert_eq!(again.config.nodes, first.config.nodes);
-    let ports: Vec<_> = again
-        .config
-        .nodes
-        .iter()
-        .map(|node| node.gateway.unwrap().port())
-        .collect();
+    let first = Config::load(&Source::BuiltIn, &BTreeMap::new(), Ports::GatewaysFrom(9100)).unwrap();
+    let again = load_text(&first.text, &[], Ports::AsWritten).unwrap();
+    assert_eq!(again.nodes, first.nodes);
+    let ports: Vec<_> = again.nodes.iter().map(|node| node.gateway.unwrap().port()).collect();
     assert_eq!(ports, [9100, 9101, 9102]);
-    assert_eq!(again.config.nodes[0].mesh.port(), 7601);
+    assert_eq!(again.nodes[0].mesh.local.port(), 7601);
 }
 
 #[test]
 fn free_ports_are_distinct() {
-    let loaded = load(&Source::BuiltIn, &BTreeMap::new(), Ports::Free).unwrap();
-    let nodes = &loaded.config.nodes;
+    let config = Config::load(&Source::BuiltIn, &BTreeMap::new(), Ports::Free).unwrap();
+    let nodes = &config.nodes;
     let ports = nodes
         .iter()
-        .flat_map(|node| [node.mesh.port(), node.gateway.unwrap().port()]);
+        .flat_map(|node| [node.mesh.local.port(), node.gateway.unwrap().port()]);
     assert_eq!(ports.collect::<std::collections::BTreeSet<_>>().len(), 6);
 }
 
@@ -91,7 +86,7 @@ fn environment_overrides_a_key() {
         ("NBOS_PYTHON__PACKAGES", "numpy,polars"),
         ("NBOS_TOKEN", "x"),
     ];
-    let config = load_text(GOOD, &environment, Ports::AsWritten).unwrap().config;
+    let config = load_text(GOOD, &environment, Ports::AsWritten).unwrap();
     assert_eq!(config.cluster.name, "lab");
     assert_eq!(config.python.packages, ["numpy", "polars"]);
 }
@@ -105,7 +100,7 @@ fn environment_mistakes_name_the_environment() {
 
 #[test]
 fn missing_file() {
-    let error = load(
+    let error = Config::load(
         &Source::File("/nonexistent/cluster.toml".into()),
         &BTreeMap::new(),
         Ports::AsWritten,
@@ -133,6 +128,14 @@ fn unknown_keys_at_every_level() {
         "NB0102",
         &["[[node]]", "`gpus`", "`emulated`"],
     );
+    for table in ["kernel", "kernel.pool", "gateway", "scheduler.hosts"] {
+        let policy = if table == "kernel.pool" { "policy = 'fixed'" } else { "" };
+        refused(
+            &format!("{GOOD}[{table}]\n'*' = 1\n{policy}"),
+            "NB0102",
+            &[table, "unknown key `*`"],
+        );
+    }
     refused(&format!("{GOOD}\nrack = 'a'"), "NB0102", &["[[node]]", "`rack`"]);
     refused(
         &format!("{GOOD}\n[python]\npakages = []"),
@@ -155,6 +158,13 @@ fn wrong_types() {
         "NB0103",
         &["h1", "`roles`"],
     );
+}
+
+#[test]
+fn the_words_in_a_value_do_not_choose_its_code() {
+    for words in ["unknown field", "NB0107: x"] {
+        refused(&GOOD.replace("= 1", &format!("= '{words}'")), "NB0103", &[words]);
+    }
 }
 
 #[test]
@@ -259,8 +269,11 @@ fn gateway_role_and_address_belong_together() {
 fn hosts_to_be_added() {
     let with = |hosts: &str| format!("{GOOD}\n[scheduler]\nhosts = {{ {hosts} }}\n");
     let good = with(r#"provider = "process", min = 1, max = 8, gpus = { simulated = 4 }"#);
-    let config = load_text(&good, &[], Ports::AsWritten).unwrap().config;
-    assert_eq!((config.scheduler.hosts.min, config.scheduler.hosts.max), (1, 8));
+    let config = load_text(&good, &[], Ports::AsWritten).unwrap();
+    assert_eq!(
+        (config.scheduler.hosts.options.min, config.scheduler.hosts.options.max),
+        (1, 8)
+    );
     for (wrong, part) in [
         (r#"provider = "process", min = 9, max = 8"#, "`min` = 9"),
         (r#"provider = "process", max = 0"#, "`max` = 0"),
@@ -276,7 +289,7 @@ fn hosts_to_be_added() {
 
 #[test]
 fn ports_beyond_the_last_are_refused() {
-    let error = load(&Source::BuiltIn, &BTreeMap::new(), Ports::GatewaysFrom(65_534)).unwrap_err();
+    let error = Config::load(&Source::BuiltIn, &BTreeMap::new(), Ports::GatewaysFrom(65_534)).unwrap_err();
     assert_eq!(error.code(), "NB0103");
     assert!(error.to_string().contains("--port"), "{error}");
 }
@@ -286,8 +299,12 @@ fn an_environment_is_a_python_that_is_there_or_one_to_make() {
     let text = format!(
         "{GOOD}\n[environments.ml]\npackages = [\"torch\"]\npython = \"3.12\"\n[environments.mine]\ninterpreter = \"/opt/venv\"\ndisplay_name = \"Mine\"\n"
     );
-    let config = load_text(&text, &[], Ports::AsWritten).unwrap().config;
-    let shown: Vec<String> = config.environments.iter().map(|(name, it)| it.shown_as(name)).collect();
+    let config = load_text(&text, &[], Ports::AsWritten).unwrap();
+    let shown: Vec<String> = config
+        .environments
+        .iter()
+        .map(|(name, it)| it.options.shown_as(name))
+        .collect();
     assert_eq!(shown, ["Mine", "Python (ml)"]);
     for (table, code, part) in [
         (
@@ -316,8 +333,8 @@ fn an_environment_is_a_python_that_is_there_or_one_to_make() {
 #[test]
 fn new_kernels_have_a_gpu_where_hosts_have_real_ones() {
     let gpus = |text: &str, environment: &[(&str, &str)]| {
-        let loaded = load_text(text, environment, Ports::AsWritten).unwrap();
-        let defaults = loaded.settings().kernel_defaults(&loaded.config);
+        let config = load_text(text, environment, Ports::AsWritten).unwrap();
+        let defaults = config.kernel_defaults();
         (defaults.gpus, defaults.environments.get("text").copied())
     };
     assert_eq!(gpus(GOOD, &[]), (0, None));

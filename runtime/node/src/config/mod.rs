@@ -7,23 +7,25 @@ mod check;
 mod environment;
 mod error;
 mod load;
+mod node;
 mod parts;
 mod ports;
-mod recall;
-mod settings;
-mod table;
+mod reader;
+mod scaling;
+pub(crate) mod schema;
+mod sections;
 mod users;
 
 pub use self::environment::EnvironmentTable;
 pub use self::error::{Error, Problem};
-pub use self::load::ONE_MACHINE;
-pub use self::load::{BUILT_IN, Loaded, Source, load, load_here};
-pub use self::parts::Parts;
+pub use self::load::{BUILT_IN, ONE_MACHINE, Source};
+pub use self::node::Role;
+pub(crate) use self::node::{NodeAddress, NodeSection};
 pub use self::ports::{FoundPorts, Ports};
-pub(crate) use self::recall::recall;
-pub(crate) use self::settings::Platform;
-pub use self::settings::{
-    CellSettings, ClusterSettings, Durability, GatewaySettings, KernelSettings, KubernetesSettings, NodeSettings,
-    Settings, SlurmSettings, UpgradeSettings,
+pub(crate) use self::scaling::Provider;
+pub(crate) use self::schema::Config;
+pub use self::sections::Durability;
+pub use crate::released::{
+    CellSettings, ClusterConfig, ClusterSettings, ClusterTable, GatewaySettings, KernelSettings, KubernetesSettings,
+    Loaded, NodeSettings, NodeTable, Parts, PythonTable, Settings, SlurmSettings, UpgradeSettings, load, load_here,
 };
-pub use self::table::{ClusterConfig, ClusterTable, NodeTable, PythonTable, Role};

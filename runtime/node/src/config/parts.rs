@@ -1,22 +1,13 @@
 //! Compares configurations part by part: those of two nodes, or a node's file before and after a change.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
-use super::settings::Settings;
-use super::table::ClusterConfig;
+use self::Kind::{Common, Live, Own, Rule};
+use super::Config;
+use super::sections::GatewaySection;
 
-/// A digest of each part of a configuration. Comments, order and defaults that are written out make no difference.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Parts(Vec<Part>);
-
-#[derive(Clone, Debug)]
-struct Part {
-    name: &'static str,
-    kind: Kind,
-    digest: String,
-}
+/// A part's name, the way in which it changes, and whether two configurations differ in it.
+type Part = (&'static str, Kind, fn(&Config, &Config) -> bool);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -30,109 +21,75 @@ enum Kind {
     Own,
 }
 
-impl Parts {
-    pub fn of(config: &ClusterConfig, settings: &Settings) -> Self {
-        use Kind::{Common, Live, Own, Rule};
-        let users = &config.users;
-        let environments: Vec<_> = config.environments.keys().collect();
-        // Older nodes lack these keys, and must get the same digest for the same file.
-        let unset = ", allowed_users: [], allow_all: None, bind_names: true, end_session: true";
-        let login = format!("{:?}", settings.login).replace(unset, "");
-        let login = format_args!("{login}");
-        let parts: [(_, _, &dyn Debug); 24] = [
-            ("[cluster] replicas", Rule("replicas"), &config.cluster.replicas),
-            ("[cluster] witnesses", Rule("witnesses"), &settings.cluster.witnesses),
-            (
-                "[users] groups and limits",
-                Rule("limits"),
-                &(&users.groups, &users.limits),
-            ),
-            ("[prices]", Rule("prices"), &config.prices),
-            ("[users] admins and proxies", Live, &(&users.admins, &users.proxies)),
-            ("[users] hub and homes", Common, &(&users.hub, &users.homes)),
-            ("[cluster] name", Common, &config.cluster.name),
-            ("[scheduler]", Common, &config.scheduler),
-            (
-                "[slurm] and [kubernetes]",
-                Common,
-                &(settings.platform, &settings.slurm, &settings.kubernetes),
-            ),
-            ("[login]", Common, &login),
-            (
-                "[gateway] base_url, allow_hidden and confine_servers",
-                Own,
-                &settings.gateway,
-            ),
-            ("[idle]", Common, &config.idle),
-            ("[cells]", Common, &settings.cells),
-            ("[python] packages", Common, &config.python.packages),
-            ("the names of [environments]", Common, &environments),
-            ("[kernel] gpus", Common, &settings.kernel_defaults(config).gpus),
-            ("[history]", Common, &settings.history),
-            (
-                "[python] and [environments]",
-                Own,
-                &(&config.python, &config.environments, &settings.environments),
-            ),
-            ("[[node]]", Own, &(&config.nodes, &settings.nodes)),
-            (
-                "[kernel] and [gpu]",
-                Own,
-                &(&config.kernel, &settings.kernel, &config.gpu),
-            ),
-            ("[objects]", Own, &config.objects),
-            ("[mesh]", Own, &config.mesh),
-            ("[gateway] and [audit]", Own, &(&config.gateway, config.audit)),
-            ("[upgrade]", Own, &settings.upgrade),
-        ];
-        let part = |(name, kind, value): (_, _, &dyn Debug)| Part {
-            name,
-            kind,
-            digest: blake3::hash(format!("{value:?}").as_bytes()).to_hex()[..16].to_owned(),
-        };
-        Self(parts.into_iter().map(part).collect())
-    }
+/// Compares the named fields of two configurations.
+macro_rules! fields {
+    ($($($field:ident).+),+) => { |a, b| $(a.$($field).+ != b.$($field).+)||+ };
+}
 
+/// A new key belongs to the part of its table. Only the keys of `[cluster]` and `[users]` are listed singly, because their kinds differ.
+#[rustfmt::skip]
+const PARTS: &[Part] = &[
+    ("[cluster] replicas", Rule("replicas"), fields!(cluster.replicas)),
+    ("[cluster] witnesses", Rule("witnesses"), fields!(cluster.witnesses)),
+    ("[users] groups and limits", Rule("limits"), fields!(users.options.groups, users.options.limits)),
+    ("[prices]", Rule("prices"), fields!(prices)),
+    ("[users] admins and proxies", Live, fields!(users.options.admins, users.options.proxies)),
+    ("[users] hub and homes", Common, fields!(users.options.hub, users.options.homes)),
+    ("[cluster] name", Common, fields!(cluster.name)),
+    ("[scheduler]", Common, fields!(scheduler)),
+    ("[slurm] and [kubernetes]", Common, |a, b| {
+        (a.scheduler.platform(), &a.slurm, &a.kubernetes) != (b.scheduler.platform(), &b.slurm, &b.kubernetes)
+    }),
+    ("[login]", Common, fields!(login)),
+    ("[gateway] base_url, allow_hidden and confine_servers", Own, |a, b| {
+        a.gateway != GatewaySection { options: a.gateway.options.clone(), ..b.gateway.clone() }
+    }),
+    ("[idle]", Common, fields!(idle)),
+    ("[cells]", Common, fields!(cells)),
+    ("[python] packages", Common, fields!(python.packages)),
+    ("the names of [environments]", Common, |a, b| a.environments.keys().ne(b.environments.keys())),
+    ("[kernel] gpus", Common, |a, b| a.kernel_defaults().gpus != b.kernel_defaults().gpus),
+    ("[history]", Common, fields!(history)),
+    ("[python] and [environments]", Own, fields!(python, environments)),
+    ("[[node]]", Own, fields!(nodes)),
+    ("[kernel] and [gpu]", Own, fields!(kernel, gpu)),
+    ("[objects]", Own, fields!(objects)),
+    ("[mesh]", Own, fields!(mesh)),
+    ("[gateway] and [audit]", Own, fields!(gateway.options, audit)),
+    ("[upgrade]", Own, fields!(upgrade)),
+];
+
+impl Config {
     /// The parts in which `next` differs, and that count only after a restart.
     pub fn need_restart(&self, next: &Self) -> Vec<&'static str> {
-        let changed = self.changed(next).filter(|part| !part.is_reloaded());
-        changed.map(|part| part.name).collect()
+        self.changed(next, |kind| matches!(kind, Common | Own))
     }
 
     /// The parts in which `next` differs, and that commands have taken over.
     pub(crate) fn without_effect(&self, next: &Self, set_by_command: &[&str]) -> Vec<&'static str> {
-        let changed = self.changed(next).filter(|part| part.is_among(set_by_command));
-        changed.map(|part| part.name).collect()
+        self.changed(
+            next,
+            |kind| matches!(kind, Rule(name) if set_by_command.contains(&name)),
+        )
     }
 
-    /// Takes over the parts that SIGHUP changes.
-    pub(crate) fn reload(&mut self, next: Self) {
-        for (part, next) in self.0.iter_mut().zip(next.0).filter(|(part, _)| part.is_reloaded()) {
-            *part = next;
-        }
+    /// The digests that other nodes compare with theirs, for a node that has started with this configuration and last read `reloaded`.
+    pub(crate) fn digests(&self, reloaded: &Self, set_by_command: &[&str]) -> BTreeMap<String, String> {
+        let (started, reloaded) = (self.fingerprints(), reloaded.fingerprints());
+        let digest = |&(name, kind, _): &Part| {
+            let in_effect = match kind {
+                Rule(rule) if set_by_command.contains(&rule) => return None,
+                Own => return None,
+                Rule(_) | Live => &reloaded,
+                Common => &started,
+            };
+            Some((name.to_owned(), in_effect.get(name)?.clone()))
+        };
+        PARTS.iter().filter_map(digest).collect()
     }
 
-    /// The digests that other nodes compare with theirs. The file does not matter for parts that commands have set.
-    pub(crate) fn digests(&self, set_by_command: &[&str]) -> BTreeMap<String, String> {
-        let parts = self.0.iter();
-        let common = parts.filter(|part| part.kind != Kind::Own && !part.is_among(set_by_command));
-        common.map(|part| (part.name.to_owned(), part.digest.clone())).collect()
-    }
-
-    fn changed<'a>(&'a self, next: &'a Self) -> impl Iterator<Item = &'a Part> {
-        let pairs = self.0.iter().zip(&next.0);
-        pairs
-            .filter(|(now, next)| now.digest != next.digest)
-            .map(|(now, _)| now)
-    }
-}
-
-impl Part {
-    fn is_reloaded(&self) -> bool {
-        matches!(self.kind, Kind::Rule(_) | Kind::Live)
-    }
-
-    fn is_among(&self, set_by_command: &[&str]) -> bool {
-        matches!(self.kind, Kind::Rule(name) if set_by_command.contains(&name))
+    fn changed(&self, next: &Self, counts: impl Fn(Kind) -> bool) -> Vec<&'static str> {
+        let name = |&(name, kind, differs): &Part| (counts(kind) && differs(self, next)).then_some(name);
+        PARTS.iter().filter_map(name).collect()
     }
 }

@@ -3,14 +3,13 @@
 use nbos_protocol::internal::{Coded, ErrorCode};
 use nbos_protocol::users::{GROUP_RULE, NAME_RULE, Users, is_group_name, is_user_name};
 
-use super::error::Problem;
-use super::settings::Settings;
-use super::table::ClusterConfig;
+use super::error::Problems;
+use super::schema::Config;
 use crate::client::Client;
 
-pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem> {
-    let (users, mut problems) = (&config.users, Vec::new());
-    let mut bad = |place: &str, message: String| problems.push(Problem::new(ErrorCode::ConfigBadValue, place, message));
+pub(super) fn check(config: &Config, problems: &mut Problems) {
+    let users = &config.users.options;
+    let mut bad = |place: &str, message: String| problems.add(ErrorCode::ConfigBadValue, place, message);
     if let Some(Err(error)) = users.hub.as_ref().map(|hub| Client::at(hub, "")) {
         bad("[users], key `hub`", error.to_string());
     }
@@ -20,7 +19,7 @@ pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem>
         match (&table.user, &table.group) {
             (Some(_), Some(_)) => bad(&place, "it is for a `user` or for a `group`, not for both".to_owned()),
             (None, Some(group))
-                if users.hub.is_none() && settings.login.is_none() && !users.groups.contains_key(group) =>
+                if users.hub.is_none() && config.login.is_none() && !users.groups.contains_key(group) =>
             {
                 bad(&place, format!("[users] groups has no `{group}`"));
             }
@@ -37,13 +36,8 @@ pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem>
             bad(&place, "`gpu_hours` must be a number of at least 0".to_owned());
         }
     }
-    if !config
-        .prices
-        .hosts
-        .values()
-        .chain([&config.prices.gpu_hour])
-        .all(is_amount)
-    {
+    let prices = &config.prices.options;
+    if !prices.hosts.values().chain([&prices.gpu_hour]).all(is_amount) {
         bad("[prices]", "a price must be a number of at least 0".to_owned());
     }
     let limited = users.limits.iter().flat_map(|table| &table.user);
@@ -61,25 +55,20 @@ pub(super) fn check(config: &ClusterConfig, settings: &Settings) -> Vec<Problem>
         .filter(|name| !is_group_name(name))
         .map(|name| (name, GROUP_RULE));
     for (name, rule) in names.chain(groups) {
-        problems.push(Problem::new(
+        problems.add(
             ErrorCode::ConfigBadName,
             "[users]",
             format!("`{name}` is not a name: {rule}"),
-        ));
+        );
     }
     // Released configurations have no `[users]` and have to keep working; their gateways warn, and take the cluster's own token alone.
-    let open = config
-        .nodes
-        .iter()
-        .filter_map(|node| node.gateway)
-        .find(|address| !address.ip().is_loopback());
-    if let Some(address) =
-        open.filter(|_| (*users != Users::default() || settings.login.is_some()) && !config.gateway.is_protected())
-    {
+    let mut gateways = config.nodes.iter().filter_map(|node| node.gateway);
+    let open = gateways.find(|address| !address.ip().is_loopback());
+    let has_people = *users != Users::default() || config.login.is_some();
+    if let Some(address) = open.filter(|_| has_people && !config.gateway.options.is_protected()) {
         let error = nbos_gateway::Error::PlainHttp(address);
-        problems.push(Problem::new(error.error_code(), "[gateway]", error.to_string()));
+        problems.add(error.error_code(), "[gateway]", error.to_string());
     }
-    problems
 }
 
 #[cfg(test)]
@@ -103,11 +92,9 @@ mod tests {
             ),
             ("users.hub = 'hub:8081'\nprices.gpu_hour = nan".to_owned(), 2),
         ] {
-            assert_eq!(
-                check(&toml::from_str(&text).unwrap(), &Settings::default()).len(),
-                count,
-                "{text}"
-            );
+            let mut problems = Problems::default();
+            check(&Config::parse(&text).unwrap(), &mut problems);
+            assert_eq!(problems.0.len(), count, "{text}");
         }
     }
 }

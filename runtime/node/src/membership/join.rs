@@ -15,7 +15,7 @@ use toml::{Table, Value};
 
 use super::copy;
 use super::welcome::{ADMIT_WITHIN, Application, SECRETS, Welcome};
-use crate::config::{Loaded, Role};
+use crate::config::{Config, Ports, Role};
 use crate::state_dir::{StateDir, write_private};
 
 /// The mesh port of a node that names none.
@@ -115,12 +115,9 @@ impl Joining {
 
     /// Checks that this node could run before it uses a token up.
     fn applicant(&self, node: &str, mesh: Address, state: &StateDir) -> anyhow::Result<Applicant> {
-        let loaded = Loaded::of_text("the command line", node)?;
-        let table = loaded.config.node_called(&self.name)?;
-        for address in [Some(loaded.settings().listens_on(table)), table.gateway]
-            .into_iter()
-            .flatten()
-        {
+        let config = Config::of_text("the command line", node, Ports::AsWritten)?;
+        let table = config.node_called(&self.name)?;
+        for address in [Some(table.listens_on()), table.gateway].into_iter().flatten() {
             let unusable = |error| ErrorCode::PortUnusable.refusal(format!("cannot listen on {address}: {error}"));
             TcpListener::bind(address).map_err(unusable)?;
         }

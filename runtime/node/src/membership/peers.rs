@@ -8,7 +8,7 @@ use nbos_mesh::{Membership, Mesh, NodeName};
 use tokio::time::Instant;
 
 use super::RosterCopy;
-use crate::config::{ClusterConfig, NodeTable, Role, Settings};
+use crate::config::{Config, NodeSection, Role};
 
 /// A removed node stays a peer for this long, so that it hears of its removal and can answer its last requests.
 pub(crate) const LINGER: Duration = Duration::from_secs(5);
@@ -25,15 +25,15 @@ pub(crate) struct Listed {
 }
 
 impl Listed {
-    pub(crate) fn of(config: &ClusterConfig, settings: &Settings) -> Self {
-        let member = |node: &NodeTable| {
-            let mut member = Member::at(settings.reached_at(node));
+    pub(crate) fn of(config: &Config) -> Self {
+        let member = |node: &NodeSection| {
+            let mut member = Member::at(node.reached_at());
             (member.is_host, member.is_gateway) = (node.has(Role::Host), node.has(Role::Gateway));
             (NodeName::from(node.name.as_str()), member)
         };
         Self {
             nodes: config.nodes.iter().map(member).collect(),
-            has_joined: settings.has_joined(),
+            has_joined: config.has_joined(),
         }
     }
 

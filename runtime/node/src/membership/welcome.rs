@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use toml::{Table, Value};
 
-use crate::config::{ClusterConfig, Settings};
+use crate::config::Config;
 use crate::secrets::Secrets;
 
 /// Guests that are served at once. None of them has proved anything yet.
@@ -61,8 +61,8 @@ pub(crate) struct Reception {
 
 impl Reception {
     /// The configuration for a new node. Keys whose default depends on the other nodes get their values here.
-    pub(crate) fn tables(config: &ClusterConfig, settings: &Settings, takes_files: bool) -> String {
-        let mut tables: Table = settings.text.parse().unwrap_or_default();
+    pub(crate) fn tables(config: &Config, takes_files: bool) -> String {
+        let mut tables: Table = config.text.parse().unwrap_or_default();
         tables.remove("node");
         let mut set = |table: &str, key: &str, value: Value| {
             if let Value::Table(table) = tables.entry(table).or_insert_with(|| Table::new().into()) {
@@ -72,7 +72,7 @@ impl Reception {
         set("cluster", "name", config.cluster.name.as_str().into());
         set("cluster", "replicas", (config.cluster.replicas as i64).into());
         set("kernel", "take_files", takes_files.into());
-        let gpus = settings.kernel_defaults(config).gpus;
+        let gpus = config.kernel_defaults().gpus;
         if gpus > 0 {
             set("kernel", "gpus", gpus.into());
         }

@@ -13,16 +13,15 @@ use nbos_python::Guard;
 use nbos_supervision::{ChildSpec, Options, SupervisorHandle, Tree};
 
 use super::{Context, NodePaths, Plugins};
-use crate::config::{ClusterConfig, NodeTable, Role, Settings};
+use crate::config::{Config, NodeSection, Role};
 use crate::control_groups::ControlGroups;
 use crate::membership::{RosterCopy, peers, read_roster};
 use crate::operation::Operation;
 use crate::secrets::Secrets;
 
 pub(super) struct Boot<'a> {
-    pub(super) config: &'a ClusterConfig,
-    pub(super) settings: &'a Settings,
-    pub(super) table: &'a NodeTable,
+    pub(super) config: &'a Config,
+    pub(super) table: &'a NodeSection,
     pub(super) paths: &'a NodePaths,
     pub(super) sockets: &'a Path,
     pub(super) secrets: &'a Secrets,
@@ -51,7 +50,7 @@ impl Boot<'_> {
         self.admit(&mesh)?;
         let roster = RosterCopy::new(mesh.clone(), &self.paths.dir, stored);
         self.root.add(roster.child()).await?;
-        mesh.set_patience(self.settings.cells.patience());
+        mesh.set_patience(self.config.cells.patience());
         let farewell = |(mesh, guard)| peers::keep_farewell(mesh, guard);
         let farewell = ChildSpec::task_with("farewell", (mesh.clone(), guard.clone()), farewell);
         self.root.add(farewell).await?;
@@ -106,7 +105,7 @@ impl Boot<'_> {
         let local = NodeName::from(self.table.name.as_str());
         if let Some(roster) = roster {
             roster.check_not_removed(&local)?;
-        } else if self.settings.has_joined() {
+        } else if self.config.has_joined() {
             let why = format!(
                 "{} has no readable members.json; copy that file from the directory of another node",
                 self.paths.dir.display()
@@ -115,10 +114,10 @@ impl Boot<'_> {
         }
         let options = MeshOptions {
             local,
-            listen: self.settings.listens_on(self.table),
+            listen: self.table.listens_on(),
             peers: BTreeMap::new(),
             secret: self.secrets.mesh.of_mesh(&self.config.cluster.name),
-            options: self.config.mesh.clone(),
+            options: self.config.mesh.options.clone(),
         };
         let membership = self.listed().membership(roster, &ControlState::default());
         Ok(Mesh::start_in(options, membership, self.tree, self.root).await?)

@@ -15,12 +15,12 @@ use tokio::sync::{oneshot, watch};
 use super::handle::NodeThread;
 use super::life::Plan;
 use super::{Context, Node, NodePaths, Plugins};
-use crate::config::{self, ClusterConfig, Loaded, Ports, Role, Settings, Source};
+use crate::config::{self, Config, Ports, Source};
 use crate::plugin::policy::Bounds;
 use crate::plugin::{Authenticator, GpuDevice, HostProvider, Policy};
 use crate::python::PythonEnv;
-use crate::secrets::{Clients, Secrets};
-use crate::state_dir::{self, StateDir};
+use crate::secrets::Secrets;
+use crate::state_dir::StateDir;
 use crate::stop::Stop;
 
 /// A process that was killed lets go of its lock at once; one that is ending may need some seconds.
@@ -28,34 +28,14 @@ const LOCK_WITHIN: Duration = Duration::from_secs(10);
 /// The longest wait for blocking work at a node's end, such as a write to a stalled disk.
 const SHUTDOWN_WITHIN: Duration = Duration::from_secs(10);
 
-/// The configuration of [`Node::builder`]: made from a [`ClusterConfig`], a [`Loaded`] one, or the path of a file.
+/// The configuration of [`Node::builder`], which lists what it can be made from.
 #[derive(Debug)]
-pub struct Configuration(Result<(ClusterConfig, Settings), config::Error>);
-
-impl From<ClusterConfig> for Configuration {
-    fn from(config: ClusterConfig) -> Self {
-        let settings = config::recall(&config);
-        (config, settings).into()
-    }
-}
-
-impl From<(ClusterConfig, Settings)> for Configuration {
-    fn from((config, settings): (ClusterConfig, Settings)) -> Self {
-        Self(config.check(&settings).map(|()| (config, settings)))
-    }
-}
-
-impl From<Loaded> for Configuration {
-    fn from(loaded: Loaded) -> Self {
-        let settings = loaded.settings();
-        (loaded.config, settings).into()
-    }
-}
+pub struct Configuration(pub(crate) Result<Config, config::Error>);
 
 impl From<&Path> for Configuration {
     fn from(file: &Path) -> Self {
-        let loaded = config::load(&Source::File(file.into()), &BTreeMap::new(), Ports::AsWritten);
-        loaded.map_or_else(|error| Self(Err(error)), Self::from)
+        let source = Source::File(file.into());
+        Self(Config::load(&source, &BTreeMap::new(), Ports::AsWritten))
     }
 }
 
@@ -152,7 +132,7 @@ impl Builder {
 
     /// Blocks for the node's whole life. The runtime is the node's alone, so no task outlives it.
     fn run(self, stop: Stop, started: oneshot::Sender<Context>) -> anyhow::Result<()> {
-        let (config, settings) = self.configuration.0?;
+        let config = self.configuration.0?;
         let name = match (self.name, &config.nodes[..]) {
             (Some(name), _) => config.node_called(&name)?.name.clone(),
             (None, [only]) => only.name.clone(),
@@ -163,7 +143,7 @@ impl Builder {
         };
         let _only_node = OnlyNode::claim()?;
         let state = StateDir::open(&self.state_dir)?;
-        let secrets = secrets_of(&state, &config, &name)?;
+        let secrets = Secrets::for_node(&state, &config, &name)?;
         let _lock = state.lock_node(&name, LOCK_WITHIN)?;
         let table = &config.python;
         let python = PythonEnv::prepare(&state, table.interpreter.as_deref(), &table.packages, &mut |_| {})?;
@@ -173,8 +153,7 @@ impl Builder {
             stop,
         };
         let plan = Plan {
-            config: Arc::new(config),
-            settings,
+            config,
             name,
             paths,
             secrets,
@@ -213,50 +192,34 @@ impl Drop for OnlyNode {
     }
 }
 
-/// The secrets of the node `name`. Only a node that is a whole new cluster makes its secrets: no other node has them yet.
-pub fn secrets_of(state: &StateDir, config: &ClusterConfig, name: &str) -> Result<Secrets, state_dir::Error> {
-    let serves = config.node(name).is_some_and(|node| node.has(Role::Gateway));
-    // A host that has joined is alone in its file too. It would hand a token of its own making to gateways that join there.
-    let is_alone = config.nodes.len() == 1 && serves;
-    if is_alone && !state.has_log_of(name) {
-        return Secrets::open(state, None);
-    }
-    Secrets::shared(state, if serves { Clients::Served } else { Clients::None })
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
 
     use super::*;
-    use crate::config::load;
 
     #[test]
     fn only_a_new_cluster_of_one_node_makes_its_secrets() {
         let dir = tempfile::tempdir().unwrap();
         let state = |name: &str| StateDir::open(&dir.path().join(name)).unwrap();
-        let three = load(&Source::BuiltIn, &Default::default(), Ports::AsWritten)
-            .unwrap()
-            .config;
+        let secrets = |dir: &str, config: &Config, name: &str| Secrets::for_node(&state(dir), config, name);
+        let three = Config::load(&Source::BuiltIn, &Default::default(), Ports::AsWritten).unwrap();
         let mut one = three.clone();
         one.nodes.truncate(1);
         let mut added = one.clone();
         added.add_host("auto-1", "127.0.0.1:7700".parse().unwrap());
 
-        assert_eq!(secrets_of(&state("three"), &three, "h2").unwrap_err().code(), "NB0125");
-        assert_eq!(
-            secrets_of(&state("added"), &added, "auto-1").unwrap_err().code(),
-            "NB0125"
-        );
-        let made = secrets_of(&state("one"), &one, "h1").unwrap();
+        assert_eq!(secrets("three", &three, "h2").unwrap_err().code(), "NB0125");
+        assert_eq!(secrets("added", &added, "auto-1").unwrap_err().code(), "NB0125");
+        let made = secrets("one", &one, "h1").unwrap();
         fs::create_dir_all(dir.path().join("one/nodes/h1/consensus")).unwrap();
-        assert_eq!(secrets_of(&state("one"), &one, "h1").unwrap(), made);
+        assert_eq!(secrets("one", &one, "h1").unwrap(), made);
         fs::remove_file(dir.path().join("one/secrets/token")).unwrap();
-        assert_eq!(secrets_of(&state("one"), &one, "h1").unwrap_err().code(), "NB0125");
+        assert_eq!(secrets("one", &one, "h1").unwrap_err().code(), "NB0125");
 
         // A host that scaling adds is given the mesh secret, and serves no clients.
         let given = state("given").secret_file("mesh").unwrap();
         fs::write(given, made.mesh.expose()).unwrap();
-        assert_eq!(secrets_of(&state("given"), &added, "auto-1").unwrap().mesh, made.mesh);
+        assert_eq!(secrets("given", &added, "auto-1").unwrap().mesh, made.mesh);
     }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use nbos_control::ControlHandle;
 use nbos_files::Files;
-use nbos_gateway::{Gateway, GatewayExtras, GatewayOptions, UserServerOptions};
+use nbos_gateway::UserServerOptions;
+use nbos_gateway::internal::GatewayPlan;
 use nbos_mesh::Mesh;
 use nbos_python::Guard;
 
@@ -19,7 +20,7 @@ impl Boot<'_> {
     fn kernelspecs(&self) -> BTreeMap<String, String> {
         let tables = self.config.environments.iter();
         tables
-            .map(|(name, table)| (name.clone(), table.shown_as(name)))
+            .map(|(name, table)| (name.clone(), table.options.shown_as(name)))
             .collect()
     }
 
@@ -39,24 +40,15 @@ impl Boot<'_> {
             self.sockets.to_owned(),
             guard,
         );
-        if !self
-            .settings
-            .gateway
-            .confine_servers
-            .unwrap_or_else(|| !self.table.has(Role::Host))
-        {
+        let (gateway, login) = (&self.config.gateway, self.config.login.as_ref());
+        if !gateway.confine_servers.unwrap_or_else(|| !self.table.has(Role::Host)) {
             return options;
         }
         let mut closed = state_of(self.paths);
         closed.push(self.sockets.to_owned());
-        closed.extend(self.config.gateway.tls.iter().map(|tls| tls.key.clone()));
-        closed.extend(self.config.mesh.tls.iter().map(|tls| tls.key.clone()));
-        closed.extend(
-            self.settings
-                .login
-                .iter()
-                .filter_map(|login| login.client_secret_file.clone()),
-        );
+        closed.extend(gateway.options.tls.iter().map(|tls| tls.key.clone()));
+        closed.extend(self.config.mesh.options.tls.iter().map(|tls| tls.key.clone()));
+        closed.extend(login.and_then(|login| login.client_secret_file.clone()));
         options.confined(closed)
     }
 
@@ -68,43 +60,40 @@ impl Boot<'_> {
         files: Option<Files>,
         guard: Guard,
     ) -> anyhow::Result<nbos_gateway::GatewayHandle> {
-        let kernel = &self.config.kernel;
-        let options = GatewayOptions {
+        let kernel = &self.config.kernel.options;
+        let base_url = self.config.gateway.base_url.as_deref().unwrap_or_default();
+        let mut backed_up = vec![("projects", self.paths.projects())];
+        // Packages that travel between hosts are in the sessions and in the index of files.
+        if files.is_none() {
+            backed_up.push(("environments", self.paths.state().join("environments")));
+        }
+        let plan = GatewayPlan {
             listen,
             token: self.secrets.token.expose().to_owned(),
             options: nbos_gateway::Options {
                 kernelspecs: self.kernelspecs(),
                 logos: self.logos(),
-                ..self.config.gateway.clone()
+                ..self.config.gateway.options.clone()
             },
             lab: crate::python::lab::files(&self.paths.python),
-            users: Arc::new(self.config.users.clone()),
+            users: Arc::new(self.config.users.options.clone()),
             disk_reserve: if kernel.is_isolated() { kernel.disk_reserve } else { 0 },
             accounts: self.accounts(mesh),
-            prices: self.config.prices.clone(),
-            audit: self.config.audit,
+            audit: self.config.audit.options,
             audit_file: self.paths.dir.join("audit.log"),
             closed: state_of(self.paths),
             files,
+            kernel_defaults: self.config.kernel_defaults(),
+            authenticators: self.plugins.authenticators.clone(),
+            backed_up,
+            rules: self.rules(control),
+            shell_wrapper: crate::python::terminal::wrapper(&self.paths.python, &self.kernels()),
+            base_url: base_url.parse().map_err(anyhow::Error::msg)?,
+            allow_hidden: self.config.gateway.allow_hidden,
+            login: self.config.login.clone(),
+            user_servers: Some(self.user_servers(guard)),
         };
-        let mut extras = GatewayExtras::default();
-        extras.kernel_defaults = self.settings.kernel_defaults(self.config);
-        extras.rules = Some(self.rules(control));
-        extras.shell_wrapper = crate::python::terminal::wrapper(&self.paths.python, &self.kernels());
-        let base_url = self.settings.gateway.base_url.as_deref().unwrap_or_default();
-        extras.base_url = base_url.parse().map_err(anyhow::Error::msg)?;
-        extras.allow_hidden = self.settings.gateway.allow_hidden;
-        extras.login.clone_from(&self.settings.login);
-        extras.backed_up.push(("projects", self.paths.projects()));
-        // Packages that travel between hosts are in the sessions and in the index of files.
-        if options.files.is_none() {
-            extras
-                .backed_up
-                .push(("environments", self.paths.state().join("environments")));
-        }
-        extras.user_servers = Some(self.user_servers(guard));
-        extras.authenticators.clone_from(&self.plugins.authenticators);
-        Ok(Gateway::start_with(options, extras, mesh.clone(), control.clone(), self.root).await?)
+        Ok(plan.start(mesh.clone(), control.clone(), self.root).await?)
     }
 }
 

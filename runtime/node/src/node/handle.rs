@@ -101,7 +101,7 @@ pub struct Context {
 
 impl Context {
     pub(super) fn new(boot: &Boot<'_>, mesh: Mesh, control: ControlHandle) -> anyhow::Result<Self> {
-        let mut nodes = Connection::of(boot.config, boot.secrets).nodes;
+        let mut nodes = Connection::new(boot.config, boot.secrets).nodes;
         nodes.sort_by_key(|node| node.name != boot.table.name);
         let urls = nodes.iter().filter_map(|node| node.gateway.as_deref());
         let mut client = match urls.clone().next() {
@@ -110,7 +110,7 @@ impl Context {
             None => client::internal::client_without_gateways(),
         };
         // A node without a gateway may not have the certificate's file.
-        if let Some(Ok(certificate)) = boot.config.gateway.tls.as_ref().map(nbos_gateway::Tls::certificate) {
+        if let Some(Ok(certificate)) = boot.config.gateway.certificate() {
             client = client.trusting(&certificate);
         }
         Ok(Self {

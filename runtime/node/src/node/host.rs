@@ -58,7 +58,7 @@ impl Boot<'_> {
         });
         let stops = PlannedStops::new(mesh.local().clone(), control.clone(), replicas.clone());
         let stops = stops.following(self.rules(control));
-        let drains = (stops.clone(), self.settings.cells.drain_grace());
+        let drains = (stops.clone(), self.config.cells.drain_grace());
         host.add(ChildSpec::task_with("drains", drains, |(stops, grace)| {
             stops.follow_drains(grace)
         }))
@@ -67,21 +67,21 @@ impl Boot<'_> {
             meter,
             kernel_limits: nbos_host::live_kernel_limits(control.clone(), self.rules(control)),
             spill: self.paths.dir.clone(),
-            sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.sleep_after)
-                .keeping(self.settings.history),
+            sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.options.sleep_after)
+                .keeping(self.config.history.options),
             mesh: mesh.clone(),
             groups: groups.clone(),
             objects,
             files: files.clone(),
             holders: nbos_host::holders(control.clone()),
             gpus: match self.plugins.gpus.clone() {
-                Some(devices) => Gpus::start_with(devices, &self.config.gpu, &gpu_supervisor).await?,
+                Some(devices) => Gpus::start_with(devices, &self.config.gpu.options, &gpu_supervisor).await?,
                 None => {
                     let (gpus, dir) = (
                         self.table.gpus.unwrap_or(GpuOptions::Simulated(0)),
                         self.paths.dir.join("gpus"),
                     );
-                    Gpus::start(gpus, &self.config.gpu, &dir, self.tree, &gpu_supervisor).await?
+                    Gpus::start(gpus, &self.config.gpu.options, &dir, self.tree, &gpu_supervisor).await?
                 }
             },
             control: self
@@ -94,7 +94,7 @@ impl Boot<'_> {
             warm,
             options: self.kernels(),
         };
-        let lender = Lender::check(mesh, control, &services.gpus, self.config.kernel.is_isolated()).await?;
+        let lender = Lender::check(mesh, control, &services.gpus, self.config.kernel.options.is_isolated()).await?;
         let foreign_services = nbos_foreign::Services {
             host: services.clone(),
             sockets: self.sockets.to_owned(),

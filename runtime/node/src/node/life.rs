@@ -13,8 +13,8 @@ use nbos_python::Guard;
 use nbos_supervision::{Options, Supervisor, Tree};
 
 use super::{Boot, Context, NodePaths, Plugins};
-use crate::config::{ClusterConfig, Settings};
-use crate::operation::{Operation, outgrown};
+use crate::config::Config;
+use crate::operation::{Operation, Reload, outgrown};
 use crate::secrets::Secrets;
 use crate::socket_dir;
 use crate::stop::Stop;
@@ -24,8 +24,7 @@ const PROCESSES_END_WITHIN: Duration = Duration::from_secs(5);
 
 /// A node that is prepared, and not started yet.
 pub(super) struct Plan {
-    pub(super) config: Arc<ClusterConfig>,
-    pub(super) settings: Settings,
+    pub(super) config: Config,
     pub(super) name: String,
     pub(super) paths: NodePaths,
     pub(super) secrets: Secrets,
@@ -35,6 +34,28 @@ pub(super) struct Plan {
 /// The callback for the moment at which all parts of the node run.
 type OnStarted = Box<dyn FnOnce(Context) + Send>;
 
+/// Runs a node without plug-ins, until `paths.stop` fires or until something fails that only a new process can mend.
+pub async fn run_node(
+    config: Config,
+    name: &str,
+    paths: NodePaths,
+    secrets: Secrets,
+    reload: Option<Reload>,
+) -> anyhow::Result<()> {
+    let plan = Plan {
+        config,
+        name: name.to_owned(),
+        paths,
+        secrets,
+        plugins: Plugins {
+            reload,
+            ..Plugins::default()
+        },
+    };
+    // The future is boxed, so that the caller's crate does not compile the node's start again.
+    plan.live(Box::new(drop)).await
+}
+
 impl Plan {
     /// Runs the node until its stop fires or it fails. In both cases its actors and processes have ended afterwards.
     pub(super) fn live(self, on_started: OnStarted) -> BoxFuture<'static, anyhow::Result<()>> {
@@ -43,7 +64,7 @@ impl Plan {
             if table.gateway.is_some() {
                 self.secrets.check_token(&self.config)?;
             }
-            let operation = Operation::open(&self.config, &self.settings, &self.paths.dir)?;
+            let operation = Operation::open(&self.config, &self.paths.dir)?;
             let sockets = socket_dir::make(&self.paths.dir).context("cannot make a temporary directory for sockets")?;
             let guard = crate::program::program()
                 .and_then(|program| Guard::start(&program, sockets.path()))
@@ -54,7 +75,6 @@ impl Plan {
             let root = Supervisor::start(&tree, None, "", Options::one_for_one()).await?;
             let boot = Boot {
                 config: &self.config,
-                settings: &self.settings,
                 table,
                 paths: &self.paths,
                 sockets: sockets.path(),
@@ -80,7 +100,7 @@ async fn serve(boot: &Boot<'_>, guard: &Guard, on_started: OnStarted) -> anyhow:
     tracing::info!(node = boot.table.name, "node started");
     on_started(parts.context);
     let outcome = tokio::select! {
-        () = wind_down(&boot.paths.stop, parts.stops.as_ref(), boot.settings) => Ok(()),
+        () = wind_down(&boot.paths.stop, parts.stops.as_ref(), boot.config) => Ok(()),
         () = boot.root.ended() => Err(gave_up(boot.tree).into()),
         Some(refusal) = async { parts.lender.as_ref()?.find_rival().await } => Err(refusal.into()),
         Some(refusal) = outgrown(&parts.control, boot.operation.levels.newest) => Err(refusal.into()),
@@ -95,14 +115,14 @@ async fn serve(boot: &Boot<'_>, guard: &Guard, on_started: OnStarted) -> anyhow:
 }
 
 /// Returns when the node is asked to end and its cells allow that.
-async fn wind_down(stop: &Stop, stops: Option<&PlannedStops>, settings: &Settings) {
+async fn wind_down(stop: &Stop, stops: Option<&PlannedStops>, config: &Config) {
     stop.wait().await;
     tracing::info!("node stops");
     if let Some(stops) = stops {
         tokio::select! {
             biased;
             () = stop.hurried() => {}
-            () = stops.wind_down(settings.cells.stop_grace()) => {}
+            () = stops.wind_down(config.cells.stop_grace()) => {}
         }
     }
 }

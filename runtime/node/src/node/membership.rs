@@ -25,7 +25,7 @@ const RUNNING_PEER_WITHIN: Duration = Duration::from_secs(15);
 
 impl Boot<'_> {
     pub(super) fn listed(&self) -> Listed {
-        Listed::of(self.config, self.settings)
+        Listed::of(self.config)
     }
 
     /// A control node with an empty disk asks a peer first, because the control nodes may not be those of its file any more.
@@ -79,7 +79,7 @@ impl Boot<'_> {
         let reception = Reception {
             mesh: copy.mesh().clone(),
             control: control.clone(),
-            tables: Reception::tables(self.config, self.settings, self.kernels().projects.is_some()),
+            tables: Reception::tables(self.config, self.kernels().projects.is_some()),
             secrets: self.secrets.clone(),
             secrets_dir: self.paths.state().join("secrets"),
         };

@@ -1,7 +1,5 @@
 //! Connects a starting node to the parts that change it while it runs.
 
-use std::sync::Arc;
-
 use nbos_control::{ControlHandle, LiveRules};
 use nbos_gateway::GatewayHandle;
 use nbos_mesh::Mesh;
@@ -61,7 +59,6 @@ impl Boot<'_> {
         let reloading = Reloading {
             reload,
             operation: self.operation.clone(),
-            config: Arc::new(self.config.clone()),
             state: StateDir::open(self.paths.state())?,
             hash_seed: self.secrets.mesh.hash_seed(),
             mesh: mesh.clone(),

@@ -15,7 +15,7 @@ impl Boot<'_> {
     /// The zygote, and the kernels started ahead.
     pub(super) async fn warm(&self, host: &SupervisorHandle, guard: &Guard) -> anyhow::Result<WarmPool> {
         let python = self.python(self.paths.python.clone());
-        let (options, policy) = (self.kernels(), self.config.kernel.pool);
+        let (options, policy) = (self.kernels(), self.config.kernel.options.pool);
         let path = format!("{}/warm", host.path());
         let pool = WarmPool::new(python, &options, guard.clone(), self.tree, &path);
         host.add(PoolRefill::child(pool.clone(), policy)).await?;
@@ -30,11 +30,7 @@ impl Boot<'_> {
         control: &ControlHandle,
         guard: &Guard,
     ) -> anyhow::Result<Pythons> {
-        let catalogue = Catalogue::new(
-            self.config.environments.clone(),
-            control.clone(),
-            self.python(self.paths.python.clone()),
-        );
+        let catalogue = Catalogue::new(self.config, control.clone(), self.python(self.paths.python.clone()));
         let path = format!("{}/pythons", host.path());
         let pythons = Pythons::new(
             common.clone(),
@@ -74,20 +70,21 @@ impl Boot<'_> {
 
     pub(super) fn kernels(&self) -> nbos_python::Options {
         // Other machines cannot reach a node on this machine's loopback: all nodes are here, and see the same files.
-        let is_apart = !self.table.mesh.ip().is_loopback();
-        let takes_files = self.config.kernel.take_files.unwrap_or(is_apart);
+        let is_apart = !self.table.mesh.local.ip().is_loopback();
+        let takes_files = self.config.kernel.options.take_files.unwrap_or(is_apart);
+        let notebooks = self.config.gateway.options.notebooks.clone();
         let mut options = nbos_python::Options {
             host: self.table.name.clone(),
             state: self.paths.state().to_owned(),
-            notebooks: self.config.gateway.notebooks.clone().unwrap_or_else(|| ".".into()),
-            store_has_credentials: self.config.objects.s3.is_some(),
+            notebooks: notebooks.unwrap_or_else(|| ".".into()),
+            store_has_credentials: self.config.objects.options.s3.is_some(),
             projects: takes_files.then(|| self.paths.projects()),
             environments: Some(Environments {
                 below: self.paths.state().join("environments"),
                 // Also where the projects themselves are on a disk that all hosts mount: the state directory seldom is.
                 travel: is_apart || takes_files,
             }),
-            ..self.config.kernel.clone()
+            ..self.config.kernel.options.clone()
         };
         let has_real_gpus = match &self.plugins.gpus {
             Some(devices) => devices.iter().any(|it| it.description().device.path.is_none()),

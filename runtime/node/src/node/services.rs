@@ -49,12 +49,7 @@ impl Boot<'_> {
         let hosts = hosts.map(|(name, _)| name.clone()).collect();
         self.operation.follow_group(&group);
         let provider = match self.plugins.provider.clone() {
-            None => platform::provider(
-                self.config,
-                self.settings,
-                self.paths.state(),
-                self.kernels().projects.is_some(),
-            )?,
+            None => platform::provider(self.config, self.paths.state(), self.kernels().projects.is_some())?,
             own => own,
         };
         let arguments = nbos_scheduler::Arguments {
@@ -62,11 +57,11 @@ impl Boot<'_> {
             group,
             view,
             replicas: self.config.cluster.replicas,
-            users: Arc::new(self.config.users.clone()),
-            idle: self.config.idle,
+            users: Arc::new(self.config.users.options.clone()),
+            idle: self.config.idle.options,
             loads: nbos_scheduler::Loads::default(),
             planner: Planner::with_plugins(
-                self.config.scheduler.clone(),
+                self.config.scheduler.options(),
                 hosts,
                 self.config.cluster.replicas,
                 self.plugins.policy.clone(),
@@ -150,7 +145,7 @@ impl Boot<'_> {
 
     pub(super) async fn objects(&self, mesh: &Mesh, supervisor: &SupervisorHandle) -> anyhow::Result<Objects> {
         let dir = self.paths.dir.join("objects");
-        Ok(Objects::open_with(&dir, &self.config.objects, mesh, supervisor).await?)
+        Ok(Objects::open_with(&dir, &self.config.objects.options, mesh, supervisor).await?)
     }
 
     pub(super) fn files(&self, register: IndexClient, objects: Objects, mesh: &Mesh, control: &ControlHandle) -> Files {
@@ -162,7 +157,7 @@ impl Boot<'_> {
             mesh.clone(),
             self.paths.projects(),
             hosts,
-            self.config.kernel.links(),
+            self.config.kernel.options.links(),
         )
     }
 }

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 use nbos_protocol::health::Validity;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use yasna::models::TaggedDerValue;
+use x509_cert::Certificate;
+use x509_cert::der::{AnyRef, Decode, Encode};
+use x509_cert::time::Time;
 
-use crate::config::ClusterConfig;
+use crate::config::Config;
 
 /// The certificates of the configuration by their use. A file that this node does not have is left out.
-pub(super) fn read(config: &ClusterConfig) -> BTreeMap<String, Validity> {
-    let (gateway, mesh) = (config.gateway.tls.as_ref(), config.mesh.tls.as_ref());
+pub(super) fn read(config: &Config) -> BTreeMap<String, Validity> {
+    let (gateway, mesh) = (config.gateway.options.tls.as_ref(), config.mesh.options.tls.as_ref());
     let chains = [
         ("gateway", gateway.map(|tls| &tls.cert)),
         ("mesh", mesh.map(|tls| &tls.cert)),
@@ -31,39 +32,31 @@ fn all_in(file: &Path) -> Vec<Validity> {
     certificates.filter_map(|der| validity(&der.ok()?)).collect()
 }
 
-/// RFC 5280, section 4.1: the validity is the third sequence in the signed part, after the algorithm and the issuer.
-fn validity(certificate: &[u8]) -> Option<Validity> {
-    let items = |sequence: &TaggedDerValue| {
-        let der = yasna::construct_der(|writer| writer.write_tagged_der(sequence));
-        yasna::parse_der(&der, |reader| reader.collect_sequence_of(|item| item.read_tagged_der())).ok()
+fn validity(der: &[u8]) -> Option<Validity> {
+    let Ok(certificate) = Certificate::from_der(der) else {
+        return irregular_validity(der);
     };
-    let whole = yasna::parse_der(certificate, |reader| reader.read_tagged_der()).ok()?;
-    let signed = items(items(&whole)?.first()?)?;
-    let mut sequences = signed.iter().filter(|item| item.tag() == yasna::tags::TAG_SEQUENCE);
-    let [from, until] = &items(sequences.nth(2)?)?[..] else {
-        return None;
-    };
-    Some(Validity {
-        from: seconds(from.value())?,
-        until: seconds(until.value())?,
+    let validity = certificate.tbs_certificate().validity();
+    let [from, until] = [validity.not_before, validity.not_after].map(seconds);
+    Some(Validity { from, until })
+}
+
+/// The library refuses some certificates that clients take, such as one that begins before 1970. Their end must be watched too.
+fn irregular_validity(der: &[u8]) -> Option<Validity> {
+    let time = |any: AnyRef<'_>| Time::from_der(&any.to_der().ok()?).ok().map(seconds);
+    let signed: Vec<AnyRef<'_>> = Vec::<AnyRef<'_>>::from_der(der).ok()?.first()?.decode_as().ok()?;
+    signed.iter().find_map(|field| {
+        let items: Vec<AnyRef<'_>> = field.decode_as().ok()?;
+        let [from, until] = <[_; 2]>::try_from(items).ok()?.map(time);
+        Some(Validity {
+            from: from.unwrap_or(0),
+            until: until?,
+        })
     })
 }
 
-/// Reads `YYMMDDHHMMSSZ` and `YYYYMMDDHHMMSSZ`. A time before 1970 counts as 1970.
-fn seconds(time: &[u8]) -> Option<u64> {
-    let time = str::from_utf8(time).ok().filter(|time| time.is_ascii())?;
-    let time = match time.len() {
-        13 if time < "50" => format!("20{time}"),
-        13 => format!("19{time}"),
-        15 => time.to_owned(),
-        _ => return None,
-    };
-    if time.as_str() < "1970" {
-        return Some(0);
-    }
-    let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(|at| &time[at..at + 2]);
-    let time = humantime::parse_rfc3339(&format!("{}-{month}-{day}T{hour}:{minute}:{second}Z", &time[..4]));
-    Some(time.ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs())
+fn seconds(time: Time) -> u64 {
+    time.to_unix_duration().as_secs()
 }
 
 #[cfg(test)]
@@ -72,16 +65,9 @@ mod tests {
 
     #[test]
     fn both_forms_of_a_time_are_read() {
-        for (text, unix) in [
-            ("700102000001Z", Some(86_401)),
-            ("491231235959Z", Some(2_524_607_999)),
-            ("20500101000000Z", Some(2_524_608_000)),
-            ("500101000000Z", Some(0)),
-            ("261301000000Z", None),
-            ("", None),
-        ] {
-            assert_eq!(seconds(text.as_bytes()), unix, "{text}");
-        }
+        let all = CertificateDer::pem_slice_iter(include_bytes!("certificates_tests.pem"));
+        let read = Vec::from_iter(all.map(|der| validity(&der.unwrap()).map(|it| (it.from, it.until))));
+        assert_eq!(read, [Some((86_401, 2_524_608_000)), Some((0, 2_524_607_999)), None]);
         assert_eq!(validity(b"no certificate"), None);
     }
 }

@@ -22,13 +22,15 @@ pub(super) async fn keep_comparing(
     control: ControlHandle,
     report: watch::Sender<NodeReport>,
 ) {
-    let (mut peers, mut parts) = (mesh.subscribe(), operation.parts.subscribe());
+    let (mut peers, mut reloaded) = (mesh.subscribe(), operation.reloaded.subscribe());
     let mut rules = operation.rules(control.watch());
     let mut compared: BTreeMap<NodeName, Incarnation> = BTreeMap::new();
     // The control state says which parts commands have set.
     let _ = control.watch().wait_for(|state| state.version > 0).await;
     loop {
-        let digests = parts.borrow_and_update().digests(&rules.overrides().parts());
+        let digests = operation
+            .config
+            .digests(&reloaded.borrow_and_update(), &rules.overrides().parts());
         if report.borrow().digests != digests {
             report.send_modify(|report| report.digests = digests);
             compared.clear();
@@ -53,7 +55,7 @@ pub(super) async fn keep_comparing(
         }
         tokio::select! {
             Ok(()) = peers.changed() => {}
-            Ok(()) = parts.changed() => {}
+            Ok(()) = reloaded.changed() => {}
             () = rules.changed() => {}
             () = tokio::time::sleep(ASK_AGAIN), if !is_complete => {}
         }

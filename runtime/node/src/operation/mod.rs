@@ -28,7 +28,7 @@ pub(crate) use self::monitor::Monitor;
 pub(crate) use self::readiness::{drain_at_sigusr1, keep_readiness};
 pub use self::reload::Reload;
 pub(crate) use self::reload::{Reloading, set_mesh_secrets};
-use crate::config::{ClusterConfig, Parts, Role, Settings};
+use crate::config::{Config, Role};
 
 /// The state of one node that outlives restarts of these parts. Cheap to clone.
 #[derive(Clone)]
@@ -38,8 +38,10 @@ pub(crate) struct Operation {
     level_file: level::LevelFile,
     /// The rules of the node's file.
     file: watch::Sender<Rules>,
-    /// The configuration with which the node runs.
-    parts: watch::Sender<Parts>,
+    /// The configuration of the node's start.
+    config: Arc<Config>,
+    /// The configuration that the node has read last. Only the parts that SIGHUP changes are in effect.
+    reloaded: watch::Sender<Config>,
     /// The certificates that the node has read.
     certificates: watch::Sender<BTreeMap<String, Validity>>,
     /// On a control node, the status of its replica of the control group.
@@ -51,17 +53,18 @@ impl Operation {
     ///
     /// # Errors
     /// `NB0241`, before anything of a higher level is read.
-    pub(crate) fn open(config: &ClusterConfig, settings: &Settings, dir: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn open(config: &Config, dir: &Path) -> anyhow::Result<Self> {
         let level_file = level::LevelFile::of(dir);
-        let rules = settings.rules(config);
+        let rules = config.rules();
         if let Some(warning) = rules.warning() {
             tracing::warn!("{warning}");
         }
         Ok(Self {
-            levels: level_file.levels(settings.newest_level())?,
+            levels: level_file.levels(config.newest_level())?,
             level_file,
             file: watch::Sender::new(rules),
-            parts: watch::Sender::new(Parts::of(config, settings)),
+            config: Arc::new(config.clone()),
+            reloaded: watch::Sender::new(config.clone()),
             certificates: watch::Sender::new(certificates::read(config)),
             group: watch::Sender::default(),
         })
@@ -83,7 +86,7 @@ impl Operation {
         roles: &[Role],
         root: &SupervisorHandle,
     ) -> anyhow::Result<()> {
-        let digests = self.parts.borrow().digests(&[]);
+        let digests = self.config.digests(&self.reloaded.borrow(), &[]);
         let mut report = NodeReport::new(self.levels.newest, mesh.incarnation().0, digests);
         report.version = reported_version(report.level);
         let report = watch::Sender::new(report);

@@ -11,7 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Mutex;
 
 use super::Operation;
-use crate::config::{ClusterConfig, Parts, Ports, Source, load};
+use crate::config::{Config, Ports, Source};
 use crate::secrets::{Clients, Secret, Secrets};
 use crate::state_dir::StateDir;
 
@@ -28,8 +28,6 @@ pub struct Reload {
 pub(crate) struct Reloading {
     pub(crate) reload: Reload,
     pub(crate) operation: Operation,
-    /// The configuration of the node's start.
-    pub(crate) config: Arc<ClusterConfig>,
     pub(crate) state: StateDir,
     /// The seed with which the node's kernels run.
     pub(crate) hash_seed: u32,
@@ -39,7 +37,7 @@ pub(crate) struct Reloading {
 }
 
 impl Reload {
-    /// From now on SIGHUP does not end the process. The arguments are those of [`load`]. Must be called inside a tokio runtime.
+    /// From now on SIGHUP does not end the process. The arguments are those of [`load`](crate::config::load). Must be called inside a tokio runtime.
     pub fn on_sighup(source: Source, environment: BTreeMap<String, String>) -> std::io::Result<Self> {
         Ok(Self {
             signals: Arc::new(Mutex::new(signal(SignalKind::hangup())?)),
@@ -66,8 +64,8 @@ impl Reloading {
     }
 
     fn reload(&self) -> anyhow::Result<()> {
-        let loaded = load(&self.reload.source, &self.reload.environment, Ports::AsWritten)?;
-        let (settings, mut config) = (loaded.settings(), loaded.config);
+        let mut config = Config::load(&self.reload.source, &self.reload.environment, Ports::AsWritten)?;
+        let started = &*self.operation.config;
         let clients = self.gateway.as_ref().map_or(Clients::None, |_| Clients::Served);
         let (secrets, next) = (Secrets::shared(&self.state, clients)?, Secrets::next_mesh(&self.state)?);
         if next
@@ -78,26 +76,22 @@ impl Reloading {
             anyhow::bail!("the new mesh secret would change `hash()` in sessions; make it with `nbos next-secret`");
         }
         if self.gateway.is_some() {
-            secrets.check_token(&self.config)?;
+            secrets.check_token(started)?;
             // The mesh changes first, and must not change if the gateway cannot.
-            self.config
-                .gateway
-                .tls
-                .iter()
-                .try_for_each(|tls| tls.certificate().map(drop))?;
+            started.gateway.certificate().transpose()?;
         }
         self.mesh.reload_tls()?;
         if let Some(gateway) = &self.gateway {
-            gateway.reload(secrets.token.expose(), config.users.clone())?;
+            gateway.reload(secrets.token.expose(), config.users.options.clone())?;
         }
-        set_mesh_secrets(&self.mesh, &self.config, &secrets.mesh, next.as_ref());
+        set_mesh_secrets(&self.mesh, started, &secrets.mesh, next.as_ref());
 
         // A host that scaling added is in no file.
         if config.node(self.mesh.local().as_str()).is_none() {
-            config.nodes.clone_from(&self.config.nodes);
+            config.nodes.clone_from(&started.nodes);
         }
-        let (rules, parts) = (settings.rules(&config), Parts::of(&config, &settings));
-        let running = self.operation.parts.borrow().clone();
+        let rules = config.rules();
+        let previous = self.operation.reloaded.send_replace(config.clone());
         let set_by_command = self.operation.rules(self.control.watch()).overrides().parts();
         let warn = |parts: Vec<&str>, what: &str| {
             if !parts.is_empty() {
@@ -105,11 +99,11 @@ impl Reloading {
             }
         };
         warn(
-            running.need_restart(&parts),
+            started.need_restart(&config),
             "changes of the file count only after a restart",
         );
         warn(
-            running.without_effect(&parts, &set_by_command),
+            previous.without_effect(&config, &set_by_command),
             "changes of the file do not count, because `nbos settings` has set these parts",
         );
         if let Some(warning) = rules.warning() {
@@ -117,15 +111,14 @@ impl Reloading {
         }
         self.operation
             .certificates
-            .send_replace(super::certificates::read(&self.config));
+            .send_replace(super::certificates::read(started));
         self.operation.file.send_replace(rules);
-        self.operation.parts.send_modify(|running| running.reload(parts));
         Ok(())
     }
 }
 
 /// Gives the mesh its secret, and the next one while that is being changed.
-pub(crate) fn set_mesh_secrets(mesh: &Mesh, config: &ClusterConfig, secret: &Secret, next: Option<&Secret>) {
+pub(crate) fn set_mesh_secrets(mesh: &Mesh, config: &Config, secret: &Secret, next: Option<&Secret>) {
     let name = &config.cluster.name;
     mesh.set_secrets(secret.of_mesh(name), next.map(|next| next.of_mesh(name)));
 }

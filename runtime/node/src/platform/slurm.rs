@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::{Outcome, pending};
-use crate::config::{ClusterConfig, Settings};
+use crate::config::Config;
 
 const SCRIPT: &str = include_str!("slurm.sh");
 
@@ -57,18 +57,13 @@ impl HostProvider for Jobs {
 }
 
 impl Jobs {
-    pub(super) fn new(
-        config: &ClusterConfig,
-        settings: &Settings,
-        state: &Path,
-        takes_files: bool,
-    ) -> std::io::Result<Self> {
-        let slurm = &settings.slurm;
+    pub(super) fn new(config: &Config, state: &Path, takes_files: bool) -> std::io::Result<Self> {
+        let slurm = &config.slurm;
         let quoted = |text: &str| shlex::try_quote(text).map(String::from).map_err(std::io::Error::other);
         let program = slurm.program.clone().map_or_else(std::env::current_exe, Ok)?;
         let secret = slurm.secret_file.clone().unwrap_or_else(|| state.join("secrets/mesh"));
         let values = [
-            ("configuration", settings.text.as_str()),
+            ("configuration", config.text.as_str()),
             ("notebooks", &std::env::current_dir()?.to_string_lossy()),
             ("program", &program.to_string_lossy()),
             ("secret", &secret.to_string_lossy()),
@@ -82,7 +77,7 @@ impl Jobs {
             cluster: config.cluster.name.clone(),
             options,
             script: format!("#!/bin/bash\n{}\n{values}{SCRIPT}", slurm.prologue),
-            first_port: config.scheduler.hosts.mesh.port(),
+            first_port: config.scheduler.hosts.options.mesh.port(),
             submitted: Mutex::default(),
         })
     }

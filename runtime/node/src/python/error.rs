@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{Coded, ErrorCode};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -42,16 +42,16 @@ pub enum Error {
 /// Oldest Python that numpy's and ipykernel's pinned releases have wheels for.
 const MIN_PYTHON: &str = "3.10";
 
-impl Error {
-    pub fn code(&self) -> &'static str {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::NoPython | Self::NoSuchVersion(_) => ErrorCode::NoPython.as_str(),
-            Self::NoVenv { .. } => ErrorCode::NoVirtualEnvironment.as_str(),
-            Self::InstallFailed { .. } => ErrorCode::PackagesNotInstalled.as_str(),
-            Self::Unsupported { .. } => ErrorCode::PythonLacksPackages.as_str(),
-            Self::TooOld { .. } => ErrorCode::PythonTooOld.as_str(),
-            Self::Io { .. } => ErrorCode::PythonDirectoryUnusable.as_str(),
-            Self::DoesNotRun { .. } => ErrorCode::PythonDoesNotRun.as_str(),
+            Self::NoPython | Self::NoSuchVersion(_) => ErrorCode::NoPython,
+            Self::NoVenv { .. } => ErrorCode::NoVirtualEnvironment,
+            Self::InstallFailed { .. } => ErrorCode::PackagesNotInstalled,
+            Self::Unsupported { .. } => ErrorCode::PythonLacksPackages,
+            Self::TooOld { .. } => ErrorCode::PythonTooOld,
+            Self::Io { .. } => ErrorCode::PythonDirectoryUnusable,
+            Self::DoesNotRun { .. } => ErrorCode::PythonDoesNotRun,
         }
     }
 }

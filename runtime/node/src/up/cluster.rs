@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_scheduler::Provider;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tracing::error;
@@ -15,7 +14,7 @@ use super::child::{NodeProcess, keep_running};
 use super::error::Error;
 use super::{ports, ready, scaled};
 use crate::client::Client;
-use crate::config::{ClusterConfig, Loaded};
+use crate::config::{Config, Provider};
 use crate::connection::{Connection, NodeEntry};
 use crate::python::PythonEnv;
 use crate::secrets::Secrets;
@@ -27,11 +26,11 @@ const LAST_RUN_ENDS: Duration = Duration::from_secs(12);
 
 /// Everything a cluster needs to start.
 #[derive(Debug)]
-pub struct Plan {
+pub struct ClusterPlan {
     pub state: StateDir,
     /// Of `state`, from [`StateDir::lock_up`]: held while the cluster runs.
     pub lock: Lock,
-    pub loaded: Loaded,
+    pub config: Config,
     pub secrets: Secrets,
     pub python: PythonEnv,
     /// The `nbos` program, whose command `node` runs one node.
@@ -49,40 +48,27 @@ pub struct Cluster {
     _lock: Lock,
 }
 
-impl Cluster {
+impl ClusterPlan {
     /// Checks the ports, starts every node and writes `connection.json`. Must run inside a tokio runtime.
-    pub fn start(plan: Plan) -> Result<Self, Error> {
-        let Plan {
-            state,
-            lock,
-            loaded,
-            secrets,
-            python,
-            program,
-        } = plan;
-        secrets.check_token(&loaded.config)?;
-        last_run_ended(&state, &loaded.config)?;
-        let certificate = loaded
-            .config
-            .gateway
-            .tls
-            .as_ref()
-            .map(nbos_gateway::Tls::certificate)
-            .transpose()?;
-        ports::check(&loaded.config)?;
+    pub fn start(self) -> Result<Cluster, Error> {
+        let (state, config, secrets, program) = (self.state, self.config, self.secrets, self.program);
+        secrets.check_token(&config)?;
+        wait_for_last_run(&state, &config)?;
+        let certificate = config.gateway.certificate().transpose()?;
+        ports::check(&config)?;
         // One that a killed run left would name processes that are gone.
         Connection::remove(&state);
-        write_private(&state.running_config(), loaded.effective.as_bytes())?;
-        python.write(&state.python_file())?;
+        write_private(&state.running_config(), config.text.as_bytes())?;
+        self.python.write(&state.python_file())?;
 
-        let connection = Connection::of(&loaded.config, &secrets);
+        let connection = Connection::new(&config, &secrets);
         let pids = Arc::new(Pids {
             state: state.clone(),
             connection: Mutex::new(connection.clone()),
         });
         let (handle, stop) = Stop::manual();
         let mut tasks = JoinSet::new();
-        for node in &loaded.config.nodes {
+        for node in &config.nodes {
             let process = NodeProcess {
                 name: node.name.clone(),
                 program: program.clone(),
@@ -99,7 +85,7 @@ impl Cluster {
         if let Some(certificate) = certificate {
             write_private(&state.certificate_file(), &certificate)?;
         }
-        if loaded.config.scheduler.hosts.provider == Provider::Process {
+        if config.scheduler.hosts.provider == Provider::Process {
             let template = scaled::Template {
                 state: state.clone(),
                 client: client(&connection, &state),
@@ -108,17 +94,19 @@ impl Cluster {
             };
             tasks.spawn(scaled::keep(template, stop));
         }
-        let replicas = loaded.config.cluster.replicas;
-        Ok(Self {
+        let replicas = config.cluster.replicas;
+        Ok(Cluster {
             state,
             connection,
             replicas,
             tasks,
             stop: handle,
-            _lock: lock,
+            _lock: self.lock,
         })
     }
+}
 
+impl Cluster {
     /// Gateways and token; its process ids are those of [`StateDir::connection_file`].
     pub fn connection(&self) -> &Connection {
         &self.connection
@@ -161,7 +149,7 @@ impl Cluster {
 }
 
 /// Returns when the nodes of a run that was killed have ended; their ports are theirs until then.
-pub fn last_run_ended(state: &StateDir, config: &ClusterConfig) -> Result<(), state_dir::Error> {
+pub fn wait_for_last_run(state: &StateDir, config: &Config) -> Result<(), state_dir::Error> {
     for node in &config.nodes {
         drop(state.lock_node(&node.name, LAST_RUN_ENDS)?);
     }

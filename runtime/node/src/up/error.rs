@@ -30,13 +30,13 @@ pub enum Error {
     State(#[from] crate::state_dir::Error),
 }
 
-impl Error {
-    pub fn code(&self) -> &'static str {
+impl Coded for Error {
+    fn error_code(&self) -> ErrorCode {
         match self {
-            Self::PortUnusable { .. } => ErrorCode::PortUnusable.as_str(),
-            Self::NotReady { .. } => ErrorCode::ClusterNotReady.as_str(),
-            Self::Gateway(error) => error.error_code().as_str(),
-            Self::State(error) => error.code(),
+            Self::PortUnusable { .. } => ErrorCode::PortUnusable,
+            Self::NotReady { .. } => ErrorCode::ClusterNotReady,
+            Self::Gateway(error) => error.error_code(),
+            Self::State(error) => error.error_code(),
         }
     }
 }

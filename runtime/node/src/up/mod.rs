@@ -1,7 +1,7 @@
 //! Every node of `cluster.toml` on this machine, one child process each: started, restarted, stopped.
 
 mod child;
-mod cluster;
+pub(crate) mod cluster;
 mod error;
 mod log_file;
 mod ports;
@@ -9,7 +9,7 @@ mod ready;
 mod scaled;
 mod turn;
 
-pub use self::cluster::last_run_ended;
-pub use self::cluster::{Cluster, Plan};
+pub use self::cluster::Cluster;
 pub use self::error::Error;
 pub use self::turn::Turn;
+pub use crate::released::{Plan, last_run_ended};

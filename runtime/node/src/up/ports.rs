@@ -3,12 +3,12 @@
 use std::net::TcpListener;
 
 use super::error::Error;
-use crate::config::ClusterConfig;
+use crate::config::Config;
 
 /// Binds and releases each mesh and gateway address. Another program may take one in between; the node's log tells then.
-pub(super) fn check(config: &ClusterConfig) -> Result<(), Error> {
+pub(super) fn check(config: &Config) -> Result<(), Error> {
     for node in &config.nodes {
-        for (key, address) in [("mesh", Some(node.mesh)), ("gateway", node.gateway)] {
+        for (key, address) in [("mesh", Some(node.mesh.local)), ("gateway", node.gateway)] {
             let Some(address) = address else { continue };
             // The standard library sets SO_REUSEADDR: connections of the last run in TIME_WAIT do not count as taken.
             TcpListener::bind(address).map_err(|source| Error::PortUnusable {
@@ -26,11 +26,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::config::{Ports, Source, load};
+    use crate::config::{Ports, Source};
 
     #[test]
     fn a_taken_port_is_named_with_its_key() {
-        let mut config = load(&Source::BuiltIn, &BTreeMap::new(), Ports::Free).unwrap().config;
+        let mut config = Config::load(&Source::BuiltIn, &BTreeMap::new(), Ports::Free).unwrap();
         check(&config).unwrap();
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{CodedError, ErrorCode};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -110,7 +110,7 @@ impl Cells<'_> {
             && let Some(error) = line.execute(variables).await?.error()
         {
             // The kernel's own errors quote the code, with the values.
-            let is_ours = crate::explain::code_in(&error.evalue).is_some_and(|code| error.evalue.starts_with(code));
+            let is_ours = CodedError::from_text(&error.evalue).is_some();
             let why = if is_ours { error.evalue } else { error.ename };
             return Err(ErrorCode::VariableNotPassed
                 .refusal(format!("the kernel has not taken the environment variables: {why}"))

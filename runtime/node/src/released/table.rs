@@ -1,16 +1,16 @@
-//! The tables of `cluster.toml`, one struct each. Unknown keys are errors at every level.
+//! The tables of `cluster.toml` as programs build them by literals. Unknown keys are errors at every level.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::{GpuOptions, Refusal};
 use serde::{Deserialize, Deserializer};
 
-use super::environment::EnvironmentTable;
+use crate::config::{Config, EnvironmentTable, NodeAddress, Role};
 
-/// The whole file. A subsystem's table is one more field here, with `#[serde(default)]`.
+/// The keys of `cluster.toml`, besides those in [`Settings`](super::Settings).
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
@@ -142,31 +142,11 @@ impl NodeTable {
     }
 }
 
-/// What a node does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(try_from = "String")]
-pub enum Role {
-    /// Keeps the cluster's state and votes on its changes. A cluster begins with 1, 3 or 5 such nodes.
-    Control,
-    /// Runs kernel replicas and lends GPUs.
-    Host,
-    /// Serves Jupyter clients. Any gateway serves any kernel.
-    Gateway,
-}
-
 impl TryFrom<String> for Role {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        match text.as_str() {
-            "control" => Ok(Self::Control),
-            "host" => Ok(Self::Host),
-            "gateway" => Ok(Self::Gateway),
-            other => Err(format!(
-                "{}: unknown role `{other}`, expected `control`, `host` or `gateway`",
-                ErrorCode::ConfigUnknownRole
-            )),
-        }
+        Self::parse(&text).map_err(|why| ErrorCode::ConfigUnknownRole.error(why).to_string())
     }
 }
 
@@ -184,47 +164,19 @@ pub struct PythonTable {
 
 impl Default for PythonTable {
     fn default() -> Self {
-        // Pinned so that every machine gets the same environment. numpy 2.2.6 is the last release for Python 3.10, 2.3.5
-        // has wheels for 3.11 to 3.14; the others have them for all of these.
-        let packages = [
-            "numpy==2.2.6; python_version < '3.11'",
-            "numpy==2.3.5; python_version >= '3.11'",
-            "pandas==2.3.3",
-            "scikit-learn==1.7.2",
-            "matplotlib==3.10.7",
-            "ipywidgets==8.1.8",
-            "tqdm==4.67.1",
-            "nbformat==5.10.4",
-        ];
-        Self {
-            interpreter: None,
-            packages: packages.map(String::from).to_vec(),
-        }
+        ClusterConfig::of(Config::default()).python
     }
 }
 
-/// Port 0, which no configuration can say.
-pub(super) fn no_address() -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))
+fn no_address() -> SocketAddr {
+    NodeAddress::MISSING
 }
 
 fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
-    let text = String::deserialize(deserializer)?;
-    let refuse = |why: &str| {
-        let code = ErrorCode::ConfigBadAddress;
-        let message = format!("{code}: `{text}` is not an address: {why}, for example `127.0.0.1:7601`");
-        serde::de::Error::custom(message)
-    };
-    let address: nbos_mesh::Address = text.parse().map_err(refuse)?;
-    // The address behind a name may change, or be that of a router. So the field has the address on which the node listens.
-    let parsed = address.numeric().unwrap_or_else(|| match address.host() {
-        "localhost" => (Ipv4Addr::LOCALHOST, address.port()).into(),
-        _ => (Ipv4Addr::UNSPECIFIED, address.port()).into(),
-    });
-    if parsed.port() == 0 {
-        return Err(refuse("other nodes need a port that is not 0"));
-    }
-    Ok(parsed)
+    let refuse = |why| serde::de::Error::custom(ErrorCode::ConfigBadAddress.error(why));
+    Ok(NodeAddress::parse(&String::deserialize(deserializer)?)
+        .map_err(refuse)?
+        .local)
 }
 
 fn optional_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAddr>, D::Error> {

@@ -1,23 +1,19 @@
-//! Keys of `cluster.toml` that have no field in [`ClusterConfig`](super::ClusterConfig). Programs build those structs by literals, so they
-//! cannot grow; these can.
+//! Keys of `cluster.toml` that have no field in [`ClusterConfig`].
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nbos_gateway::{KernelDefaults, LoginOptions};
-use nbos_gpu::GpuOptions;
+use nbos_gateway::LoginOptions;
 use nbos_kernel::HistoryBounds;
 use nbos_mesh::Address;
+use nbos_protocol::Level;
 use nbos_protocol::rules::Rules;
-use nbos_protocol::{Level, NodeName};
-use nbos_scheduler::Provider;
 use serde::Deserialize;
-use toml::Spanned;
-use toml::de::{DeTable, DeValue};
 
-use super::table::{ClusterConfig, NodeTable};
+use super::ClusterConfig;
+use crate::config::{Durability, Provider};
 
 /// The part of a configuration that [`ClusterConfig`] does not hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -44,13 +40,13 @@ pub struct Settings {
     pub slurm: SlurmSettings,
     /// The pods of `[scheduler.hosts] provider = "kubernetes"`.
     pub kubernetes: KubernetesSettings,
-    /// The provider of hosts, where [`Provider`] has no variant for it. The configuration says `command` then.
+    /// The provider of hosts, where [`nbos_scheduler::Provider`] has no variant for it. The configuration says `command` then.
     #[serde(skip)]
-    pub(crate) platform: Option<Platform>,
+    pub(crate) platform: Option<Provider>,
     /// Of each `[[node]]`.
     #[serde(rename = "node")]
     pub nodes: Vec<NodeSettings>,
-    /// The whole configuration, from which a joining node gets its own.
+    /// The whole configuration, with the keys that no released struct has.
     #[serde(skip)]
     pub(crate) text: String,
 }
@@ -76,13 +72,6 @@ pub struct GatewaySettings {
     /// Whether the users' servers for exports and extensions can open only their user's home and the installed programs,
     /// where kernels are not isolated. Default: `true` on a node that is no host, because no cell runs beside its secrets.
     pub(crate) confine_servers: Option<bool>,
-}
-
-/// A system that runs added hosts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Platform {
-    Slurm,
-    Kubernetes,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -141,10 +130,10 @@ pub struct NodeSettings {
     /// `nbos node --join` sets this in the file that it writes. Such a file needs no other `[[node]]`. Default: `false`.
     pub joined: bool,
     #[serde(skip)]
-    name: String,
+    pub(super) name: String,
     /// `mesh`, if it has a host name.
     #[serde(skip)]
-    named: Option<Address>,
+    pub(super) named: Option<Address>,
 }
 
 /// How long running cells are waited for.
@@ -161,17 +150,6 @@ pub struct CellSettings {
     pub drain_grace: u32,
     /// When the cells of a new kernel get their replies, until its user chooses with `%nbos durable`. Default: `"now"`.
     pub durable: Durability,
-}
-
-/// When a cell gets its reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Durability {
-    /// The reply waits until the cell's change is on a majority of the hosts.
-    Now,
-    /// The reply comes when the change is captured. A lost host returns the session to its last safe cell.
-    Later,
 }
 
 impl Default for CellSettings {
@@ -212,124 +190,12 @@ pub struct KernelSettings {
 impl Settings {
     /// The rules of a configuration. Commands may have set others.
     pub fn rules(&self, config: &ClusterConfig) -> Rules {
-        let mut rules = Rules::new(config.cluster.replicas, &config.users, config.prices.clone());
-        let witnesses = self.cluster.witnesses.iter();
-        rules.witnesses = witnesses.map(|name| NodeName::from(name.as_str())).collect();
-        rules
+        config.with(self).rules()
     }
 
     /// The highest level at which a node with these settings works.
     pub fn newest_level(&self) -> Level {
         let held = self.upgrade.hold_level.map_or(Level::NEWEST, Level::new);
         held.min(Level::NEWEST)
-    }
-
-    /// The address at which the other nodes reach a node.
-    pub(crate) fn reached_at(&self, node: &NodeTable) -> Address {
-        let named = self.of_node(node).and_then(|it| it.named.clone());
-        named.unwrap_or_else(|| node.mesh.into())
-    }
-
-    /// The address on which a node listens for the others.
-    pub(crate) fn listens_on(&self, node: &NodeTable) -> SocketAddr {
-        self.of_node(node).and_then(|it| it.listen).unwrap_or(node.mesh)
-    }
-
-    /// Whether this is the configuration of one node that has joined, and not that of a whole cluster.
-    pub(crate) fn has_joined(&self) -> bool {
-        self.nodes.iter().any(|node| node.joined)
-    }
-
-    fn of_node(&self, node: &NodeTable) -> Option<&NodeSettings> {
-        self.nodes.iter().find(|it| it.name == node.name)
-    }
-
-    /// The GPUs that gateways give to new kernels.
-    pub(crate) fn kernel_defaults(&self, config: &ClusterConfig) -> KernelDefaults {
-        let hosts = &config.scheduler.hosts;
-        let added = (hosts.provider != Provider::None).then_some(hosts.gpus);
-        let mut gpus = config.nodes.iter().filter_map(|node| node.gpus).chain(added);
-        let are_real = gpus.any(|gpus| gpus == GpuOptions::Nvml);
-        let mut defaults = KernelDefaults::default();
-        defaults.gpus = self.kernel.gpus.unwrap_or_else(|| are_real.into());
-        defaults.durable_later = self.cells.durable == Durability::Later;
-        defaults.offers_others = are_real || defaults.gpus > 0;
-        let environments = self.environments.iter();
-        defaults.environments = environments
-            .filter_map(|(name, it)| Some((name.clone(), it.gpus?)))
-            .collect();
-        defaults
-    }
-}
-
-/// Reads both parts of a configuration. An error knows its place in the text.
-pub(super) fn parse(text: &str) -> Result<(ClusterConfig, Settings), toml::de::Error> {
-    let mut document = DeTable::parse(text)?;
-    let mut settings = Settings::deserialize(toml::Deserializer::from(document.clone()))?;
-    text.clone_into(&mut settings.text);
-    take_node_keys(&mut document, &mut settings.nodes);
-    let forget = |table: &mut Spanned<DeValue<'_>>| {
-        if let DeValue::Table(table) = table.get_mut() {
-            table.remove("gpus");
-        }
-    };
-    for table in ["cells", "history", "kubernetes", "login", "slurm", "upgrade"] {
-        document.get_mut().remove(table);
-    }
-    for (table, key) in [
-        ("cluster", "witnesses"),
-        ("gateway", "base_url"),
-        ("gateway", "allow_hidden"),
-        ("gateway", "confine_servers"),
-    ] {
-        if let Some(DeValue::Table(table)) = document.get_mut().get_mut(table).map(Spanned::get_mut) {
-            table.remove(key);
-        }
-    }
-    settings.platform = take_platform(document.get_mut());
-    document.get_mut().get_mut("kernel").into_iter().for_each(forget);
-    if let Some(DeValue::Table(environments)) = document.get_mut().get_mut("environments").map(Spanned::get_mut) {
-        environments.iter_mut().for_each(|(_, table)| forget(table));
-    }
-    Ok((
-        ClusterConfig::deserialize(toml::Deserializer::from(document))?,
-        settings,
-    ))
-}
-
-/// Replaces the name of a [`Platform`] in `[scheduler.hosts] provider` by `command`.
-fn take_platform(document: &mut DeTable<'_>) -> Option<Platform> {
-    let mut table = document;
-    for name in ["scheduler", "hosts"] {
-        let DeValue::Table(inner) = table.get_mut(name)?.get_mut() else {
-            return None;
-        };
-        table = inner;
-    }
-    let provider = table.get_mut("provider")?.get_mut();
-    let platform = match provider.as_str()? {
-        "slurm" => Platform::Slurm,
-        "kubernetes" => Platform::Kubernetes,
-        _ => return None,
-    };
-    *provider = DeValue::String("command".into());
-    Some(platform)
-}
-
-/// Removes the keys of [`NodeSettings`] from each `[[node]]`, and notes its name and host name.
-fn take_node_keys(document: &mut Spanned<DeTable<'_>>, nodes: &mut [NodeSettings]) {
-    let Some(DeValue::Array(tables)) = document.get_mut().get_mut("node").map(Spanned::get_mut) else {
-        return;
-    };
-    for (table, node) in tables.iter_mut().zip(nodes) {
-        let DeValue::Table(table) = table.get_mut() else {
-            continue;
-        };
-        table.remove("listen");
-        table.remove("joined");
-        let text = |key: &str| table.get(key).and_then(|value| value.get_ref().as_str());
-        node.name = text("name").unwrap_or_default().to_owned();
-        let mesh = text("mesh").and_then(|mesh| mesh.parse::<Address>().ok());
-        node.named = mesh.filter(|mesh| mesh.numeric().is_none());
     }
 }

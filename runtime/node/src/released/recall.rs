@@ -23,7 +23,7 @@ pub(super) fn remember(loaded: &Loaded) {
 }
 
 /// The settings of the file from which `config` was loaded, or the defaults. A doubt is logged.
-pub(crate) fn recall(config: &ClusterConfig) -> Settings {
+pub(super) fn recall(config: &ClusterConfig) -> Settings {
     let (settings, ignored) = LOADS.lock().find(config);
     if !ignored.is_empty() {
         let (code, keys) = (ErrorCode::KeysIgnored, ignored.join(", "));
@@ -99,7 +99,7 @@ mod tests {
         for (port, keys) in files {
             let node = "[[node]]\nname = 'h1'\nroles = ['control', 'host', 'gateway']\ngateway = '127.0.0.1:80'";
             let text = format!("cluster.replicas = 1\n{keys}\n{node}\nmesh = '127.0.0.1:{port}'");
-            loads.add(&Loaded::of_text("a test", &text).unwrap());
+            loads.add(&Loaded::of(crate::config::Config::parse(&text).unwrap()));
         }
         let first = loads.0.back().unwrap().0.clone();
         (loads, first)
