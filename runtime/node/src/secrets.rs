@@ -286,7 +286,7 @@ mod tests {
         let (_dir, state) = state();
         let gateways = |second: &str| {
             let node = |at| format!("[[node]]\nname = 'g'\nroles = ['gateway']\ngateway = '{at}:8888'\n");
-            toml::from_str(&(node("127.0.0.1") + &node(second))).unwrap()
+            Config::parse(&(node("127.0.0.1") + &node(second))).unwrap()
         };
         let (closed, open) = (gateways("[::1]"), gateways("0.0.0.0"));
         assert_eq!(Secrets::open(&state, Some(" ")).unwrap_err().code(), "NB0126");

@@ -18,6 +18,7 @@ use super::sections::{
     UpgradeSection, UsersSection,
 };
 
+/// The configuration must be read with [`Self::parse`], because only its reader knows the fields named `*`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_accounts::Meter;
-use nbos_control::{ControlHandle, PEER_PATH, PeerRequest, ROSTER, Roster};
+use nbos_control::{ControlHandle, PEER_PATH, PeerRequest, Roster};
 use nbos_files::Files;
 use nbos_mesh::{Mesh, NodeName, PeerState, Post};
 use nbos_supervision::{ChildSpec, Restart, SpawnTask as _};
@@ -117,10 +117,10 @@ impl RosterCopy {
     async fn follow(self, control: ControlHandle) {
         let (mut states, mut seen) = (control.watch(), None);
         loop {
-            let text = (states.borrow_and_update().documents.get(ROSTER)).map(|it| Arc::clone(&it.text));
-            if text != seen {
-                self.learn(text.as_deref(), Source::ControlState).await;
-                seen = text;
+            let members = states.borrow_and_update().membership().cloned();
+            if members != seen {
+                self.learn(members.as_deref().cloned(), Source::ControlState).await;
+                seen = members;
             }
             if states.changed().await.is_err() {
                 return;
@@ -128,8 +128,8 @@ impl RosterCopy {
         }
     }
 
-    async fn learn(&self, text: Option<&str>, source: Source) {
-        let Some(new) = text.and_then(Roster::from_json) else {
+    async fn learn(&self, new: Option<Roster>, source: Source) {
+        let Some(new) = new else {
             return;
         };
         let _writing = self.0.writing.lock().await;
@@ -188,7 +188,8 @@ impl RosterCopy {
     }
 
     async fn hear(&self, theirs: Option<String>) {
-        self.learn(theirs.as_deref(), Source::Peer).await;
+        self.learn(theirs.as_deref().and_then(Roster::from_json), Source::Peer)
+            .await;
         self.0.has_heard.send_replace(true);
     }
 

@@ -68,7 +68,7 @@ pub(super) async fn follow(operation: Operation, mesh: Mesh, control: ControlHan
 pub(super) async fn keep_raising(mesh: Mesh, control: ControlHandle) {
     let (mut peers, mut states) = (mesh.subscribe(), control.watch());
     // A state without a roster does not know the cluster's nodes yet.
-    let _ = states.wait_for(|state| state.roster().is_some()).await;
+    let _ = states.wait_for(|state| state.membership().is_some()).await;
     while control.view().level() < mesh.levels().newest {
         peers.mark_unchanged();
         if control.raise_level(RAISE_WITHIN).await {
