@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use nbos_kernel::Outbox;
 use nbos_mesh::Delivery;
 use nbos_mesh::internal::Caller;
+use nbos_protocol::internal::Specification;
 use nbos_protocol::time::now_us;
 use nbos_protocol::{
-    Channel, Cursor, Epoch, ExecutionState, JupyterMessage, KernelId, KernelSpec, NodeName, ReplicaInfo, replica_path,
+    Channel, Cursor, Epoch, ExecutionState, JupyterMessage, KernelId, NodeName, ReplicaInfo, replica_path,
 };
 use nbos_python::internal::{Envelope, ProcessHandle};
 use nbos_supervision::Tree;
@@ -32,7 +33,7 @@ pub(crate) struct Replica;
 pub(crate) struct Identity {
     pub(crate) kernel: KernelId,
     pub(crate) replica: u64,
-    pub(crate) spec: KernelSpec,
+    pub(crate) spec: Specification,
     /// Lives of this replica before this one: each has ended with its variables.
     pub(crate) lives: u64,
     /// The host that was lost with the kernel's last process.
@@ -55,7 +56,7 @@ pub(crate) enum Message {
         cursor: Cursor,
         sent: Result<(), nbos_mesh::Error>,
     },
-    Relocated(Box<KernelSpec>),
+    Relocated(Box<Specification>),
     Tick,
     Info(RpcReplyPort<ReplicaInfo>),
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nbos_kernel::HostServices;
-use nbos_protocol::{InstalledKernel, KernelId, KernelSpec, NodeName, ReplicaInfo};
+use nbos_protocol::internal::Specification;
+use nbos_protocol::{InstalledKernel, KernelId, NodeName, ReplicaInfo};
 use nbos_scheduler::{ControlState, KernelRecord};
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle, Tree};
 use ractor::rpc::CallResult;
@@ -109,7 +110,8 @@ impl Reconciler {
     }
 
     /// The kernel's directory or notebook has another path, with which its next process begins.
-    pub fn relocate(&self, kernel: KernelId, spec: KernelSpec) {
+    #[doc(hidden)]
+    pub fn set_spec(&self, kernel: KernelId, spec: Specification) {
         if let Some(actor) = self.supervisor.child(&kernel.to_string()) {
             let _ = ActorRef::<Message>::from(actor).cast(Message::Relocated(Box::new(spec)));
         }
@@ -154,18 +156,18 @@ fn over(running: &BTreeMap<KernelId, u64>, wanted: &BTreeMap<KernelId, Identity>
 /// The kernels that are to run on a host.
 fn wanted(state: &ControlState, host: &NodeName) -> BTreeMap<KernelId, Identity> {
     let records = state.foreign.iter().filter_map(|kernel| state.kernels.get(kernel));
-    let here = records.filter_map(|record| Some((record.id, identity(record, host)?)));
+    let here = records.filter_map(|record| Some((record.id, identity(state, record, host)?)));
     here.collect()
 }
 
-fn identity(record: &KernelRecord, host: &NodeName) -> Option<Identity> {
+fn identity(state: &ControlState, record: &KernelRecord, host: &NodeName) -> Option<Identity> {
     let placement = record.replicas.iter().find(|placement| placement.host == *host)?;
     // Where the kernel was before is kept in the place of its founders.
     let before = record.founders.iter().find(|before| *before != placement);
     Some(Identity {
         kernel: record.id,
         replica: placement.replica,
-        spec: record.spec.clone(),
+        spec: (*state.spec_of(record)).clone(),
         lives: 0,
         lost: before.map(|before| before.host.clone()),
     })
@@ -205,7 +207,7 @@ mod tests {
             });
         }
         let id = KernelId::random();
-        let spec = KernelSpec::default();
+        let spec = nbos_protocol::KernelSpec::default();
         state.apply(Command::CreateForeign {
             id,
             spec: spec.clone(),

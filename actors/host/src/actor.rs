@@ -5,17 +5,18 @@ mod loops;
 mod renames;
 
 use std::collections::BTreeMap;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use nbos_consensus::{GroupId, ReplicaId};
 use nbos_control::ControlHandle;
 use nbos_foreign::Keeper;
-use nbos_kernel::{HostServices, Identity, ReplicaHandle};
+use nbos_kernel::internal::{Assignment, start_replica};
+use nbos_kernel::{HostServices, ReplicaHandle};
 use nbos_mesh::{Delivery, Responder};
-use nbos_protocol::internal::Coded;
-use nbos_protocol::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId, KernelSpec};
+use nbos_protocol::internal::{Coded, Specification};
+use nbos_protocol::{GpuFault, HOST_PATH, HostInfo, HostReply, HostRequest, KernelId};
 use nbos_supervision::{BackOff, ChildSpec, Restart, SpawnTask, Status, SupervisorHandle, Tree};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 
@@ -63,7 +64,7 @@ pub struct State {
     /// The kernel after which each replica's directory is named, if the host makes one.
     directories: BTreeMap<KernelId, KernelId>,
     /// The specs of the kernels here, as these know them.
-    specs: BTreeMap<KernelId, KernelSpec>,
+    specs: BTreeMap<KernelId, Arc<Specification>>,
     /// Replicas whose last start has failed; the tree says why.
     not_started: Vec<KernelId>,
     foreign: Keeper,
@@ -197,12 +198,13 @@ impl State {
     }
 
     async fn carry_out(&mut self, change: Change) -> Result<(), ()> {
-        if let Change::Start(Identity { kernel, spec, .. }) = &change {
+        if let Change::Start(assignment) = &change {
+            let Assignment { kernel, spec, .. } = &**assignment;
             self.directories.insert(*kernel, spec.directory_of(*kernel));
         }
         match change {
             Change::Start(identity) if self.goes_on_hibernating(&identity) => Ok(()),
-            Change::Start(identity) => self.start(identity).await,
+            Change::Start(identity) => self.start(*identity).await,
             Change::Stop { kernel, replica } => {
                 self.running.remove(&kernel);
                 if self.hibernating.remove(&kernel).is_some() {
@@ -223,7 +225,10 @@ impl State {
                     self.arguments.control.view(),
                     self.directories.remove(&kernel).unwrap_or(kernel),
                 );
-                let is_unused = !view.kernels.values().any(|it| it.spec.directory_of(it.id) == name);
+                let is_unused = !view
+                    .kernels
+                    .values()
+                    .any(|it| view.spec_of(it).directory_of(it.id) == name);
                 if let Some(files) = self.arguments.services.files.clone().filter(|_| is_unused) {
                     nbos_supervision::spawn(async move { files.forget(&name.to_string()).await });
                 }
@@ -242,7 +247,7 @@ impl State {
         }
     }
 
-    async fn start(&mut self, identity: Identity) -> Result<(), ()> {
+    async fn start(&mut self, identity: Assignment) -> Result<(), ()> {
         let (kernel, replica, membership) = (identity.kernel, identity.replica, identity.membership.clone());
         if identity.spec.home().is_some() && !self.arguments.services.options.is_isolated() {
             static WARNED: Once = Once::new();
@@ -267,8 +272,8 @@ impl State {
             // Other replicas may have moved since the first start, and the host tells each change only once.
             let view = control.view();
             let record = view.kernels.get(&kernel);
-            let identity = record.map_or_else(|| identity.clone(), |record| plan::identity(record, replica));
-            nbos_kernel::spawn(identity, services.clone(), tree.clone(), path.clone(), supervisor)
+            let identity = record.map_or_else(|| identity.clone(), |record| plan::identity(&view, record, replica));
+            start_replica(identity, services.clone(), tree.clone(), path.clone(), supervisor)
         });
         match self.arguments.replicas.add(spec).await {
             Ok(_) => {

@@ -81,9 +81,9 @@ fn answer(host: &Arguments, request: ExtensionRequest, responder: Responder) {
 /// The environment that the kernel's Python process gets on this host.
 fn environment_of(host: &Arguments, kernel: KernelId, not_below: Option<&Path>) -> Option<PathBuf> {
     let (options, state) = (&host.services.options, host.control.watch().borrow().clone());
-    let spec = &state.kernels.get(&kernel)?.spec;
-    let cwd = options.directory_of(kernel, spec, Path::is_dir);
-    let mut environments = options.environments_of(&Owner::of(spec, cwd.as_deref()))?;
+    let spec = &state.spec_of(state.kernels.get(&kernel)?);
+    let cwd = options.working_directory(kernel, spec, Path::is_dir);
+    let mut environments = options.environments_of(&Owner::of_spec(spec, cwd.as_deref()))?;
     let project = cwd.or_else(|| std::env::current_dir().ok())?.canonicalize().ok()?;
     // A folder that was moved out of there has brought its packages along.
     let is_below = |dir: &Path| project.starts_with(dir) || spec.project().is_some_and(|it| it.starts_with(dir));
@@ -95,7 +95,7 @@ fn environment_of(host: &Arguments, kernel: KernelId, not_below: Option<&Path>) 
         environments.below = environments.below.canonicalize().ok()?;
     }
     let python = host.services.pythons.has(&spec.name).then_some(spec.name.as_str());
-    Some(environments.of_kernel(spec, &project, python))
+    Some(environments.of_spec(spec, &project, python))
 }
 
 fn list(kernel: Option<KernelId>, environment: &Path, room: &mut u64) -> Vec<ProjectExtension> {

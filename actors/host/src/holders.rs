@@ -9,7 +9,7 @@ use nbos_kernel::{Holder, Holders};
 pub fn holders(control: ControlHandle) -> Holders {
     Arc::new(move |kernel| {
         let view = control.view();
-        let spec = &view.kernels.get(&kernel)?.spec;
+        let spec = view.spec_of(view.kernels.get(&kernel)?);
         // A session follows the notebook when it is renamed. A jupyter_server in front of the gateway keeps its sessions itself.
         let session = view
             .sessions

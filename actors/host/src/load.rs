@@ -19,7 +19,7 @@ pub(crate) async fn report(gpus: Gpus, control: ControlHandle) {
                 let rests = line.requests == 0 && devices.iter().all(|device| device.state == DeviceState::Free);
                 if !(std::mem::take(&mut told_rest) && rests) {
                     let unfailed = devices.iter().filter(|device| device.state != DeviceState::Failed);
-                    control.report_with(
+                    control.report_load(
                         load(&devices, line, Memory::of_host()),
                         unfailed.map(GpuModel::from).collect(),
                     );

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use nbos_control::{ControlState, KernelRecord, Placement};
-use nbos_kernel::Identity;
+use nbos_kernel::internal::Assignment;
 use nbos_mesh::NodeName;
 use nbos_protocol::{KernelId, Member, Membership};
 
 /// A change to what runs here.
 #[derive(Debug)]
 pub(crate) enum Change {
-    Start(Identity),
+    Start(Box<Assignment>),
     /// Its replica was moved away or its kernel deleted: what it logged goes too.
     Stop {
         kernel: KernelId,
@@ -56,17 +56,17 @@ pub(crate) fn plan(state: &ControlState, host: &NodeName, running: &Running) -> 
                     });
                 }
             }
-            Some(_) | None => changes.push(Change::Start(identity(record, replica))),
+            Some(_) | None => changes.push(Change::Start(Box::new(identity(state, record, replica)))),
         }
     }
     changes
 }
 
-pub(crate) fn identity(record: &KernelRecord, replica: u64) -> Identity {
-    Identity {
+pub(crate) fn identity(state: &ControlState, record: &KernelRecord, replica: u64) -> Assignment {
+    Assignment {
         kernel: record.id,
         replica,
-        spec: record.spec.clone(),
+        spec: (*state.spec_of(record)).clone(),
         membership: record.membership(),
         founders: founders(record),
     }

@@ -22,7 +22,10 @@ pub(crate) async fn watch(services: HostServices, control: ControlHandle) {
             continue;
         };
         let view = control.view();
-        let owner_of = |holder: &str| Some(view.kernels.get(&KernelId::parse(holder)?)?.spec.owner().to_owned());
+        let owner_of = |holder: &str| {
+            let record = view.kernels.get(&KernelId::parse(holder)?)?;
+            Some(view.spec_of(record).owner().to_owned())
+        };
         let user_of = |pid| nbos_isolation::user_of(pid, &options.host);
         let mut found = BTreeSet::new();
         for (before, now) in before.iter().zip(&now) {

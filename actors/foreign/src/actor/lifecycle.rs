@@ -43,13 +43,13 @@ impl State {
         };
         let cwd = host
             .options
-            .directory_of(identity.kernel, spec, std::path::Path::is_dir);
+            .working_directory(identity.kernel, spec, std::path::Path::is_dir);
         let start = Start {
             name,
             kernel,
             options: host.options.clone(),
-            own_env: spec.env.clone(),
-            owner: nbos_python::Owner::of(spec, cwd.as_deref()),
+            own_env: spec.variables(),
+            owner: nbos_python::Owner::of_spec(spec, cwd.as_deref()),
             cwd,
             gpus: (spec.gpus > 0).then(|| Wanted {
                 gpus: host.gpus.clone(),

@@ -1,6 +1,7 @@
 //! The host ends the actors of sleeping replicas, and starts them again when a request needs them.
 
-use nbos_kernel::{Identity, Summary};
+use nbos_kernel::Summary;
+use nbos_kernel::internal::Assignment;
 use nbos_protocol::KernelId;
 use nbos_supervision::Status;
 
@@ -32,7 +33,7 @@ impl State {
     }
 
     /// True where the replica hibernated when this actor last ran, and need not start.
-    pub(super) fn goes_on_hibernating(&mut self, identity: &Identity) -> bool {
+    pub(super) fn goes_on_hibernating(&mut self, identity: &Assignment) -> bool {
         let (services, kernel) = (&self.arguments.services, identity.kernel);
         let summary = services.sleepers.summary(kernel, identity.replica);
         let may_rest = self.is_settled(kernel) && self.replica(kernel).is_none();
@@ -57,7 +58,11 @@ impl State {
         let Some(record) = view.kernels.get(&kernel) else {
             return self.arguments.tree.forget(&self.path_of(kernel));
         };
-        if self.start(identity(record, held.summary.info.replica)).await.is_err() {
+        if self
+            .start(identity(&view, record, held.summary.info.replica))
+            .await
+            .is_err()
+        {
             self.running.remove(&kernel);
             self.myself.send_after(RETRY, || Message::Reconcile);
         }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use nbos_control::ControlState;
-use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::Specification;
 
 use super::State;
 use crate::plan;
@@ -16,29 +16,27 @@ impl State {
         self.specs.retain(|kernel, _| view.kernels.contains_key(kernel));
         let host = self.arguments.services.mesh.local().clone();
         for record in plan::placed(view, &host) {
-            if self.specs.get(&record.id) == Some(&record.spec) {
-                continue;
-            }
-            let Some(before) = self.specs.insert(record.id, record.spec.clone()) else {
+            let spec = view.spec_of(record);
+            let Some(before) = self.specs.insert(record.id, spec.clone()).filter(|it| *it != spec) else {
                 continue;
             };
-            if let Err(error) = self.rename_own_copy(&before, &record.spec) {
+            if let Err(error) = self.rename_own_copy(&before, &spec) {
                 tracing::info!(%error, kernel = %record.id, "folder not renamed on this host");
             }
             match self.replica(record.id) {
-                Some(replica) => replica.relocate(record.spec.clone()),
-                None => self.foreign.relocate(record.id, record.spec.clone()),
+                Some(replica) => replica.set_spec((*spec).clone()),
+                None => self.foreign.set_spec(record.id, (*spec).clone()),
             }
         }
     }
 
     /// Renames the folder on a disk of this host's own, so that running cells and the files that only this host has go along.
-    fn rename_own_copy(&self, before: &KernelSpec, after: &KernelSpec) -> io::Result<()> {
+    fn rename_own_copy(&self, before: &Specification, after: &Specification) -> io::Result<()> {
         let services = &self.arguments.services;
-        let [Some(from), Some(to)] = KernelSpec::RENAMED.map(|name| after.env.get(name).map(Path::new)) else {
+        let Some([from, to]) = after.renamed.as_ref().map(|it| it.each_ref().map(Path::new)) else {
             return Ok(());
         };
-        let works_in = |spec: &KernelSpec, folder: &Path| spec.directory().is_some_and(|it| it.starts_with(folder));
+        let works_in = |spec: &Specification, folder: &Path| spec.directory().is_some_and(|it| it.starts_with(folder));
         let is_due = services.files.is_some() && works_in(before, from) && works_in(after, to);
         if !is_due || !from.is_dir() || to.exists() {
             return Ok(());
