@@ -145,7 +145,9 @@ def in_graph(
     known = BOOK.owned(pin[0])
     if known is not None and not _is_same(known, made):
         BOOK.let_go(pin[0])  # a cell on another host has changed its value
-    found = BOOK.resolve(Pin(*pin, kind="autograd"))
+    graph = Pin(*pin)
+    graph.kind = "autograd"
+    found = BOOK.resolve(graph)
     return history.without(made, step, pin_of(found)) if isinstance(found, Placeholder) else found
 
 
