@@ -68,6 +68,12 @@ impl Step {
         self.deadline.into_iter().chain((left > 0).then_some(at)).min()
     }
 
+    /// No change waits for its ticks.
+    #[cfg(test)]
+    pub(super) fn is_settled(&self) -> bool {
+        self.follow_up.1 == 0 && self.actions.is_empty()
+    }
+
     pub(super) fn note_change(&mut self) {
         let (at, left) = self.follow_up;
         self.follow_up = (if left > 0 { at } else { self.now + FOLLOW_UP_US }, FOLLOW_UPS);

@@ -46,7 +46,7 @@ const EXCLUSIONS: [(Mode, &[Mode]); 6] = {
 
 pub(in crate::core) fn is_tick_due(core: &Core) -> bool {
     let mut times = core.deadline().into_iter().chain(core.alarm(Attendance::Clients));
-    times.any(|at| at <= core.step.now)
+    !core.step.is_settled() || times.any(|at| at <= core.step.now)
 }
 
 /// `unasked` are the actions of a tick before the deadline. The shell would not have sent that tick.
@@ -77,4 +77,16 @@ fn is_in(core: &Core, mode: Mode) -> bool {
         Mode::Copying => core.passes.have_postponed(),
         Mode::Suspended => core.residue.is_leaving(&core.process) || core.residue.gpus_left(&core.process).is_some(),
     }
+}
+
+#[test]
+#[should_panic(expected = "no part has named a deadline")]
+fn a_forgotten_deadline_is_caught() {
+    let mut kernel = super::solo::Solo::sleepy();
+    kernel.runs("a");
+    kernel.ends("a");
+    // The wait for the cell's `idle` is forgotten.
+    kernel.core.step = super::step_at(kernel.now + 5_000_000);
+    kernel.core.step.tick();
+    kernel.wait(1);
 }

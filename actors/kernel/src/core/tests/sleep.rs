@@ -8,13 +8,22 @@ use crate::core::{Action, Attendance, Event};
 
 const SECOND: u64 = 1_000_000;
 
-/// Lets time pass without ticks, and sends the alarms that a shell would. Tells whether the replica has offered to hibernate.
+/// Lets time pass, and sends the ticks and alarms that a shell would. Tells whether the replica has offered to hibernate.
 fn rest(kernel: &mut Solo, seconds: u64, attendance: Attendance) -> bool {
     let end = kernel.now + seconds * SECOND;
     kernel.others.clear();
-    while let Some(at) = kernel.core.alarm(attendance).filter(|at| *at <= end) {
+    let next = |kernel: &Solo| {
+        kernel
+            .core
+            .alarm(attendance)
+            .into_iter()
+            .chain(kernel.core.deadline())
+            .min()
+    };
+    while let Some(at) = next(kernel).filter(|at| *at <= end) {
         kernel.now = kernel.now.max(at);
-        kernel.step(Event::Alarm(attendance));
+        let is_tick = kernel.core.deadline() == Some(at);
+        kernel.step(if is_tick { Event::Tick } else { Event::Alarm(attendance) });
     }
     kernel.now = end;
     kernel.others.iter().any(|it| matches!(it, Action::OfferHibernation))
@@ -29,6 +38,7 @@ fn a_session_sleeps_a_minute_after_its_last_cell_and_wakes_for_the_next() {
     let idle_since = kernel.now;
     rest(&mut kernel, 59, Attendance::Clients);
     assert!(kernel.orders.is_empty(), "the second cell has put the sleep off");
+    assert_eq!(kernel.core.deadline(), None, "an idle replica has no ticks");
     rest(&mut kernel, 1, Attendance::Clients);
     assert!(!kernel.core.process.rests(), "a last pass comes first");
     kernel.passes();
