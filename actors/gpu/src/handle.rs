@@ -165,18 +165,10 @@ impl Gpus {
     }
 
     /// Asks for devices, and waits for them as long as the request says. Dropping the future withdraws the request, and gives back
-    /// what was just granted.
+    /// what was just granted. With `among`, only devices of these indices will do.
     ///
     /// # Errors
     /// [`Error::Refused`] with the reason, [`Error::Silent`].
-    pub async fn lease(&self, request: LeaseRequest) -> Result<Lease, Error> {
-        self.lease_among(request, None).await
-    }
-
-    /// As [`Self::lease`]; with `among`, only devices of these indices will do.
-    ///
-    /// # Errors
-    /// As [`Self::lease`].
     pub async fn lease_among(&self, request: LeaseRequest, among: Option<BTreeSet<u32>>) -> Result<Lease, Error> {
         let within = request.within.saturating_add(ASK_DEADLINE);
         Awaited::ask(self.child(LEDGER)?, request, among)?.wait(within).await

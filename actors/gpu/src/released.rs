@@ -23,3 +23,13 @@ impl crate::checkpoint::Error {
         self.error_code().into()
     }
 }
+
+impl crate::Gpus {
+    /// As [`Self::lease_among`], with any devices.
+    ///
+    /// # Errors
+    /// As [`Self::lease_among`].
+    pub async fn lease(&self, request: crate::LeaseRequest) -> Result<crate::Lease, crate::Error> {
+        self.lease_among(request, None).await
+    }
+}

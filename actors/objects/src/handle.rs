@@ -47,14 +47,6 @@ fn children(arguments: Arguments, node: &Node, acceptor: Arc<Acceptor>) -> Vec<C
 }
 
 impl Objects {
-    /// Opens the store with the default options, see [`Objects::open_with`].
-    ///
-    /// # Errors
-    /// [`Error::Storage`], [`Error::Supervision`].
-    pub async fn open(dir: &Path, mesh: &Mesh, supervisor: &SupervisorHandle) -> Result<Self, Error> {
-        Self::open_with(dir, &Options::default(), mesh, supervisor).await
-    }
-
     /// Opens the store in a directory of its own. For as long as the supervisor runs, the store answers peers, pushes chunks to them
     /// and flushes its files.
     ///

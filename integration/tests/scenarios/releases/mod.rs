@@ -2,7 +2,5 @@
 
 mod answers;
 mod interfaces;
-mod new_types;
 pub(crate) mod rolling;
 mod state;
-mod types;

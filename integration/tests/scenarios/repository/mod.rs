@@ -1,3 +1,4 @@
 //! The source tree itself.
 
+mod frozen_items;
 pub(crate) mod tidy;

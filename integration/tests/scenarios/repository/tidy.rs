@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use nbos_protocol::internal::ErrorCode;
+
 /// Longest source file; a longer one has more than one noun in it.
 const MAX_LINES: usize = 600;
 
@@ -77,9 +79,27 @@ fn every_error_code_has_a_page_and_every_page_a_code() {
 }
 
 #[test]
+fn every_error_code_is_given_somewhere() {
+    let sources = files(".rs").into_iter().chain(files(".py"));
+    let sources = sources.filter(|(path, _)| !path.contains("test") && !path.starts_with("integration/"));
+    let mut used = BTreeSet::new();
+    for (_, text) in sources.filter(|(path, _)| !path.ends_with("code.rs")) {
+        for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
+            used.extend(codes(line));
+            let named = line.split("Code::").skip(1);
+            used.extend(named.map(|rest| rest.chars().take_while(char::is_ascii_alphanumeric).collect::<String>()));
+        }
+    }
+    let is_unused = |code: &&ErrorCode| !used.contains(code.as_str()) && !used.contains(&format!("{code:?}"));
+    let unused: Vec<_> = ErrorCode::ALL.iter().filter(is_unused).collect();
+    assert!(unused.is_empty(), "nothing gives these codes: {unused:?}");
+}
+
+#[test]
 fn no_source_file_is_too_long() {
     let long: Vec<_> = files(".rs")
         .into_iter()
+        .chain(files(".py"))
         .filter(|(_, text)| text.lines().count() > MAX_LINES)
         .map(|(path, _)| path)
         .collect();
