@@ -121,8 +121,9 @@ def main() -> int:
             print(f"{'FAILED' if found else 'ok'}: {name}", *sorted(found), sep="\n    ")
             if found:
                 ElementTree.SubElement(case, "failure")
-    (ROOT / "target/reports").mkdir(parents=True, exist_ok=True)
-    ElementTree.ElementTree(suite).write(ROOT / "target/reports/api.xml")
+    reports = Path(os.environ.get("NBTEST_REPORTS", WORK))
+    reports.mkdir(parents=True, exist_ok=True)
+    ElementTree.ElementTree(suite).write(reports / "api.xml")
     return int(suite.find("*/failure") is not None)
 
 

@@ -130,7 +130,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_choice_is_even(count in 0_usize..60, wanted in 0_usize..70) {
+        fn chosen_sessions_are_spread_evenly_over_the_trace(count in 0_usize..60, wanted in 0_usize..70) {
             let all: Vec<_> = (0..count).map(|number| session(number, &[(1, 0, 1)])).collect();
             let numbers: Vec<_> = spread(all, wanted).iter().map(|session| session.number).collect();
             prop_assert_eq!(numbers.len(), wanted.min(count));

@@ -9,7 +9,7 @@ use std::fs;
 use crate::repository::tidy::{files, root};
 
 /// The enums that the page must list. Several enums may have one name, so each comes with a variant that only this one has.
-const LISTED: [(&str, &str); 24] = [
+const LISTED: [(&str, &str); 23] = [
     ("MonitorRequest", "Vitals"),
     ("MemberChange", "Admit"),
     ("PeerRequest", "MayGo"),
@@ -29,9 +29,8 @@ const LISTED: [(&str, &str); 24] = [
     ("Request", "Doubt"),
     ("Answer", "Hurry"),
     ("DepotRequest", "Renew"),
-    ("ReplicaRequest", "Submit"),
-    ("ReplicaReply", "Accepted"),
-    ("SessionRequest", "History"),
+    ("KernelRequest", "Submit"),
+    ("KernelReply", "Accepted"),
     ("EventBody", "Iopub"),
     ("Command", "CellStarted"),
 ];
@@ -87,7 +86,9 @@ fn columns(page: &str) -> Vec<(String, Variants)> {
 #[test]
 fn the_protocol_page_lists_exactly_the_messages_that_there_are() {
     let page = fs::read_to_string(root().join("docs/internals/protocol.md")).expect("docs/internals/protocol.md");
-    let sources = files(".rs").into_iter().filter(|(path, _)| !path.contains("test"));
+    let sources = files(".rs")
+        .into_iter()
+        .filter(|(path, _)| !path.contains("test") && !path.contains("released"));
     let sources: Vec<String> = sources.map(|(_, text)| text).collect();
     let columns = columns(&page);
     let mut wrong = Vec::new();

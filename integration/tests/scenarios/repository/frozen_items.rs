@@ -16,7 +16,9 @@ fn working_code_imports_nothing_from_a_released_module() {
     let manifests = files("Cargo.toml");
     let (mut frozen, mut imports) = (BTreeSet::new(), BTreeMap::new());
     for (path, text) in files(".rs") {
-        let Some((folder, module)) = path.split_once("src/") else { continue };
+        let Some((folder, module)) = path.split_once("src/") else {
+            continue;
+        };
         if folder == "integration/" || module.contains("test") {
             continue;
         }
@@ -24,11 +26,19 @@ fn working_code_imports_nothing_from_a_released_module() {
         let package = package.expect("a package's name").replace('-', "_");
         let file = syn::parse_file(&text).expect("a Rust file");
         if module.starts_with("released") {
-            frozen.extend(file.items.iter().filter_map(name_of).map(|name| (package.clone(), name)));
+            frozen.extend(
+                file.items
+                    .iter()
+                    .filter_map(name_of)
+                    .map(|name| (package.clone(), name)),
+            );
         } else {
             let mut found = Imports(Vec::new());
             found.visit_file(&file);
-            let full = found.0.iter().map(|used| used.replace("crate::", &format!("{package}::")));
+            let full = found
+                .0
+                .iter()
+                .map(|used| used.replace("crate::", &format!("{package}::")));
             imports.insert(path, full.collect::<Vec<_>>());
         }
     }
@@ -40,13 +50,19 @@ fn working_code_imports_nothing_from_a_released_module() {
         let ends = path.split_once("::").zip(path.rsplit_once("::"));
         ends.is_some_and(|((package, _), (_, name))| frozen.contains(&(package.to_owned(), name.to_owned())))
     });
-    assert!(paths.contains("nbos_protocol::Subcode"), "the frozen items are not found");
+    assert!(
+        paths.contains("nbos_protocol::Subcode"),
+        "the frozen items are not found"
+    );
 
     for used in imports.values_mut() {
         used.retain(|used| used.contains("released::") || paths.contains(&**used) && !IN_SIGNATURES.contains(&&**used));
     }
     imports.retain(|_, used| !used.is_empty());
-    assert!(imports.is_empty(), "use the working types in place of these: {imports:#?}");
+    assert!(
+        imports.is_empty(),
+        "use the working types in place of these: {imports:#?}"
+    );
 }
 
 fn name_of(item: &Item) -> Option<String> {
@@ -95,7 +111,8 @@ impl Visit<'_> for Imports {
 
     fn visit_path(&mut self, path: &syn::Path) {
         let names: Vec<String> = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
-        self.0.extend(Some(names.join("::")).filter(|path| path.contains("released::")));
+        self.0
+            .extend(Some(names.join("::")).filter(|path| path.contains("released::")));
         visit::visit_path(self, path);
     }
 }
