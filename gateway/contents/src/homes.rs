@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use nbos_files::Files;
-use nbos_protocol::KernelSpec;
+use nbos_protocol::internal::ADMIN;
 use nbos_web::Error;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -91,11 +91,11 @@ impl Homes {
             .strip_prefix(&self.below)
             .ok()
             .and_then(|below| below.iter().next());
-        home.and_then(|name| name.to_str()).unwrap_or(KernelSpec::ADMIN)
+        home.and_then(|name| name.to_str()).unwrap_or(ADMIN)
     }
 
     fn contents(&self, user: &str) -> Arc<Contents> {
-        if user == KernelSpec::ADMIN {
+        if user == ADMIN {
             return Arc::clone(&self.all);
         }
         let mut entered = self.entered.lock();

@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use nbos_protocol::{KernelId, KernelSpec, Refusal, Version};
+use nbos_protocol::internal::ADMIN;
+use nbos_protocol::{KernelId, Refusal, Version};
 
 use super::Chunks;
 use crate::holds::Holder;
@@ -35,7 +36,7 @@ impl Chunks {
     /// For a user who must not learn which chunks other users have: times and counts do not depend on those. The admin needs no name.
     #[must_use]
     pub fn of_user(self, name: &str) -> Self {
-        let user = (name != KernelSpec::ADMIN).then(|| User::named(name));
+        let user = (name != ADMIN).then(|| User::named(name));
         Self { user, ..self }
     }
 

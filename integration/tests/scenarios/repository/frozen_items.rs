@@ -8,8 +8,13 @@ use syn::{Item, UseTree, Visibility};
 
 use super::tidy::{files, root};
 
-/// Released functions of nearly every crate return this type, so the files that define them have to name it.
-const IN_SIGNATURES: [&str; 1] = ["nbos_protocol::Refusal"];
+/// Released functions and structs that are still in use name these types, so the files that define those have to name them too.
+const IN_SIGNATURES: [&str; 4] = [
+    "nbos_protocol::KernelSpec",
+    "nbos_protocol::Pinned",
+    "nbos_protocol::Refusal",
+    "nbos_protocol::users::UserRole",
+];
 
 #[test]
 fn working_code_imports_nothing_from_a_released_module() {

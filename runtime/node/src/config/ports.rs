@@ -194,6 +194,13 @@ fn parsed(value: &Value) -> Option<SocketAddr> {
 mod tests {
     use super::*;
 
+    /// A search binds each port for a moment, so a search of another test would find that port taken.
+    fn alone() -> std::fs::File {
+        let program = std::fs::File::open(std::env::current_exe().unwrap()).unwrap();
+        program.lock().unwrap();
+        program
+    }
+
     fn two_nodes() -> Table {
         let text = r#"
             node = [
@@ -209,6 +216,7 @@ mod tests {
 
     #[test]
     fn only_what_is_missing_is_found_for_a_configuration_of_ones_own() {
+        let _alone = alone();
         let (mut table, mut found) = (two_nodes(), FoundPorts::default());
         find(&mut table, Movable::Missing, &mut found).unwrap();
         assert!(port(&table, 0, "mesh") >= FIRST_MESH);
@@ -218,6 +226,7 @@ mod tests {
 
     #[test]
     fn taken_ports_give_way_to_the_next_ones_and_found_ones_stay() {
+        let _alone = alone();
         let (mut table, mut found) = (two_nodes(), FoundPorts::default());
         let other_program = TcpListener::bind("127.0.0.1:21500").unwrap();
         find(&mut table, Movable::All, &mut found).unwrap();
@@ -232,6 +241,7 @@ mod tests {
 
     #[test]
     fn added_hosts_get_room_of_their_own() {
+        let _alone = alone();
         let mut table = two_nodes();
         let hosts = "hosts = { provider = \"process\", max = 3 }";
         table.insert("scheduler".into(), Value::Table(toml::from_str(hosts).unwrap()));

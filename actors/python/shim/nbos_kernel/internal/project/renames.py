@@ -10,7 +10,7 @@ import json
 import os
 from contextlib import suppress
 
-# `KernelSpec::RENAMES` in `actors/protocol/src/spec.rs`.
+# `KernelSpec::RENAMES` in `actors/protocol/src/released/spec.rs`.
 VARIABLE = "NBOS_RENAMES"
 
 
