@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use crate::model;
 use crate::{DeviceState, Health, LeaseId, Place, Refusal, Vacated};
 
 mod event;
@@ -222,13 +221,9 @@ impl GpuLedger {
         self.slots.iter().filter_map(clearing).collect()
     }
 
-    /// Leases that live, by their id.
-    pub(crate) fn leases(&self) -> impl Iterator<Item = model::Held> {
-        self.leases.iter().map(|(&id, held)| model::Held {
-            id,
-            holder: held.holder.clone(),
-            devices: held.devices.clone(),
-        })
+    /// The leases that live, each with its holder and its devices.
+    pub(crate) fn leases(&self) -> impl Iterator<Item = (LeaseId, &str, &[u32])> {
+        self.leases.iter().map(|(&id, it)| (id, &*it.holder, &*it.devices))
     }
 
     /// Where a holder's request stands, if one waits.

@@ -1,5 +1,7 @@
 //! Released items that working code no longer uses. They keep their paths and their behaviour.
 
+pub mod model;
+
 use nbos_protocol::Code;
 use nbos_protocol::internal::Coded;
 

@@ -1,4 +1,4 @@
-//! `CellStarted`: the first one committed for a position makes its proposer run the cell. That is the whole election.
+//! `CellStarted`: the first one committed for a position makes its proposer run the cell.
 
 use bytes::Bytes;
 use nbos_protocol::Epoch;

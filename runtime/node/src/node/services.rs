@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use nbos_accounts::{Accountant, Accounts};
+use nbos_accounts::Accounts;
+use nbos_consensus::service::Service;
 use nbos_consensus::{GroupId, GroupOptions};
 use nbos_control::{ControlHandle, ControlMachine, Extent, Roster};
-use nbos_files::{Files, IndexClient, IndexService, Machine};
+use nbos_files::{Files, IndexClient, Machine};
 use nbos_mesh::Mesh;
 use nbos_objects::Objects;
-use nbos_scheduler::{Planner, Scheduler};
+use nbos_scheduler::Planner;
 use nbos_supervision::{Options, SupervisorHandle};
 
 use super::Boot;
@@ -69,7 +70,7 @@ impl Boot<'_> {
             )
             .following(self.rules(&handle)),
         };
-        self.root.add(Scheduler::child(arguments)).await?;
+        self.root.add(Service::child(arguments)).await?;
         Ok(handle)
     }
 
@@ -94,7 +95,7 @@ impl Boot<'_> {
                 view.version == 0 || view.kernels.contains_key(&kernel)
             });
             self.root
-                .add(Accountant::child(nbos_accounts::Arguments {
+                .add(Service::child(nbos_accounts::Arguments {
                     mesh: mesh.clone(),
                     group,
                     machine,
@@ -138,7 +139,7 @@ impl Boot<'_> {
                 group,
                 register: register.clone(),
             };
-            self.root.add(IndexService::child(arguments)).await?;
+            self.root.add(Service::child(arguments)).await?;
         }
         Ok(Some(register))
     }

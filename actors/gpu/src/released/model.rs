@@ -79,7 +79,7 @@ impl Ledger {
 
     /// False when the lease is over.
     pub fn renew(&mut self, lease: LeaseId) -> bool {
-        let known = self.ledger.leases().any(|held| held.id == lease);
+        let known = self.ledger.leases().any(|(id, ..)| id == lease);
         self.step(Event::Renew { ticket: NOBODY, lease });
         known
     }
@@ -94,7 +94,11 @@ impl Ledger {
     }
 
     pub fn leases(&self) -> impl Iterator<Item = Held> {
-        self.ledger.leases()
+        self.ledger.leases().map(|(id, holder, devices)| Held {
+            id,
+            holder: holder.to_owned(),
+            devices: devices.to_vec(),
+        })
     }
 
     fn step(&mut self, event: Event) -> Vec<Answer> {
