@@ -378,12 +378,11 @@ impl Groups {
     /// # Errors
     /// `NB0307` when the replica that is addressed does not run here.
     pub async fn deliver(&self, node: &NodeName, body: &[u8]) -> Result<Bytes, CallError> {
-        let refused = |code: ErrorCode, message: String| CallError::Refused(code.refusal(message));
         let Ok(_permit) = self.inner.requests.try_acquire() else {
-            return Err(refused(ErrorCode::TooManyMessages, "too many requests at once".into()));
+            let refusal = ErrorCode::TooManyMessages.refusal("too many requests at once");
+            return Err(CallError::Refused(refusal));
         };
-        let envelope: RpcEnvelope =
-            codec::decode(body).map_err(|error| refused(error.error_code(), error.to_string()))?;
+        let envelope: RpcEnvelope = codec::decode(body).map_err(|error| CallError::Refused(error.refusal()))?;
         self.inner.absences.summon(&envelope.group).await;
         let replica = self.inner.running.lock().get(&envelope.group).cloned();
         let is_for_any = matches!(envelope.ask, Ask::Rescue(_));
@@ -392,13 +391,13 @@ impl Groups {
                 group: envelope.group,
                 replica: envelope.to,
             };
-            return Err(refused(error.error_code(), error.to_string()));
+            return Err(CallError::Refused(error.refusal()));
         };
         let answer = match envelope.ask {
             Ask::Rescue(step) => replica.rescue(step).await,
             ask => replica.receive(node, envelope.from, ask).await,
         };
-        answer.map_err(|error| refused(error.error_code(), error.to_string()))
+        answer.map_err(|error| CallError::Refused(error.refusal()))
     }
 
     /// Tells the groups that a node is lost: every group that it led and that has a replica here elects a new leader when the lost leader's

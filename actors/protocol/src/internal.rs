@@ -3,6 +3,7 @@
 mod code;
 mod error;
 mod gaps;
+mod group;
 mod pin;
 mod queue;
 mod request;
@@ -12,6 +13,7 @@ mod spec;
 pub use code::ErrorCode;
 pub use error::{Coded, CodedError};
 pub use gaps::{Gaps, LostCells, Unfinished};
+pub use group::{GROUP_RULE, is_group_name};
 pub use pin::{Pin, PinKind};
 pub use queue::{QueueMeta, is_failure, stops_on_error};
 pub use request::{GpuRequest, GpuRequestId, KernelReply, KernelRequest, RelocationRequest};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::internal::ErrorCode;
-use crate::users::{GROUP_RULE, LimitTable, NAME_RULE, Users, is_group_name, is_user_name};
+use crate::internal::{ErrorCode, GROUP_RULE, is_group_name};
+use crate::users::{LimitTable, NAME_RULE, Users, is_user_name};
 use crate::{NodeName, Refusal};
 
 /// The `[prices]` table of `cluster.toml`.

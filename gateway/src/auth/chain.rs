@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use actix_web::HttpRequest;
 use actix_web::http::header::ORIGIN;
-use nbos_protocol::internal::{ADMIN, ErrorCode};
-use nbos_protocol::users::{NAME_RULE, Person, Users, is_group_name, is_user_name};
+use nbos_protocol::internal::{ADMIN, ErrorCode, is_group_name};
+use nbos_protocol::users::{NAME_RULE, Person, Users, is_user_name};
 use nbos_web::{Caller, Error, Proof};
 use parking_lot::Mutex;
 use tokio::sync::watch;

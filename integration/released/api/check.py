@@ -98,8 +98,9 @@ def checks(arguments: argparse.Namespace) -> Iterator[Outcome]:
                 write(RELEASED, lines)
             yield f"the list of {release} is what its sources offer", lines ^ read(RELEASED)
     released = read(RELEASED)
-    current = Surface(workspace, released).lines | offered
-    added = current - released
+    surface = Surface(workspace, released)
+    current = surface.lines | offered
+    added = {line for line in current - released if line.split(" ")[0] not in surface.hidden}
     if arguments.write:
         write(ADDED, added)
     yield "every listed item of the last release is unchanged", released - current

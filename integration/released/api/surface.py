@@ -1,7 +1,7 @@
 """The public surface of a workspace as lines of text, from rustdoc's JSON. A program breaks only if a line goes.
 
 Every item has one name, whichever file or crate defines it and whichever alias a signature uses. So an item can move freely while its
-paths stay. Hidden items count too, except below a module ``internal``.
+paths stay. Items below a module ``internal`` do not count. Other hidden items count only if a release had them.
 """
 
 from __future__ import annotations
@@ -99,6 +99,7 @@ class Surface:
         self.workspace, self.crate, self.owner = workspace, "", "Self"
         self.names: dict[Item, str] = {}
         self.lines: set[str] = set()
+        self.hidden: set[str] = set()
         for item, paths in workspace.paths.items():
             if isinstance(item, Item):
                 home = f"{item.crate}::"
@@ -116,6 +117,8 @@ class Surface:
         kind, inner = tagged(item["inner"])
         generics = self.generics(inner["generics"]) if isinstance(inner, dict) and "generics" in inner else ""
         rest = ""
+        if {"other": "#[doc(hidden)]"} in item["attrs"]:
+            self.hidden.add(name)
         if kind in ("struct", "enum"):
             self.owner = name
             rest = self.fields(item) if kind == "struct" else self.variants(name, item)

@@ -149,9 +149,10 @@ fn of_projects(state: &ControlState, options: &Options, pythons: &Pythons) -> BT
     };
     let here = std::env::current_dir().unwrap_or_default();
     let of_kernels = state.kernels.values().map(|kernel| {
-        let project = options.directory_of(kernel.id, &kernel.spec, |path| path.is_absolute() || path.is_dir());
-        let python = Some(kernel.spec.name.as_str()).filter(|name| pythons.has(name));
-        environments.of_kernel(&kernel.spec, project.as_deref().unwrap_or(&here), python)
+        let spec = state.spec_of(kernel);
+        let project = options.working_directory(kernel.id, &spec, |path| path.is_absolute() || path.is_dir());
+        let python = Some(spec.name.as_str()).filter(|name| pythons.has(name));
+        environments.of_spec(&spec, project.as_deref().unwrap_or(&here), python)
     });
     of_kernels.collect()
 }

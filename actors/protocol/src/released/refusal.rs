@@ -112,7 +112,7 @@ mod tests {
             "NB0417: a file's name",
             "NB0405: a file's name",
             "see NB0175: this",
-            "NB9999: newer",
+            "NB: no code",
         ] {
             let refusal = Refusal::new(Code::BadRequest, message);
             assert_eq!(refusal.coded(), ErrorCode::BadRequest.error(message));

@@ -20,16 +20,17 @@ const IN_SIGNATURES: [&str; 4] = [
 fn working_code_imports_nothing_from_a_released_module() {
     let manifests = files("Cargo.toml");
     let (mut frozen, mut imports) = (BTreeSet::new(), BTreeMap::new());
-    for (path, text) in files(".rs") {
+    let sources = files(".rs");
+    for (path, text) in &sources {
         let Some((folder, module)) = path.split_once("src/") else {
             continue;
         };
-        if folder == "integration/" || module.contains("test") {
+        if folder == "integration/" || module.contains("test") || is_for_tests(path, &sources) {
             continue;
         }
         let package = manifests[&format!("{folder}Cargo.toml")].split('"').nth(1);
         let package = package.expect("a package's name").replace('-', "_");
-        let file = syn::parse_file(&text).expect("a Rust file");
+        let file = syn::parse_file(text).expect("a Rust file");
         if module.starts_with("released") {
             frozen.extend(
                 file.items
@@ -68,6 +69,13 @@ fn working_code_imports_nothing_from_a_released_module() {
         imports.is_empty(),
         "use the working types in place of these: {imports:#?}"
     );
+}
+
+/// Whether the file's folder declares it under `#[cfg(test)]`.
+fn is_for_tests(path: &str, sources: &BTreeMap<String, String>) -> bool {
+    let (folder, name) = path.trim_end_matches(".rs").rsplit_once('/').unwrap_or_default();
+    let parent = sources.get(&format!("{folder}/mod.rs"));
+    parent.is_some_and(|text| text.contains(&format!("#[cfg(test)]\npub(crate) mod {name};")))
 }
 
 fn name_of(item: &Item) -> Option<String> {

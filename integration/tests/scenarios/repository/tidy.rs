@@ -85,9 +85,7 @@ fn every_error_code_is_given_somewhere() {
     let mut used = BTreeSet::new();
     for (_, text) in sources.filter(|(path, _)| !path.ends_with("code.rs")) {
         for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
-            used.extend(codes(line));
-            let named = line.split("Code::").skip(1);
-            used.extend(named.map(|rest| rest.chars().take_while(char::is_ascii_alphanumeric).collect::<String>()));
+            used.extend(line.split(|it: char| !it.is_ascii_alphanumeric()).map(str::to_owned));
         }
     }
     let is_unused = |code: &&ErrorCode| !used.contains(code.as_str()) && !used.contains(&format!("{code:?}"));

@@ -1,7 +1,7 @@
 //! What serde cannot see in `[users]` and `[prices]`.
 
-use nbos_protocol::internal::{Coded, ErrorCode};
-use nbos_protocol::users::{GROUP_RULE, NAME_RULE, Users, is_group_name, is_user_name};
+use nbos_protocol::internal::{Coded, ErrorCode, GROUP_RULE, is_group_name};
+use nbos_protocol::users::{NAME_RULE, Users, is_user_name};
 
 use super::error::Problems;
 use super::schema::Config;
