@@ -85,18 +85,33 @@ def cannot_grow(line: str) -> bool:
     return line.split(" ")[1].startswith(("struct", "enum")) and not line.endswith(".. }")
 
 
+def compare_with_releases(workspace: Workspace, offered: set[str], arguments: argparse.Namespace) -> Iterator[Outcome]:
+    for release in reversed(RELEASES):
+        lines = of_release(release)
+        if lines is None:
+            yield f"the items of {release} and of earlier releases", "the git history lacks it"
+            return
+        if release == RELEASES[-1]:
+            if arguments.write:
+                write(RELEASED, lines)
+            yield f"the list of {release} is what its sources offer", lines ^ read(RELEASED)
+        gone = lines - Surface(workspace, lines).lines - offered
+        # Two releases can disagree, for example on the fields of a struct. Then the later one counts.
+        superseded = gone - Surface(Workspace(WORK / RELEASES[-1]), lines).lines - read(RELEASED)
+        yield f"every item of {release} that {RELEASES[-1]} has kept is unchanged", gone - superseded
+        if superseded:
+            listed = WORK / f"{release}-superseded.txt"
+            write(listed, superseded)
+            yield f"{len(superseded)} lines of {release}", f"a later release has changed them, see {listed.relative_to(ROOT)}"
+
+
 def checks(arguments: argparse.Namespace) -> Iterator[Outcome]:
     if not subprocess.check_output(["rustc", "--version"], text=True).startswith(COMPILER):
         yield "the public surface", f"it needs {COMPILER}x"
         return
     workspace, offered = document(ROOT, "current", ["test", "--doc"]), features(ROOT)
-    for release in RELEASES if arguments.releases else []:
-        name, lines = f"every item of {release} is unchanged", of_release(release)
-        yield name, "the git history lacks it" if lines is None else lines - Surface(workspace, lines).lines - offered
-        if lines and release == RELEASES[-1]:
-            if arguments.write:
-                write(RELEASED, lines)
-            yield f"the list of {release} is what its sources offer", lines ^ read(RELEASED)
+    if arguments.releases:
+        yield from compare_with_releases(workspace, offered, arguments)
     released = read(RELEASED)
     surface = Surface(workspace, released)
     current = surface.lines | offered
