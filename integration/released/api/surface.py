@@ -138,12 +138,12 @@ class Surface:
 
     def fields(self, item: Json) -> str:
         """The public fields of a struct or a variant. They share a line, so one more is a break."""
-        shape, content = tagged(tagged(item["inner"])[1]["kind"])
-        # rustdoc writes None for a private field of a tuple.
-        ids = content if shape == "tuple" else content["fields"] + [None] * content["has_stripped_fields"] if content else []
-        public = [self.member(id) for id in ids if id is not None]
+        owner, inner = tagged(item["inner"])
+        shape, content = tagged(inner["kind"])
+        fields = [self.member(id) for id in (content if shape == "tuple" else content["fields"] if content else [])]
+        public = [field for field in fields if owner == "variant" or field["visibility"] == "public"]
         parts = [f"{field['name']}: {self.type(field['inner']['struct_field'])}" for field in public]
-        if None in ids or "non_exhaustive" in item["attrs"]:
+        if len(public) < len(fields) or "non_exhaustive" in item["attrs"]:
             parts.append("..")
         return f" {{ {', '.join(parts)} }}" if parts or content is not None else ""
 
