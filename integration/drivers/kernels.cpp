@@ -4,13 +4,17 @@
 
 #include <ATen/CPUGeneratorImpl.h>
 #include <ATen/Context.h>
+#include <ATen/EmptyTensor.h>
 #include <ATen/core/LegacyTypeDispatch.h>
 #include <ATen/core/dispatch/Dispatcher.h>
 #include <ATen/native/transformers/attention.h>
+#include <ATen/ops/copy_native.h>
 #include <ATen/ops/native_batch_norm.h>
 #include <ATen/ops/native_batch_norm_backward.h>
 #include <c10/core/CPUAllocator.h>
 #include <c10/cuda/CUDAException.h>
+#include <c10/cuda/CUDAStream.h>
+#include <c10/util/ScopeExit.h>
 #include <torch/library.h>
 
 #include <set>
@@ -30,6 +34,20 @@ const Names FOR_ALL_DEVICES = {"aten::copy_", "aten::convolution", "aten::_convo
 // These take indices in host memory too.
 const Names INDEXING = {"aten::index", "aten::_index_put_impl_"};
 
+// The copies with which a stand-in stores its results would not cross the bus of a real GPU.
+thread_local int running_kernels = 0;
+
+void launch(c10::Device device) {
+    C10_CUDA_CHECK(standInLaunch(device.index(), c10::cuda::getCurrentCUDAStream(device.index())));
+}
+
+// A storage that has shrunk below its tensor counts as freed, whatever lies behind it.
+void check_memory(const Tensor &tensor) {
+    if (!tensor.is_cuda() || !tensor.numel() || tensor._is_zerotensor()) return;
+    size_t bytes = at::detail::computeStorageNbytes(tensor.sizes(), tensor.strides(), tensor.itemsize(), tensor.storage_offset());
+    C10_CUDA_CHECK(standInAccess(bytes <= tensor.storage().nbytes() ? tensor.storage().data() : nullptr, bytes));
+}
+
 // Host tensors over the memory of one call's arguments. What is one tensor or one memory on the device is one here too.
 class Aliases {
 public:
@@ -37,6 +55,7 @@ public:
         if (!tensor.defined() || !tensor.is_cuda()) return tensor;
         for (auto &[original, alias] : tensors)
             if (original.is_same(tensor)) return alias;
+        check_memory(tensor);
         Tensor alias = at::detail::make_tensor<c10::TensorImpl>(memory_of(tensor), c10::DispatchKeySet(c10::DispatchKey::CPU), tensor.dtype());
         alias.unsafeGetTensorImpl()->set_sizes_and_strides(tensor.sizes(), tensor.strides(), tensor.storage_offset());
         alias._set_conj(tensor.is_conj());
@@ -129,7 +148,17 @@ void on_processor(const c10::OperatorHandle &op, torch::jit::Stack *stack) {
     c10::impl::ExcludeDispatchKeyGuard plainly(c10::autocast_dispatch_keyset);
     torch::jit::Stack arguments = torch::jit::pop(*stack, schema.arguments().size());
     c10::Device device = device_of(schema, arguments);
-    C10_CUDA_CHECK(standInLaunch(device.index()));
+    if (schema.name() == "aten::copy_" && !running_kernels) {
+        Tensor target = arguments[0].toTensor(), source = arguments[1].toTensor();
+        check_memory(target);
+        check_memory(source);
+        // Torch's own code copies between host and device, with the runtime's functions.
+        if (target.is_cuda() != source.is_cuda()) return stack->push_back(at::native::copy_(target, source, arguments[2].toBool()));
+        if (source.device() != device) launch(source.device());
+    }
+    launch(device);
+    running_kernels++;
+    auto ended = c10::make_scope_exit([] { running_kernels--; });
     Aliases aliases;
     for (size_t at = 0; at < arguments.size(); at++) {
         if (schema.arguments()[at].name() == "generator") arguments[at] = drawn_from(arguments[at], device);

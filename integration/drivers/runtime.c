@@ -1,11 +1,12 @@
 /*
  * A stand-in for the part of CUDA's runtime that torch calls, over the stand-in for the driver, with the rules of
- * docs.nvidia.com/cuda/cuda-runtime-api. It is preloaded, so its functions hide those of libcudart. All work is done when its call returns.
+ * docs.nvidia.com/cuda/cuda-runtime-api. It is preloaded, so its functions hide those of libcudart.
  */
 #include "machine.h"
 #include "runtime.h"
 
 #include <cuda.h>
+#include <fcntl.h>
 #include <pthread.h>
 #include <sys/mman.h>
 #include <time.h>
@@ -97,12 +98,19 @@ static cudaError_t use(int device) {
     return DRIVER(cuCtxSetCurrent, contexts[device]);
 }
 
-cudaError_t standInLaunch(int device) {
-    TRY(use(device));
+static cudaError_t record_work(int device) {
     if (now_ns() - recorded[device] < RECORD_EVERY_NS) return cudaSuccess;
     TRY(DRIVER(standInWork, device));
     recorded[device] = now_ns();
     return cudaSuccess;
+}
+
+#include "streams.h"
+
+cudaError_t standInLaunch(int device, cudaStream_t stream) {
+    TRY(use(device));
+    reach(end_of(stream, device), STREAM);
+    return record_work(device);
 }
 
 void standInAssert(void) {
@@ -183,6 +191,7 @@ cudaError_t cudaDeviceCanAccessPeer(int *can, int device, int peer) {
 cudaError_t cudaDeviceSynchronize(void) {
     TRY(use(current));
     TRY(DRIVER(cuCtxSynchronize));
+    finish_streams(current);
     return cudaSuccess;
 }
 
@@ -217,6 +226,12 @@ void *standInContent(const void *address) {
     return (char *)address + (block.device < 0 ? 0 : block.bytes);
 }
 
+cudaError_t standInAccess(const void *address, size_t bytes) {
+    struct block block = block_of(address);
+    if (!sticky && (!block.start || bytes > block.bytes - (size_t)((const char *)address - block.start))) sticky = cudaErrorIllegalAddress;
+    return sticky;
+}
+
 cudaError_t cudaMalloc(void **address, size_t bytes) {
     CUdeviceptr accounted;
     TRY(use(current));
@@ -236,6 +251,7 @@ cudaError_t cudaHostAlloc(void **address, size_t bytes, unsigned int flags) {
 cudaError_t cudaFree(void *address) {
     TRY(use(current));
     if (!address) return cudaSuccess;
+    finish_streams(block_of(address).device);
     pthread_mutex_lock(&lock);
     struct block **link = &blocks;
     while (*link && (*link)->start != address) link = &(*link)->next;
@@ -245,7 +261,8 @@ cudaError_t cudaFree(void *address) {
     if (!block) return last = cudaErrorInvalidValue;
     struct block freed = *block;
     free(block);
-    munmap(freed.start, 2 * freed.bytes);
+    /* The addresses are never given out again, so that each later use is a fault. */
+    if (mmap(freed.start, 2 * freed.bytes, PROT_NONE, MAP_FIXED | MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0) == MAP_FAILED) abort();
     TRY(DRIVER(cuMemFree_v2, freed.accounted));
     return cudaSuccess;
 }
@@ -268,39 +285,78 @@ cudaError_t cudaPointerGetAttributes(struct cudaPointerAttributes *attributes, c
     return cudaSuccess;
 }
 
-cudaError_t cudaMemcpy(void *target, const void *source, size_t bytes, enum cudaMemcpyKind kind) {
-    int to = block_of(target).device, from = block_of(source).device;
-    (void)kind;
+cudaError_t cudaMemcpyAsync(void *target, const void *source, size_t bytes, enum cudaMemcpyKind kind, cudaStream_t stream) {
     TRY(use(current));
-    if (to >= 0) TRY(standInLaunch(to));
-    if (from >= 0) TRY(standInLaunch(from));
-    if (bytes) memmove(standInContent(target), standInContent(source), bytes);
+    if (!bytes) return cudaSuccess;
+    struct block to = block_of(target), from = block_of(source);
+    if (to.start || kind == cudaMemcpyHostToDevice || kind == cudaMemcpyDeviceToDevice) TRY(standInAccess(target, bytes));
+    if (from.start || kind == cudaMemcpyDeviceToHost || kind == cudaMemcpyDeviceToDevice) TRY(standInAccess(source, bytes));
+    if (to.device >= 0) TRY(record_work(to.device));
+    if (from.device >= 0) TRY(record_work(from.device));
+    struct entry copy = {
+        .place = end_of(stream, current), .direction = to.device < 0 ? TO_HOST : TO_DEVICE, .target = standInContent(target),
+        .source = standInContent(source), .bytes = bytes};
+    int crosses = (to.device < 0) != (from.device < 0);
+    if (crosses && to.start && from.start) {
+        enqueue(copy);
+        return cudaSuccess;
+    }
+    /* Pageable memory has been read or written when the call returns. */
+    reach(copy.place, to.device < 0 ? HOST : STREAM);
+    if (crosses) cross_bus(copy.target, copy.source, bytes, copy.direction);
+    else memmove(copy.target, copy.source, bytes);
     return cudaSuccess;
 }
 
-cudaError_t cudaMemcpyAsync(void *target, const void *source, size_t bytes, enum cudaMemcpyKind kind, cudaStream_t stream) {
-    (void)stream;
-    return cudaMemcpy(target, source, bytes, kind);
+cudaError_t cudaMemcpy(void *target, const void *source, size_t bytes, enum cudaMemcpyKind kind) {
+    TRY(cudaMemcpyAsync(target, source, bytes, kind, NULL));
+    return cudaStreamSynchronize(NULL);
 }
 
 cudaError_t cudaMemsetAsync(void *target, int value, size_t bytes, cudaStream_t stream) {
-    (void)stream;
     if (!bytes) return cudaSuccess;
-    TRY(standInLaunch(block_of(target).device));
+    TRY(standInAccess(target, bytes));
+    TRY(standInLaunch(block_of(target).device, stream));
     memset(standInContent(target), value, bytes);
     return cudaSuccess;
 }
 
-/* Streams have nothing to wait for. An event is the time at which it was recorded. */
+/* Streams and events. */
 
 #pragma GCC diagnostic ignored "-Wunused-parameter"
-#define IS_DONE { TRY(use(current)); return cudaSuccess; }
 
-cudaError_t cudaStreamSynchronize(cudaStream_t stream) IS_DONE
-cudaError_t cudaStreamQuery(cudaStream_t stream) IS_DONE
-cudaError_t cudaStreamWaitEvent(cudaStream_t stream, cudaEvent_t event, unsigned int flags) IS_DONE
-cudaError_t cudaEventQuery(cudaEvent_t event) IS_DONE
-cudaError_t cudaEventSynchronize(cudaEvent_t event) IS_DONE
+struct CUevent_st {
+    struct mark mark;
+    long long recorded_ns;
+};
+
+cudaError_t cudaStreamSynchronize(cudaStream_t stream) {
+    TRY(use(current));
+    reach(end_of(stream, current), HOST);
+    return cudaSuccess;
+}
+
+cudaError_t cudaStreamQuery(cudaStream_t stream) {
+    TRY(use(current));
+    return query(end_of(stream, current));
+}
+
+cudaError_t cudaStreamWaitEvent(cudaStream_t stream, cudaEvent_t event, unsigned int flags) {
+    TRY(use(current));
+    if (queued) enqueue((struct entry){.place = end_of(stream, current), .awaited = event->mark});
+    return cudaSuccess;
+}
+
+cudaError_t cudaEventQuery(cudaEvent_t event) {
+    TRY(use(current));
+    return query(event->mark);
+}
+
+cudaError_t cudaEventSynchronize(cudaEvent_t event) {
+    TRY(use(current));
+    reach(event->mark, HOST);
+    return cudaSuccess;
+}
 
 cudaError_t cudaDeviceGetStreamPriorityRange(int *least, int *greatest) {
     *least = 0, *greatest = -5;
@@ -309,7 +365,9 @@ cudaError_t cudaDeviceGetStreamPriorityRange(int *least, int *greatest) {
 
 cudaError_t cudaStreamCreateWithPriority(cudaStream_t *stream, unsigned int flags, int priority) {
     TRY(use(current));
-    return (*stream = malloc(8)) ? cudaSuccess : cudaErrorMemoryAllocation;
+    if (!(*stream = malloc(sizeof current))) return cudaErrorMemoryAllocation;
+    *(int *)*stream = current;
+    return cudaSuccess;
 }
 
 cudaError_t cudaStreamIsCapturing(cudaStream_t stream, enum cudaStreamCaptureStatus *status) {
@@ -329,12 +387,12 @@ cudaError_t cudaThreadExchangeStreamCaptureMode(enum cudaStreamCaptureMode *mode
 
 cudaError_t cudaEventCreateWithFlags(cudaEvent_t *event, unsigned int flags) {
     TRY(use(current));
-    return (*event = calloc(1, sizeof(long long))) ? cudaSuccess : cudaErrorMemoryAllocation;
+    return (*event = calloc(1, sizeof **event)) ? cudaSuccess : cudaErrorMemoryAllocation;
 }
 
 cudaError_t cudaEventRecord(cudaEvent_t event, cudaStream_t stream) {
     TRY(use(current));
-    *(long long *)event = now_ns();
+    *event = (struct CUevent_st){end_of(stream, current), now_ns()};
     return cudaSuccess;
 }
 
@@ -343,7 +401,7 @@ cudaError_t cudaEventRecordWithFlags(cudaEvent_t event, cudaStream_t stream, uns
 }
 
 cudaError_t cudaEventElapsedTime(float *ms, cudaEvent_t begin, cudaEvent_t end) {
-    *ms = (float)(*(long long *)end - *(long long *)begin) / 1e6f;
+    *ms = (float)(end->recorded_ns - begin->recorded_ns) / 1e6f;
     return cudaSuccess;
 }
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import re
+import struct
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -47,6 +49,20 @@ class Machine:
         files = [(gpu["index"], self.folder / f"gpus/{gpu['index']}/work") for gpu in self.gpus]
         lines = [(index, line.split()) for index, file in files if file.exists() for line in file.read_text().splitlines()]
         return [(int(pid), index, int(when)) for index, (pid, when) in lines]
+
+    def moved(self) -> tuple[int, int]:
+        """The bytes that all processes, also ended ones, have copied to devices and to the host."""
+        counts = [struct.unpack("QQ", file.read_bytes() or bytes(16)) for file in self.folder.glob("processes/*/moved")]
+        return sum(up for up, _ in counts), sum(down for _, down in counts)
+
+    @contextmanager
+    def copying_at(self, bytes_a_second: int) -> Iterator[None]:
+        """Delays the copies between host and device by their size."""
+        (self.folder / "copy_rate").write_text(str(bytes_a_second))
+        try:
+            yield
+        finally:
+            (self.folder / "copy_rate").unlink()
 
     def has_started(self, child: Child) -> bool:
         """Whether CUDA runs in a process."""
