@@ -60,6 +60,8 @@ class Notebook:
         cell = self.cells.last
         number = self.cells.count()
         cell.locator(".cm-content").click()
+        # The keys go to an app's frame, which is another process, until the focus has left it.
+        expect(cell.locator(".cm-editor.cm-focused")).to_be_visible()
         self.page.keyboard.insert_text(code)
         self.page.keyboard.press("Shift+Enter")
         # A new cell comes below the last one.
