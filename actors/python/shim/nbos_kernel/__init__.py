@@ -63,8 +63,8 @@ The folders. Each imports from those above it only; a test compares the imports 
 - ``extras/``    rare kinds and rare settings: each file can be deleted
 - ``gpu/``       ``devices``  the GPUs lent to the running cell; ``driver``  those that CUDA was started with
   - ``aside``            why a process cannot leave its GPUs as it is
-  - ``offload``          what the session has on GPUs while a cell runs, and copies between cells: torch's tensors, by ``residents``
-    and ``cuda``; ``sums``  tells whether memory has changed
+  - ``offload``          what the session has on GPUs: torch's tensors, by ``residents``, ``cuda`` and ``internal/gpu/``;
+    ``sums``  tells whether memory has changed
   - ``torch_state``      the random generators of the GPUs, queued seeds and the current device
 - ``graph/``     the session's objects and how they hang together
   - ``static``           which names a cell can touch; ``reach``  whether it can touch a GPU. Both before it runs.

@@ -125,6 +125,7 @@ class Notebook:
 
     def run(self, code: str, lease: bool | None = None) -> Result:
         here, start = self.here, time.time_ns() // 1000
+        here.for_work = [] if lease is False else self.gpus
         if self.why(code) is not None if lease is None else lease:
             result = here.lend(code, self.gpus)
             self.leases += [(here.pid, gpu["index"], start, here.released[-1]["at"]) for gpu in self.gpus]
@@ -139,6 +140,13 @@ class Notebook:
         assert result.status == "ok", (result.ename, result.evalue, *result.reply["traceback"])
         assert "NB0" not in result.stderr, result.stderr
         return result.text.strip()
+
+    def give_way(self) -> int:
+        """Another session gets the GPUs, once no work holds them. Gives the bytes that stay there beside the contexts."""
+        while self.here.holds_for_work():
+            self.here.frame("gpu_rest")
+        self.here.vacate([it["index"] for it in self.gpus])
+        return sum(size - (500 << 20) for size in self.machine.memory_of(self.here).values())
 
     def lose(self, code: str) -> Ended:
         """Runs a cell with a lease whose process ends without a change, and goes on in a new process."""
@@ -159,7 +167,8 @@ class Notebook:
         """Work of the session's processes that no lease covers."""
         own = {child.pid for child in self.children}
         work = [it for it in self.machine.work() if it[0] in own]
-        return [it for it in work if not any(lease[:2] == it[:2] and lease[2] <= it[2] <= lease[3] for lease in self.leases)]
+        leases = [*self.leases, *((child.pid, *it) for child in self.children for it in child.work_leases)]
+        return [it for it in work if not any(lease[:2] == it[:2] and lease[2] <= it[2] <= lease[3] for lease in leases)]
 
     def end(self) -> None:
         for child in self.children:
@@ -185,7 +194,7 @@ def notebook(machine: Machine, tmp_path: Path) -> Iterator[Notebook]:
     made = Notebook(machine, tmp_path)
     try:
         yield made
-        assert made.trespasses() == []
+        assert made.trespasses() == [], (made.trespasses()[:9], made.leases[-9:])
     finally:
         made.end()
 

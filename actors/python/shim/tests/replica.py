@@ -225,6 +225,11 @@ class Child:
         self.chunks: list[str] = []
         self.found: Deltas = []
         self.released: list[dict[str, Any]] = []
+        # The GPUs that work beside cells gets at once; with None it waits for `grant`.
+        self.for_work: list[dict[str, Any]] | None = []
+        self.work: list[dict[str, Any]] = []
+        # Each lease of such work: GPU, beginning and end in microseconds.
+        self.work_leases: list[list[float]] = []
         self.vacated: list[list[int]] = []
         self.asked: list[str] = []
         self.cuda: list[list[str]] = []
@@ -274,8 +279,12 @@ class Child:
                 self.released.append({**header, "at": time.time_ns() // 1000})
             elif header["t"] == "vacated":
                 self.vacated.append(header["indices"])
-                if wanted == "vacated":
-                    return header, body
+            elif header["t"] == "gpu_work":
+                self.work.append(header)
+                if self.for_work is not None:
+                    self.grant(self.for_work)
+            elif header["t"] == "gpu_rest":
+                self.work_leases = [[gpu, start, min(end, time.time_ns() // 1000)] for gpu, start, end in self.work_leases]
             elif header["t"] == "need" and header["keys"][0].startswith(PART_PREFIX):
                 self._send_packed(header)
             elif header["t"] == "applied" and header["id"] == FOR_NEED:
@@ -289,6 +298,16 @@ class Child:
                 self.cuda.append(header["shown"])
             else:
                 return header, body
+            if header["t"] == wanted:
+                return header, body
+
+    def grant(self, devices: list[dict[str, Any]], why: str | None = None) -> None:
+        """Answers the last request of work beside cells."""
+        self.work_leases += [[it["index"], time.time_ns() // 1000, float("inf")] for it in devices]
+        self.send({"t": "gpu_lent", "need": self.work[-1]["id"], "devices": devices, "why": why})
+
+    def holds_for_work(self) -> bool:
+        return any(end == float("inf") for _, _, end in self.work_leases)
 
     def _save(self, header: dict[str, Any], body: bytes) -> None:
         *groups, record = header["groups"]

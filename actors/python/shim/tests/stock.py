@@ -31,6 +31,9 @@ class StockKernel:
             if reply["parent_header"].get("msg_id") == msg_id:
                 return outcome(self._client, reply, self.deadline)
 
+    def send(self, kind: str, content: dict[str, object]) -> None:
+        self._client.shell_channel.send(self._client.session.msg(kind, content))
+
     def end(self) -> None:
         self._client.stop_channels()
         self._manager.shutdown_kernel(now=True)

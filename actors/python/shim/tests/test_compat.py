@@ -78,7 +78,7 @@ def test_private_names_are_listed_and_used_only_in_the_files_of_their_library() 
 def test_the_core_of_the_package_is_no_librarys_file() -> None:
     files = {file for library in LIBRARIES for file in library.files}
     assert files <= SOURCES.keys()
-    assert {file.split("/")[0] for file in files} <= {"kinds", "extras", "settings", "gpu", "callbacks", "run"}
+    assert {file.removeprefix("internal/").split("/")[0] for file in files} <= {"kinds", "extras", "settings", "gpu", "callbacks", "run"}
 
 
 def test_the_rule_finds_each_way_to_a_private_name() -> None:

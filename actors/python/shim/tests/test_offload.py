@@ -12,10 +12,7 @@ from typing import Any
 import pytest
 from replica import DEADLINE, Child, Manifest, Result
 
-HAS_TORCH = importlib.util.find_spec("torch") is not None
-needs_torch = pytest.mark.skipif(not HAS_TORCH, reason="torch is not installed")
-FAKE = Path(__file__).with_name("fakegpu.py")
-INSTALL = f"exec(compile(open({str(FAKE)!r}).read(), {str(FAKE)!r}, 'exec'), made := {{'__name__': 'fakegpu'}}); made['install'](); del made"
+needs_torch = pytest.mark.skipif(importlib.util.find_spec("torch") is None, reason="torch is not installed")
 
 
 @pytest.fixture
@@ -29,14 +26,6 @@ def gpus(tmp_path: Path) -> dict[str, list[dict[str, Any]]]:
     return found
 
 
-@pytest.fixture
-def fake_pair(pair: tuple[Child, Child]) -> Iterator[tuple[Child, Child]]:
-    for one in pair:
-        result = one.execute(INSTALL, silent=True)
-        assert result.status == "ok", result.reply
-    yield pair
-
-
 def held(device: dict[str, Any], child: Child) -> int:
     """Bytes that a process has on a simulated device."""
     file = Path(device["simulated"]) / str(child.pid)
@@ -46,11 +35,6 @@ def held(device: dict[str, Any], child: Child) -> int:
 def ok(result: Result) -> str:
     assert result.status == "ok", (result.ename, result.evalue)
     return result.text
-
-
-def moves(child: Child, lent: Any) -> int:
-    """How often memory has crossed the pretended bus. A cell without GPUs that asks would reach the tensors."""
-    return int(ok(child.lend("print(cuda.fake.moves)", lent)))
 
 
 def released(child: Child, left: int = 0) -> dict[str, Any]:
@@ -111,201 +95,6 @@ def test_a_device_that_cannot_be_told_is_reported(child: Child, gpus: dict[str, 
     child.lend("from nbos_kernel import simulated\nmodel = simulated.Buffer(0, 10)\nimport shutil; from nbos_kernel import gpus\n"
                "shutil.rmtree(gpus()[0].simulated); open(gpus()[0].simulated, 'w').close()", [device])
     assert "cannot be told" in released(child, left=1)["left"][0]["why"]
-
-
-# Tensors, on devices that are a pool of host memory.
-
-TRAINING = """
-import torch
-from nbos_kernel.gpu import cuda
-torch.manual_seed(0)
-model = torch.nn.Sequential(torch.nn.Linear(8, 8), torch.nn.Tanh(), torch.nn.Linear(8, 8)); model[2].weight = model[0].weight
-optimizer = torch.optim.Adam(model.parameters(), lr=0.05)
-big = torch.zeros(300_000); half = big[150_000:]; table = {'rows': [big[:10]]}
-def make(kept): return lambda: kept
-weight_of = make(model[0].weight)
-def train():
-    optimizer.zero_grad(); loss = model(torch.ones(4, 8)).pow(2).sum(); loss.backward(); optimizer.step()
-    half.add_(1); cuda.fake.put()
-    return round(loss.item(), 4)
-"""
-CHECK = """
-(model[2].weight is model[0].weight is weight_of() is optimizer.param_groups[0]['params'][0], weight_of() in optimizer.state,
- half._base is big, table['rows'][0]._base is big, big.untyped_storage()._cdata == half.untyped_storage()._cdata == table['rows'][0].untyped_storage()._cdata)
-"""
-WHERE = "cuda.fake.position(big.untyped_storage()), cuda.fake.position(weight_of().untyped_storage()), sum(cuda.fake.held()) > 0"
-
-
-@needs_torch
-@pytest.mark.heavy
-def test_a_training_moves_between_hosts_cell_by_cell(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
-    manifest, losses = Manifest(), []
-    first = fake_pair[0].lend(TRAINING + "cuda.fake.put()", gpus["h1"])
-    assert ok(first) == ""
-    manifest.take(first, "h1")
-    for turn in range(4):
-        here = fake_pair[turn % 2]
-        assert manifest.follow(here) == []
-        result = here.lend("print(train(), all(" + CHECK.strip() + "), " + WHERE + ")", gpus[here.host])
-        loss, *rest = ok(result).split()
-        losses.append(float(loss))
-        assert rest == ["True", "0", "0", "True"], result.text
-        assert released(here)["took_us"] < 1e6
-        manifest.take(result, here.host)
-        assert ok(here.execute(WHERE)) == "(None, None, True)"
-        here.vacate([it["index"] for it in gpus[here.host]])
-        assert ok(here.execute(WHERE)) == "(None, None, False)"
-    last = Child("h3").ready()
-    try:
-        ok(last.execute(INSTALL, silent=True))
-        assert manifest.restore(last) == []
-        assert ok(last.execute(CHECK)) == "(True, True, True, True, True)"
-        assert ok(last.execute("half[0].item(), big[0].item(), optimizer.state[weight_of()]['step'].item()")) == "(4.0, 0.0, 4.0)"
-        assert ok(last.lend(WHERE, gpus["h2"])) == "(0, 0, True)"
-        straight = last.execute(TRAINING.replace("from nbos_kernel.gpu import cuda", "") + "[train() for _ in range(4)]")
-        assert straight.text == str(losses)
-    finally:
-        last.end()
-
-
-@needs_torch
-def test_a_cell_that_finds_no_room_on_its_gpu_does_not_run(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
-    child = fake_pair[0]
-    ok(child.lend("import torch\nfrom nbos_kernel.gpu import cuda\nkept = torch.zeros(1000); ran = []; cuda.fake.put(kept)", gpus["h1"]))
-    ok(child.execute("cuda.fake.full = 'out of memory'"))
-    refused = child.lend("ran.append(1)", gpus["h1"])
-    assert refused.ename == "Failed" and refused.evalue.startswith("NB0910") and ok(child.execute("ran")) == "[]"
-    ok(child.execute("cuda.fake.full = None"))
-    assert ok(child.lend("cuda.fake.position(kept.untyped_storage())", gpus["h1"])) == "0"
-
-
-@needs_torch
-def test_what_a_history_holds_is_reported_with_the_device_it_is_on(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
-    child = fake_pair[0]
-    ok(child.lend("import torch\nfrom nbos_kernel.gpu import cuda\nw = torch.ones(1000, requires_grad=True)\ndef f():\n    h = w * 1; h[:].exp_(); cuda.fake.put(h)\n"
-                  "    return h.sum()\nloss = f()", gpus["h1"][1:]))
-    (left,) = released(child, left=1)["left"]
-    assert left["index"] == 1 and left["bytes"] == 4000 and "backward" in left["why"]
-    ok(child.lend("del loss", gpus["h1"][1:]))  # pinned to this process, which lets go of it when it has looked at what the cell did
-    ok(child.lend("", gpus["h1"][1:]))
-    assert released(child)["took_us"] < 1e6
-
-
-@needs_torch
-def test_which_cells_with_tensors_need_a_gpu(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
-    child = fake_pair[0]
-    ok(child.lend("import torch\nfrom nbos_kernel.gpu import cuda\nmine = torch.zeros(3); host = torch.ones(3); losses = [0.5, host.mean()]; cuda.fake.put(mine)\n"
-                  "layer = torch.nn.Linear(2, 2)\nclass Net(torch.nn.Module): pass\ndef go(): return layer(host)", gpus["h1"]))
-
-    def why(code: str) -> str | None:
-        child.send({"t": "touches", "id": 3, "code": code, "of": []})
-        return child.frame()[0]["gpu"]["why"]
-
-    for code in ("losses", "host.mean().item(), host.shape", "[float(it) for it in losses]", "host + 1", "len(losses)"):
-        assert why(code) is None, code
-    for code, because in (("mine", "tensor of a GPU"), ("host.to(x)", ".to may move it"), ("host.cuda()", "cuda"), ("go()", "torch.nn"), ("torch.ones(1)", "torch"),
-                          ("layer", "torch.nn"), ("Net()", "torch.nn"), ("losses[1].backward()", "backward")):
-        assert because in (why(code) or "nothing"), code
-
-
-# Copies that stay on the devices.
-
-KEEP = "import torch, numpy as np\nfrom nbos_kernel.gpu import cuda\nmine = torch.arange(1000.0); view = mine[1:]; x = 0; cuda.fake.put(mine)"
-
-
-@needs_torch
-def test_a_session_keeps_its_copies_while_nobody_reaches_them(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
-    child, lent = fake_pair[0], gpus["h1"][1:]
-    ok(child.lend(KEEP, lent))
-    assert released(child)["kept"] == [{"index": 1, "bytes": 4000}]
-    start = moves(child, lent)
-    for code in ("x += 1", "print(x)", "y = [x] * 3", "del y"):
-        ok(child.execute(code))
-    assert ok(child.lend("cuda.fake.position(mine.untyped_storage()), mine[3].item()", lent)) == "(0, 3.0)"
-    failed = child.lend("def (:", lent)
-    assert failed.ename == "SyntaxError"
-    assert ok(child.lend("view[2].item()", lent)) == "3.0" and moves(child, lent) == start
-    assert [it["kept"] for it in child.released] == [[{"index": 1, "bytes": 4000}]] * 5
-    ok(child.lend("view[2] = 5", lent))
-    assert ok(child.execute("mine[3].item()")) == "5.0"
-    assert moves(child, lent) == start + 2, "to the host, and back: the cell without GPUs has reached it"
-    ok(child.lend("del mine, view", lent))
-    ok(child.lend("", lent))  # the delta of the cell before has let go of it
-    assert child.released[-1]["kept"] == []
-
-
-@needs_torch
-@pytest.mark.parametrize("change", [
-    "mine.numpy()[3] = 7", "np.asarray(view)[2] = 7", "mine[3] = 7", "array[3] = 7", "table['rows'][0].numpy()[0] = 7", "later()",
-    "import gc; [it for it in gc.get_objects() if type(it) is torch.Tensor and it.shape == (1000,)][0].numpy()[3] = 7",
-])
-@pytest.mark.heavy
-def test_a_cell_without_gpus_changes_what_the_next_one_with_gpus_sees(fake_pair: tuple[Child, Child], gpus: dict[str, Any], change: str) -> None:
-    child = fake_pair[0]
-    ok(child.lend(KEEP + "\ntable = {'rows': [view[2:]]}\ndef later(): view.data.numpy()[2] = 7", gpus["h1"]))
-    for value in (7.0, 8.0):  # the second time with a copy that was used before
-        ok(child.execute("array = mine.numpy()" if "array[3]" in change else "x = 2"))
-        ok(child.execute(change.replace("7", str(int(value)))if "later" not in change else change))
-        expected = 7.0 if "later" in change else value
-        assert ok(child.lend("mine[3].item(), view[2].item(), table['rows'][0][0].item()", gpus["h1"])) == str((expected,) * 3)
-        assert ok(child.execute("mine[3].item()")) == str(expected)
-
-
-@needs_torch
-def test_threads_and_callbacks_that_change_tensors_between_cells(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
-    child = fake_pair[0]
-    ok(child.lend(KEEP + "\nimport threading, asyncio, time\ndef write(value): mine.data.numpy()[3] = value\n"
-                  "thread = threading.Timer(0.3, write, (7,)); thread.start()", gpus["h1"]))
-    time.sleep(0.6)
-    assert ok(child.lend("mine[3].item()", gpus["h1"])) == "7.0"
-    ok(child.lend("async def wait():\n    await asyncio.sleep(0.3); write(8)\ntask = asyncio.create_task(wait())", gpus["h1"]))
-    time.sleep(0.6)
-    assert ok(child.lend("mine[3].item()", gpus["h1"])) == "8.0"
-    # Seen by nobody but torch.
-    ok(child.lend("handle = asyncio.get_running_loop().call_later(0.3, lambda: mine[3:4].fill_(9)) and None", gpus["h1"]))
-    time.sleep(0.6)
-    assert ok(child.lend("mine[3].item()", gpus["h1"])) == "9.0"
-    ok(child.lend("get_ipython().events.register('pre_run_cell', lambda *_: write(mine[3].item() + 1))", gpus["h1"]))
-    assert ok(child.lend("mine[3].item()", gpus["h1"])) == "10.0" and ok(child.lend("mine[3].item()", gpus["h1"])) == "11.0"
-
-
-@needs_torch
-def test_what_comes_from_another_host_replaces_copies(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
-    here, there = fake_pair
-    manifest = Manifest()
-    manifest.take(here.lend(KEEP, gpus["h1"]), "h1")
-    for value in range(5, 9):
-        assert manifest.follow(there) == []
-        manifest.take(there.lend(f"mine[3] = {value}", gpus["h2"]), "h2")
-        assert there.released[-1]["kept"] == [{"index": 4, "bytes": 4000}]
-        assert manifest.follow(here) == []
-        seen = here.lend("x += 1; mine[3].item(), view[2].item()", gpus["h1"])
-        assert ok(seen) == str((float(value),) * 2) and here.released[-1]["kept"] == [{"index": 0, "bytes": 4000}]
-        manifest.take(seen, "h1")
-
-
-@needs_torch
-def test_an_array_of_an_earlier_cell_keeps_its_values(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
-    child = fake_pair[0]
-    ok(child.lend(KEEP, gpus["h1"]))
-    ok(child.execute("before = mine.detach().cpu().numpy()"))
-    for _ in range(2):
-        ok(child.lend("mine += 1", gpus["h1"]))
-    assert ok(child.execute("before[3], mine[3].item()")) in ("(np.float32(3.0), 5.0)", "(3.0, 5.0)")
-
-
-@needs_torch
-def test_copies_give_way_while_a_cell_without_gpus_runs(fake_pair: tuple[Child, Child], gpus: dict[str, Any]) -> None:
-    child = fake_pair[0]
-    ok(child.lend(KEEP + "\nother = torch.zeros(10); cuda.fake.put(other, position=1)", gpus["h1"]))
-    assert released(child)["kept"] == [{"index": 0, "bytes": 4000}, {"index": 1, "bytes": 40}]
-    running = child.client.execute("import time\nwhile sum(cuda.fake.held()) > 40: time.sleep(0.01)\nprint(cuda.fake.held())")
-    child.send({"t": "vacate", "indices": [0, 7]})
-    assert child.result(running).text == "[0, 40]\n" and child.vacated == [[0, 7]]
-    for odd in ({}, {"indices": None}, {"indices": 3}, {"indices": [[]]}):
-        child.send({"t": "vacate", **odd})
-    assert ok(child.lend("mine[3].item(), cuda.fake.held()", gpus["h1"])) == "(3.0, [4000, 40])"
-    assert len(child.vacated) == 5
 
 
 # CUDA itself: a library with its name that knows whether it was started.

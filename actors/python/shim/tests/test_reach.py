@@ -51,11 +51,17 @@ NONE = [
     "with open('f.txt', 'w') as f:\n    f.write('x')", "random.seed(1); np.random.seed(1); rng = np.random.default_rng(2); rng.normal(size=3)",
     "try:\n    1 / 0\nexcept ZeroDivisionError as e:\n    print(e)", "import asyncio\nawait asyncio.sleep(0)", "del run", "time.sleep(0.1)",
     "for i in range(3): print(f'{i}: {history}')", "os.path.join('a', 'b'), os.listdir('.')", "sorted(records, key=lambda r: -r['id'])[:2]",
+    "!nvidia-smi", "files = !ls", "%ls -l", "%pip install -q 'a>=1'", "!{sys.executable} -m pip list 2>&1 | grep -i torch", "len?", "np.sum??", "help(len)",
+    "%%bash\n# it's data\nfor f in *.zip; do\n  unzip -q $f && rm $f\ndone", "!du -sh $HOME; find . -name '*.csv' | awk '{print $1}'", "os.environ.get('HOME')",
+    "import os; os.environ['USER']", "%load_ext autoreload\n%autoreload 2", "!git clone x && cd x", "!uv add y",
 ]
 MAYBE = [
+    *((it, "command") for it in ("!ls; python x.py", "!ls | xargs python", "!echo $(python x.py)", "!echo `./x`", "!./ls", "!find . -exec ./x {} +",
+                                 "!uv run x.py", "!echo $CUDA_VISIBLE_DEVICES", "c = 'x'\n!{c}", "!A=1 torchrun x.py", "!ls&&(python x.py)", "!$RUN x")),
+    ("%%bash\nls # one\npython x.py", "%bash"), ("%load_ext cudf.pandas", "%load_ext"), ("%conda run x", "%conda"),
     ("import torch", "torch"), ("import jax.numpy as jnp", "jax"), ("import cupy", "cupy"), ("import tensorflow as tf", "tensorflow"),
     ("from numba import cuda", "numba"), ("import unheard_of_library", "unheard_of_library"), ("exec('x = 1')", "exec"), ("eval('1 + 1')", "eval"),
-    ("!nvidia-smi", "command"), ("%run other.py", "%run"), ("files = !ls", "command"), ("getattr(os, 'envi' + 'ron')", "getattr"),
+    ("!python train.py", "command"), ("%run other.py", "%run"), ("files = !./list", "command"), ("getattr(os, 'envi' + 'ron')", "getattr"),
     ("os.environ['CUDA_VISIBLE_DEVICES'] = '0'", "environ"), ("os.getenv('NBOS_GPUS')", "getenv"), ("import importlib\nimportlib.import_module('torch')", "import"),
     ("import nbos_kernel\nnbos_kernel.gpus()", "nbos_kernel"), ("import subprocess; subprocess.run(['ls'])", "subprocess"), ("os.system('ls')", "system"),
     ("import ctypes", "ctypes"), ("import pickle; pickle.loads(b'')", "pickle"), ("sys.modules['torch']", "modules"),

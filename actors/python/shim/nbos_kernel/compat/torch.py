@@ -11,18 +11,21 @@ LIBRARY = Library(
     "torch",
     checked={
         "torch": """Tensor._backward_hooks Tensor._base Tensor._is_view Tensor._make_subclass Tensor._neg_view UntypedStorage._cdata
-            UntypedStorage._expired _C._InferenceMode _C._get_cudnn_benchmark _C._get_cudnn_deterministic _C._get_deterministic_algorithms
+            _C._InferenceMode _C._get_cudnn_benchmark _C._get_cudnn_deterministic _C._get_deterministic_algorithms
             _C._get_deterministic_algorithms_warn_only _C._get_deterministic_fill_uninitialized_memory _C._get_float32_matmul_precision
             _C._get_warnAlways _C._len_torch_function_stack _C._set_grad_enabled _C.DisableTorchFunctionSubclass _GLOBAL_DEVICE_CONTEXT
-            _C.DisableTorchFunction _tensor_str.PRINT_OPTS Tensor._version""",
+            _C.DisableTorchFunction _tensor_str.PRINT_OPTS Tensor._version Tensor._indices Tensor._values
+            UntypedStorage._new_with_weak_ptr _C._DisableTorchDispatch _C._to_dlpack""",
         "torch.cuda": "_initialized _lazy_seed_tracker _queued_calls",
         "torch.distributed.distributed_c10d": "_world",
         "torch.nn.utils.parametrize": "_inject_new_class _inject_property",
     },
     unchecked="""_backward_cls _cuda_clearCublasWorkspaces _get_fp32_precision_getter _get_sequence_nr _modules _opt_called
-        _post_accumulate_grad_hooks _set_fp32_precision_setter _storage_Use_Count _untyped_storage _wrapped_by_lr_sched""",
-    files="""gpu/cuda.py gpu/residents.py gpu/torch_state.py kinds/tensor_device.py kinds/torch.py kinds/torch_history.py
-        kinds/torch_memory.py settings/torch_options.py""",
+        _post_accumulate_grad_hooks _set_fp32_precision_setter _storage_Use_Count _untyped_storage _wrapped_by_lr_sched _wrapped_node
+        _clear_storage_data_ptr_access_error_msg _set_storage_data_ptr_access_error_msg _construct_storage_from_data_pointer""",
+    files="""gpu/cuda.py gpu/sums.py gpu/torch_state.py kinds/tensor_device.py kinds/torch.py kinds/torch_history.py
+        kinds/torch_memory.py settings/torch_options.py internal/gpu/arrivals.py internal/gpu/census.py internal/gpu/gate.py
+        internal/gpu/twins.py""",
 )
 
 

@@ -1,12 +1,8 @@
-"""Between two cells a session uses no GPU, and what it has there is only a copy.
+"""Without a lease a session uses no GPU, and the host has a copy of all that it keeps there.
 
-After a cell with GPUs, and before its change is captured, each *backend* moves what it knows of to host memory, in place:
-every object stays the object that it is. Before the next cell with GPUs it moves back, to the devices of that cell, all of
-it: what a cell will use is not known for certain, and a cell without GPUs does not pay for it. What is captured in
-between remembers where it belongs, so that another host continues in the same manner.
-
-A backend may keep the memory on the devices as a *copy* until another session needs them: then the way back costs nothing.
-Whoever may have changed the host memory since says so, by `suspect`.
+Before a lease ends, each *backend* makes sure of that for the memory that it knows. It may keep the memory on the devices until another
+session needs them. At the next lease all of it comes back, because what the code will use is not known for certain. A capture
+remembers where memory belongs, so that another host continues in the same manner.
 
 A device is known by its *position* among those that are lent to a cell, as CUDA numbers what it is shown.
 """
@@ -48,13 +44,6 @@ class Backend:
         """Bytes of copies, by the index of their GPU on this host."""
         return {}
 
-    def trusts(self) -> bool:
-        """Whether any copy is taken to be the same as the host memory."""
-        return False
-
-    def suspect(self) -> None:
-        """Host memory may have changed: no copy is used again as it is."""
-
     def tidy(self) -> None:
         """Let go of the copies of what no longer exists."""
 
@@ -84,13 +73,6 @@ class Offload:
             for index, size in backend.kept().items():
                 kept[index] = kept.get(index, 0) + size
         return kept
-
-    def trusts(self) -> bool:
-        return any(backend.trusts() for backend in self._backends)
-
-    def suspect(self) -> None:
-        for backend in self._backends:
-            backend.suspect()
 
     def tidy(self) -> None:
         for backend in self._backends:

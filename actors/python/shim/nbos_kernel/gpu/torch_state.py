@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+import threading
 from typing import Any, NamedTuple
 
 from nbos_kernel.settings.setting import Setting, Value
@@ -48,7 +49,7 @@ class TorchState:
     def begin(self, devices: int) -> None:
         """A cell with so many GPUs begins."""
         torch: Any = sys.modules.get("torch")
-        if torch is None or torch.version.cuda is None or not self._has_moved:
+        if not self._has_moved or torch is None or torch.version.cuda is None:
             return
         count, chosen = len(self.positions(devices)), VISIBLE.chosen
         calls = [*(("set_rng_state", position, state) for position, state in enumerate(self.random)), *self._queued()]
@@ -79,7 +80,8 @@ class TorchState:
             return  # the cell's code did not begin
         now = tuple(cuda.get_rng_state(position).numpy().tobytes() for position in range(cuda.device_count()))
         self.random = now + self.random[len(now) :]
-        self._rest = self._rest._replace(current=cuda.current_device())
+        if threading.current_thread() is threading.main_thread():  # each thread has a current device
+            self._rest = self._rest._replace(current=cuda.current_device())
         self._note_start()
 
     def _note_start(self) -> None:

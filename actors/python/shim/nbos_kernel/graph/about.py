@@ -94,7 +94,7 @@ def _array(kind: type, value: Any) -> tuple[str, str, str]:
 def _tensor(kind: type, value: Any) -> tuple[str, str, str]:
     """The value of a tensor is never read: it may be on a GPU that the cell has given back."""
     torch = sys.modules["torch"]
-    if kind is not torch.Tensor and kind is not torch.nn.Parameter:
+    if kind not in (torch.Tensor, torch.nn.Parameter):
         return "", "", ""
     with compat_torch.without_overrides():
         return str(value.dtype).removeprefix("torch."), _shape(value.shape), ""

@@ -30,6 +30,8 @@ class Background:
 
     def __init__(self) -> None:
         self._own_threads = set(threading.enumerate())
+        # The loop of the cells, for other threads that ask.
+        self._loop: asyncio.AbstractEventLoop | None = None
 
     def runs(self) -> bool:
         """Whether a thread or a task of the notebook may change variables at any moment."""
@@ -42,7 +44,9 @@ class Background:
 
     def tasks(self) -> Iterator[asyncio.Task[Any]]:
         try:
-            tasks = asyncio.all_tasks()
+            if threading.current_thread() is threading.main_thread():
+                self._loop = asyncio.get_running_loop()
+            tasks = asyncio.all_tasks(self._loop)
         except RuntimeError:
             return  # not asked on a loop
         for task in tasks:

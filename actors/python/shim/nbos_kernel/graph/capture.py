@@ -33,6 +33,7 @@ from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import BOOK, is_absent
 from nbos_kernel.settings import collector, history
 from nbos_kernel.settings.places import CALLBACKS, Scope
+from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.wire.chunks import Interrupted
 from nbos_kernel.wire.delta import RANK_HISTORY, RANK_IMPORTS, Delta, pack
 from nbos_kernel.wire.streams import Payload
@@ -72,6 +73,8 @@ class Capture:
         self._background = Background()
         # Threads or tasks of the notebook run, as of the last time it was asked.
         self._beside_cells = False
+        # Code that uses a GPU without a lease would be held back, and get one.
+        self.is_gated: Callable[[], bool] = lambda: False
 
     def ready(self) -> None:
         """The kernel serves: threads that exist now are not the notebook's."""
@@ -303,9 +306,11 @@ class Capture:
 
     def gpu(self, code: str) -> str | None:
         """Why a piece of code may touch a GPU; None when it provably does not. On any thread; nothing is run for it."""
-        if self._beside_cells:
+        is_gated = not self.narrow and self.is_gated()
+        if self._beside_cells and not (is_gated and VISIBLE.is_on):
             return "threads or tasks of the notebook run beside its cells"
-        why = reach.gpu(self._session, code, is_looked_at=self._is_looked_at and not self.look_at_everything)
+        is_looked_at = self._is_looked_at and not self.look_at_everything and not self._beside_cells
+        why = reach.gpu(self._session, code, is_looked_at=is_looked_at, is_gated=is_gated)
         if why is None and self.narrow:
             # The look after the cell takes in what shares objects with its variables.
             found = self._reaches(code)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import copyreg
 import functools
 import inspect
+import operator
 import pickle
 import sys
 from collections.abc import Callable, Iterator
@@ -39,7 +40,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
     values,
 )
 from nbos_kernel.objects import codes, originals, rebuild
-from nbos_kernel.objects.classify import defines, is_a, is_notebook_class
+from nbos_kernel.objects.classify import defines, is_a, is_notebook_class, real_class
 from nbos_kernel.objects.kind import Kind, known
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, PinKind, Placeholder, Recipe, absent, pin_of, recipe_of
@@ -255,6 +256,8 @@ class StatePickler(cloudpickle_package.Pickler):
         return self._facts.arrays[id(root)]
 
     def _class(self, cls: type) -> Any:
+        if real_class(cls) is not cls:
+            return operator.getitem, ((real_class(cls),), 0)
         if is_notebook_class(cls):
             if self.skeletons and cls in self.classes:
                 return classes.make, classes.skeleton(cls)

@@ -36,6 +36,7 @@ from IPython.core.inputtransformer2 import TransformerManager
 
 from nbos_kernel.graph import static
 from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.graph.chores import Chores
 from nbos_kernel.objects.classify import ATOMS, is_loose, is_notebook_class
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.survey import MANY
@@ -130,14 +131,14 @@ class Doubt(Exception):
     """What leads to a GPU, or may."""
 
 
-def gpu(session: Session, source: str, *, is_looked_at: bool = False) -> str | None:
+def gpu(session: Session, source: str, *, is_looked_at: bool = False, is_gated: bool = False) -> str | None:
     """Why this code may touch a GPU, for people; None when it provably does not. On any thread; nothing is run for it.
-    `is_looked_at`: no code of the notebook has run since the last capture."""
+    `is_looked_at`: no code of the notebook has run since the last capture. `is_gated`: see ``chores``."""
     shell = session.shell
     if shell.ast_transformers or shell.input_transformers_post:
         return "code of the notebook changes each cell before it runs"
     try:
-        Search(session, is_looked_at).run(source)
+        Search(session, is_looked_at).run(source, is_gated=is_gated)
     except Doubt as doubt:
         return str(doubt)
     except (SyntaxError, ValueError):
@@ -208,9 +209,9 @@ class Search:
         self._end = time.thread_time() + _BUDGET
         self._collections: int | None = _full_collections()
 
-    def run(self, source: str) -> None:
+    def run(self, source: str, *, is_gated: bool = False) -> None:
         """Raises `Doubt`."""
-        for code in _codes(source):
+        for code in _codes(source, self._space, is_gated):
             self._code(code, self._space)
         self._whole()
         for member, value in list(self._session.places.now.items()):
@@ -474,12 +475,13 @@ def _is_installed(package: str) -> bool:
 # Sources.
 
 
-def _codes(source: str) -> Iterator[types.CodeType]:
+def _codes(source: str, namespace: dict[str, Any], is_gated: bool) -> Iterator[types.CodeType]:
     """The code objects of a cell, and of the code in its magics. Raises `Doubt` or SyntaxError."""
     sources = [source]
     while sources:
         magics = _Magics()
-        tree = magics.visit(ast.parse(TransformerManager().transform_cell(sources.pop())))
+        tree = ast.parse(TransformerManager().transform_cell(sources.pop()))
+        tree = magics.visit(Chores(namespace, tree, is_gated=is_gated).visit(tree))
         yield compile(tree, "<nbos>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True)
         sources += magics.sources
 

@@ -79,7 +79,7 @@ class Reading:
                     group.base = None  # the cell may count on their memory being free
 
     def with_gpus(self) -> None:
-        """The cell has GPUs. Tensors move there and back, so the addresses that the last looks found are no longer theirs."""
+        """The cell has GPUs. Their memory cannot be compared here, and tensors that arrive there get other addresses."""
         for group in self._session.groups.by_key.values():
             if group.facts.addresses:
                 group.base = None

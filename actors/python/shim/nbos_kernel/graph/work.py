@@ -77,6 +77,10 @@ class Work:
     def has_processes(self) -> bool:
         return bool(self._processes)
 
+    def at_work(self, background: Background) -> list[Item]:
+        """The threads, tasks and servers that do not only wait for something to do."""
+        return self._look(background, closely=False)
+
     def report(self, delta: Delta, background: Background, *, closely: bool, exactly: bool) -> None:
         """Add what is new to the delta. Child processes are looked for only `closely`; `exactly` is for a session that is about to move."""
         now = time.time()

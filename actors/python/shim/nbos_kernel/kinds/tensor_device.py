@@ -1,13 +1,13 @@
 """Which memory of torch, now on the host, was on a GPU of its session, and on which of them.
 
-Between two cells the tensors of a session are in host memory. A storage that was on a GPU keeps the position that its
-device had among those of its cell; the next cell with GPUs finds it on the device of the same position, on whichever host.
+A process loads the tensors of a session into host memory. A storage that was on a GPU keeps the position that its device had among those
+of its cell, and the first lease brings it to the device of the same position.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 # A pickle with this name in it can only be loaded in a cell with GPUs.
@@ -22,15 +22,18 @@ class Homes:
         self._known: dict[int, tuple[Any, int]] = {}
         # What is gone is looked for whenever there are more than these.
         self._enough = 64
+        # Storages so far.
+        self.noted = 0
 
-    def note(self, storage: Any, position: int, reference: Any = None) -> None:
-        """Remembers the place of a storage. A caller that has a weak reference to it saves making another."""
+    def note(self, storage: Any, position: int) -> None:
+        """Remembers the place of a storage."""
         from torch.multiprocessing.reductions import StorageWeakRef
 
         if len(self._known) > self._enough:
             self._known = {key: it for key, it in self._known.items() if not it[0].expired()}
             self._enough = 64 + 2 * len(self._known)
-        self._known[storage._cdata] = reference or StorageWeakRef(storage), position
+        self._known[storage._cdata] = StorageWeakRef(storage), position
+        self.noted += 1
 
     def of(self, storage: Any) -> int | None:
         found = self._known.get(storage._cdata)
@@ -38,10 +41,6 @@ class Homes:
 
     def forget(self, storage: Any) -> None:
         self._known.pop(storage._cdata, None)
-
-    def forget_all(self, addresses: Iterable[int]) -> None:
-        for address in addresses:
-            self._known.pop(address, None)
 
     def __iter__(self) -> Iterator[int]:
         """The positions of all memory that still exists."""

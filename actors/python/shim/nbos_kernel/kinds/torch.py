@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Any
 import numpy
 import torch
 
+from nbos_kernel.internal.gpu.twins import TWINS, on_host
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds import torch_memory as tensors
-from nbos_kernel.kinds.tensor_device import HOMES
+from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import is_notebook_class
+from nbos_kernel.objects.classify import is_notebook_class, real_class
 from nbos_kernel.objects.digests import Memory, Named, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, full_name
 from nbos_kernel.objects.pins import HISTORY, Pin, Placeholder
@@ -44,32 +45,41 @@ class Tensor(Kind):
     types = ("torch.Tensor",)
 
     def walk(self, walker: Walker, tensor: Any) -> None:
-        try:
-            storage = tensor.untyped_storage()
-            pointer = storage.data_ptr()
-        except Exception:  # noqa: BLE001 - sparse, meta and functional tensors have no storage
-            pointer = 0
-        if pointer:
-            _share(walker, storage, pointer)
-        if not _is_spoiled(tensor) and (received := getattr(tensor.grad_fn, "nbos_pin", None)) is not None:
-            walker.found.stand_ins.append(Placeholder(received))
-        walker.push(*walker.keep(_below(tensor, walker.passed)))
+        with torch._C.DisableTorchFunctionSubclass():
+            try:
+                storage = tensor.untyped_storage()
+                pointer = _identity(storage)
+            except Exception:  # noqa: BLE001 - sparse, meta and functional tensors have no storage
+                pointer = 0
+            if pointer:
+                _share(walker, storage, pointer)
+            if not _is_spoiled(tensor) and (received := getattr(tensor.grad_fn, "nbos_pin", None)) is not None:
+                walker.found.stand_ins.append(Placeholder(received))
+            walker.push(*walker.keep(_below(tensor, walker.passed)))
 
     def reduce(self, pickler: StatePickler, tensor: Any) -> Any:
-        if not _is_ours(tensor):
-            reduced = pickler.ordinary(tensor)
-            return _on_a_gpu(reduced, tensor.device) if tensor.device.type == "cuda" else reduced
-        meta = tensor.device.type == "meta"
-        storage = None if meta else _storage(pickler, tensor.untyped_storage())
+        with torch._C.DisableTorchFunctionSubclass():
+            if _is_ours(tensor):
+                return self._reduce(pickler, tensor)
+        if tensor.is_cuda and _is_dense(tensor) and not is_wrapper(tensor):
+            return pickler.ordinary(on_host(tensor, real_class(type(tensor))))
+        reduced = pickler.ordinary(tensor)
+        return _on_a_gpu(reduced, tensor.device) if tensor.device.type == "cuda" else reduced
+
+    def _reduce(self, pickler: StatePickler, tensor: Any) -> Any:
+        storage, offset = None, 0
+        if not tensor.is_meta:
+            storage, offset = TWINS.place(tensor.untyped_storage())
+            storage = _storage(pickler, storage)
         layout = (
             storage,
             tensor.dtype,
-            tensor.storage_offset(),
+            tensor.storage_offset() + offset // tensor.element_size(),
             tuple(tensor.shape),
             tensor.stride(),
             (tensor.is_conj(), tensor.is_neg(), tensor.is_inference()),
         )
-        cls = None if type(tensor) is torch.Tensor else type(tensor)
+        cls = None if tensor.__class__ is torch.Tensor else real_class(type(tensor))
         spoiled = _is_spoiled(tensor)
         if not spoiled and tensor.grad_fn is not None:
             pin = None if history.is_used_up(tensor.grad_fn) else _graph_pin(pickler, tensor).travelling()
@@ -84,8 +94,10 @@ class Tensor(Kind):
         return tensors.make, (cls, *layout, tensor.requires_grad), state or None, None, None, tensors.set_attributes
 
     def digest(self, tensor: Any) -> Found:
-        about = f"{full_name(type(tensor))} {tensor.dtype} {tuple(tensor.shape)} {tensor.requires_grad} {tensor.device}"
         below: list[Child] = [(".grad", tensor.grad)] if tensor.is_leaf else []
+        if tensor.is_cuda and _is_dense(tensor) and not is_wrapper(tensor):
+            tensor = on_host(tensor, real_class(type(tensor)))  # as the process that loads it has it
+        about = f"{full_name(type(tensor))} {tensor.dtype} {tuple(tensor.shape)} {tensor.requires_grad} {tensor.device}"
         below += attributes(tensor)
         if tensor.layout is torch.strided and str(tensor.device) == "cpu":
             plain = tensor.detach().contiguous()
@@ -96,7 +108,7 @@ class Tensor(Kind):
 
     def reach(self, search: Search, tensor: Any) -> None:
         """One in host memory that is not of a GPU may be looked at."""
-        if type(tensor) is not torch.Tensor:
+        if tensor.__class__ is not torch.Tensor:
             search.usual(tensor)
             return
         if tensor.device.type not in ("cpu", "meta"):
@@ -115,20 +127,22 @@ class Storage(Kind):
     types = ("torch.storage.UntypedStorage",)
 
     def walk(self, walker: Walker, storage: Any) -> None:
-        if storage.data_ptr():
-            _share(walker, storage, storage.data_ptr())
+        if pointer := _identity(storage):
+            _share(walker, storage, pointer)
 
     def reduce(self, pickler: StatePickler, storage: Any) -> Any:
         known = _storage(pickler, storage)
         if known is not storage:
             return tensors.same, (known,)
+        if (twin := TWINS.of_host(storage)) is not None:
+            return tensors.of_device, (pickle.PickleBuffer(twin.content) if twin.size else b"", twin.size, twin.position)
         if storage.device.type == "cpu" and not storage.resizable() and storage.nbytes():
             lender = _lender_of(pickler.namespace, storage.data_ptr(), storage.nbytes())
             if lender is not None:
                 return tensors.borrow, (lender, storage.data_ptr() - arrays.address(lender), storage.nbytes())
         here = storage if storage.device.type == "cpu" else storage.cpu()
         content = pickle.PickleBuffer(arrays.bytes_for_now(here)) if here.nbytes() else b""
-        position = HOMES.of(storage) if here is storage else storage.device.index if storage.device.type == "cuda" else None
+        position = HOMES.of(storage)
         if position is not None:
             return tensors.of_device, (content, storage.nbytes(), position)
         return tensors.own, (content, storage.nbytes(), str(storage.device), bool(storage.device.type == "cpu" and storage.is_shared()))
@@ -288,10 +302,15 @@ class Scaler(Kind):
 # What hangs from a tensor, and where it lies.
 
 
+def _identity(storage: Any) -> int:
+    """A number that storages with the same memory have. The address of a GPU's memory changes when it has been away."""
+    return int(TWINS.place(storage)[0]._cdata if storage.device.type == "cuda" else storage.data_ptr())
+
+
 def _share(walker: Walker, storage: Any, pointer: int) -> None:
     """Tensors of one storage travel together, and with the array whose memory it is."""
     walker.lies_at(pointer)
-    if not storage.resizable():
+    if not storage.resizable() and storage.device.type == "cpu":
         lender = _lender_of(walker.namespace, pointer, storage.nbytes())
         if lender is not None:
             walker.push(lender)
@@ -327,12 +346,16 @@ def _lender_of(namespace: dict[str, Any], pointer: int, size: int) -> Any:
     return None
 
 
+def _is_dense(tensor: Any) -> bool:
+    return tensor.layout is torch.strided and not tensor.is_quantized and not tensor.is_nested
+
+
 def _is_ours(tensor: Any) -> bool:
-    if tensor.layout is not torch.strided or tensor.is_quantized or tensor.is_nested:
+    if not _is_dense(tensor):
         return False
-    if type(tensor) in (torch.Tensor, torch.nn.Parameter, getattr(torch.nn, "Buffer", None)):
+    cls: Any = real_class(type(tensor))
+    if cls in (torch.Tensor, torch.nn.Parameter, getattr(torch.nn, "Buffer", None)):
         return True
-    cls = type(tensor)
     if cls.__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
         return False
     # Torch's protocol makes a plain parameter of a library's class of parameters, such as those for quantized weights.
@@ -356,7 +379,7 @@ def _is_spoiled(tensor: Any) -> bool:
 
 def _is_plain_view(tensor: Any) -> bool:
     """A tensor that knows of which other one it is a part."""
-    if type(tensor) is not torch.Tensor or tensor.is_inference() or not tensor._is_view() or tensor.device.type == "meta":
+    if tensor.__class__ is not torch.Tensor or tensor.is_inference() or not tensor._is_view() or tensor.device.type == "meta":
         return False
     base = tensor._base
     if not _is_ours(base):
@@ -367,9 +390,13 @@ def _is_plain_view(tensor: Any) -> bool:
 
 
 def _storage(pickler: StatePickler, storage: Any) -> Any:
-    """The one object that stands for a storage: torch makes a new one whenever it is asked."""
-    known = pickler.made.setdefault(("storage", storage._cdata), storage)
-    return known
+    """The one object that stands for a storage: torch makes a new one whenever it is asked. For that of a GPU it is the host's copy."""
+    if storage.device.type == "cuda":
+        key = "twin", storage._cdata
+        if key not in pickler.made:
+            pickler.made[key] = TWINS.read(storage)
+        storage = pickler.made[key].host
+    return pickler.made.setdefault(("storage", storage._cdata), storage)
 
 
 def _attributes(tensor: Any) -> dict[str, Any]:

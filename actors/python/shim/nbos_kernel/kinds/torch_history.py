@@ -53,7 +53,9 @@ def saved_values(last: Any, seen: set[Any]) -> Iterator[Any]:
             with suppress(RuntimeError):  # it was freed
                 saved = getattr(step, "_raw_saved_" + name)
                 yield from (getattr(it, "data", None) for it in (saved if isinstance(saved, tuple) else (saved,)))
-        new = {earlier for earlier, _ in step.next_functions if earlier is not None} - seen
+        yield getattr(step, "variable", None)
+        # The step of a change to a view has the real one inside.
+        new = {getattr(step, "_wrapped_node", None), *(earlier for earlier, _ in step.next_functions)} - seen - {None}
         seen |= new
         work += new
 

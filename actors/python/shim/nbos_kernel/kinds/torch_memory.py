@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy
 
+from nbos_kernel.internal.gpu.twins import on_host
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds.tensor_device import HOMES
@@ -154,8 +155,10 @@ def in_graph(
 def _is_same(here: Any, received: Any) -> bool:
     if here.shape != received.shape or here.dtype != received.dtype:
         return False
+    if here.is_cuda:
+        here = on_host(here, type(received))
     if here.device.type != "cpu" or received.device.type != "cpu":
-        return True  # a comparison would call CUDA, perhaps without a lease
+        return True  # it has no values
     return bool(here.detach().isclose(received, rtol=0, atol=0, equal_nan=True).all())
 
 

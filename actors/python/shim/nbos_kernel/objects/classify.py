@@ -77,9 +77,17 @@ def _home(name: str) -> types.ModuleType | None:
     return sys.modules.get(name)
 
 
+# By identity, the classes that tensors have while there is no lease, each with the class that it stands for.
+STANDS_FOR: dict[int, type] = {}
+
+
+def real_class(cls: type) -> type:
+    return STANDS_FOR.get(id(cls), cls)
+
+
 def is_notebook_class(cls: type) -> bool:
     """True for a class that no module can give: it travels by value, under its tracker id."""
-    if not cls.__flags__ & _HEAP_TYPE or cls in cloudpickle.BUILTIN_TYPE_NAMES or id(cls) in ORIGINALS.names:
+    if not cls.__flags__ & _HEAP_TYPE or id(cls) in STANDS_FOR or cls in cloudpickle.BUILTIN_TYPE_NAMES or id(cls) in ORIGINALS.names:
         return False
     home = _home(cls.__module__) if isinstance(cls.__module__, str) else None
     if type(cls).__module__ == "_ctypes" and cls.__bases__[0].__module__ == "_ctypes":

@@ -11,7 +11,7 @@ from nbos_kernel.compat.jax import has_jax_started
 from nbos_kernel.compat.torch import recorded_steps
 from nbos_kernel.gpu import driver
 from nbos_kernel.gpu.cuda import CUDA
-from nbos_kernel.gpu.devices import Device
+from nbos_kernel.gpu.devices import Device, gpus
 from nbos_kernel.gpu.driver import DRIVER
 from nbos_kernel.settings.visible import NAME, VISIBLE
 from nbos_kernel.wire.side import EXIT_CUDA_FAULT, Side
@@ -29,13 +29,11 @@ class CudaWatch:
         self._steps, self._had_jax = 0, False
 
     def between(self) -> None:
-        """A message from the page or a thread may have started CUDA, or asked for it. On any thread, while no cell runs."""
-        if DRIVER.look((), "", found_none=VISIBLE.was_asked):
-            self._side.send({"t": "cuda", "shown": []})
+        """A message from the page or a thread may have started CUDA, or asked for it. On any thread."""
+        if DRIVER.look(gpus(), "", found_none=VISIBLE.was_asked):
+            self._side.send({"t": "cuda", "shown": list(DRIVER.shown or ())})
 
-    def before(self, lent: Sequence[Device]) -> None:
-        if lent:
-            self.between()
+    def before(self) -> None:
         self._steps, self._had_jax = recorded_steps(), has_jax_started()
 
     def after(self, lent: Sequence[Device], error: str, is_doubtful: Callable[[], bool]) -> None:

@@ -113,6 +113,13 @@ class Debugger:
         return self._real
 
 
+def around_stops(decorator: Any) -> None:
+    """Decorates the wait of a thread that has stopped at a breakpoint, once the debugger runs."""
+    debugger = getattr(sys.modules.get("pydevd"), "PyDB", None)
+    if debugger is not None and not hasattr(debugger.do_wait_suspend, "__wrapped__"):
+        debugger.do_wait_suspend = decorator(debugger.do_wait_suspend)
+
+
 def _with(requests: Requests, command: str, arguments: dict[str, Any]) -> Requests:
     """The requests after one more. The text of a cell is kept for as long as it has breakpoints, which debugpy sets in files only."""
     if command != "setBreakpoints":

@@ -10,31 +10,32 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import functools
 import os
 import threading
 import time
 import traceback
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from signal import SIGINT, signal
 from typing import Any
 from urllib.parse import quote_from_bytes
 
 from traitlets import Type
 
-from nbos_kernel import simulated
 from nbos_kernel.audit.auditor import Audit
 from nbos_kernel.compat import check
 from nbos_kernel.gpu import devices
-from nbos_kernel.gpu.cuda import CUDA, shown
-from nbos_kernel.gpu.offload import Failed, Offload
-from nbos_kernel.gpu.residents import Residents
+from nbos_kernel.gpu.cuda import CUDA
+from nbos_kernel.gpu.offload import Failed
 from nbos_kernel.graph import checkout, static
 from nbos_kernel.graph.apply import Apply
 from nbos_kernel.graph.background import SUBSHELLS
 from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.scrub import OF_READER, Scrub
 from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.graph import chores
+from nbos_kernel.internal.run.gpu_lease import GpuLease
 from nbos_kernel.internal.run.gpu_release import GpuRelease
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.objects.pins import BOOK
@@ -42,7 +43,7 @@ from nbos_kernel.packages import renewal, script
 from nbos_kernel.packages.extensions import Extensions
 from nbos_kernel.project.courier import Courier
 from nbos_kernel.run.cuda_watch import CudaWatch
-from nbos_kernel.run.debugger import Debugger
+from nbos_kernel.run.debugger import Debugger, around_stops
 from nbos_kernel.run.late_env import move
 from nbos_kernel.run.renamed import Renames
 from nbos_kernel.run.saver import Saver
@@ -61,8 +62,6 @@ from nbos_kernel.wire.streams import Body
 
 # Contract of the side channel: how long a cell waits for the variables it may touch, in seconds.
 ARRIVE_WITHIN = 600.0
-# Seconds: how long a cell with GPUs waits for the word that what the session has there is back, which is said before the cell is sent.
-_BACK_WITHIN = 5.0
 
 
 @stored("kernel.Kernel")
@@ -75,11 +74,8 @@ class Kernel(TurnKernel):
         # Received and not applied yet; the replica waits for each answer before it sends more.
         self._frames: collections.deque[tuple[dict[str, Any], list[Body]]] = collections.deque()
         self._shield = Shield()
-        # How many GPUs the running cell has, and what is on them while it runs.
+        # How many GPUs the running cell has.
         self._devices = 0
-        self._offload = Offload()
-        self._offload.add(Residents(CUDA))
-        self._offload.add(simulated.MEMORY)
         # The code of the cell that began last.
         self._sources: list[str] = []
         self._state = Session(self.shell)
@@ -101,7 +97,11 @@ class Kernel(TurnKernel):
         self._needs = 0
         self._calls = Calls()
         self._scrub = Scrub(self._capture, self._send_scrub, self.arrived, lambda: self._running > 0, self._capture_lock)
-        self._release = GpuRelease(self._offload, self._capture, self._capture_lock, self._scrub)
+        self._lease = GpuLease(self._calls, self._shield, self._capture_lock, self._changed_beside)
+        self._capture.is_gated = lambda: self._lease.gap() is None
+        for kind in ("comm_open", "comm_msg", "comm_close"):
+            self.shell_handlers[kind] = functools.partial(self._on_comm, self.shell_handlers[kind])
+        self._release = GpuRelease(self._lease, self._capture, self._capture_lock, self._scrub)
         self._audit: Audit | None = None
 
     def audit(self) -> None:
@@ -120,6 +120,7 @@ class Kernel(TurnKernel):
         self._state.packages.fetch = self._fetch
         self._state.project.publish = self._publish
         self._state.project.ask = self._state.packages.shelf.ask = self._inquire
+        self._lease.serve(side, self._watch)
         self._capture.ready()
         side.listen(self._on_frame)
 
@@ -150,10 +151,27 @@ class Kernel(TurnKernel):
     def should_handle(self, stream: Any, msg: Any, idents: Any) -> Any:
         if msg["header"]["msg_type"].startswith("comm_"):
             self._capture.look_at_everything = True  # its handlers are code of the notebook
-            self._offload.suspect()
-            if self._apply.waiting and not self._running and told.is_an_action(msg.get("content")):
-                self._take_up()
         return super().should_handle(stream, msg, idents)
+
+    def _on_comm(self, handler: Any, stream: Any, ident: Any, message: Any) -> None:
+        acts = told.is_an_action(message.get("content"))
+        loads = acts and bool(self._apply.waiting) and not self._running
+        try:
+            with self._lease.request("a widget's callback", ahead=VISIBLE.is_on and (loads or (acts and self._lease.gap() is not None))):
+                if loads:
+                    self._take_up()
+                    self._lease.arrived()
+                handler(stream, ident, message)
+        except Failed as error:
+            warn(f"{error}; the widget's callback did not run")
+
+    def raw_input(self, prompt: str = "") -> Any:
+        with self._lease.paused() if self._allow_stdin else nullcontext():
+            return super().raw_input(prompt)
+
+    def getpass(self, *args: Any, **kwargs: Any) -> Any:
+        with self._lease.paused() if self._allow_stdin else nullcontext():
+            return super().getpass(*args, **kwargs)
 
     def about_to_run(self, nodes: Any, file_name: str) -> None:
         """Called by the shell with the statements it is going to run."""
@@ -177,14 +195,11 @@ class Kernel(TurnKernel):
             self._bring(keys)  # more may be in reach of what arrives
         for doubt in OPENED.doubts():
             warn(doubt)
-        if self._devices:
-            if not self._release.on_gpus.wait(_BACK_WITHIN):
-                raise Failed("NB0911: what this session has on GPUs was put aside, and does not come back to those of this cell")
-            self._offload.bring_back(len(shown()))
         try:
             self._capture.planned(has_gpus=bool(self._devices))
         except Exception:  # noqa: BLE001 - code that cannot be analysed can still run
             plan.everything = True
+        self._bring_tensors(nodes)
 
     def _provide(self) -> None:
         """Install the packages that the session is to have and that are missing. Raises ScriptError when the cell cannot have those that it
@@ -288,13 +303,17 @@ class Kernel(TurnKernel):
         cell_id: Any = None,
     ) -> dict[str, Any]:
         if threading.current_thread() is not threading.main_thread():
-            with self._beside():  # outside the history, where the running cell has the newest number
-                return dict(await super().do_execute(code, silent, False, user_expressions, allow_stdin, cell_id=cell_id))
+            try:
+                with self._beside(code):  # outside the history, where the running cell has the newest number
+                    return dict(await super().do_execute(code, silent, False, user_expressions, allow_stdin, cell_id=cell_id))
+            except Failed as error:
+                return self._error_reply(error)
         header = self.get_parent()["header"]
         # ipykernel's debugger sends itself a cell when it starts; no client and no replica knows of it.
         request = header["msg_id"] if header.get("session") != self.session.session else None
         if request is not None and isinstance(getattr(self, "debugger", None), Debugger):
             self.debugger.before_cell(self.control_thread)
+            around_stops(self._lease.paused(runs_code=True))
         self._asking = code if script.BEGINS in code else ""
         with self._count_lock:
             self._running += 1
@@ -309,7 +328,6 @@ class Kernel(TurnKernel):
         for expression in (user_expressions or {}).values():
             static.add_source(str(expression), self.shell.transform_cell, self._main_plan)
         try:
-            self._shield.arm()
             with self._gpus(request, [code, *map(str, (user_expressions or {}).values())]) as errors:
                 with self._saver.cell(code, is_numbered=self._numbered), self._courier.cell():
                     reply = await super().do_execute(
@@ -335,52 +353,62 @@ class Kernel(TurnKernel):
         return reply
 
     @contextmanager
-    def _beside(self) -> Iterator[None]:
+    def _beside(self, code: str) -> Iterator[None]:
         """A cell of a subshell runs."""
         with self._count_lock:
             self._running += 1
             SUBSHELLS.add(threading.get_ident())
-        self._offload.suspect()
         try:
-            yield
+            with self._lease.request("a cell of a subshell", ahead=self._lease.gap() is not None and self._why_gpus(code) is not None):
+                yield
         finally:
-            self._offload.suspect()  # a cell with GPUs may have ended beside this one
             self._capture.look_at_everything = True
             with self._count_lock:
                 self._running -= 1
                 SUBSHELLS.discard(threading.get_ident())
             self._enqueue({"t": "changed"}, [])
 
+    def _changed_beside(self) -> None:
+        """Code other than a cell with GPUs has used them."""
+        self._capture.look_at_everything = True
+        if not self._is_first:
+            self._enqueue({"t": "changed"}, [])
+
     async def do_debug_request(self, msg: Any) -> Any:
         reply = await super().do_debug_request(msg)
+        around_stops(self._lease.paused(runs_code=True))
         if not self._is_first:  # a replica takes changes only from a process that has run a cell
             self._enqueue({"t": "changed"}, [])
         return reply
 
     @contextmanager
     def _gpus(self, request: str | None, sources: list[str]) -> Iterator[list[str]]:
-        """The GPUs of a cell, with what the session keeps on them. Between cells it is in host memory. The list that the cell gets is for
-        the message of its error."""
+        """The GPUs of a cell. The list that the cell gets is for the message of its error."""
         errors: list[str] = []
         self._sources = sources
-        with devices.lent(self.get_parent().get("metadata")) as lent:
-            self._devices = len(lent)
-            self._watch.before(lent)
+        try:
+            self._devices = self._lease.begin_cell(request, self.get_parent().get("metadata"), sources[0])
+            self._shield.arm()
+            self._watch.before()
             if self._apply.waiting and self._may_use_gpus():
                 self._take_up()
-            # Of a cell with GPUs only what runs unasked finds the tensors in host memory, as they are before its own code begins.
-            if self._offload.trusts() and self._may_reach_tensors([""] if lent else sources):
-                self._offload.suspect()
-            try:
-                yield errors
-            finally:
-                self._devices = 0
-                self._shield.disarm()
-                if lent or any(errors) or not self._capture.is_plain():
-                    self._watch.after(lent, "".join(errors), self._may_use_gpus)
-                if lent:
-                    self._watch.end_if_faulted()
-                    self._give_back(request)
+            yield errors
+        finally:
+            self._shield.disarm()
+            lent, self._devices = devices.gpus(), 0
+            if lent or any(errors) or not self._capture.is_plain():
+                self._watch.after(lent, "".join(errors), self._may_use_gpus)
+            self._lease.end_request()
+
+    def _bring_tensors(self, nodes: Any) -> None:
+        """The statements are about to run. A command's process has no use for the session's tensors, and needs the room."""
+        lease = self._lease
+        if self._devices and not (VISIBLE.is_on and lease.gap() is None and chores.are_commands(nodes)):
+            lease.need()
+        elif not self._devices and lease.residents.has_arrivals() and self._may_use_gpus():
+            lease.residents.free_arrivals()
+        else:
+            lease.arrived()
 
     def _why_gpus(self, code: str) -> str | None:
         """Why a piece of code may touch a GPU; None when it provably does not. On any thread."""
@@ -396,23 +424,6 @@ class Kernel(TurnKernel):
         """Loads the parts of the session that have waited for a cell that may use a GPU. An interrupt takes effect afterwards."""
         with self._shield.held(), self._capture_lock:
             self._apply.take_up()
-        self._offload.suspect()
-
-    def _may_reach_tensors(self, sources: list[str]) -> bool:
-        """Whether this code, or anything beside it, may change tensors of a GPU that are in host memory."""
-        return self._running > 1 or self._capture.watched() or any(self._capture.gpu(source) is not None for source in sources)
-
-    def _give_back(self, request: str | None) -> None:
-        start = time.perf_counter()
-        is_watched = self._capture.watched()
-        stays, lent = self._offload.give_back(), shown()
-        left = [{"index": lent[it.position].index, "bytes": it.bytes, "why": it.why} for it in stays if it.position < len(lent)]
-        if is_watched:
-            self._offload.suspect()  # a thread of the notebook that goes on finds the tensors in host memory
-        kept = [{"index": index, "bytes": size} for index, size in sorted(self._offload.kept().items())]
-        took = int((time.perf_counter() - start) * 1e6)
-        if self._side is not None and request is not None:
-            self._side.send({"t": "released", "msg_id": request, "took_us": took, "left": left, "kept": kept})
 
     def _error_reply(self, error: BaseException) -> dict[str, Any]:
         """ipykernel sends no reply at all when an exception leaves it here; a client would wait for ever."""
@@ -496,7 +507,7 @@ class Kernel(TurnKernel):
         if header["t"] == "back":
             self._release.come_back(header)
             return
-        if header["t"] in ("filed", "answer"):
+        if header["t"] in ("filed", "answer", "gpu_lent"):
             self._calls.answered(header, bodies)
             return
         if header["t"] == "scrub" and (header.get("id") or 0) & OF_READER:
@@ -555,6 +566,7 @@ class Kernel(TurnKernel):
         except (KeyError, TypeError, ValueError, OSError) as error:
             self._side.die(EXIT_PROTOCOL, f"NB0903: a begin frame that cannot be followed: {type(error).__name__}: {error}")
         VISIBLE.watch()
+        self._lease.install_gate()
         self._state.moved()
         if self._audit is not None:
             self._audit.begin(header["env"], header["cwd"])
@@ -571,7 +583,8 @@ class Kernel(TurnKernel):
         except (KeyError, TypeError, ValueError) as error:
             self._side.die(EXIT_PROTOCOL, f"NB0903: an apply frame that cannot be read: {type(error).__name__}: {error}")
             return
-        self._offload.suspect()
+        if self._capture.watched():
+            self._lease.arrived()
         self._release.tidy()
         took = int((time.perf_counter() - start) * 1e6)
         self._side.send({"t": "applied", "id": header.get("id"), "failed": failed, "took_us": took})

@@ -42,6 +42,8 @@ class Visible:
         self.askers: set[str] = set()
         # It is called before the notebook's text changes.
         self.before_change: Callable[[], None] = lambda: None
+        # It is called before a library asks, with None, and before a child process starts, with its command. It may get a lease.
+        self.before_use: Callable[[Any], None] = lambda _: None
         self._lent: tuple[str, ...] = ()
         self._refusing: int | None = None
 
@@ -109,6 +111,7 @@ class Visible:
             frame = frame.f_back
         if self._refusing == threading.get_ident():
             raise Postponed
+        self.before_use(None)
         self.was_asked |= not self._lent and not self.wants_none()
 
 
@@ -148,6 +151,7 @@ def _watch_children(visible: Visible) -> None:
 
     @functools.wraps(start)
     def watched(self: Any, args: Any, executable: Any, preexec: Any, close: Any, passed: Any, cwd: Any, env: Any, *rest: Any) -> None:
+        visible.before_use(args)
         if env is not None:
             env = {os.fsdecode(name): value for name, value in env.items()}
             env[NAME] = visible.translated(os.fsdecode(env[NAME]) if NAME in env else None)

@@ -36,6 +36,12 @@ class Interrupted(Exception):
     """Chunks are not to be sent any more; what was sent stays."""
 
 
+class Hashed:
+    """Memory that keeps the fingerprint and the name of each chunk, by number. Its owner removes those of the chunks that it writes."""
+
+    hashes: dict[int, tuple[bytes, str]]
+
+
 class Chunks:
     """The chunks that the replica has because groups of the manifest refer to them.
 
@@ -62,11 +68,16 @@ class Chunks:
         """Name a buffer's chunks, and send those that are not known."""
         view = as_bytes_view(data)
         parts = [view[at : at + CHUNK] for at in range(0, len(view), CHUNK)]
-        threads = 0 if self.copies or len(parts) < MANY else _spare_cores()
-        names = self._put_in_parallel(parts, threads) if threads else [self._put(part) for part in parts]
-        return {"size": len(view), "chunks": names}
+        owner: Any = view.obj
+        hashes = owner.hashes if issubclass(type(owner), Hashed) else {}
+        for number, hashed in hashes.items():
+            self._put(parts[number], hashed)
+        new = {number: part for number, part in enumerate(parts) if number not in hashes}
+        threads = 0 if self.copies or len(new) < MANY else _spare_cores()
+        hashes.update(zip(new, self._put_in_parallel(list(new.values()), threads) if threads else map(self._put, new.values())))
+        return {"size": len(view), "chunks": [hashes[number][1] for number in range(len(parts))]}
 
-    def _put_in_parallel(self, parts: list[memoryview], threads: int) -> list[str]:
+    def _put_in_parallel(self, parts: list[memoryview], threads: int) -> list[tuple[bytes, str]]:
         """Later chunks are hashed while this thread sends an earlier one. The threads end with the call."""
         pool = ThreadPoolExecutor(threads, "nbos-hash")
         try:
@@ -75,7 +86,7 @@ class Chunks:
             with suppress(RuntimeError):
                 for part in parts:
                     hashes.append(pool.submit(self._hash, part))
-            return [self._put(part, hashed) for part, hashed in zip_longest(parts, hashes)]
+            return [self._put(part, None if hashed is None else hashed.result()) for part, hashed in zip_longest(parts, hashes)]
         finally:
             pool.shutdown(cancel_futures=True)
 
@@ -85,20 +96,20 @@ class Chunks:
         fast = xxh3_128_digest(view) + len(view).to_bytes(4, "little")
         return fast, self._names.get(fast) or blake3(view).hexdigest()
 
-    def _put(self, view: memoryview, hashed: Future[tuple[bytes, str]] | None = None) -> str:
+    def _put(self, view: memoryview, hashed: tuple[bytes, str] | None = None) -> tuple[bytes, str]:
         self.check()
-        if self.copies:
+        if self.copies and hashed is None:
             view = memoryview(bytes(view))
-        fast, name = self._hash(view) if hashed is None else hashed.result()
+        fast, name = hashed or self._hash(view)
         if fast in self._names:
-            return name
+            return fast, name
         if name not in self._references and name not in self._sent:
             self.check()
             self.send(name, view)
         self._sent.add(name)
         self._names[fast] = name
         self._fast[name] = fast
-        return name
+        return fast, name
 
     def hold(self, groups: Iterable[dict[str, Any]], deleted: Iterable[str]) -> None:
         """A delta was sent or an apply received: from here on the manifest is this."""

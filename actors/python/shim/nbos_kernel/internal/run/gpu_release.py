@@ -9,10 +9,10 @@ from typing import Any
 
 from nbos_kernel.gpu import aside
 from nbos_kernel.gpu.driver import DRIVER
-from nbos_kernel.gpu.offload import Offload
 from nbos_kernel.graph.background import SUBSHELLS
 from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.scrub import Scrub
+from nbos_kernel.internal.run.gpu_lease import GpuLease
 from nbos_kernel.wire.side import Side
 
 # Seconds that are waited for a pass over the session to give way.
@@ -20,11 +20,9 @@ _GIVES_WAY_WITHIN = 2.0
 
 
 class GpuRelease:
-    def __init__(self, offload: Offload, capture: Capture, capture_lock: threading.Lock, scrub: Scrub) -> None:
-        self._offload, self._capture, self._capture_lock, self._scrub = offload, capture, capture_lock, scrub
-        # Cleared while the driver keeps all that this process has on GPUs in host memory. Whatever calls CUDA waits then.
-        self.on_gpus = threading.Event()
-        self.on_gpus.set()
+    def __init__(self, lease: GpuLease, capture: Capture, capture_lock: threading.Lock, scrub: Scrub) -> None:
+        self._offload, self._capture, self._capture_lock, self._scrub = lease.offload, capture, capture_lock, scrub
+        self.on_gpus = lease.on_gpus
 
     def vacate(self, side: Side, header: dict[str, Any]) -> None:
         """Another session needs these GPUs. On the reader thread: a cell without GPUs may run for hours."""

@@ -1,0 +1,85 @@
+"""Tensors of a GPU that have come from another process or from an earlier version. They lie in host memory until the first lease.
+
+The tensor objects stay. Each is put over the device's storage with the layout that it had, and the host's memory becomes the twin.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from contextlib import suppress
+from typing import Any
+
+from nbos_kernel.internal.gpu.census import instances, storage_of, with_parts
+from nbos_kernel.internal.gpu.twins import TWINS, plainly
+from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
+
+
+def find() -> list[list[Any]]:
+    """For each such storage all tensors that lie in it."""
+    found: dict[int, list[Any]] = {}
+    with plainly():
+        for tensor, _ in with_parts(instances(sys.modules["torch"].Tensor)):
+            if (storage := storage_of(tensor)) is not None and HOMES.of(storage) is not None and not is_wrapper(tensor):
+                found.setdefault(storage._cdata, []).append(tensor)
+    return list(found.values())
+
+
+def move_to(devices: int) -> None:
+    """Those of further devices stay. After an error or an interrupt, the tensors of a storage are all here or all there."""
+    if all(position >= devices for position in HOMES):
+        return
+    torch, moves = sys.modules["torch"], []
+    with plainly():
+        usual = _other_holders([torch.empty(1, device="cpu")])
+        for sharing in find():
+            is_alone = _other_holders(sharing) == usual
+            host = sharing[0].untyped_storage()
+            position = HOMES.of(host)
+            if position is None or position >= devices:
+                continue
+            if not host.resizable():  # `Tensor.numpy` makes it so for ever
+                sharing = _without_bases_of_arrays(sharing)
+            device = torch.empty(host.nbytes(), dtype=torch.uint8, device=f"cuda:{position}").untyped_storage()
+            # Memory that an array or a history has too is left to them, with its values.
+            TWINS.add(device, host if is_alone and host.resizable() and not host.is_shared() else host.clone())
+            moves.append((sharing, host, device))
+        TWINS.restore()
+        for sharing, host, device in moves:
+            _move(sharing, device)
+            HOMES.forget(host)
+
+
+def _other_holders(sharing: list[Any]) -> tuple[int, int]:
+    """How many refer to the memory of these tensors besides them, in C++ and in Python. The versions of both add their own."""
+    storage = sharing[0].untyped_storage()
+    return sys.modules["torch"]._C._storage_Use_Count(storage._cdata) - len(sharing), sys.getrefcount(storage)
+
+
+def _without_bases_of_arrays(sharing: list[Any]) -> list[Any]:
+    """`Tensor.numpy` makes a tensor that only the array refers to, whose memory it keeps alive. It must stay where it is. The collector
+    does not know arrays, so it is a tensor that nothing refers to as far as it knows."""
+    known = {id(it) for holder in gc.get_referrers(*sharing) if holder is not sharing for it in gc.get_referents(holder)}
+    with suppress(RuntimeError):  # see _is_spoiled in kinds/torch.py
+        known |= {id(part) for it in sharing for part in (it._base, it.grad if it.is_leaf else None)}
+    return [it for it in sharing if id(it) in known or it.requires_grad or it.__class__ is not sys.modules["torch"].Tensor]
+
+
+def _move(sharing: list[Any], storage: Any) -> None:
+    before = sharing and sharing[0].untyped_storage()
+    try:
+        for tensor in sharing:
+            _put(tensor, storage)
+    except BaseException:
+        for tensor in sharing:
+            _put(tensor, before)
+        raise
+
+
+def _put(tensor: Any, storage: Any) -> None:
+    from nbos_kernel.kinds import torch_memory  # a file that is loaded only where torch is
+
+    marks = (tensor.is_conj(), tensor.is_neg(), tensor.is_inference())
+    made = torch_memory.over_storage(storage, tensor.dtype, tensor.storage_offset(), tensor.size(), tensor.stride(), marks)
+    with sys.modules["torch"].inference_mode(marks[2]):
+        tensor.data = made

@@ -1,0 +1,37 @@
+"""Calls a function as soon as a package has been imported, before the importing code goes on.
+
+There is no finder of its own for this, because stored sessions know the entries of ``sys.meta_path`` by their numbers.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable
+from importlib.machinery import PathFinder
+from typing import Any
+
+
+def after_import(name: str, then: Callable[[Any], None]) -> None:
+    if name in sys.modules:
+        then(sys.modules[name])
+        return
+    finder: Any = PathFinder
+    find = finder.find_spec.__func__
+
+    @functools.wraps(find)
+    def find_spec(cls: Any, fullname: str, path: Any = None, target: Any = None) -> Any:
+        spec = find(cls, fullname, path, target)
+        loader: Any = getattr(spec, "loader", None)
+        # A loader with the module's name is made for this one import.
+        if getattr(loader, "name", None) == name and name not in sys.modules:
+
+            def execute(module: Any) -> None:
+                del loader.exec_module
+                loader.exec_module(module)
+                then(module)
+
+            loader.exec_module = execute
+        return spec
+
+    finder.find_spec = classmethod(find_spec)
