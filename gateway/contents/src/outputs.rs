@@ -9,8 +9,9 @@ use std::io::{self, Write};
 use futures_util::future::BoxFuture;
 use nbos_notebook::Outputs;
 use nbos_protocol::ShownCell;
+use nbos_protocol::internal::OUTPUT_GAP;
 use nbos_web::Error;
-use serde_json::{Value, json};
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::checkpoints::Sidecar;
@@ -168,11 +169,14 @@ fn one(cell: &ShownCell) -> CellOutputs {
         if msg_type == "execute_input" {
             shown.code = content["code"].as_str().map(str::to_owned);
         }
-        shown.outputs.apply(&msg_type, &content);
+        match content["text"].as_str().filter(|_| message.metadata == OUTPUT_GAP) {
+            Some(notice) => shown.outputs.apply_gap(notice),
+            None => shown.outputs.apply(&msg_type, &content),
+        }
     }
     if !cell.is_whole {
         let text = "[NB0515] output lost: the kernel keeps no more of what this cell has shown\n";
-        shown.outputs.apply("stream", &json!({"name": "stderr", "text": text}));
+        shown.outputs.apply_gap(text);
     }
     let reply: Value = cell.reply.as_ref().map_or(Value::Null, |reply| read(&reply.content));
     // A cell that has not run has the number 0.
@@ -184,6 +188,7 @@ fn one(cell: &ShownCell) -> CellOutputs {
 mod tests {
     use bytes::Bytes;
     use nbos_protocol::JupyterMessage;
+    use serde_json::json;
 
     use super::*;
 

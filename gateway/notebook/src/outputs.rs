@@ -1,6 +1,7 @@
 //! Collects what a cell shows, as a notebook stores it (nbformat 4.5).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde_json::{Map, Value, json};
 
@@ -24,6 +25,8 @@ pub struct Outputs {
     /// `clear_output(wait=True)` was seen: the next output clears.
     clear_on_next: bool,
     updates: Vec<DisplayUpdate>,
+    /// The first notice of lost outputs: its position in `list`, and its bytes in the text there.
+    pub(crate) gap: Option<(usize, Range<usize>)>,
 }
 
 impl Outputs {
@@ -48,6 +51,15 @@ impl Outputs {
             "clear_output" => self.clear(),
             _ => {}
         }
+    }
+
+    /// Takes the notice that stands in the place of outputs which are lost.
+    #[doc(hidden)]
+    pub fn apply_gap(&mut self, notice: &str) {
+        self.stream("stderr", notice);
+        let index = self.list.len() - 1;
+        let end = text(&self.list[index], "text").len();
+        self.gap.get_or_insert_with(|| (index, end - notice.len()..end));
     }
 
     /// nbformat outputs in the order they were shown.
@@ -121,6 +133,7 @@ impl Outputs {
     fn clear(&mut self) {
         self.list.clear();
         self.displays.clear();
+        self.gap = None;
         self.clear_on_next = false;
     }
 }

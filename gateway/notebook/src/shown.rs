@@ -1,5 +1,7 @@
 //! What a cell has shown, put into its notebook.
 
+use std::ops::Range;
+
 use serde_json::{Value, json};
 
 use super::file_form::{joined, tidy_output};
@@ -43,9 +45,11 @@ pub fn show_by_source(
 }
 
 fn fill(cell: &mut Value, execution_count: Option<u64>, outputs: &Outputs) -> bool {
-    let mut outputs = outputs.list().to_vec();
+    let (gap, mut outputs) = (outputs.gap.clone(), outputs.list().to_vec());
     outputs.iter_mut().for_each(tidy_output);
-    if execution_count.is_some_and(|count| cell["execution_count"] == count) && is_part(&outputs, &cell["outputs"]) {
+    if execution_count.is_some_and(|count| cell["execution_count"] == count)
+        && gap.is_some_and(|gap| is_part(&outputs, gap, &cell["outputs"]))
+    {
         return false;
     }
     let (outputs, execution_count) = (Value::Array(outputs), json!(execution_count));
@@ -58,24 +62,44 @@ fn fill(cell: &mut Value, execution_count: Option<u64>, outputs: &Outputs) -> bo
 }
 
 /// Whether outputs with a gap begin and end as those in the file do. The file got them when the kernel still had the middle.
-fn is_part(outputs: &[Value], saved: &Value) -> bool {
+fn is_part(outputs: &[Value], (index, notice): (usize, Range<usize>), saved: &Value) -> bool {
     let text = |output: &Value| joined(&output["text"]).unwrap_or_else(|| output.to_string());
     let part: String = outputs.iter().map(text).collect();
-    let Some((head, rest)) = part.split_once("\n[NB0515] output lost") else {
+    let before: usize = outputs[..index].iter().map(|output| text(output).len()).sum();
+    let Some((head, tail)) = part.get(..before + notice.start).zip(part.get(before + notice.end..)) else {
         return false;
     };
     let saved: String = saved.as_array().into_iter().flatten().map(text).collect();
     // The gap may cut a line that a progress bar writes again and again.
     let head = head.rsplit_once('\n').map_or("", |(lines, _)| lines);
-    saved.len() > part.len()
-        && saved.starts_with(head)
-        && rest.split_once('\n').is_some_and(|(_, tail)| saved.ends_with(tail))
+    saved.len() > part.len() && saved.starts_with(head) && saved.ends_with(tail)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::in_file_form;
+
+    #[test]
+    fn outputs_with_a_gap_leave_whole_ones_alone_whatever_a_cell_prints() {
+        let notice = "\n[NB0515] output lost\n";
+        let replaces = |middle: &dyn Fn(&mut Outputs), end: &str| {
+            let whole = format!("first\n{}last\n", "middle\n".repeat(9));
+            let mut outputs = Outputs::default();
+            outputs.apply("stream", &json!({"name": "stdout", "text": "first\nmid"}));
+            middle(&mut outputs);
+            outputs.apply("stream", &json!({"name": "stderr", "text": end}));
+            fill(
+                &mut json!({"execution_count": 3, "outputs": [{"text": whole}]}),
+                Some(3),
+                &outputs,
+            )
+        };
+        assert!(!replaces(&|outputs| outputs.apply_gap(notice), "last\n"));
+        assert!(replaces(&|outputs| outputs.apply_gap(notice), "other\n"));
+        let printed = json!({"name": "stderr", "text": notice});
+        assert!(replaces(&|outputs| outputs.apply("stream", &printed), "last\n"));
+    }
 
     #[test]
     fn outputs_find_their_cell_and_no_other() {

@@ -277,8 +277,8 @@ impl Core {
                 self.taken_in_vain(&host);
                 self.refused_by(now, host);
             }
-            Answer::Reply(KernelReply::Refused(refusal)) => {
-                self.standby_says(now, &refusal, actions);
+            Answer::Reply(reply @ (KernelReply::Refused(_) | KernelReply::CellEnding(_))) => {
+                self.standby_says(now, &reply, actions);
                 // It takes over for what it has taken. Only what it took a while ago may have been dropped meanwhile.
                 self.pending.requeue(|by, at| *by == host && now >= at + LOST_AFTER);
                 self.refused_by(now, host);

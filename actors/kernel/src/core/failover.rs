@@ -4,7 +4,7 @@
 //! the lease's grace period to come back. The user can end that wait, but not the lease.
 
 use nbos_mesh::Timing;
-use nbos_protocol::internal::{CodedError, ErrorCode, KernelRequest};
+use nbos_protocol::internal::{ErrorCode, KernelReply, KernelRequest};
 
 use super::role::Acting;
 use super::turn::Cell;
@@ -113,7 +113,7 @@ impl FailoverTimer {
     }
 
     /// The notice that gateways give the user while a cell that has run for a while is waited for.
-    pub(super) fn notice(&self, facts: Facts<'_>, restarts: &Restarts) -> Option<CodedError> {
+    pub(super) fn notice(&self, facts: Facts<'_>, restarts: &Restarts) -> Option<KernelReply> {
         let state = facts.log.state();
         let (_, granted) = state.permit().filter(|(id, _)| id.number > 0 && !self.is_gone)?;
         let left = self
@@ -124,16 +124,18 @@ impl FailoverTimer {
             .members
             .executor_host(state)
             .map_or("a former host", |host| host.as_str());
-        let text = if self.is_cancelled(facts.turn, restarts) {
-            format!("the cell ends in {left} s, when it is certain that {host} has stopped it")
+        let code = ErrorCode::HostSilent;
+        let reply = if self.is_cancelled(facts.turn, restarts) {
+            let text = format!("the cell ends in {left} s, when it is certain that {host} has stopped it");
+            KernelReply::CellEnding(code.error(text))
         } else {
-            format!(
+            KernelReply::Refused(code.error(format!(
                 "{host} runs this cell and does not answer. nbos waits {left} s more, and the cell goes on if {host} comes back. \
                  Interrupt ends the wait and the cell"
-            )
+            )))
         };
         // Without a majority the wait has no end of its own.
-        (left > 0 && facts.members.quorum_is_up()).then(|| ErrorCode::HostSilent.error(text))
+        (left > 0 && facts.members.quorum_is_up()).then_some(reply)
     }
 
     fn waits_until(&self, granted: Granted, turn: &Turn, restarts: &Restarts) -> Micros {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use nbos_protocol::internal::OUTPUT_GAP;
 use nbos_protocol::{CellSeq, JupyterMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -11,9 +12,6 @@ const KEPT_BYTES: usize = 4 << 20;
 
 /// Cells whose `msg_id` is remembered: beyond this a request from the distant past would be run as new.
 const REMEMBERED_IDS: usize = 4_096;
-
-/// The metadata of the notice that stands in the place of outputs which are not kept.
-const GAP: &str = r#"{"nbos":{"gap":true}}"#;
 
 /// An iopub message of a cell and its number, from 1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +38,7 @@ impl NumberedOutput {
         header.insert("msg_type".to_owned(), json!("stream"));
         let content = json!({"name": "stderr", "text": text});
         let mut message = JupyterMessage::build(&Value::Object(header), first.parent_header.clone(), &content);
-        message.metadata = GAP.into();
+        message.metadata = OUTPUT_GAP.into();
         Self {
             number: Self::CONDENSED,
             message,
@@ -48,7 +46,7 @@ impl NumberedOutput {
     }
 
     pub(crate) fn is_gap(message: &JupyterMessage) -> bool {
-        message.metadata == GAP
+        message.metadata == OUTPUT_GAP
     }
 
     /// When it was shown, as Jupyter writes times.

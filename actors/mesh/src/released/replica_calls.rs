@@ -58,10 +58,11 @@ impl ReplyFormat {
         Self {
             encode: |reply| {
                 let too_new = || ErrorCode::LevelTooLow.error("the reply needs a higher level than its request");
-                let old = Old::try_from(reply).or_else(|_| Old::try_from(KernelReply::Refused(too_new())));
+                let old = Old::try_from(reply.for_released_format())
+                    .or_else(|_| Old::try_from(KernelReply::Refused(too_new())));
                 old.map(|old| to_bytes(&old)).unwrap_or_default()
             },
-            decode: |bytes| decode::<Old>(bytes).map(Old::into),
+            decode: |bytes| decode::<Old>(bytes).map(KernelReply::of_released_format),
         }
     }
 }

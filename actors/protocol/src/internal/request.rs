@@ -126,6 +126,8 @@ pub enum KernelReply {
     /// The kernel's log has its first state.
     Seeded,
     Gaps(Gaps),
+    /// `Subscribe`: as `Refused` while a silent executor is waited for, but the user has given up its cell.
+    CellEnding(CodedError),
 }
 
 /// The name of one search for a cell's GPUs. Later ones are greater, those of later executors too.

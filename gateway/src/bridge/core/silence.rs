@@ -2,7 +2,7 @@
 
 use nbos_mesh::NodeName;
 use nbos_protocol::Epoch;
-use nbos_protocol::internal::{CodedError, ErrorCode};
+use nbos_protocol::internal::{ErrorCode, KernelReply};
 
 use super::Core;
 use crate::bridge::event::{Action, Millis, Notice};
@@ -14,26 +14,31 @@ const TELL_AFTER: Millis = 1_500;
 pub(super) struct Silence {
     /// When a standby first said that it waits for the executor, and the executor's epoch.
     since: Option<(Millis, Epoch)>,
-    /// The last line that clients got, without its numbers: the seconds in it count down.
-    told: Option<String>,
+    /// The wait of which clients have read last. Each is told once, although its seconds count down.
+    told: Option<Wait>,
     /// When most hosts of the kernel were last seen up.
     quorum_at: Millis,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wait {
+    ForExecutor,
+    ForEndOfCell,
+}
+
 impl Core {
     /// A standby has refused a subscription. It may be waiting for the silent host of the running cell, and that wait has an end.
-    pub(super) fn standby_says(&mut self, now: Millis, refusal: &CodedError, actions: &mut Vec<Action>) {
-        let (code, text) = (refusal.code, &refusal.message);
-        if code != ErrorCode::HostSilent {
-            return;
-        }
+    pub(super) fn standby_says(&mut self, now: Millis, reply: &KernelReply, actions: &mut Vec<Action>) {
+        let (wait, notice) = match reply {
+            KernelReply::Refused(notice) if notice.code == ErrorCode::HostSilent => (Wait::ForExecutor, notice),
+            KernelReply::CellEnding(notice) => (Wait::ForEndOfCell, notice),
+            _ => return,
+        };
         self.pending.excuse_all(now);
         let epoch = self.stream.newest_epoch();
         let (since, _) = *self.silence.since.get_or_insert((now, epoch));
-        let words = Some(text.replace(|letter: char| letter.is_ascii_digit(), ""));
-        if now >= since + TELL_AFTER && self.silence.told != words {
-            self.silence.told = words;
-            self.tell(&format!("[{code}] {text}\n"), actions);
+        if now >= since + TELL_AFTER && self.silence.told.replace(wait) != Some(wait) {
+            self.tell(&format!("[{}] {}\n", notice.code, notice.message), actions);
         }
     }
 

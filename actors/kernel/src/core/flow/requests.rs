@@ -99,8 +99,8 @@ impl Core {
                     let refusal = self
                         .failover
                         .notice(facts!(self), &self.restarts)
-                        .unwrap_or_else(|| ErrorCode::NoExecutorYet.error(why));
-                    self.step.answer(ticket, KernelReply::Refused(refusal));
+                        .unwrap_or_else(|| KernelReply::Refused(ErrorCode::NoExecutorYet.error(why)));
+                    self.step.answer(ticket, refusal);
                 }
             },
             KernelRequest::Cells { since } => match self.acting() {

@@ -1,7 +1,7 @@
 //! Conversions between the released messages of replicas and the working ones.
 
 use super::{ElectionId, GpuReservation, Relocate, ReplicaReply, ReplicaRequest, SessionReply, SessionRequest};
-use crate::internal::{GpuRequest, GpuRequestId, KernelReply, KernelRequest, RelocationRequest};
+use crate::internal::{ErrorCode, GpuRequest, GpuRequestId, KernelReply, KernelRequest, RelocationRequest};
 use crate::{GpuKind, GpuWish};
 
 /// Converts the variants that both enums have. `TryFrom` gives back a message that the old enum cannot say.
@@ -110,5 +110,26 @@ impl From<RelocationRequest> for (Relocate, Option<String>) {
             waited_us: new.waited_us,
         };
         (old, new.wish.kind.model)
+    }
+}
+
+/// A released reply tells [`KernelReply::CellEnding`] from other refusals by these words alone.
+const CELL_ENDING: &str = "the cell ends in ";
+
+impl KernelReply {
+    pub fn for_released_format(self) -> Self {
+        match self {
+            Self::CellEnding(notice) => Self::Refused(notice),
+            other => other,
+        }
+    }
+
+    pub fn of_released_format(old: impl Into<Self>) -> Self {
+        match old.into() {
+            Self::Refused(it) if it.code == ErrorCode::HostSilent && it.message.starts_with(CELL_ENDING) => {
+                Self::CellEnding(it)
+            }
+            other => other,
+        }
     }
 }

@@ -1,0 +1,10 @@
+//! Facts that travel in the text fields of released types.
+
+/// The metadata of the notice that stands in the place of outputs which are not kept.
+pub const OUTPUT_GAP: &str = r#"{"nbos":{"gap":true}}"#;
+
+/// The `kind` of the item in a kernel's `work` that names the work which holds or awaits GPUs.
+pub const LEASE_ITEM: &str = "lease";
+
+/// The `kind` of the item in a kernel's `work` that says that the running cell waits for input.
+pub const PROMPT_ITEM: &str = "prompt";
