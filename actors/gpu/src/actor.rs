@@ -9,7 +9,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, MessagingErr, RpcReplyPort};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::ledger::{Action, Bounds, Event, GpuLedger, Installed, Ticket, Wanted, Why};
+use crate::ledger::{Action, Bounds, Event, GpuLedger, Installed, Standing, Ticket, Wanted, Why};
 use crate::message::LedgerView;
 use crate::{Health, Lease, Refusal, message};
 
@@ -99,10 +99,19 @@ impl Actor for LedgerActor {
         state.notice_standstill();
         state.withdraw_gone(&myself);
         match message {
-            message::Ledger::Lease { request, among, reply } => {
+            message::Ledger::Lease {
+                request,
+                among,
+                standing,
+                reply,
+            } => {
                 let ticket = state.owe(Port::Lease(reply));
                 state.step(&myself, Event::Request { ticket, request, among });
+                if standing == Standing::Occupant {
+                    state.step(&myself, Event::Occupies { ticket });
+                }
             }
+            message::Ledger::Risks { holder, loss } => state.step(&myself, Event::Risks { holder, loss }),
             message::Ledger::Renew { lease, reply } => {
                 let ticket = state.owe(Port::Renew(reply));
                 state.step(&myself, Event::Renew { ticket, lease });

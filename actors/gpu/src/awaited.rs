@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ractor::{ActorRef, concurrency};
 
+use crate::ledger::Standing;
 use crate::message::Ledger;
 use crate::{Error, Lease, LeaseRequest, Refusal};
 
@@ -20,11 +21,17 @@ impl Awaited {
         ledger: ActorRef<Ledger>,
         request: LeaseRequest,
         among: Option<BTreeSet<u32>>,
+        standing: Standing,
     ) -> Result<Self, Error> {
         let (reply, answer) = concurrency::oneshot();
         let reply = reply.into();
         ledger
-            .cast(Ledger::Lease { request, among, reply })
+            .cast(Ledger::Lease {
+                request,
+                among,
+                standing,
+                reply,
+            })
             .map_err(|_| Error::Silent)?;
         Ok(Self { answer, ledger })
     }

@@ -1,5 +1,7 @@
 //! How others use the host's GPUs.
 
+mod sessions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -15,10 +17,9 @@ use tokio::sync::watch;
 
 use crate::activity::Activity;
 use crate::actor::{Arguments, LEDGER, LedgerActor, device_name};
-use crate::awaited::Awaited;
 use crate::device::{self, DeviceActor};
 use crate::hardware::{GpuDevice, Reading};
-use crate::ledger::{Bounds, Installed, Wanted};
+use crate::ledger::{Bounds, Installed, Standing, Wanted};
 use crate::{
     Device, Error, Fault, GpuInfo, GpuOptions, Lease, LeaseId, LeaseInfo, LeaseRequest, Line, Options, Place, Release,
     message, nvml, process, simulated,
@@ -35,6 +36,8 @@ const LOOK_DEADLINE: Duration = Duration::from_millis(300);
 pub struct Gpus {
     supervisor: SupervisorHandle,
     hardware: Arc<[Arc<dyn GpuDevice>]>,
+    /// Those of `hardware` that NVML has found.
+    cards: Arc<[Arc<nvml::Gpu>]>,
     activity: Arc<BTreeMap<u32, Arc<Mutex<Activity>>>>,
     release: Release,
     /// Bytes that a session's process may keep on a device for as long as it lives.
@@ -101,7 +104,10 @@ impl Gpus {
         let gpus = Self::lend(devices, release, options, supervisor).await?;
         let siblings = supervisor.clone();
         nvml::watch(&real, move |index| check(&siblings, index));
-        Ok(gpus)
+        Ok(Self {
+            cards: real.into(),
+            ..gpus
+        })
     }
 
     /// As [`Self::start`], with devices of one's own. Each needs an index of its own.
@@ -152,6 +158,7 @@ impl Gpus {
         Ok(Self {
             supervisor: supervisor.clone(),
             hardware: hardware.into(),
+            cards: Arc::default(),
             activity: Arc::new(activity),
             release,
             context: options.context,
@@ -170,8 +177,7 @@ impl Gpus {
     /// # Errors
     /// [`Error::Refused`] with the reason, [`Error::Silent`].
     pub async fn lease_among(&self, request: LeaseRequest, among: Option<BTreeSet<u32>>) -> Result<Lease, Error> {
-        let within = request.within.saturating_add(ASK_DEADLINE);
-        Awaited::ask(self.child(LEDGER)?, request, among)?.wait(within).await
+        self.lease_as(Standing::Outside, request, among).await
     }
 
     /// The devices of a kind, by index.
@@ -225,10 +231,10 @@ impl Gpus {
     /// Returns when others need one of these devices, which the holder had last.
     pub async fn wanted(&self, holder: &str, of: &BTreeSet<u32>) {
         let mut watch = self.wanted.subscribe();
-        let is_it = |(device, last): (&u32, &Option<String>)| {
-            of.contains(device) && last.as_deref().is_none_or(|last| last == holder)
-        };
-        let is_gone = watch.wait_for(|wanted| wanted.iter().any(is_it)).await.is_err();
+        let is_gone = watch
+            .wait_for(|wanted| sessions::asked_of(wanted, holder, of).next().is_some())
+            .await
+            .is_err();
         if is_gone {
             // The host's GPUs are gone, and nothing can need them.
             std::future::pending().await

@@ -6,7 +6,8 @@
 //! in one fair line, see [`line`].
 //!
 //! A holder may leave copies of its memory on a device that it gives back. The device is `kept` then: it is as good as free, but only its
-//! last holder gets it as it is. When another holder needs it, it is to be vacated first, and goes on to `clearing`.
+//! last holder gets it as it is. When another holder needs it, it is to be vacated first, and goes on to `clearing`. It is `kept`
+//! again when nobody waits for it any more. Only an [occupant](Standing::Occupant) gets a device that does not come clear.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -23,8 +24,10 @@ mod tests;
 
 pub(crate) use event::{Action, Event, HeldView, Ticket, View, Why};
 pub(crate) use line::Bounds;
+pub use line::Standing;
 use line::{Line, Waiting};
 pub(crate) use slot::Installed;
+pub use slot::Loss;
 use slot::{Slot, SlotState};
 
 /// How long a lease lives without a renewal. A dead holder keeps devices this long at most, which fits the 10 s a
@@ -79,6 +82,9 @@ impl GpuLedger {
                     health: Health::Healthy,
                     state: SlotState::Free,
                     vacated: Vacated::default(),
+                    loss: Loss::Nothing,
+                    unneeded_since: None,
+                    is_mixed: false,
                 },
             )
         });
@@ -126,10 +132,13 @@ impl GpuLedger {
                         request,
                         among,
                         until,
+                        standing: Standing::Outside,
                     },
                     &mut actions,
                 );
             }
+            Event::Occupies { ticket } => self.line.note_occupant(ticket),
+            Event::Risks { holder, loss } => self.note_loss(&holder, loss),
             Event::Withdraw { ticket } => drop(self.line.take_out(|it| it.ticket == ticket)),
             Event::Renew { ticket, lease } => actions.push(self.renew(now, ticket, lease)),
             Event::Release { ticket, lease, stays } => {
@@ -148,10 +157,14 @@ impl GpuLedger {
             Event::Health { device, health } => self.seen(now, device, health, &mut actions),
             Event::Tick => self.look_again(now, &mut actions),
         }
+        self.grant_to_occupants(now, &mut actions);
         self.grant(now, &mut actions);
         if self.refuse_late(now, &mut actions) {
             // A large request may have left the head of the line.
             self.grant(now, &mut actions);
+        }
+        for slot in self.slots.values_mut() {
+            slot.note_need(self.line.iter().any(|waiting| waiting.suits(slot)), now);
         }
         debug_assert_eq!(self.violation(), None);
         actions
@@ -215,7 +228,8 @@ impl GpuLedger {
     /// the holder.
     pub(crate) fn wanted(&self) -> Wanted {
         let clearing = |(&index, slot): (&u32, &Slot)| match &slot.state {
-            SlotState::Clearing { holder, .. } => Some((index, holder.clone())),
+            SlotState::Clearing { .. } if slot.unneeded_since.is_some() => None,
+            SlotState::Clearing { holder, .. } => Some((index, holder.clone().filter(|_| !slot.is_mixed))),
             SlotState::Free | SlotState::Leased(_) | SlotState::Kept { .. } => None,
         };
         self.slots.iter().filter_map(clearing).collect()
@@ -283,6 +297,19 @@ impl GpuLedger {
         }
         if let Err((ticket, refusal)) = self.line.join(waiting) {
             actions.push(Action::Refused(ticket, refusal));
+        }
+    }
+
+    fn note_loss(&mut self, of: &str, loss: Loss) {
+        for slot in self.slots.values_mut() {
+            if let SlotState::Kept { holder, .. }
+            | SlotState::Clearing {
+                holder: Some(holder), ..
+            } = &slot.state
+                && holder == of
+            {
+                slot.loss = loss;
+            }
         }
     }
 
@@ -400,7 +427,7 @@ impl GpuLedger {
                 let took = now.saturating_duration_since(since).as_millis();
                 slot.vacated.last_ms = Some(u64::try_from(took).unwrap_or(u64::MAX));
             }
-            slot.state = SlotState::Free;
+            (slot.state, slot.is_mixed) = (SlotState::Free, false);
         }
     }
 

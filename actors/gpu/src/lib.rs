@@ -43,3 +43,11 @@ pub use options::{Options, ReleaseOption};
 pub use process::has_children;
 pub use release::Release;
 pub use released::model;
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use nbos_isolation::internal::{Family, Pace};
+
+    pub use crate::ledger::{Loss, Standing};
+}

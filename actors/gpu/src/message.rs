@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ractor::RpcReplyPort;
 
 use crate::hardware::Reading;
-use crate::ledger::View;
+use crate::ledger::{Loss, Standing, View};
 use crate::{Error, Health, Lease, LeaseId, LeaseRequest, Line, Place, Refusal};
 
 /// To the ledger.
@@ -14,6 +14,7 @@ pub(crate) enum Ledger {
     Lease {
         request: LeaseRequest,
         among: Option<BTreeSet<u32>>,
+        standing: Standing,
         reply: RpcReplyPort<Result<Lease, Refusal>>,
     },
     Renew {
@@ -49,6 +50,10 @@ pub(crate) enum Ledger {
     /// From a holder: nothing of it is left on these devices.
     Vacated {
         devices: Vec<u32>,
+    },
+    Risks {
+        holder: String,
+        loss: Loss,
     },
     /// From its own timer.
     Tick,

@@ -2,7 +2,7 @@
 //! program also starts where it is absent.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use nvml_wrapper::Nvml;
@@ -39,6 +39,8 @@ pub(crate) struct Gpu {
     released: Mutex<Option<(LeaseId, Instant)>>,
     /// An Xid after which nothing but a reset helps; 0 for none. Stays for the life of the node.
     xid: AtomicU64,
+    /// The device had room for only one context at the last look.
+    is_exclusive: AtomicBool,
 }
 
 /// Where the library listed a device when the node started.
@@ -120,6 +122,15 @@ impl GpuDevice for Gpu {
 }
 
 impl Gpu {
+    /// Bytes that a process may keep there while the device is lent to others.
+    pub(crate) fn room_for_context(&self) -> u64 {
+        if self.is_exclusive.load(Ordering::Relaxed) {
+            0
+        } else {
+            self.residue.context
+        }
+    }
+
     /// The device as the library knows it now.
     fn find(&self) -> Result<nvml_wrapper::Device<'_>, NvmlError> {
         let board = self.find_board(&self.nvml)?;
@@ -162,7 +173,8 @@ impl Gpu {
         let own = used.filter(|_| !self.shares_memory);
         // In this mode a device has one context, so one that stays keeps the next holder out. An MPS server shares its context with all.
         let is_exclusive = mode == ComputeMode::ExclusiveProcess && !processes.iter().any(|it| is_mps_server(it.pid));
-        let context = if is_exclusive { 0 } else { self.residue.context };
+        self.is_exclusive.store(is_exclusive, Ordering::Relaxed);
+        let context = self.room_for_context();
         let residue = Residue {
             context,
             ..self.residue

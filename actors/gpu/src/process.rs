@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use nbos_isolation::internal::Family;
 use nix::unistd::{Pid, getpgid};
 
 use crate::GpuProcess;
@@ -13,7 +14,14 @@ const MOST_PARENTS: usize = 64;
 /// else those that neither this node nor the helper for isolation has started.
 pub(crate) fn strangers(on_device: &[GpuProcess], is_used: bool, context: u64) -> Vec<u32> {
     let uses = |it: &&GpuProcess| it.memory.is_none_or(|bytes| bytes > context);
-    let is_ours = |pid| is_below(pid, std::process::id()) || nbos_isolation::is_isolated(pid);
+    // A process that a shell has started with `&` has lost its parent, and still has the mark of its kernel.
+    let is_ours = |pid| {
+        [Family::kernel_of(pid), Some(pid)]
+            .into_iter()
+            .flatten()
+            .any(|it| is_below(it, std::process::id()))
+            || nbos_isolation::is_isolated(pid)
+    };
     let is_stranger = |it: &&GpuProcess| (!is_used && uses(it)) || !is_ours(it.pid);
     on_device.iter().filter(is_stranger).map(|it| it.pid).collect()
 }

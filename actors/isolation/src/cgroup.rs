@@ -54,9 +54,13 @@ pub fn user_of(pid: u32, host: &str) -> Option<String> {
 impl Cgroup {
     /// The cgroup that this process is in.
     pub fn own() -> io::Result<Self> {
+        Self::of("self")
+    }
+
+    pub(crate) fn of(process: impl std::fmt::Display) -> io::Result<Self> {
         let mounts = fs::read("/proc/self/mountinfo")?;
         Self::find(
-            &fs::read_to_string("/proc/self/cgroup")?,
+            &fs::read_to_string(format!("/proc/{process}/cgroup"))?,
             &String::from_utf8_lossy(&mounts),
         )
     }
@@ -230,7 +234,7 @@ impl Cgroup {
         }
     }
 
-    fn signal_each(&self, pids: &BTreeSet<u32>, signal: Signal) {
+    pub(crate) fn signal_each(&self, pids: &BTreeSet<u32>, signal: Signal) {
         // A number that is still listed after its process was held cannot have gone to a stranger in between.
         for some in Vec::from_iter(pids.iter().copied()).chunks(256) {
             let held: Vec<_> = some.iter().filter_map(|pid| Some((pid, hold(*pid).ok()?))).collect();

@@ -85,7 +85,7 @@ impl Helper {
     }
 
     /// Waits for the answer, because the helper serves connections in any order.
-    fn order(&self, request: &Request) -> std::io::Result<()> {
+    pub(crate) fn order(&self, request: &Request) -> std::io::Result<()> {
         let mut stream = std::os::unix::net::UnixStream::connect(&self.socket)?;
         stream.set_read_timeout(Some(SIGNAL_WITHIN))?;
         stream.write_all(&line(request)?)?;

@@ -6,6 +6,7 @@
 
 mod cgroup;
 mod client;
+mod family;
 pub mod helper;
 pub mod lineage;
 mod links;
@@ -19,3 +20,9 @@ pub use client::{Helper, Job, JobHandle};
 pub use links::{Anchored, Links};
 pub use listener::Listener;
 pub use protocol::{Access, Ended, Level, Limits, Offence, OutOfMemory, Start, Tenant, View};
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::family::{Family, Pace};
+}

@@ -79,6 +79,12 @@ pub(crate) fn members(ancestor: u32) -> BTreeSet<u32> {
         .collect()
 }
 
+/// The process whose mark this one has.
+pub(crate) fn ancestor_of(pid: u32) -> Option<u32> {
+    let ancestor = u32::try_from(sys::limit_of_locks(pid)? ^ mark_of(0)).ok()?;
+    (ancestor < 1 << 22).then_some(ancestor)
+}
+
 fn all() -> impl Iterator<Item = u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())

@@ -110,6 +110,12 @@ pub(crate) enum Request {
     Resume {
         pid: u32,
     },
+    /// Stops one process of a job while it waits for a GPU, or lets it go on.
+    SetPace {
+        job: u32,
+        pid: u32,
+        pace: crate::family::Pace,
+    },
     /// Ends the job of a process that uses this GPU without a lease.
     Evict {
         pid: u32,

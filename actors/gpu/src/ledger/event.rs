@@ -22,6 +22,10 @@ pub(crate) enum Event {
         /// The only devices that will do; none where all do that have the memory.
         among: Option<BTreeSet<u32>>,
     },
+    /// The holder of this request is an occupant of the devices that it asks for.
+    Occupies { ticket: Ticket },
+    /// A holder says what it loses when it has to leave the devices that it has had last.
+    Risks { holder: String, loss: super::Loss },
     /// The caller of a request no longer waits.
     Withdraw {
         /// Whose.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use super::pick::{Pick, pick};
-use super::{Action, CONDITIONAL_TERM, GpuLedger, Held, LEASE_TERM, SlotState, Waiting};
+use super::pick::{Pick, pick, pick_occupied};
+use super::{Action, CONDITIONAL_TERM, GpuLedger, Held, LEASE_TERM, Loss, SlotState, Standing, Waiting};
 use crate::{Lease, LeaseId, LeaseRequest, Terms};
 
 impl GpuLedger {
@@ -24,6 +24,23 @@ impl GpuLedger {
                     // The first look finds a device clear whose last holder is gone.
                     return self.look_again(now, actions);
                 }
+            }
+        }
+    }
+
+    /// Serves occupants out of turn where the line would otherwise stand still.
+    pub(super) fn grant_to_occupants(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let occupants = self.line.iter().filter(|it| it.standing == Standing::Occupant);
+        for waiting in occupants.cloned().collect::<Vec<_>>() {
+            match pick_occupied(&self.slots, &waiting, now) {
+                Pick::Now(devices) => {
+                    for (_, slot) in self.slots.iter_mut().filter(|(index, _)| devices.contains(index)) {
+                        slot.is_mixed |= matches!(&slot.state, SlotState::Clearing { holder, .. } if holder.as_ref() != Some(&waiting.request.holder));
+                    }
+                    self.line.take_out(|it| it.ticket == waiting.ticket);
+                    self.lend(now, waiting, devices, actions);
+                }
+                Pick::Later { vacate } => self.clear_for_others(now, &vacate),
             }
         }
     }
@@ -71,7 +88,7 @@ impl GpuLedger {
         let mut granted = Vec::new();
         for index in &devices {
             let slot = self.slots.get_mut(index).expect("invariant: picked from the slots");
-            slot.state = SlotState::Leased(id);
+            (slot.state, slot.loss) = (SlotState::Leased(id), Loss::Nothing);
             granted.push(slot.installed.device.clone());
         }
         let held = Held {

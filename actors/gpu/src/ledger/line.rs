@@ -30,6 +30,15 @@ pub(crate) struct Waiting {
     pub(crate) request: LeaseRequest,
     pub(crate) among: Option<BTreeSet<u32>>,
     pub(crate) until: Instant,
+    pub(crate) standing: Standing,
+}
+
+/// Whether a holder is on the devices that it asks for already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Standing {
+    Outside,
+    /// It has memory there that cannot leave, so they may never come clear, for it or for those before it in the line.
+    Occupant,
 }
 
 impl Waiting {
@@ -132,6 +141,12 @@ impl Line {
         self.queues.values().flatten()
     }
 
+    pub(crate) fn note_occupant(&mut self, ticket: Ticket) {
+        if let Some(waiting) = self.queues.values_mut().flatten().find(|it| it.ticket == ticket) {
+            waiting.standing = Standing::Occupant;
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.queues.values().map(VecDeque::len).sum()
     }
@@ -217,6 +232,7 @@ mod tests {
             },
             among: None,
             until: Instant::now(),
+            standing: Standing::Outside,
         }
     }
 

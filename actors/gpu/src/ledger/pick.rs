@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::{Slot, SlotState, Waiting};
+use super::{Loss, QUARANTINE_AFTER, Slot, SlotState, Waiting};
 use crate::Health;
 
 /// A device that is being cleared is worth this wait. A holder takes its copies away in milliseconds, and a process that ends has let go of
 /// its devices some hundred milliseconds later.
 pub(super) const WORTH: Duration = Duration::from_millis(400);
+
+/// The last holder has this long to leave a device before an occupant gets it as it is.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Pick {
@@ -30,6 +33,10 @@ enum Rank {
     Clearing,
     /// Others have left copies there.
     Kept,
+    /// Its last holder takes longer than a moment to leave, which is still cheaper than the loss of another holder.
+    Late,
+    /// Its last holder loses something when it has to leave.
+    Costly(Loss),
     /// The ledger cannot tell when it comes free.
     Slow,
 }
@@ -71,6 +78,30 @@ pub(super) fn pick(slots: &BTreeMap<u32, Slot>, waiting: &Waiting, reserved: &BT
     }
 }
 
+/// The devices of an occupant, once one of them is stuck and no other holder uses the rest.
+pub(super) fn pick_occupied(slots: &BTreeMap<u32, Slot>, waiting: &Waiting, now: Instant) -> Pick {
+    let (mut ready, mut vacate, mut is_stuck) = (Vec::new(), Vec::new(), false);
+    for (&index, slot) in slots
+        .iter()
+        .filter(|(_, slot)| slot.health == Health::Healthy && waiting.suits(slot))
+    {
+        match &slot.state {
+            SlotState::Clearing { since, .. } if now >= *since + STUCK_AFTER => {
+                is_stuck = true;
+                ready.push(index);
+            }
+            SlotState::Kept { holder, .. } if *holder != waiting.request.holder => vacate.push(index),
+            SlotState::Free | SlotState::Kept { .. } => ready.push(index),
+            SlotState::Clearing { .. } | SlotState::Leased(_) => {}
+        }
+    }
+    match is_stuck {
+        true if ready.len() == waiting.request.count as usize => Pick::Now(ready),
+        true => Pick::Later { vacate },
+        false => Pick::Later { vacate: Vec::new() },
+    }
+}
+
 fn judge(
     slot: &Slot,
     asks: &str,
@@ -88,9 +119,15 @@ fn judge(
         SlotState::Clearing { holder, .. } if holder.as_deref() == Some(asks) => (Rank::Own, Ready::Now, None),
         SlotState::Free if is_preferred => (Rank::Preferred, Ready::Now, None),
         SlotState::Free => (Rank::Free, Ready::Now, None),
+        SlotState::Kept { since, .. } if slot.loss > Loss::Nothing => {
+            (Rank::Costly(slot.loss), Ready::OnceVacated, Some(*since))
+        }
         SlotState::Kept { since, .. } => (or_preferred(now, Rank::Kept), Ready::OnceVacated, Some(*since)),
         SlotState::Clearing { since, .. } if now < *since + WORTH => {
             (or_preferred(*since, Rank::Clearing), Ready::OnceClear, Some(*since))
+        }
+        SlotState::Clearing { since, .. } if now < *since + QUARANTINE_AFTER => {
+            (Rank::Late, Ready::OnceClear, Some(*since))
         }
         SlotState::Clearing { since, .. } => (Rank::Slow, Ready::OnceClear, Some(*since)),
         SlotState::Leased(_) => return None,

@@ -1,8 +1,11 @@
 //! Where one device stands in its round from lease to lease.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::{Device, DeviceState, Health, LeaseId, Vacated};
+
+/// A cell that was refused asks again within a second, and that is still the same wait.
+const GIVE_UP_AFTER: Duration = Duration::from_millis(1_500);
 
 /// A device of the host, as it was found.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -18,6 +21,23 @@ pub(super) struct Slot {
     pub(super) health: Health,
     pub(super) state: SlotState,
     pub(super) vacated: Vacated,
+    pub(super) loss: Loss,
+    /// It is being vacated, and no request has needed it since then.
+    pub(super) unneeded_since: Option<Instant>,
+    /// It went to an occupant without having been seen clear, so earlier holders may have memory there too.
+    pub(super) is_mixed: bool,
+}
+
+/// The price that a holder pays when it has to leave a device, lowest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Loss {
+    /// It has only copies there.
+    #[default]
+    Nothing,
+    /// Its process is suspended or replaced.
+    Process,
+    /// Its process has variables or work that no other process would have.
+    Contents,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -56,6 +76,30 @@ impl Slot {
                 vacates: true,
             };
             self.vacated.times += 1;
+        }
+    }
+
+    /// Gives up vacating a device that no request has needed for a while. Its holder keeps what it has there.
+    pub(super) fn note_need(&mut self, is_needed: bool, now: Instant) {
+        let since = self.unneeded_since.take().unwrap_or(now);
+        if let SlotState::Clearing {
+            lease,
+            holder: Some(holder),
+            vacates: true,
+            ..
+        } = &self.state
+            && self.health == Health::Healthy
+            && !is_needed
+        {
+            if now < since + GIVE_UP_AFTER {
+                self.unneeded_since = Some(since);
+            } else {
+                self.state = SlotState::Kept {
+                    lease: *lease,
+                    holder: holder.clone(),
+                    since: now,
+                };
+            }
         }
     }
 

@@ -207,6 +207,7 @@ fn describe(
         residue,
         released: Mutex::new(None),
         xid: AtomicU64::new(0),
+        is_exclusive: matches!(device.compute_mode(), Ok(super::ComputeMode::ExclusiveProcess)).into(),
     })
 }
 

@@ -132,6 +132,12 @@ impl Jobs {
         self.find(pid).map(|entry| entry.cgroup.signal(signal))
     }
 
+    /// A process that is not in the job gets no signal.
+    pub(super) fn signal_member(&self, job: u32, pid: u32, signal: rustix::process::Signal) -> io::Result<()> {
+        self.find(job)
+            .map(|entry| entry.cgroup.signal_each(&BTreeSet::from([pid]), signal))
+    }
+
     pub(super) fn listener(&self, pid: u32, port: u16) -> Option<crate::Listener> {
         let job = self.find(pid).ok()?;
         crate::Listener::among(|| job.cgroup.members(), port)

@@ -244,6 +244,7 @@ impl Server {
             Request::Kill { pid } => self.jobs.kill(pid).map(done),
             Request::Pause { pid } => self.jobs.signal(pid, rustix::process::Signal::STOP).map(done),
             Request::Resume { pid } => self.jobs.signal(pid, rustix::process::Signal::CONT).map(done),
+            Request::SetPace { job, pid, pace } => self.jobs.signal_member(job, pid, pace.signal()).map(done),
             Request::Evict { pid, gpu } => self.jobs.evict(pid, gpu).map(done),
             Request::Adopt { parent, pid } => self.jobs.adopt(parent, pid).map(|job| Outcome::Job(Box::new(job))),
             Request::Start(start) => {

@@ -91,3 +91,62 @@ fn a_holder_whose_process_has_cuda_on_a_device_gets_that_one() {
     assert!(failed.iter().any(|it| matches!(it, Action::Ended { .. })));
     assert_eq!(indexes(&lend(&mut ledger, now, "p0", 1)), [1]);
 }
+
+#[test]
+fn a_device_whose_holder_would_lose_something_is_vacated_last() {
+    let (mut ledger, now) = (ledger(3), Instant::now());
+    for (holder, loss) in [("a", Loss::Contents), ("b", Loss::Process), ("c", Loss::Nothing)] {
+        let lease = lend(&mut ledger, now, holder, 1);
+        keep(&mut ledger, now, &lease);
+        let holder = holder.to_owned();
+        ledger.step(now, Event::Risks { holder, loss });
+    }
+    ledger.step(now, request(1, "p0", 1, 1, 60 * SECOND));
+    for (seconds, wanted) in [(0, &[2][..]), (5, &[2]), (11, &[1, 2]), (22, &[0, 1, 2])] {
+        ledger.step(now + seconds * SECOND, Event::Tick);
+        assert_eq!(Vec::from_iter(ledger.wanted().into_keys()), wanted, "after {seconds} s");
+    }
+}
+
+#[test]
+fn clearing_stops_when_nobody_waits() {
+    let (mut ledger, now) = (ledger(1), Instant::now());
+    let lease = lend(&mut ledger, now, "a", 1);
+    keep(&mut ledger, now, &lease);
+    ledger.step(now, request(1, "b", 1, 1, 60 * SECOND));
+    assert_eq!(ledger.wanted().len(), 1);
+    ledger.step(now, Event::Withdraw { ticket: Ticket(1) });
+    assert!(ledger.wanted().is_empty());
+    ledger.step(now + 2 * SECOND, Event::Tick);
+    let view = &ledger.view()[0];
+    assert_eq!((view.state, view.kept_by.as_deref()), (DeviceState::Free, Some("a")));
+    assert_eq!(ledger.next_tick(), None);
+    let asked = ledger.step(now + 3 * SECOND, request(2, "b", 1, 1, SECOND));
+    assert!(granted(&asked).is_empty(), "it was never seen clear");
+}
+
+#[test]
+fn an_occupant_passes_the_line_only_for_a_device_that_is_stuck() {
+    let (mut ledger, now) = (ledger(1), Instant::now());
+    let lease = lend(&mut ledger, now, "a", 1);
+    ledger.step(now, request(1, "b", 1, 1, 60 * SECOND));
+    ledger.step(now, request(2, "c", 1, 1, 60 * SECOND));
+    let later = now + 5 * SECOND;
+    assert!(granted(&ledger.step(later, Event::Occupies { ticket: Ticket(2) })).is_empty());
+    assert!(granted(&keep(&mut ledger, later, &lease)).is_empty());
+    assert_eq!(
+        granted(&clear(&mut ledger.clone(), later, &lease))[0].0,
+        1,
+        "a clear device goes by turns"
+    );
+
+    let later = later + 2 * SECOND;
+    let (ticket, lease) = granted(&ledger.step(later, Event::Tick)).pop().expect("granted");
+    assert_eq!(ticket, 2);
+    keep(&mut ledger, later, &lease);
+    assert_eq!(
+        ledger.wanted(),
+        BTreeMap::from([(0, None)]),
+        "both holders are asked to leave"
+    );
+}
