@@ -31,6 +31,8 @@ pub struct RequestMeta {
     pub packages: Option<u64>,
     /// From the executor's working directory: the kernel's directory and notebook, if they were renamed since its process began.
     pub renamed: Option<Value>,
+    /// Giving the cell's GPUs to another session would cost the process.
+    costs_process: bool,
     /// All metadata as they were read, so that unknown keys are kept.
     original: Map<String, Value>,
 }
@@ -88,6 +90,12 @@ impl RequestMeta {
         self.original.get("cellId")?.as_str()
     }
 
+    /// Tells Python that it has to keep the cell's GPUs at a prompt.
+    #[doc(hidden)]
+    pub fn note_release_costs_process(&mut self) {
+        self.costs_process = true;
+    }
+
     pub(crate) fn field(&self, name: &str) -> Option<&Value> {
         self.original.get(KEY)?.get(name)
     }
@@ -103,12 +111,14 @@ impl RequestMeta {
             ("resumed", self.resumed.then_some(Value::Bool(true))),
             ("ended", (!self.ended.is_empty()).then(|| json!(self.ended))),
             ("devices", (!self.devices.is_empty()).then(|| json!(self.devices))),
+            ("keeps_process", self.costs_process.then_some(Value::Bool(false))),
             ("files", has_news.then(|| json!(self.files))),
             ("packages", has_news.then(|| json!(self.packages))),
             ("renamed", self.renamed.clone()),
         ];
         let mut after = before.clone();
         after.remove("devices");
+        after.remove("keeps_process");
         after.remove("renamed");
         for (name, value) in fields {
             after.extend(value.map(|value| (name.to_owned(), value)));

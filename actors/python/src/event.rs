@@ -51,6 +51,17 @@ pub enum ProcessEvent {
     },
     /// A cell ended and its GPUs are free, but for what could not leave them. Comes before the cell's change.
     Released(Released),
+    /// As `Released`, but the cell has not ended: it waits for its user.
+    ReleasedAtPrompt(Released),
+    /// The process needs its GPUs beside or after its cells, until `GpuRest`. Each gets one `GpuLent`. `what` is users' text.
+    GpuWork {
+        id: u64,
+        what: String,
+    },
+    /// That work needs no GPUs any more, or no longer waits for them.
+    GpuRest {
+        left: Vec<LeftOnDevice>,
+    },
     /// CUDA has started in the process. It sees these GPUs, by uuid, and no others as long as it lives.
     Cuda {
         shown: Vec<String>,

@@ -8,6 +8,7 @@ use std::path::Path;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use nbos_objects::{BlobId, Buffer, CHUNK_BYTES, Chunks, Group};
+use nbos_protocol::LentDevice;
 use nbos_protocol::internal::Pin;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::buffers::Buffers;
 use crate::change::{Capture, Captured, ReportedPin, Update};
-use crate::event::{GpuUse, ProcessEvent, Released};
+use crate::event::{GpuUse, LeftOnDevice, ProcessEvent, Released};
 use crate::question::{Answer, Question};
 
 /// The name of the side channel's socket.
@@ -95,7 +96,22 @@ enum Header {
         /// Quoted as in an address, for a path may have any bytes.
         paths: Vec<String>,
     },
-    Released(Released),
+    Released {
+        #[serde(flatten)]
+        released: Released,
+        #[serde(default)]
+        waits: bool,
+    },
+    #[serde(rename = "gpu_work")]
+    GpuWork {
+        id: u64,
+        what: String,
+    },
+    #[serde(rename = "gpu_rest")]
+    GpuRest {
+        #[serde(default)]
+        left: Vec<LeftOnDevice>,
+    },
     Cuda {
         shown: Vec<String>,
     },
@@ -173,6 +189,11 @@ pub enum ShimOrder {
     Vacate {
         indices: Vec<u32>,
     },
+    /// The answer to a `GpuWork`: its GPUs, which may be none, or why they are refused.
+    GpuLent {
+        need: u64,
+        devices: Result<Vec<LentDevice>, String>,
+    },
     /// The process is to be taken off its GPUs as it is: it says whether it can be, and then calls CUDA no more.
     Aside,
     /// It may call CUDA, which shows it these GPUs.
@@ -224,6 +245,12 @@ enum OrderHeader<'a> {
     },
     Vacate {
         indices: &'a [u32],
+    },
+    #[serde(rename = "gpu_lent")]
+    GpuLent {
+        need: u64,
+        devices: &'a [LentDevice],
+        why: Option<&'a String>,
     },
     Aside {},
     Answer {
@@ -337,7 +364,10 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
             let paths = paths.iter().map(|quoted| path(quoted).into()).collect();
             Ok(Frame::Event(ProcessEvent::Files { id, paths }))
         }
-        Header::Released(released) => Ok(Frame::Event(ProcessEvent::Released(released))),
+        Header::Released { released, waits: false } => Ok(Frame::Event(ProcessEvent::Released(released))),
+        Header::Released { released, waits: true } => Ok(Frame::Event(ProcessEvent::ReleasedAtPrompt(released))),
+        Header::GpuWork { id, what } => Ok(Frame::Event(ProcessEvent::GpuWork { id, what })),
+        Header::GpuRest { left } => Ok(Frame::Event(ProcessEvent::GpuRest { left })),
         Header::Cuda { shown } => Ok(Frame::Event(ProcessEvent::Cuda { shown })),
         Header::Vacated { indices } => Ok(Frame::Event(ProcessEvent::Vacated { indices })),
         Header::Aside { against } => Ok(Frame::Event(ProcessEvent::Aside { against })),
@@ -428,6 +458,10 @@ pub(crate) async fn write<W: AsyncWrite + Unpin>(to: &mut W, order: &ShimOrder, 
     match order {
         ShimOrder::Scrub { id } => write_header(to, &OrderHeader::Scrub { id: *id }, 0).await?,
         ShimOrder::Vacate { indices } => write_header(to, &OrderHeader::Vacate { indices }, 0).await?,
+        ShimOrder::GpuLent { need, devices } => {
+            let (need, why, devices) = (*need, devices.as_ref().err(), devices.as_deref().unwrap_or_default());
+            write_header(to, &OrderHeader::GpuLent { need, devices, why }, 0).await?;
+        }
         ShimOrder::Aside => write_header(to, &OrderHeader::Aside {}, 0).await?,
         ShimOrder::Back { shown } => write_header(to, &OrderHeader::Back { shown }, 0).await?,
         ShimOrder::StandBy { again } => write_header(to, &OrderHeader::StandBy { again }, 0).await?,

@@ -205,6 +205,11 @@ pub(crate) enum ChildCommand {
         code: String,
         of: Vec<String>,
     },
+    /// Answers the process's question for GPUs: with those of this lease, with none, or with the reason for a refusal.
+    Lend {
+        need: u64,
+        lease: Result<Option<LeaseId>, String>,
+    },
     /// Other sessions need the GPUs on which this one has copies of its memory.
     Vacate,
     /// Other sessions need all that the process has there, so it is to leave its GPUs as it is. Answered with `Suspension`.

@@ -94,6 +94,13 @@ pub(crate) enum Event {
     ForeignGpus,
     /// Another session needs GPUs on which this replica's process may have left something.
     GpusWanted,
+    /// No other session needs them any more, or the process has left them.
+    GpusSpared,
+    /// A lease may be about to end, so the shell looks at the child processes. `Children` follows.
+    LookingForChildren,
+    Children(super::ChildUse),
+    /// Whether the limits of the session's user let work keep its lease, with a warning where one is near.
+    Allowance(Result<Option<String>, CodedError>),
     /// The result of suspending the process, or of resuming it.
     Suspension(Suspension),
     /// The host is short of memory, and this session has not been used for longer than the others there.

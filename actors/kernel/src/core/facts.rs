@@ -36,6 +36,11 @@ impl Facts<'_> {
 
     /// This replica's process has something at work beside the cells.
     pub(super) fn is_at_work(&self) -> bool {
+        self.process.has_gpu_work() || self.has_recorded_work()
+    }
+
+    /// The process itself has reported work, which need not use a GPU.
+    pub(super) fn has_recorded_work(&self) -> bool {
         self.log.state().work().is_some_and(|work| self.is_ours(&work))
     }
 

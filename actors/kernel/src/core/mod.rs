@@ -9,6 +9,7 @@
 //! - [`Members`], [`Handovers`], [`Restarts`], [`Leadership`]: which replica runs cells, who wants that changed, and who leads the log;
 //! - [`Process`], [`Passes`], [`Residue`]: the Python child, what full passes find in it, and what it leaves on GPUs;
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
+//! - [`Tenure`]: how long work beside the cells may keep GPUs, and what its user reads about that;
 //! - [`Turn`]: the cell at hand and the queue behind it; [`SubshellCells`]: the cells of subshell consoles that pass this queue;
 //! - [`GapWatch`], [`Homes`]: who hears what the state lacks, and what the session has left in other processes;
 //! - [`Saves`]: what the running cell commits on its way, and a cut cell that goes on from there;
@@ -63,7 +64,7 @@ use copies::Copies;
 use facts::Facts;
 use failover::FailoverTimer;
 use gaps::GapWatch;
-use gpus::Gpus;
+use gpus::{Gpus, Tenure};
 use history::{HistoryCells, Retention};
 use lease::ExecutionLease;
 use log::{Change, Log};
@@ -81,7 +82,7 @@ use turn::Turn;
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
 pub(crate) use durable::Durable;
 pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
-pub(crate) use gpus::PREFERENCE_KEY;
+pub(crate) use gpus::{ChildUse, PREFERENCE_KEY};
 pub use history::HistoryBounds;
 pub(crate) use process::GpuResiduePolicy;
 pub(crate) use saves::AfterSave;
@@ -129,6 +130,9 @@ pub(crate) struct Core {
     saves: Saves,
     residue: Residue,
     gpus: Gpus,
+    tenure: Tenure,
+    /// The number of GPUs in the metadata of the notebook that has run the last cell here.
+    notebook_gpus: Option<u32>,
     gaps: GapWatch,
     lease: ExecutionLease,
     failover: FailoverTimer,
@@ -155,6 +159,8 @@ impl Core {
     ) -> Self {
         Self {
             gpus: Gpus::new(host.clone(), settings.gpu_wait),
+            tenure: Tenure::default(),
+            notebook_gpus: None,
             seeding: Seeding::new(&spec),
             spec,
             log: Log::new(me),
@@ -230,7 +236,11 @@ impl Core {
                 let outcome = self.gpus.leased(&msg_id, result, &mut self.step);
                 self.gpus_found(outcome);
             }
-            Event::ForeignGpus => self.residue.cannot_follow(&self.process),
+            Event::ForeignGpus => self.foreign_gpus(),
+            Event::GpusSpared => self.residue.is_spared(),
+            Event::LookingForChildren => self.gpus.work.look_for_children(),
+            Event::Children(children) => self.gpus.work.set_children(children),
+            Event::Allowance(verdict) => self.allowance(verdict),
             Event::GpusWanted => self.gpus_wanted(),
             Event::Suspension(aside) => self.note_suspension(aside),
             Event::Unload => self.unload(),
@@ -292,6 +302,8 @@ impl Core {
         if self.sleep.is_due(self.usage(), facts!(self)) {
             self.unload();
         }
+        // Work with GPUs keeps its process, and a cell may be parked behind it.
+        self.advance_work();
         // A process that is to go is replaced before it gets more of the session, or another cell.
         self.replace_child();
         // A cell runs only in a process that holds the last committed state.
@@ -312,6 +324,8 @@ impl Core {
         self.advance_subshell_cells();
         self.advance_cell();
         self.advance_subshell_cells();
+        // The cell may have got or given up a lease, and the process may have ended.
+        self.advance_work();
         // A cell that has ended by now needs neither an execution lease nor an interrupt.
         self.advance_lease();
         self.advance_stop();

@@ -1,31 +1,43 @@
 //! CUDA in the replica's process. It starts with the GPUs of one cell and sees no others as long as the process lives; and the process may
 //! leave copies of the session's memory there between its cells, until another session needs the GPUs.
 
+mod children;
+mod offspring;
 mod suspension;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use nbos_gpu::{Device, LeaseId, Release, has_children};
+use nbos_gpu::internal::Loss;
+use nbos_gpu::{Device, LeaseId, Release};
 use nbos_protocol::GpuWish;
 use nbos_python::internal::ShimOrder;
 use nbos_supervision::{ScopedTask, SpawnTask};
 
-use super::context::Context;
+use self::children::Children;
+use super::context::{Context, now};
 use super::leases::Candidates;
 use super::message::Message;
 use super::process::Process;
-use crate::core::Core;
+use crate::core::{Core, Micros};
 
-/// A process that was asked to leave a GPU has this long until it is asked again. Copies are gone in milliseconds.
+pub(super) use self::children::Sightings;
+
+/// A process that was asked to leave a GPU has this long until it is looked for there.
 const LEAVES_WITHIN: Duration = Duration::from_secs(1);
+
+/// Copies are mostly gone in milliseconds, but a large process on a loaded machine takes seconds to say so.
+const VACATES_WITHIN: Micros = 30_000_000;
 
 /// The hold of the present process on GPUs.
 #[derive(Default)]
 pub(super) struct Cuda {
     started: Option<Started>,
-    child_gpus: Option<ChildProcessGpus>,
+    pub(super) children: Children,
+    /// The time at which the process has dropped its copies, or has to have done so.
+    vacates_until: Micros,
+    /// The ledger has heard this last.
+    loss: Loss,
     /// A lease for the cell of this `msg_id`, which does not begin before the process is on its GPUs.
     held_back: Option<(String, LeaseId)>,
 }
@@ -48,53 +60,10 @@ enum Place {
     Suspended,
 }
 
-/// Processes that cells have started may be on any GPU that a cell had, also where the kernel's own process has never called CUDA.
-struct ChildProcessGpus {
-    devices: BTreeSet<u32>,
-    _watch: ScopedTask,
-}
-
 impl Cuda {
-    /// A cell is about to run on the GPUs with these uuids.
-    pub(super) fn watch_child_processes(&mut self, cx: &Context, process: &Process, lent: &[String]) {
-        let (lent, known) = (cx.services.gpus.of_uuids(lent), self.lent_so_far());
-        if !lent.is_subset(&known) {
-            self.watch_child_processes_on(cx, process, &lent | &known);
-        }
-    }
-
-    /// The GPUs on which the process itself is have a watch of their own.
-    fn watch_child_processes_on(&mut self, cx: &Context, process: &Process, devices: BTreeSet<u32>) {
-        let Some((id, pid)) = process.id().zip(process.pid()) else {
-            return;
-        };
-        let others = &devices - &self.devices();
-        let (gpus, holder, myself) = (cx.services.gpus.clone(), cx.session(), cx.myself.clone());
-        let watch = cx.myself.spawn_task(async move {
-            loop {
-                gpus.wanted(&holder, &others).await;
-                // Every device is cleared for a moment after a lease.
-                tokio::time::sleep(LEAVES_WITHIN).await;
-                let is_wanted = |device: &u32| {
-                    gpus.wanted(&holder, &BTreeSet::from([*device]))
-                        .now_or_never()
-                        .is_some()
-                };
-                let wanted = others.iter().copied().filter(is_wanted).collect();
-                if gpus.child_on(pid, &wanted).await.is_some() {
-                    let _ = myself.cast(Message::GpusWanted(id));
-                }
-            }
-        });
-        self.child_gpus = Some(ChildProcessGpus {
-            devices,
-            _watch: ScopedTask::new(watch),
-        });
-    }
-
     /// CUDA has started in the process, with these GPUs or none.
     pub(super) fn has_started(&mut self, cx: &Context, process: &Process, shown: Vec<String>) {
-        let Some(id) = process.id() else {
+        let Some((id, pid)) = process.id().zip(process.pid()) else {
             return;
         };
         let gpus = cx.services.gpus.clone();
@@ -104,7 +73,16 @@ impl Cuda {
             loop {
                 gpus.wanted(&holder, &of).await;
                 let _ = myself.cast(Message::GpusWanted(id));
-                tokio::time::sleep(LEAVES_WITHIN).await;
+                while tokio::time::timeout(LEAVES_WITHIN, gpus.spared(&holder, &of))
+                    .await
+                    .is_err()
+                {
+                    let looked = now();
+                    if gpus.is_in_the_way(&holder, pid, &of).await {
+                        let _ = myself.cast(Message::GpusBlocked(id, looked));
+                    }
+                }
+                let _ = myself.cast(Message::GpusSpared(id));
             }
         });
         self.started = Some(Started {
@@ -113,21 +91,45 @@ impl Cuda {
             place: Place::There,
             _watch: ScopedTask::new(watch),
         });
-        if let Some(child_gpus) = self.child_gpus.take() {
-            self.watch_child_processes_on(cx, process, child_gpus.devices);
-        }
+        self.children.has_cuda = true;
     }
 
     /// Has the process let go of all copies on GPUs.
-    pub(super) fn vacate(&self, cx: &Context, process: &Process) {
+    pub(super) fn vacate(&mut self, cx: &Context, process: &Process) {
         if let Some(cuda) = &self.started {
             let indices = cuda.devices.iter().copied().collect();
             process.order(cx, ShimOrder::Vacate { indices });
+            self.vacates_until = now() + VACATES_WITHIN;
+        }
+    }
+
+    pub(super) fn vacated(&mut self, cx: &Context, indices: Vec<u32>) {
+        self.vacates_until = self.vacates_until.min(now());
+        cx.services.gpus.vacated(indices);
+    }
+
+    /// Whether a look at a GPU that began then may have found copies which the process was still dropping.
+    pub(super) fn was_vacating(&self, at: Micros) -> bool {
+        at <= self.vacates_until
+    }
+
+    /// Tells the ledger when the price of clearing the process's GPUs has changed.
+    pub(super) fn note_loss(&mut self, cx: &Context, core: &Core) {
+        let loss = core.loss();
+        if std::mem::replace(&mut self.loss, loss) != loss {
+            cx.services.gpus.note_loss(cx.session(), loss);
         }
     }
 
     /// CUDA stays on its first GPUs, so a process that cannot be replaced without a loss waits for these.
     pub(super) fn candidates(&self, cx: &Context, core: &Core, wish: GpuWish) -> Candidates {
+        let of_work = core
+            .work_standing()
+            .and_then(|_| self.children.needs().or_else(|| Some(self.devices())));
+        if let Some(among) = of_work.filter(|among| among.len() == wish.count as usize) {
+            let prefers = self.shown();
+            return Candidates { wish, among, prefers };
+        }
         let of_kind = cx.services.gpus.of_kind(&wish.kind);
         let own = self.started.as_ref().map(|cuda| &cuda.devices);
         let own = own.filter(|_| self.place() == Place::There && core.needs_its_process());
@@ -137,11 +139,10 @@ impl Cuda {
     }
 
     /// Devices of a lease that the process does not leave before another session needs them.
-    pub(super) fn stays_on(&self, cx: &Context, process: &Process, devices: &[Device]) -> Vec<u32> {
+    pub(super) fn stays_on(&self, cx: &Context, devices: &[Device]) -> Vec<u32> {
         // A child may come to the GPUs long after the cell that started it.
         let is_real = devices.iter().all(|device| device.path.is_none());
-        let pid = process.pid().filter(|_| is_real);
-        let stays = (self.started.is_some() || pid.is_some_and(has_children))
+        let stays = (self.started.is_some() || is_real && self.children.exist())
             && !matches!(cx.services.gpus.release_by(), Release::Respawn);
         let indices = devices.iter().map(|device| device.index);
         indices.filter(|_| stays).collect()
@@ -160,6 +161,6 @@ impl Cuda {
     }
 
     fn lent_so_far(&self) -> BTreeSet<u32> {
-        self.child_gpus.iter().flat_map(|it| &it.devices).copied().collect()
+        self.children.lent_so_far()
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use nbos_accounts::Metered;
+use nbos_gpu::internal::Standing;
 use nbos_gpu::{Device, Gpus, LeaseId, LeaseRequest, Terms};
 use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
 use nbos_protocol::{GpuWish, LentDevice, Place};
@@ -67,6 +68,19 @@ impl Granted {
         });
     }
 
+    /// Work has no end at which the limits would be looked at again. It goes on while no control node answers.
+    fn check_limits(&self, cx: &Context) {
+        let (meter, person, kernel) = (cx.services.meter.clone(), cx.identity.spec.person(), cx.identity.kernel);
+        let (count, myself) = (u32::try_from(self.devices.len()).unwrap_or(u32::MAX), cx.myself.clone());
+        cx.myself.spawn_task(async move {
+            let verdict = match meter.ask(person, kernel, count, Duration::ZERO).await {
+                Err(refusal) if refusal.has_code(ErrorCode::LimitReached) => Err(refusal.into()),
+                verdict => Ok(verdict.ok().and_then(|(_, warning)| warning)),
+            };
+            let _ = myself.cast(Event::Allowance(verdict).into());
+        });
+    }
+
     /// Books the time since the last call for each device that has done no work in it.
     fn note_rest(&mut self) {
         let rested = |device: &Device| self.gpus.has_rested_since(device, self.waste.noted());
@@ -77,11 +91,7 @@ impl Granted {
 
 impl Drop for Granted {
     fn drop(&mut self) {
-        let (gpus, id, stays) = (self.gpus.clone(), self.id, std::mem::take(&mut self.stays));
-        // Without a runtime the ledger is gone too.
-        if tokio::runtime::Handle::try_current().is_ok() {
-            nbos_supervision::spawn(async move { gpus.release_keeping(id, stays).await });
-        }
+        self.gpus.give_back(self.id, std::mem::take(&mut self.stays));
     }
 }
 
@@ -112,6 +122,7 @@ impl Leases {
             within: Duration::from_micros(within),
             terms,
         };
+        let standing = core.work_standing().unwrap_or(Standing::Outside);
         self.usage.asked();
         self.asked += 1;
         let asked = self.asked;
@@ -126,7 +137,7 @@ impl Leases {
                 if let Some(warning) = warning.filter(|_| is_first) {
                     let _ = myself.cast(Message::Event(Event::Warning(warning)));
                 }
-                let lease = match (gpus.lease_among(request, Some(among)).await, elsewhere) {
+                let lease = match (gpus.lease_as(standing, request, Some(among)).await, elsewhere) {
                     (Ok(lease), _) => lease,
                     (Err(error), Some(elsewhere)) if error.has_code(ErrorCode::GpusImpossible) => {
                         return Err(elsewhere.await);
@@ -180,6 +191,16 @@ impl Leases {
         devices.all(|device| device.path.is_none())
     }
 
+    /// The GPUs of a lease, by index.
+    pub(super) fn indices(&self, lease: LeaseId) -> BTreeSet<u32> {
+        let devices = self.held.get(&lease).into_iter().flat_map(|held| &held.devices);
+        devices.map(|it| it.index).collect()
+    }
+
+    pub(super) fn all_indices(&self) -> BTreeSet<u32> {
+        self.held.keys().flat_map(|lease| self.indices(*lease)).collect()
+    }
+
     pub(super) fn leave_queue(&mut self) {
         self.waiting = None;
     }
@@ -201,7 +222,10 @@ impl Leases {
         let mut notice = None;
         for held in self.held.values_mut().filter(|held| held.renew_at <= now()) {
             held.note_rest();
-            notice = notice.or_else(|| held.waste.notice(core.runs_cell()));
+            notice = notice.or_else(|| held.waste.notice(core.may_waste_gpus()));
+            if core.work_lease() == Some(held.id) {
+                held.check_limits(cx);
+            }
             held.renew(cx);
         }
         notice.map(Event::Warning)
@@ -241,7 +265,7 @@ pub(super) fn place(cx: &Context) -> impl Future<Output = Option<Place>> + use<>
     let (holders, user) = (cx.services.holders.clone(), cx.identity.spec.user().to_owned());
     async move {
         let place = gpus.place(&holder).await.ok()??;
-        let mut reason = reason(&place);
+        let mut reason = reason(&place, gpus.installed());
         let leases = gpus.leases().await.unwrap_or_default();
         if !leases.is_empty() {
             let now_ms = nbos_protocol::time::now_ms();
@@ -256,7 +280,7 @@ pub(super) fn place(cx: &Context) -> impl Future<Output = Option<Place>> + use<>
 }
 
 /// Why devices of this host do not serve a request, for people.
-fn reason(place: &nbos_gpu::Place) -> String {
+fn reason(place: &nbos_gpu::Place, installed: u32) -> String {
     let kinds = [
         (place.lent, "lent"),
         (place.clearing, "being cleared"),
@@ -265,6 +289,8 @@ fn reason(place: &nbos_gpu::Place) -> String {
     ];
     let parts: Vec<(u32, &str)> = kinds.into_iter().filter(|(count, _)| *count > 0).collect();
     match parts.as_slice() {
+        [(1, what)] if installed > 1 => format!("the only GPU that it can use there is {what}"),
+        [(count, what)] if installed > *count => format!("all {count} GPUs that it can use there are {what}"),
         [(1, what)] => format!("its only GPU is {what}"),
         [(count, what)] => format!("all {count} GPUs {what}"),
         parts => {

@@ -43,6 +43,12 @@ pub(super) enum Message {
     FilesHere(ChildId, Option<String>),
     /// Another session needs GPUs that this process has used.
     GpusWanted(ChildId),
+    /// It still does, and a look at this time has found the process there with more than a context.
+    GpusBlocked(ChildId, crate::core::Micros),
+    /// It no longer does.
+    GpusSpared(ChildId),
+    /// The processes that this one has started, at the look with this number.
+    Children(ChildId, u64, super::cuda::Sightings),
     /// Whether the driver has taken this process off its GPUs.
     Suspension(ChildId, Suspension),
     /// Whether the driver has put this process on these GPUs, by uuid; else why not.

@@ -15,6 +15,7 @@ use nbos_python::internal::{Envelope, EventSink, ProcessEvent, ProcessHandle, Sh
 use nbos_python::{Answer, ChildId, Group, KernelEnv, Start};
 use nbos_supervision::{SpawnTask, Status};
 use serde_json::json;
+use tokio::sync::mpsc::error::TrySendError;
 
 use self::priority::{IS_REVERSIBLE, Lowered};
 use self::progress::Progress;
@@ -168,7 +169,10 @@ impl Process {
     pub(super) fn order(&self, cx: &Context, order: ShimOrder) {
         if let Some(child) = &self.child {
             let orders = child.orders();
-            cx.myself.spawn_task(async move { drop(orders.send(order).await) });
+            // Tasks run in any order, and a `vacate` must not come after the answer that lends the GPUs again.
+            if let Err(TrySendError::Full(order)) = orders.try_send(order) {
+                cx.myself.spawn_task(async move { drop(orders.send(order).await) });
+            }
         }
     }
 

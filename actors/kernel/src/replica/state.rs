@@ -144,7 +144,13 @@ impl State {
             }
             Message::Leased { asked, msg_id, lease } => {
                 let events = match self.leases.answered(asked, lease) {
-                    Some(Ok(lease)) => self.cuda.admit(cx, process, &mut self.leases, msg_id, lease),
+                    Some(Ok(lease)) => {
+                        let children = self.cuda.children.granted(cx, process, &self.leases.indices(lease));
+                        children
+                            .into_iter()
+                            .chain(self.cuda.admit(cx, process, &mut self.leases, msg_id, lease))
+                            .collect()
+                    }
                     Some(result) => vec![Event::Leased { msg_id, result }],
                     None => Vec::new(),
                 };
@@ -158,12 +164,24 @@ impl State {
             Message::Child(Envelope { id, .. })
             | Message::FilesHere(id, _)
             | Message::GpusWanted(id)
+            | Message::GpusBlocked(id, _)
+            | Message::GpusSpared(id)
+            | Message::Children(id, ..)
             | Message::Suspension(id, _)
             | Message::Back(id, _)
                 if process.id() != Some(id) => {}
             Message::Child(envelope) => self.process_event(envelope.event),
             Message::FilesHere(_, leftovers) => self.directory.files_are_here(cx, process, leftovers),
-            Message::GpusWanted(_) => self.step(Event::GpusWanted),
+            Message::GpusBlocked(_, at) if self.cuda.was_vacating(at) => {}
+            Message::GpusWanted(_) | Message::GpusBlocked(..) => self.step(Event::GpusWanted),
+            Message::GpusSpared(_) => self.step(Event::GpusSpared),
+            Message::Children(_, look, seen) => {
+                let children = self
+                    .cuda
+                    .children
+                    .seen(cx, process, look, seen, &self.leases.all_indices());
+                self.steps(children);
+            }
             Message::Suspension(_, result) => self.suspended(result),
             Message::Back(_, back) => {
                 let resumed = self.cuda.resumed(cx, process, back);
@@ -197,6 +215,7 @@ impl State {
         for action in actions {
             self.perform(action);
         }
+        self.cuda.note_loss(&self.cx, &self.core);
         self.clients.outbox.note_cell(now(), self.core.cell().is_some());
         self.clients.flush(&self.cx);
         let alarm = self.core.alarm(self.attendance());
@@ -241,7 +260,11 @@ impl State {
             ProcessEvent::Aside { .. } if !matches!(cx.services.gpus.release_by(), Release::Checkpoint(_)) => {}
             ProcessEvent::Aside { against: None } => self.cuda.suspend(cx, process),
             ProcessEvent::Aside { against: Some(why) } => self.suspended(Suspension::Stays(why.clone())),
-            ProcessEvent::Vacated { indices } => cx.services.gpus.vacated(indices.clone()),
+            ProcessEvent::Vacated { indices } => self.cuda.vacated(cx, indices.clone()),
+            ProcessEvent::Released(_) | ProcessEvent::ReleasedAtPrompt(_) | ProcessEvent::GpuRest { .. } => {
+                let looking = self.cuda.children.look_now(cx, process);
+                self.steps(looking);
+            }
             ProcessEvent::Delta(delta) => {
                 if delta.groups.iter().all(|group| group.chunks().next().is_none()) {
                     // Chunks that were sent for this change belong to a capture that an interrupt has cut, so none is replicated.

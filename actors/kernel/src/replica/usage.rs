@@ -49,7 +49,17 @@ impl GpuUsage {
         self.began.set(Some(Instant::now()));
     }
 
-    /// A cell without GPUs begins.
+    /// A cell that shares the lease of other work has stood in no line.
+    pub(super) fn cell_has(&mut self, gpus: usize) {
+        self.lent.get_or_insert_with(|| Lent {
+            gpus,
+            waited: Duration::ZERO,
+            since: Instant::now(),
+            until: None,
+        });
+    }
+
+    /// A cell without a lease of its own begins.
     pub(super) fn clear(&mut self) {
         self.lent = None;
     }

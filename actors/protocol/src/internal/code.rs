@@ -177,6 +177,8 @@ error_codes! {
     WorkLeftBehind = "NB0421",
     ProcessNotSuspended = "NB0422",
     GpusUnused = "NB0423" of GpuMemoryLeft,
+    GpusKept = "NB0424" of GpuMemoryLeft,
+    WorkEnded = "NB0425" of WorkLeftBehind,
     ForeignKernelLost = "NB0430",
     ForeignNotStarted = "NB0431",
     OutOfMemory = "NB0440",

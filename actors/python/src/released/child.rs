@@ -1,13 +1,14 @@
 //! A process that speaks the released events and orders.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use nbos_protocol::internal::set_meta;
 use nbos_protocol::{Channel, JupyterMessage};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::{ChildEvent, Order};
 use crate::child::MAX_ORDERS;
-use crate::internal::{Envelope, EventSink, ProcessHandle, start_python};
+use crate::internal::{Envelope, EventSink, ProcessEvent, ProcessHandle, ShimOrder, start_python};
 use crate::{ChildId, Driver, Start};
 
 /// An event for the replica actor, with its share of the flow-control budget.
@@ -30,7 +31,21 @@ pub struct ChildHandle {
 
 /// Starts a process in the background. Its first event is `Ready` or `Exited`; its last is always `Exited`.
 pub fn spawn(start: Start, sink: Sink) -> ChildHandle {
-    ChildHandle::new(start_python(start, converting(sink)))
+    let (sink, orders) = (converting(sink), Arc::new(OnceLock::<mpsc::Sender<ShimOrder>>::new()));
+    let answers = Arc::clone(&orders);
+    // The caller lends GPUs to cells only, and other work would wait for ever without an answer.
+    let answering = move |envelope: Envelope| match (&envelope.event, answers.get().cloned()) {
+        (&ProcessEvent::GpuWork { id: need, .. }, Some(answers)) => {
+            let devices = Ok(Vec::new());
+            nbos_supervision::spawn(async move {
+                drop((answers.send(ShimOrder::GpuLent { need, devices }).await, envelope))
+            });
+        }
+        _ => sink(envelope),
+    };
+    let process = start_python(start, Arc::new(answering));
+    orders.get_or_init(|| process.orders());
+    ChildHandle::new(process)
 }
 
 impl Driver {
@@ -46,8 +61,9 @@ impl Driver {
 
 fn converting(sink: Sink) -> EventSink {
     Arc::new(move |Envelope { id, event, permit }| {
-        let event = event.into();
-        sink(Flow { id, event, permit });
+        if let Some(event) = ChildEvent::of(event) {
+            sink(Flow { id, event, permit });
+        }
     })
 }
 
@@ -68,7 +84,12 @@ impl ChildHandle {
 
     /// Whether it was taken: not when the queue is full or the process gone.
     #[must_use]
-    pub fn send(&self, channel: Channel, message: JupyterMessage) -> bool {
+    pub fn send(&self, channel: Channel, mut message: JupyterMessage) -> bool {
+        // The caller could not lend a cell's GPUs again after a prompt.
+        let metadata: serde_json::Value = serde_json::from_slice(&message.metadata).unwrap_or_default();
+        if metadata["nbos"]["devices"].is_array() {
+            set_meta(&mut message, "keeps_process", false.into());
+        }
         self.process.send(channel, message)
     }
 
@@ -100,7 +121,6 @@ impl Drop for ChildHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::ShimOrder;
 
     #[tokio::test]
     async fn a_released_handle_passes_orders_on_and_ends_with_its_process() {

@@ -154,9 +154,11 @@ pub enum Order {
     },
 }
 
-impl From<ProcessEvent> for ChildEvent {
-    fn from(event: ProcessEvent) -> Self {
-        match event {
+impl ChildEvent {
+    /// None for an event that the releases do not have.
+    pub(super) fn of(event: ProcessEvent) -> Option<Self> {
+        Some(match event {
+            ProcessEvent::GpuWork { .. } | ProcessEvent::GpuRest { .. } => return None,
             ProcessEvent::Delta(capture) => Self::Delta(capture.into()),
             ProcessEvent::ChunkWaits(error) => Self::ChunkWaits(error.into()),
             ProcessEvent::ChunkLost(error) => Self::ChunkLost(error.into()),
@@ -167,14 +169,14 @@ impl From<ProcessEvent> for ChildEvent {
             ProcessEvent::Applied { id, failed } => Self::Applied { id, failed },
             ProcessEvent::Need { id, keys } => Self::Need { id, keys },
             ProcessEvent::Touched { id, names, gpu } => Self::Touched { id, names, gpu },
-            ProcessEvent::Released(released) => Self::Released(released),
+            ProcessEvent::Released(released) | ProcessEvent::ReleasedAtPrompt(released) => Self::Released(released),
             ProcessEvent::Cuda { shown } => Self::Cuda { shown },
             ProcessEvent::Files { id, paths } => Self::Files { id, paths },
             ProcessEvent::Ask { id, question } => Self::Ask { id, question },
             ProcessEvent::Vacated { indices } => Self::Vacated { indices },
             ProcessEvent::Aside { against } => Self::Aside { against },
             ProcessEvent::Exited { why } => Self::Exited { why },
-        }
+        })
     }
 }
 

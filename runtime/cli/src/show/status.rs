@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use nbos_protocol::internal::{LEASE_ITEM, PROMPT_ITEM};
 use serde_json::Value;
 
 use super::notebooks::NamedKernel;
 use super::table::table;
-use crate::client::{Awaited, Gpu, Health, Host, Memory, Replica, Resources};
+use crate::client::{Awaited, Gpu, Health, Host, Kernel, Memory, Replica, Resources};
 
 /// Characters of an id that tell kernels apart.
 const SHORT_ID: usize = 8;
@@ -132,7 +133,7 @@ pub(crate) fn kernels(kernels: &[NamedKernel]) -> String {
             if kernel.asleep {
                 "asleep".into()
             } else {
-                kernel.state.clone()
+                state(kernel).to_owned()
             },
             kernel.executor.clone().unwrap_or_else(|| "-".into()),
             kernel.cells.to_string(),
@@ -164,13 +165,18 @@ pub(crate) fn kernels(kernels: &[NamedKernel]) -> String {
     )
 }
 
+fn state(kernel: &Kernel) -> &str {
+    let prompt = kernel.work.iter().find(|work| work.kind == PROMPT_ITEM);
+    prompt.map_or(&kernel.state, |prompt| &prompt.what)
+}
+
 pub(crate) fn kernel(named: &NamedKernel) -> String {
     let kernel = named.kernel();
     let executor = kernel.executor.as_deref().unwrap_or("none yet");
     let mut text = format!(
         "kernel {}\nstate {}, executor {executor}, epoch {}, {} cells, {}\n\n",
         kernel.id,
-        kernel.state,
+        state(kernel),
         kernel.epoch,
         kernel.cells,
         resources(&kernel.resources)
@@ -179,7 +185,11 @@ pub(crate) fn kernel(named: &NamedKernel) -> String {
         text.push_str(&format!("notebook {}\n\n", notebook.path()));
     }
     if let Some(waits) = &kernel.resources.awaited {
-        text.push_str(&awaited(waits));
+        let work = kernel
+            .work
+            .iter()
+            .find(|work| work.kind == LEASE_ITEM && kernel.resources.leased == 0);
+        text.push_str(&awaited(work.map_or("the next cell", |work| &work.name), waits));
     }
     if let Some(replicating) = kernel.replicating {
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
@@ -229,9 +239,10 @@ pub(crate) fn kernel(named: &NamedKernel) -> String {
             &pinned.collect::<Vec<_>>(),
         ));
     }
-    if !kernel.work.is_empty() {
+    let work = kernel.work.iter().filter(|work| work.kind != PROMPT_ITEM);
+    if work.clone().next().is_some() {
         text.push_str("\nat work beside the cells:\n");
-        let work = kernel.work.iter().map(|work| {
+        let work = work.map(|work| {
             [
                 work.kind.clone(),
                 work.name.clone(),
@@ -273,12 +284,12 @@ fn resources(resources: &Resources) -> String {
 }
 
 /// `the next cell waits for 1 GPU: number 2 in line on h1; all 4 GPUs lent`
-fn awaited(awaited: &Awaited) -> String {
+fn awaited(who: &str, awaited: &Awaited) -> String {
     let place = match (&awaited.host, awaited.position, &awaited.reason) {
         (Some(host), Some(position), Some(reason)) => format!(": number {position} in line on {host}; {reason}"),
         _ => String::new(),
     };
-    format!("the next cell waits for {}{place}\n\n", count_gpus(awaited.gpus))
+    format!("{who} waits for {}{place}\n\n", count_gpus(awaited.gpus))
 }
 
 fn count_gpus(gpus: u32) -> String {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use nbos_protocol::Channel;
 use nbos_protocol::internal::{CodedError, ErrorCode, KernelReply};
 use nbos_python::internal::{Capture, ProcessEvent};
 use nbos_python::{Captured, Group};
@@ -10,7 +11,7 @@ use crate::core::process::{After, Found, Pressure, Process, Wanted, delta_of, ke
 use crate::core::role::YIELD_US;
 use crate::core::saves::Saved;
 use crate::core::turn::{Cell, Phase};
-use crate::core::{Action, Arrival, ChildCommand, Core, Micros, Residue, Suspension, Ticket, saves};
+use crate::core::{Action, Arrival, ChildCommand, Core, Micros, Suspension, Ticket, saves};
 use crate::state::{Applied, Command, Record, SavePoint, Written};
 
 /// A cell that has waited this long for its process to load the session is told so. Large libraries take half of it on a busy machine.
@@ -59,6 +60,12 @@ impl Core {
             ProcessEvent::Need { id, keys } => self.process.needs(id, keys, &self.log, &mut self.step),
             ProcessEvent::Touched { id, names, gpu } => self.touched(id, &names, gpu),
             ProcessEvent::Released(released) => self.released(&released),
+            ProcessEvent::ReleasedAtPrompt(released) => {
+                self.tenure.note_yielded(&released.msg_id);
+                self.released(&released);
+            }
+            ProcessEvent::GpuWork { id, what } => self.work_asks(id, &what),
+            ProcessEvent::GpuRest { left } => self.work_rests(&left),
             ProcessEvent::Cuda { shown } => self.residue.cuda_started(&shown, &self.process),
             // The shell has heard it: it tells the host's ledger, or brings files to other hosts.
             ProcessEvent::Vacated { .. }
@@ -94,6 +101,9 @@ impl Core {
             return;
         }
         while let Some((channel, message)) = self.clients.next_kept() {
+            if channel == Channel::Stdin {
+                self.tenure.set_prompt(None);
+            }
             // A widget's callback is user code, too.
             self.passes.outdate();
             let message = self.consoles.address(message, &self.process);
@@ -318,14 +328,22 @@ impl Core {
     /// Another session needs GPUs that this replica's process has used. Copies of the session's memory go at once; a process that has more
     /// there is suspended or replaced.
     pub(in crate::core) fn gpus_wanted(&mut self) {
+        if self.gpus.work_covers_process() {
+            // The news is older than the lease.
+            return;
+        }
         let may_leave = match self.turn.phase() {
             None | Some(Phase::AwaitingGpus) => true,
             Some(Phase::Running { .. }) => self.gpus.lease().is_none(),
             // It is about to start in the process as it is now, or is being stored.
             Some(_) => false,
         };
-        match self.residue.is_wanted(&self.process, may_leave, self.step.now) {
+        match self
+            .residue
+            .is_wanted(&self.process, may_leave, self.stake(), self.step.now)
+        {
             Wanted::Nothing => self.end_blocking_cell(),
+            Wanted::Lease(gpus) => self.gpus.work.set_memory(Some(gpus)),
             Wanted::Copies => self.step.push(Action::Child(ChildCommand::Vacate)),
             Wanted::Process => self.step.push(Action::Child(ChildCommand::Suspend)),
         }
@@ -350,7 +368,7 @@ impl Core {
     /// The driver has suspended or resumed the process, or could not.
     pub(in crate::core) fn note_suspension(&mut self, result: Suspension) {
         let runs = self.turn.is_running();
-        if let Some(text) = self.residue.note_suspension(result, runs, &self.process) {
+        if let Some(text) = self.residue.note_suspension(result, runs, self.stake(), &self.process) {
             self.clients.warn(None, &text, &mut self.step);
         }
     }
@@ -382,7 +400,8 @@ impl Core {
             }
         }
         if self.facts().pins_here() {
-            Residue::tell_lost_pins(&self.log, &self.members, &mut self.clients, &mut self.step);
+            self.residue
+                .tell_lost_pins(&self.log, &self.members, &mut self.clients, &mut self.step);
         }
         if self.residue.replaced() == After::Rest && self.turn.is_idle() && !self.clients.has_kept() {
             return self.process.rest(&mut self.step);

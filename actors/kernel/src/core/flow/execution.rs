@@ -2,8 +2,8 @@
 
 use nbos_protocol::CellSeq;
 use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
+use nbos_python::Captured;
 use nbos_python::internal::Capture;
-use nbos_python::{Captured, Released};
 
 use crate::core::durable::Asked;
 use crate::core::event::Arrival;
@@ -54,6 +54,8 @@ impl Core {
             {
                 self.run(seq);
             }
+            // A notice that child processes keep the GPUs belongs among the cell's outputs.
+            Phase::Running { .. } if self.gpus.work.is_looking() => {}
             Phase::Running { seq }
                 if cell
                     .complete()
@@ -93,19 +95,6 @@ impl Core {
             cell.hear_change(arrival, delta, self.step.now);
             // A process that does not say when its GPUs are free has freed them by now.
             self.gpus.give_back(&mut self.step);
-        }
-    }
-
-    /// The cell's code has ended and its GPUs are free, but for what could not leave them: the lease ends here, before its change
-    /// is even captured.
-    pub(super) fn released(&mut self, released: &Released) {
-        let runs = |cell: &Cell| cell.msg_id() == released.msg_id && cell.is_running();
-        if self.turn.cell().is_some_and(runs) {
-            self.gpus.give_back(&mut self.step);
-            let pins = self.facts().process_is_kept();
-            if let Some(words) = self.residue.remains(&released.left, pins, &self.process) {
-                self.tell(&words);
-            }
         }
     }
 
@@ -339,20 +328,37 @@ impl Core {
             };
             cell.needs_mut().lease_anyway(gpus, because);
         }
-        if self.process.holds_stale(&self.log) {
+        // Work that stayed behind would get no GPUs any more.
+        let has_gpu_work =
+            self.process.has_gpu_work() || self.residue.cuda_gpus(&self.process).is_some() && self.facts().is_at_work();
+        if self.process.holds_stale(&self.log) || has_gpu_work {
             cell.needs_mut().stay_here();
         }
         if cell.needs().gpus() > 0 {
             cell.enter(Phase::AwaitingGpus, self.step.now);
-            let epoch = self.log.state().epoch();
-            let here_for = if self.facts().is_at_work() { STAYS_US } else { 0 };
-            self.gpus
-                .find(epoch, cell.msg_id(), cell.needs(), here_for, &mut self.step);
             self.turn.begin(cell);
+            self.find_gpus();
         } else {
             self.turn.begin(cell);
             self.propose_start();
         }
+    }
+
+    pub(super) fn find_gpus(&mut self) {
+        let Some(cell) = self.turn.cell() else {
+            return;
+        };
+        if self.gpus.work.is_active() {
+            return self.gpus.park(cell.needs().gpus(), self.step.now);
+        }
+        let epoch = self.log.state().epoch();
+        let here_for = if self.facts().is_at_work() && !cell.needs().stays_here() {
+            STAYS_US
+        } else {
+            0
+        };
+        self.gpus
+            .find(epoch, cell.msg_id(), cell.needs(), here_for, &mut self.step);
     }
 
     /// The cell at hand has all that it needs. Its start makes this replica the executor, if it is not.
@@ -402,6 +408,7 @@ impl Core {
             // Only on the main thread a cell can be interrupted, and gets its tensors back on their GPUs.
             let message = Subshells::for_main_shell(for_python(cell.message()));
             let mut meta = Box::new(cell.meta().clone());
+            self.notebook_gpus = meta.notebook_gpus.or(self.notebook_gpus);
             meta.ended = self.homes.take_lost(&self.log, &self.members);
             self.sleep
                 .show_waking(facts!(self), &self.history, &mut self.clients, &mut self.step);
@@ -409,6 +416,8 @@ impl Core {
             if let Some(text) = self.homes.notice(facts!(self)) {
                 self.tell(&text);
             }
+            self.tenure
+                .tell_unread(&mut self.turn, &mut self.clients, &mut self.step);
             durable::tell(&self.log, &mut self.turn, &self.spec, &mut self.clients, &mut self.step);
             self.step
                 .push(Action::Child(ChildCommand::Run { message, meta, lease }));

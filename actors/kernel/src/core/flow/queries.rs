@@ -99,9 +99,10 @@ impl Core {
             connections: 0,
             execution_count: self.log.state().execution_count(),
             pinned: self.log.state().pinned().iter().cloned().map(Into::into).collect(),
-            work: self.log.state().work(),
-            gpus: match self.turn.cell() {
-                Some(_) if self.gpus.lease().is_none() => 0,
+            work: self.shown_work(),
+            gpus: match (self.gpus.work.gpus(), self.turn.cell()) {
+                (Some(gpus), _) => gpus,
+                (None, Some(_)) if self.gpus.lease().is_none() => 0,
                 _ => self.log.state().running().map_or(0, |running| running.gpus),
             },
             awaited: self.gpus.awaited(),

@@ -36,6 +36,11 @@ impl Core {
         }
         let is_its = |cell: &&mut Cell| cell.is_running() && cell.msg_id() == parent.msg_id;
         let Some(cell) = self.turn.cell_mut().filter(is_its) else {
+            match status.as_deref() {
+                Some("busy") if parent.msg_type == "comm_msg" => self.tenure.request_begins(&message.parent_header),
+                Some("idle") => self.tenure.request_ends(&message.parent_header),
+                _ => {}
+            }
             let made_already = status.as_deref() == Some("idle") && self.clients.have_idle(&parent.msg_id);
             if !made_already {
                 Clients::publish(None, message, &mut self.step);
@@ -70,6 +75,9 @@ impl Core {
     fn reply_from_child(&mut self, channel: Channel, mut message: JupyterMessage, meta: Option<ReplyMeta>) {
         self.consoles.hear_process(&self.process, channel, &message);
         let parent = message.parent_fields();
+        if channel == Channel::Stdin && self.cell() == Some(&parent.msg_id) {
+            self.tenure.set_prompt(Some(parent.msg_id.clone()));
+        }
         if channel == Channel::Shell && self.cell() == Some(&parent.msg_id) {
             self.stopping.explain_interrupt(&mut message, &self.members);
         }

@@ -149,6 +149,17 @@ impl Core {
         if !self.gpus.is_searching() {
             return;
         }
+        if self.gpus.unpark() {
+            self.find_gpus();
+        }
+        let joined = self.turn.cell_mut().and_then(|cell| {
+            let since = cell.phase_since();
+            self.gpus.advance_parked(cell.needs_mut(), since, &mut self.step)
+        });
+        self.gpus_found(joined);
+        if self.gpus.is_parked() {
+            self.tell_busy();
+        }
         let neighbours = self.members.neighbours();
         let outcome = self.gpus.advance(&neighbours, &mut self.step);
         self.gpus_found(outcome);
@@ -156,7 +167,8 @@ impl Core {
             self.tell_busy();
             self.pass_early();
         }
-        if let Some(words) = self.gpus.words(self.step.now) {
+        if let Some(mut words) = self.gpus.words(self.step.now) {
+            words.extend(self.gpus.owes_explanation().then(|| self.explain_wait()).flatten());
             self.tell(&words);
         }
     }
@@ -191,7 +203,8 @@ impl Core {
 
     /// The ledger has ended a lease: the cell that it was for does not go on.
     pub(in crate::core) fn lease_lost(&mut self, lease: LeaseId, why: String) {
-        match self.gpus.lease_lost(lease, why) {
+        match self.gpus.lease_lost(lease, why.clone()) {
+            Lost::Work => self.work_lost_lease(&why),
             Lost::Own => self.fence(),
             Lost::Claimed => self.handovers.drop_cell(),
             Lost::Neither => {}
@@ -202,6 +215,8 @@ impl Core {
     pub(in crate::core) fn reserve(&mut self, ticket: Ticket, request: GpuRequest) {
         let refusal = if self.log.is_executor() || self.turn.cell().is_some() || self.gpus.has_claimed() {
             Some("this replica is the executor, or about to be".to_owned())
+        } else if self.gpus.work.is_active() {
+            Some("work of this session holds or awaits GPUs here".to_owned())
         } else if self.gpus.is_cancelled(request.id) || request.id.epoch < self.log.state().epoch() {
             Some("that is over".to_owned())
         } else if self.members.is_leaving() || self.members.is_joining() || self.stopping.is_planned() {
@@ -260,7 +275,13 @@ impl Core {
     }
 
     pub(in crate::core) fn access(&self) -> GpuAccess {
-        match (self.gpus.lease(), self.residue.cuda_gpus(&self.process)) {
+        // A cell goes on after a prompt under the lease of the work.
+        let of_work = self
+            .gpus
+            .work
+            .lease()
+            .filter(|_| self.turn.cell().is_some_and(|cell| self.tenure.has_yielded(cell)));
+        match (self.gpus.lease().or(of_work), self.residue.cuda_gpus(&self.process)) {
             (None, Some(_)) => GpuAccess::Unleased,
             _ => GpuAccess::Leased,
         }

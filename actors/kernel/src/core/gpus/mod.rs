@@ -2,14 +2,17 @@
 //! replica.
 //!
 //! "Why does this cell wait?" is answered in [`search`]. Each lease has an owner here, so that the end of one never ends another.
+//! [`work`] has the share that threads, callbacks and child processes have in the session's lease.
 
 mod magics;
 mod needs;
 mod preference;
 mod reservation;
 mod search;
+mod tenure;
 #[cfg(test)]
 mod tests;
+mod work;
 
 use nbos_gpu::LeaseId;
 use nbos_mesh::NodeName;
@@ -19,11 +22,15 @@ use nbos_protocol::{Awaited, Epoch, Place};
 use super::{Action, Micros, Step};
 use reservation::Reservation;
 use search::Search;
+use work::{Parked, Work};
 
 pub(super) use magics::{gpu_magics, nbos_magics};
 pub(super) use needs::{Needs, code_of, for_python};
 pub(crate) use preference::KEY as PREFERENCE_KEY;
 pub(super) use preference::Preference;
+pub(super) use tenure::{Tenure, ended};
+pub(crate) use work::ChildUse;
+pub(super) use work::Holder;
 
 /// A replica's code for "not here, or not now".
 pub(super) const NOT_READY: ErrorCode = ErrorCode::GpusNotHeld;
@@ -44,6 +51,13 @@ pub(super) struct Gpus {
     cancelled: GpuRequestId,
     /// GPUs of a cell that another replica has handed to this one, and that has yet to start.
     claimed: Option<LeaseId>,
+    pub(super) work: Work,
+    parked: Option<Parked>,
+    /// The lease whose GPUs CUDA does not show to the process, and whether the next lease is such a one.
+    foreign: Option<LeaseId>,
+    is_next_foreign: bool,
+    /// The user of the cell at hand has read why it needs GPUs.
+    is_explained: bool,
 }
 
 enum Own {
@@ -83,6 +97,8 @@ pub(super) struct Neighbour {
 pub(super) enum Lost {
     /// It was the lease of the cell at hand.
     Own,
+    /// Work beside the cells was on its GPUs, and perhaps the cell at hand too.
+    Work,
     /// It was for a cell that another replica has handed to this one.
     Claimed,
     /// It was given back before.
@@ -100,6 +116,11 @@ impl Gpus {
             reservation: None,
             cancelled: GpuRequestId::default(),
             claimed: None,
+            work: Work::default(),
+            parked: None,
+            foreign: None,
+            is_next_foreign: false,
+            is_explained: false,
         }
     }
 
@@ -113,6 +134,10 @@ impl Gpus {
         self.search = Some(Search::begin(id, msg_id, needs, here_for, step));
     }
 
+    pub(super) fn expect_foreign(&mut self) {
+        self.is_next_foreign = true;
+    }
+
     /// This host's ledger has answered a request.
     pub(super) fn leased(
         &mut self,
@@ -120,6 +145,18 @@ impl Gpus {
         result: Result<LeaseId, CodedError>,
         step: &mut Step,
     ) -> Option<Outcome> {
+        if let (true, Ok(lease)) = (std::mem::take(&mut self.is_next_foreign), &result) {
+            self.foreign = Some(*lease);
+        }
+        if self
+            .work
+            .search
+            .as_ref()
+            .is_some_and(|(search, _)| search.is_for(msg_id))
+        {
+            self.work_leased(result, step);
+            return None;
+        }
         let Some(search) = self.search.as_mut().filter(|search| search.is_for(msg_id)) else {
             self.reserved(msg_id, result, step);
             return None;
@@ -167,7 +204,8 @@ impl Gpus {
 
     /// A host has said where the cell stands in its queue.
     pub(super) fn placed(&mut self, id: GpuRequestId, host: NodeName, place: Option<Place>) {
-        if let Some(search) = self.search.as_mut().filter(|search| search.id() == id) {
+        let of_work = self.work.search.as_mut().map(|(search, _)| search);
+        if let Some(search) = self.search.as_mut().or(of_work).filter(|search| search.id() == id) {
             search.placed(host, place);
         }
     }
@@ -184,7 +222,16 @@ impl Gpus {
 
     /// What the client of the waiting cell is to read now, if anything.
     pub(super) fn words(&mut self, now: Micros) -> Option<String> {
-        self.search.as_mut()?.words(now)
+        self.parked_words(now).or_else(|| self.search.as_mut()?.words(now))
+    }
+
+    /// Whether the user of the waiting cell has yet to read why it needs GPUs.
+    pub(super) fn owes_explanation(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_explained, true)
+    }
+
+    pub(super) fn is_parked(&self) -> bool {
+        self.parked.is_some()
     }
 
     /// The cell at hand stands in the queues of its kernel's hosts, because this host had no free capacity at once.
@@ -194,12 +241,28 @@ impl Gpus {
 
     /// The cell at hand has yet to get its GPUs.
     pub(super) fn is_searching(&self) -> bool {
-        self.search.is_some()
+        self.search.is_some() || self.is_parked()
     }
 
-    /// For the kernel's record: what the cell at hand waits for.
+    /// For the kernel's record: what the cell at hand or the work waits for.
     pub(super) fn awaited(&self) -> Option<Awaited> {
-        self.search.as_ref().map(Search::awaited)
+        let of_work = self.work.search.as_ref().map(|(search, _)| search);
+        let parked = self.parked.as_ref().map(|it| Awaited {
+            gpus: it.gpus,
+            since_us: it.since,
+            nearest: None,
+        });
+        self.search.as_ref().or(of_work).map(Search::awaited).or(parked)
+    }
+
+    /// The cell at hand or the work has GPUs.
+    pub(super) fn are_held(&self) -> bool {
+        self.lease().is_some() || self.work.lease().is_some()
+    }
+
+    /// The work holds the GPUs on which the process has its memory.
+    pub(super) fn work_covers_process(&self) -> bool {
+        self.work.lease().is_some_and(|lease| self.foreign != Some(lease))
     }
 
     /// The lease of the cell at hand.
@@ -221,15 +284,23 @@ impl Gpus {
     /// The cell at hand needs no GPUs any more, whether it has them or still waits for them.
     pub(super) fn give_back(&mut self, step: &mut Step) {
         self.end_search(None, step);
-        if let Some(Own::Lent(lease)) = self.own.take() {
+        (self.parked, self.is_explained) = (None, false);
+        if let Some(Own::Lent(lease)) = self.own.take()
+            && self.work.lease() != Some(lease)
+        {
             step.push(Action::ReleaseLease(lease));
         }
     }
 
     /// The ledger has ended a lease.
     pub(super) fn lease_lost(&mut self, lease: LeaseId, why: String) -> Lost {
-        if self.lease() == Some(lease) {
+        let is_own = self.lease() == Some(lease);
+        if is_own {
             self.own = Some(Own::Lost(why));
+        }
+        if self.work.lose(lease) {
+            Lost::Work
+        } else if is_own {
             Lost::Own
         } else if self.claimed.take_if(|claimed| *claimed == lease).is_some() {
             Lost::Claimed

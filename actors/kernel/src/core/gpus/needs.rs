@@ -47,6 +47,31 @@ impl Needs {
         }
     }
 
+    pub(super) fn of_work(wish: GpuWish) -> Self {
+        Self {
+            wish,
+            scope: Scope::ThisHost,
+            ..Self::asked(0)
+        }
+    }
+
+    /// Takes the GPUs that the session has in place of the cell's own. False if the cell itself asks for more, or for another kind.
+    pub(super) fn settle_for(&mut self, held: &GpuWish) -> bool {
+        let is_of_kind = self.wish.kind == held.kind || self.wish.kind == GpuKind::default();
+        let insists = self.source == Source::Request || self.chooses.is_some();
+        let settles = !insists || is_of_kind && self.wish.count <= held.count;
+        if settles {
+            self.wish.count = held.count;
+        }
+        settles
+    }
+
+    /// The GPUs for work in a process that has not started CUDA. `notebook` is the number in the metadata of its last cell.
+    pub(in crate::core) fn usual(notebook: Option<u32>, kernel: u32, preference: Preference) -> GpuWish {
+        let chosen = preference.chosen.or_else(|| notebook.map(GpuWish::any));
+        chosen.or(preference.of_cuda).unwrap_or_else(|| GpuWish::any(kernel))
+    }
+
     /// What a request needs in a kernel that asks for so many. An error says what is wrong with the request.
     pub(in crate::core) fn of(
         message: &JupyterMessage,
@@ -97,7 +122,7 @@ impl Needs {
         self.wish.count
     }
 
-    pub(super) fn wish(&self) -> &GpuWish {
+    pub(in crate::core) fn wish(&self) -> &GpuWish {
         &self.wish
     }
 

@@ -36,7 +36,7 @@ const RELOCATE_AGAIN_US: Micros = 10_000_000;
 const ANSWER_US: Micros = 600_000_000;
 
 /// Shorter waits are not worth a word.
-const TELL_AFTER_US: Micros = 2_000_000;
+pub(super) const TELL_AFTER_US: Micros = 2_000_000;
 
 /// A queue moves a few times a minute; a front end keeps every word.
 const TELL_AGAIN_US: Micros = 5_000_000;
@@ -47,7 +47,7 @@ const ASK_PLACES_AFTER_US: Micros = 1_500_000;
 const ASK_PLACES_EVERY_US: Micros = 2_000_000;
 
 /// The ledger's code for "this host does not have such devices". From this replica's own host it means that no host has.
-const IMPOSSIBLE: ErrorCode = ErrorCode::GpusImpossible;
+pub(super) const IMPOSSIBLE: ErrorCode = ErrorCode::GpusImpossible;
 
 /// The ledger's code for "no GPU became free in time".
 const NO_CAPACITY: ErrorCode = ErrorCode::NoRoomForGpus;
@@ -117,6 +117,15 @@ impl Search {
 
     pub(super) fn id(&self) -> GpuRequestId {
         self.id
+    }
+
+    pub(super) fn wish(&self) -> &GpuWish {
+        &self.wish
+    }
+
+    /// The queues of other hosts are left at the next [`Self::advance`].
+    pub(super) fn stay_here(&mut self) {
+        self.scope = Scope::ThisHost;
     }
 
     pub(super) fn is_for(&self, msg_id: &str) -> bool {
@@ -258,13 +267,10 @@ impl Search {
 
     /// The search is over: gives up every place in a queue but the lender's.
     pub(super) fn leave(self, myself: &NodeName, lender: Option<&NodeName>, step: &mut Step) {
-        let Some(queues) = self.queues else {
-            return;
-        };
-        if queues.here.waits() && lender != Some(myself) {
+        if self.queues.as_ref().is_none_or(|queues| queues.here.waits()) && lender != Some(myself) {
             step.push(Action::LeaveQueue);
         }
-        for (host, queue) in queues.there {
+        for (host, queue) in self.queues.into_iter().flat_map(|queues| queues.there) {
             if queue.waits() && lender != Some(&host) {
                 let id = self.id;
                 step.push(Action::CancelReservation { host, id });

@@ -42,6 +42,8 @@ pub(super) struct Live {
     pub(super) deferred: Deferred,
     /// It has been told to report nothing until it runs a cell again.
     pub(super) stands_by: bool,
+    /// Work beside its cells has or wants GPUs. The session's record of work may not know that yet.
+    pub(super) has_gpu_work: bool,
 }
 
 /// Which state a child has; a fresh one has version 0, that of the empty session.
@@ -99,6 +101,7 @@ impl Live {
             applying: None,
             deferred: Deferred::default(),
             stands_by: false,
+            has_gpu_work: false,
         }
     }
 }

@@ -28,7 +28,7 @@ pub(super) use passes::{Found, Passes, keys_of, pass_takes_us};
 pub(super) use pinned::complete_pinned;
 pub(super) use recent::delta_of;
 pub(crate) use residue::GpuResiduePolicy;
-pub(super) use residue::{After, Pressure, Residue, Wanted};
+pub(super) use residue::{After, Pressure, Residue, Stake, Wanted};
 pub(super) use subshells::Subshells;
 
 /// A child that cannot be started this often in a row is given up until a client asks for it again.
@@ -208,6 +208,16 @@ impl Process {
     /// It stays although what it holds may differ from the session.
     pub(super) fn stands_by(&self) -> bool {
         matches!(&self.child, Child::Live(live) if live.stands_by)
+    }
+
+    pub(super) fn has_gpu_work(&self) -> bool {
+        matches!(&self.child, Child::Live(live) if live.has_gpu_work)
+    }
+
+    pub(super) fn follow_gpu_work(&mut self, gpus: &super::Gpus) {
+        if let Child::Live(live) = &mut self.child {
+            live.has_gpu_work = gpus.work.holder().is_some();
+        }
     }
 
     /// A client asks for a child that rests, or was given up: try again.

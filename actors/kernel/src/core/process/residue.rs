@@ -2,7 +2,7 @@
 //! cell, or its host is short of memory. It ends once all that it holds is in the log, and is rebuilt from there.
 //!
 //! A process leaves GPUs that others need in the first of these ways that does: copies of its tensors go; the driver suspends it, where that
-//! was chosen; it ends.
+//! was chosen; it ends. A process with work beside its cells does not end for others: its session takes a lease instead.
 
 use nbos_protocol::internal::ErrorCode;
 use nbos_python::LeftOnDevice;
@@ -68,6 +68,16 @@ pub(in crate::core) enum Wanted {
     Copies,
     /// Itself.
     Process,
+    /// Nothing, because its work would end with it. The session needs a lease for so many GPUs.
+    Lease(u32),
+}
+
+/// The most that a session would lose with its process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::core) enum Stake {
+    Nothing,
+    Variables,
+    Work,
 }
 
 /// A process is to be replaced.
@@ -76,6 +86,10 @@ struct Replacement {
     /// After this, cells stop waiting for the process's last full pass.
     deadline: Option<Micros>,
     then: After,
+    /// The only reason is that others need its GPUs, so it may stay when they no longer do.
+    is_for_others: bool,
+    /// A setting of the admin ends its work.
+    ends_work: bool,
     /// Others have waited too long: no variable keeps it.
     at_any_price: bool,
     /// When its running cell was warned, and when it was interrupted.
@@ -105,22 +119,26 @@ impl Residue {
         }
     }
 
-    /// The process says what it could not take off the GPUs of its cell. `pins`: it holds variables that cannot leave it, so that it has to
-    /// stay. Returns what the cell's client is to read, if anything.
-    pub(in crate::core) fn remains(&mut self, left: &[LeftOnDevice], pins: bool, process: &Process) -> Option<String> {
+    /// The process says what it could not take off the GPUs of its cell. Returns what the cell's client is to read, if anything.
+    pub(in crate::core) fn remains(
+        &mut self,
+        left: &[LeftOnDevice],
+        stake: Stake,
+        process: &Process,
+    ) -> Option<String> {
         self.has_left = (!left.is_empty()).then(|| process.number());
         let ends = self.policy == GpuResiduePolicy::Ends;
         if ends {
             self.replace(process, After::Another);
         }
         // What is suspended loses nothing.
-        let stays = !left.is_empty() && (!ends || pins) && self.policy != GpuResiduePolicy::Suspends;
+        let stays = !left.is_empty() && (!ends || stake != Stake::Nothing) && self.policy != GpuResiduePolicy::Suspends;
         // Once for each process: what stays, stays for many cells.
         if !stays || self.told == process.number() {
             return None;
         }
         self.told = process.number();
-        Some(words(left, pins))
+        Some(words(left, stake))
     }
 
     /// CUDA has started in the process with these GPUs, and sees them for as long as the process lives.
@@ -142,7 +160,13 @@ impl Residue {
 
     /// Another session needs a device that the process has used: what it is to take away. When it was asked before and still keeps the device
     /// from others, it is replaced. `may_leave`: nothing that runs in the process, or is about to, needs GPUs.
-    pub(in crate::core) fn is_wanted(&mut self, process: &Process, may_leave: bool, now: Micros) -> Wanted {
+    pub(in crate::core) fn is_wanted(
+        &mut self,
+        process: &Process,
+        may_leave: bool,
+        stake: Stake,
+        now: Micros,
+    ) -> Wanted {
         let way = self.way_of(process);
         if !process.is_live() || matches!(way, Some(Way::Off { .. })) {
             return Wanted::Nothing;
@@ -160,11 +184,42 @@ impl Residue {
             self.suspension = Some((process.number(), Way::Leaving));
             return Wanted::Process;
         }
+        if let (Stake::Work, Some(gpus)) = (stake, self.cuda_gpus(process)) {
+            self.replacement.take_if(|it| it.is_for_others && it.deadline.is_none());
+            return if way == Some(Way::Leaving) {
+                Wanted::Nothing
+            } else {
+                Wanted::Lease(gpus)
+            };
+        }
+        let is_for_others = !self.replaces(process) || self.replacement.as_ref().is_some_and(|it| it.is_for_others);
         self.replace(process, After::Another);
         if let Some(replacement) = &mut self.replacement {
+            replacement.is_for_others = is_for_others;
             replacement.at_any_price |= is_late;
         }
         Wanted::Nothing
+    }
+
+    /// No other session waits for the process any more. A replacement whose last pass has begun goes on if it loses nothing.
+    pub(in crate::core) fn is_spared(&mut self) {
+        self.asked = None;
+        self.replacement.take_if(|it| it.is_for_others && it.deadline.is_none());
+        if let Some(replacement) = self.replacement.as_mut().filter(|it| it.is_for_others) {
+            (replacement.at_any_price, replacement.warned, replacement.interrupted) = (false, None, None);
+        }
+    }
+
+    /// The time of the process's work is over.
+    pub(in crate::core) fn end_work(&mut self, process: &Process) {
+        self.replace(process, After::Another);
+        if let Some(replacement) = &mut self.replacement {
+            (replacement.at_any_price, replacement.ends_work) = (true, true);
+        }
+    }
+
+    pub(in crate::core) fn policy(&self) -> GpuResiduePolicy {
+        self.policy
     }
 
     /// The GPUs are out of service until they come clear, and a running cell keeps the process from being replaced.
@@ -195,6 +250,7 @@ impl Residue {
         &mut self,
         result: Suspension,
         runs: bool,
+        stake: Stake,
         process: &Process,
     ) -> Option<String> {
         let way = match &result {
@@ -209,6 +265,9 @@ impl Residue {
             return None;
         };
         way?;
+        if stake == Stake::Work && matches!(result, Suspension::Stays(_)) {
+            return None;
+        }
         self.replace(process, After::Another);
         if let (Suspension::Lost(_), Some(replacement)) = (&result, &mut self.replacement) {
             replacement.at_any_price = true;
@@ -263,6 +322,7 @@ impl Residue {
     fn replace(&mut self, process: &Process, then: After) {
         match &mut self.replacement {
             Some(replacement) if replacement.process == process.number() => {
+                replacement.is_for_others = false;
                 if then == After::Another {
                     replacement.then = then;
                 }
@@ -272,6 +332,8 @@ impl Residue {
                     process: process.number(),
                     deadline: None,
                     then,
+                    is_for_others: false,
+                    ends_work: false,
                     at_any_price: false,
                     warned: None,
                     interrupted: None,
@@ -313,21 +375,27 @@ impl Residue {
     }
 
     /// The variables that could not leave the process go with it.
-    pub(in crate::core) fn tell_lost_pins(log: &Log, members: &Members, clients: &mut Clients, step: &mut Step) {
+    pub(in crate::core) fn tell_lost_pins(&self, log: &Log, members: &Members, clients: &mut Clients, step: &mut Step) {
         let here = members.host().as_str();
         let pinned = log.state().pinned().iter();
         let pinned = pinned.filter(|pinned| pinned.keeps_process_on(here));
         let names: Vec<&str> = pinned.map(|pinned| pinned.name.as_str()).collect();
+        let (code, why) = match self.replacement.as_ref().is_some_and(|it| it.ends_work) {
+            true => (ErrorCode::WorkEnded, "the work of this session was ended"),
+            false => (
+                ErrorCode::GpuMemoryLeft,
+                "others need GPUs that this session has kept from them",
+            ),
+        };
         let text = format!(
-            "[{}] others need GPUs that this session has kept from them: it goes on in another process, without {}\n",
-            ErrorCode::GpuMemoryLeft,
+            "[{code}] {why}: it goes on in another process, without {}\n",
             names.join(", ")
         );
         clients.warn(None, &text, step);
     }
 }
 
-fn words(left: &[LeftOnDevice], pins: bool) -> String {
+fn words(left: &[LeftOnDevice], stake: Stake) -> String {
     let parts: Vec<String> = left
         .iter()
         .map(|left| {
@@ -335,10 +403,14 @@ fn words(left: &[LeftOnDevice], pins: bool) -> String {
             format!("{mebibytes} MiB on GPU {} ({})", left.index, left.why)
         })
         .collect();
-    let then = if pins {
-        "others who need these GPUs wait a minute for this process, because it has variables that cannot leave it"
-    } else {
-        "when others need these GPUs, the session goes on in another process"
+    let then = match stake {
+        Stake::Work => {
+            "when others need these GPUs, the session takes a lease on them until its background work has ended"
+        }
+        Stake::Variables => {
+            "others who need these GPUs wait a minute for this process, because it has variables that cannot leave it"
+        }
+        Stake::Nothing => "when others need these GPUs, the session goes on in another process",
     };
     format!(
         "[{}] memory stays on GPUs that this cell has given back: {}; {then}\n",

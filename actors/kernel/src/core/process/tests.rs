@@ -9,7 +9,7 @@ use nbos_protocol::internal::KernelReply;
 use nbos_python::internal::Capture;
 use nbos_python::{Captured, Group, LeftOnDevice};
 
-use super::{Found, GpuResiduePolicy, MAX_FAILED_STARTS, Passes, Process, Residue, Wanted, pass_takes_us};
+use super::{Found, GpuResiduePolicy, MAX_FAILED_STARTS, Passes, Process, Residue, Stake, Wanted, pass_takes_us};
 use crate::core::tests::step_at;
 use crate::core::{Action, ChildCommand, Log, Micros, Step, Suspension, Ticket};
 use crate::state::{Applied, Command, Delta, Executor, ExecutorChanged, StateScrubbed};
@@ -155,15 +155,21 @@ fn a_process_that_leaves_memory_on_a_gpu_is_replaced_or_named() {
         why: "a library keeps it".to_owned(),
     }];
     let process = live();
-    let remains = |policy, left: &[LeftOnDevice], pins| {
+    let remains = |policy, left: &[LeftOnDevice], stake| {
         let mut residue = Residue::new(policy);
-        let words = residue.remains(left, pins, &process);
-        assert!(residue.remains(left, pins, &process).is_none(), "once for each process");
+        let words = residue.remains(left, stake, &process);
+        assert!(
+            residue.remains(left, stake, &process).is_none(),
+            "once for each process"
+        );
         (residue.replaces(&process), words.is_some())
     };
-    assert_eq!(remains(GpuResiduePolicy::OnDemand, &left, false), (false, true));
-    assert_eq!(remains(GpuResiduePolicy::Ends, &[], false), (true, false));
-    assert_eq!(remains(GpuResiduePolicy::Ends, &left, true), (true, true));
+    assert_eq!(
+        remains(GpuResiduePolicy::OnDemand, &left, Stake::Nothing),
+        (false, true)
+    );
+    assert_eq!(remains(GpuResiduePolicy::Ends, &[], Stake::Nothing), (true, false));
+    assert_eq!(remains(GpuResiduePolicy::Ends, &left, Stake::Variables), (true, true));
 }
 
 #[test]
@@ -171,7 +177,7 @@ fn a_process_is_replaced_when_it_does_not_leave_gpus_that_others_need() {
     let process = live();
     let mut residue = Residue::new(GpuResiduePolicy::OnDemand);
     let mut wanted = |second: u64| {
-        let wanted = residue.is_wanted(&process, true, second * 1_000_000);
+        let wanted = residue.is_wanted(&process, true, Stake::Nothing, second * 1_000_000);
         (wanted, residue.replaces(&process), residue.goes_at_any_price())
     };
     assert_eq!(wanted(0), (Wanted::Copies, false, false), "it is asked first");
@@ -182,10 +188,10 @@ fn a_process_is_replaced_when_it_does_not_leave_gpus_that_others_need() {
     );
     assert_eq!(wanted(61), (Wanted::Nothing, true, true));
     let mut residue = Residue::new(GpuResiduePolicy::OnDemand);
-    assert_eq!(residue.is_wanted(&process, true, 0), Wanted::Copies);
+    assert_eq!(residue.is_wanted(&process, true, Stake::Nothing, 0), Wanted::Copies);
     residue.uses_gpus();
     assert_eq!(
-        residue.is_wanted(&process, true, 1),
+        residue.is_wanted(&process, true, Stake::Nothing, 1),
         Wanted::Copies,
         "that was another time"
     );
@@ -197,15 +203,18 @@ fn a_process_is_suspended_before_it_is_replaced() {
     let second = 1_000_000;
     let asked = || {
         let mut residue = Residue::new(GpuResiduePolicy::Suspends);
-        assert_eq!(residue.is_wanted(&process, true, 0), Wanted::Copies);
+        assert_eq!(residue.is_wanted(&process, true, Stake::Nothing, 0), Wanted::Copies);
         assert_eq!(
-            residue.is_wanted(&process, false, second),
+            residue.is_wanted(&process, false, Stake::Nothing, second),
             Wanted::Nothing,
             "a cell uses it"
         );
-        assert_eq!(residue.is_wanted(&process, true, 2 * second), Wanted::Process);
         assert_eq!(
-            residue.is_wanted(&process, true, 3 * second),
+            residue.is_wanted(&process, true, Stake::Nothing, 2 * second),
+            Wanted::Process
+        );
+        assert_eq!(
+            residue.is_wanted(&process, true, Stake::Nothing, 3 * second),
             Wanted::Nothing,
             "it is on its way"
         );
@@ -214,28 +223,34 @@ fn a_process_is_suspended_before_it_is_replaced() {
     };
     let mut residue = asked();
     assert_eq!(
-        residue.note_suspension(Suspension::Off { gpus: 2 }, false, &process),
+        residue.note_suspension(Suspension::Off { gpus: 2 }, false, Stake::Nothing, &process),
         None
     );
     assert_eq!(residue.gpus_left(&process), Some(2));
     assert_eq!(
-        residue.is_wanted(&process, true, 99 * second),
+        residue.is_wanted(&process, true, Stake::Nothing, 99 * second),
         Wanted::Nothing,
         "it has nothing there"
     );
-    assert_eq!(residue.note_suspension(Suspension::Back, false, &process), None);
+    assert_eq!(
+        residue.note_suspension(Suspension::Back, false, Stake::Nothing, &process),
+        None
+    );
     assert_eq!(residue.gpus_left(&process), None);
 
     let why = || "a library shares it".to_owned();
     let mut residue = asked();
     assert_eq!(
-        residue.note_suspension(Suspension::Stays(why()), true, &process),
+        residue.note_suspension(Suspension::Stays(why()), true, Stake::Nothing, &process),
         None,
         "the cell that runs may be why"
     );
-    assert_eq!(residue.is_wanted(&process, true, 4 * second), Wanted::Process);
+    assert_eq!(
+        residue.is_wanted(&process, true, Stake::Nothing, 4 * second),
+        Wanted::Process
+    );
     let words = residue
-        .note_suspension(Suspension::Stays(why()), false, &process)
+        .note_suspension(Suspension::Stays(why()), false, Stake::Nothing, &process)
         .expect("it is told");
     assert!(words.contains("NB0422") && words.contains("shares"), "{words}");
     assert!(residue.replaces(&process) && !residue.goes_at_any_price());
@@ -243,7 +258,7 @@ fn a_process_is_suspended_before_it_is_replaced() {
     let mut residue = asked();
     assert!(
         residue
-            .note_suspension(Suspension::Lost(why()), false, &process)
+            .note_suspension(Suspension::Lost(why()), false, Stake::Nothing, &process)
             .is_some()
     );
     assert!(residue.replaces(&process) && residue.goes_at_any_price());

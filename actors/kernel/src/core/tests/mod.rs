@@ -17,6 +17,7 @@
 mod background;
 mod copies;
 mod forks;
+mod gpu_work;
 mod gpus;
 pub(super) mod invariants;
 mod leadership;

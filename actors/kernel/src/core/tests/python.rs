@@ -143,6 +143,7 @@ impl Python {
             | ChildCommand::Interrupt
             | ChildCommand::Send { .. }
             | ChildCommand::Saved { .. }
+            | ChildCommand::Lend { .. }
             | ChildCommand::Vacate
             | ChildCommand::Suspend
             | ChildCommand::Touches { .. } => {}

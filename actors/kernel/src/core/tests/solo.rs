@@ -32,6 +32,8 @@ pub(super) struct Solo {
     pub(super) orders: Vec<ChildCommand>,
     /// Requests for GPUs so far.
     pub(super) leases: usize,
+    /// The request that waits for the ledger's answer, and its number of GPUs.
+    pub(super) queued: Option<(String, u32)>,
     /// Leases that the ledger has granted so far.
     granted: u64,
     /// Those that were not given back.
@@ -109,6 +111,7 @@ impl Solo {
             proposed: Vec::new(),
             orders: Vec::new(),
             leases: 0,
+            queued: None,
             granted: 0,
             lent: Vec::new(),
             heard: Vec::new(),
@@ -138,7 +141,10 @@ impl Solo {
                     answer = Some(reply);
                 }
                 Action::Child(order) => self.orders.push(order),
-                Action::Lease { .. } => self.leases += 1,
+                Action::Lease { msg_id, wish, .. } => {
+                    (self.leases, self.queued) = (self.leases + 1, Some((msg_id, wish.count)))
+                }
+                Action::LeaveQueue => self.queued = None,
                 Action::ReleaseLease(lease) => {
                     let held = self.lent.iter().position(|held| *held == lease);
                     self.lent.remove(held.expect("it was lent and not given back yet"));

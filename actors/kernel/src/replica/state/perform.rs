@@ -1,7 +1,7 @@
 //! Performs the core's actions, each with the part of the shell that belongs to its owner. Nothing here decides; whatever takes time runs
 //! beside the actor and comes back as an event.
 
-use nbos_gpu::Terms;
+use nbos_gpu::{Release, Terms};
 use nbos_protocol::internal::{KernelReply, KernelRequest};
 use nbos_python::internal::{ProcessHandle, ShimOrder};
 
@@ -81,7 +81,7 @@ impl State {
             }
             Action::LeaveQueue => self.leases.leave_queue(),
             Action::ConfirmLease(lease) => self.leases.confirm(cx, lease),
-            Action::ReleaseLease(lease) => self.leases.release(lease, |lent| self.cuda.stays_on(cx, process, lent)),
+            Action::ReleaseLease(lease) => self.leases.release(lease, |lent| self.cuda.stays_on(cx, lent)),
 
             Action::FellAsleep { since, cells } => sleep::fall_asleep(cx, &self.log.group, since, cells),
             Action::Woke => sleep::wake(cx, &self.log.group),
@@ -104,15 +104,22 @@ impl State {
                 mut meta,
                 lease,
             } => {
-                if lease.is_none() {
+                if lease.is_none() || lease == core.work_lease() {
                     self.leases.usage.clear();
                 }
                 self.leases.usage.code_begins();
                 self.limits.warn(cx, core, process);
-                if let Some(lent) = lease.and_then(|lease| self.leases.lent(lease)) {
-                    self.cuda.watch_child_processes(cx, process, &lent);
+                if let Some(lease) = lease {
+                    self.cuda.children.note_lease(self.leases.indices(lease));
+                    meta.devices = self.leases.devices(lease);
+                    self.leases.usage.cell_has(meta.devices.len());
+                    let gpus = &cx.services.gpus;
+                    if matches!(gpus.release_by(), Release::Respawn)
+                        || meta.devices.iter().any(|it| gpus.has_one_context(it.index))
+                    {
+                        meta.note_release_costs_process();
+                    }
                 }
-                meta.devices = lease.map(|lease| self.leases.devices(lease)).unwrap_or_default();
                 self.directory.run(cx, process, message, *meta);
             }
             ChildCommand::Send { channel, message } => self.directory.send(cx, process, channel, message),
@@ -123,6 +130,13 @@ impl State {
             }
             ChildCommand::Scrub { id } => process.order(cx, ShimOrder::Scrub { id }),
             ChildCommand::Saved { need, result } => process.saved(cx, need, result),
+            ChildCommand::Lend { need, lease } => {
+                if let Ok(Some(lease)) = lease {
+                    self.cuda.children.note_lease(self.leases.indices(lease));
+                }
+                let devices = lease.map(|lease| lease.map(|lease| self.leases.devices(lease)).unwrap_or_default());
+                process.order(cx, ShimOrder::GpuLent { need, devices });
+            }
             ChildCommand::Vacate => self.cuda.vacate(cx, process),
             ChildCommand::Suspend => self.cuda.ask_to_suspend(cx, process),
             ChildCommand::StandBy { again } => process.stand_by(cx, again),

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import resource
 import sys
 import threading
 import time
@@ -43,7 +44,12 @@ _LONGEST = 80
 # Functions of the standard library in which a thread waits for others.
 _WAITS = frozenset({"wait", "get", "join", "acquire", "_wait_for_tstate_lock", "select", "poll", "accept", "_worker"})
 # Parts of the command of a process that a pool keeps for its tasks, or that cleans up after one.
-_POOLS = ("multiprocessing", "loky", "joblib", "torch/_inductor/compile_worker")
+_POOLS = ("multiprocessing", "loky", "joblib", "torch/_inductor/compile_worker", "torch_shm_manager")
+# The node marks a kernel and all that it starts with this limit, whose lowest bits are the kernel's id (`isolation/src/lineage.rs`).
+_RLIMIT_LOCKS = 10
+_PID_BITS = (1 << 22) - 1
+# The cgroup of an isolated kernel has this in its path.
+_ISOLATED = "nbos-users-"
 
 Item = dict[str, str]
 
@@ -169,7 +175,7 @@ def _children() -> Iterator[tuple[str, Item, bool]]:
     pools = {
         pid for thread in threading.enumerate() for pid in getattr(thread, "processes", None) or ()
     }  # `ProcessPoolExecutor` has such threads
-    for pid in _ids():
+    for pid in _ids() + _orphans():
         with suppress(OSError):
             if _text(f"/proc/{pid}/stat").rpartition(")")[2].split()[0] == "Z":
                 continue
@@ -188,6 +194,26 @@ def _ids() -> list[str]:
         with suppress(OSError):
             ids += _text(f"/proc/self/task/{task}/children").split()
     return ids
+
+
+def _orphans() -> list[str]:
+    """Processes that would end with this one although they have lost their parents, as after `nohup … &` or `setsid`."""
+    own, cgroup, mark = os.getpid(), "", resource.getrlimit(_RLIMIT_LOCKS)[0]
+    with suppress(OSError):
+        cgroup = _text("/proc/self/cgroup")
+
+    def is_member(pid: int) -> bool:
+        if _ISOLATED in cgroup:
+            return _text(f"/proc/{pid}/cgroup") == cgroup
+        return os.getpgid(pid) == own or (mark & _PID_BITS == own and resource.prlimit(pid, _RLIMIT_LOCKS)[0] == mark)
+
+    parents = {own: 0}
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with suppress(OSError, IndexError):
+            # The parent is a member where it is a sandbox.
+            if pid not in (own, os.getppid()) and is_member(pid):
+                parents[pid] = int(_text(f"/proc/{pid}/stat").rpartition(")")[2].split()[1])
+    return [str(pid) for pid, parent in parents.items() if pid != own and parent not in parents]
 
 
 def _text(path: str) -> str:
