@@ -45,7 +45,9 @@ void launch(c10::Device device) {
 void check_memory(const Tensor &tensor) {
     if (!tensor.is_cuda() || !tensor.numel() || tensor._is_zerotensor()) return;
     size_t bytes = at::detail::computeStorageNbytes(tensor.sizes(), tensor.strides(), tensor.itemsize(), tensor.storage_offset());
-    C10_CUDA_CHECK(standInAccess(bytes <= tensor.storage().nbytes() ? tensor.storage().data() : nullptr, bytes));
+    // Torch itself may refuse to give the address, before any kernel runs.
+    const void *address = tensor.storage().data();
+    C10_CUDA_CHECK(standInAccess(bytes <= tensor.storage().nbytes() ? address : nullptr, bytes));
 }
 
 // Host tensors over the memory of one call's arguments. What is one tensor or one memory on the device is one here too.

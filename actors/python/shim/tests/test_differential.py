@@ -41,8 +41,9 @@ VALUES = """X.t() | X.view(16).view(4, 4) | X[0].expand(4, 4).clone() | G.detach
     | torch.autograd.grad(G.sum(), w, retain_graph=True)[0] | X.half().float()"""
 GRAPHS = """w * X | model(G.float()) | model(X @ w) | G.t() | (G + H).tanh() | torch.autocast('cuda', torch.bfloat16)(lambda: X @ w)()
     | torch.autograd.grad(G.square().sum(), w, create_graph=True)[0] | w.sin()"""
-EFFECTS = """X.add_(1) | X[1:3].mul_(-0.5) | X.data.copy_(Y + 1) | G[0].sigmoid_() | G.sum().backward(retain_graph=True) | G.mean().backward()
-    | optimizer.step() | optimizer.zero_grad() | G.retain_grad() | G.register_hook(lambda grad: log.append(grad.sum().item()))
+EFFECTS = """X.add_(1) | X[1:3].mul_(-0.5) | X.data.copy_(Y + 1) | G[0].sigmoid_() | G.sum().backward(retain_graph=True)
+    | G.mean().backward() | optimizer.step() | optimizer.zero_grad() | G.retain_grad()
+    | G.register_hook(lambda grad: log.append(grad.sum().item()))
     | G.grad_fn.register_prehook(lambda _: log.append(0)) | model[0].register_forward_hook(lambda *args: log.append(args[2].mean()))"""
 SHOW = "print(a, b, c, g, h, w, w.grad, a._version, log, model.state_dict())"
 CALLBACK = "# callback\n"

@@ -73,6 +73,13 @@ def test_a_callback_gets_a_lease_whatever_it_begins_with(notebook: Notebook) -> 
 
 
 @heavy
+def test_native_code_that_gets_past_the_gate_fails_and_changes_nothing(notebook: Notebook) -> None:
+    notebook.show(MODEL)
+    assert notebook.here.execute("torch.Tensor(x).add_(1)", stop_on_error=False).evalue.startswith("NB0910")
+    assert notebook.here.execute("torch.cuda.synchronize(); torch.Tensor(x).add_(1).tolist()").text == "[2.0, 2.0]"
+
+
+@heavy
 def test_a_callbacks_change_travels_and_it_starts_cuda_in_a_new_process(notebook: Notebook) -> None:
     notebook.show(MODEL)
     comm = button(notebook, "seen.append(str(x.data.add_(1).device))")

@@ -15,7 +15,8 @@ LIBRARY = Library(
             _C._get_deterministic_algorithms_warn_only _C._get_deterministic_fill_uninitialized_memory _C._get_float32_matmul_precision
             _C._get_warnAlways _C._len_torch_function_stack _C._set_grad_enabled _C.DisableTorchFunctionSubclass _GLOBAL_DEVICE_CONTEXT
             _C.DisableTorchFunction _tensor_str.PRINT_OPTS Tensor._version Tensor._indices Tensor._values
-            UntypedStorage._new_with_weak_ptr _C._DisableTorchDispatch _C._to_dlpack""",
+            UntypedStorage._new_with_weak_ptr _C._DisableTorchDispatch _C._DisableFuncTorch _C._to_dlpack _C._get_tracing_state
+            _C._set_tracing_state""",
         "torch.cuda": "_initialized _lazy_seed_tracker _queued_calls",
         "torch.distributed.distributed_c10d": "_world",
         "torch.nn.utils.parametrize": "_inject_new_class _inject_property",

@@ -50,6 +50,7 @@ class Residents(Backend):
         self.memory.begin(devices)
         self._storages = []
         with self._lock:
+            TWINS.seal(is_sealed=False)
             TWINS.is_in_use = True
         # The error is raised from here because a traceback keeps all that its frames have.
         if "torch" in sys.modules and not is_being_imported(sys.modules["torch"]) and (why := self._upload(devices)) is not None:
@@ -83,7 +84,7 @@ class Residents(Backend):
     def close(self) -> bool:
         """Closes the gate. True if it was open for any tensor."""
         is_closed = GATE.close()
-        if not self.memory.started():
+        if not self._was_open():
             return False
         self._storages = []
         TWINS.are_distrusted = False
@@ -101,6 +102,10 @@ class Residents(Backend):
             self.gap = "this version of torch is too old for that"
         return count > 0
 
+    def _was_open(self) -> bool:
+        """Whether the process may have changed its memory under this lease, which may have been for a child process only."""
+        return self.memory.started() and (TWINS.is_in_use or self.gap is not None)
+
     def _what_stays(self, hidden: list[int]) -> list[Left]:
         has_graphs, fixed = self._census.has_graphs, [0] * len(hidden)
         for storage in self._storages if has_graphs or TWINS.exported else ():
@@ -114,7 +119,7 @@ class Residents(Backend):
 
     def copy_to_host(self) -> None:
         """Follows `close`, once no thread is in a call."""
-        if not self.memory.started() or TWINS.are_distrusted:
+        if not self._was_open() or TWINS.are_distrusted:
             return
         try:
             self.memory.settle()
@@ -133,6 +138,7 @@ class Residents(Backend):
         self._storages, self._indices = [], [device.index for device in shown()]
         with self._lock:
             TWINS.is_in_use = False
+            TWINS.seal(is_sealed=self.gap is None)
         return self._left
 
     def can_leave(self) -> bool:

@@ -58,6 +58,7 @@ class Gate:
         _precede([torch.autograd], "_engine_run_backward", self._enter_if_guarding)
         _precede([torch.utils], "swap_tensors", lambda *tensors: list(map(forget, tensors)))
         _precede([torch.utils], "swap_tensors", self._enter_if_guarding)
+        torch.nn.Parameter.__new__ = staticmethod(_preceded(torch.nn.Parameter.__new__, lambda *args: _mapped(args, self.enter)))
         # These give an address away.
         _precede([native], "_to_dlpack", self._export)
         _precede([native], "_to_dlpack_versioned", self._export)
@@ -181,7 +182,8 @@ def _guarded_class(real: Any) -> type | None:
 
     def hashed(_: type) -> int:
         """Code that chooses by class, as ``torch.func`` and the compiler do, may never call ``__torch_function__``."""
-        GATE._enter_if_guarding()
+        if sys._getframe(1).f_globals.get("__name__") != "torch.overrides":
+            GATE._enter_if_guarding()
         return hash(real)
 
     def equals(_: type, other: Any) -> bool:

@@ -18,7 +18,7 @@ from nbos_kernel.gpu.sums import Adder
 from nbos_kernel.internal.gpu.ring import Pair, Ring
 from nbos_kernel.wire.chunks import CHUNK, Hashed
 
-_AWAY = "NB0910: this tensor's memory has left its GPU for another session. Call torch.cuda.synchronize() first, which brings it back"
+_SEALED = "NB0910: this call reads a tensor of the GPU before nbos could lend the GPU to it. Call torch.cuda.synchronize() first"
 
 
 class Twin:
@@ -37,7 +37,7 @@ class Twin:
         # The chunks that were read while a thread may have written to them.
         self.raced: set[int] = set()
         # Only the host has the content.
-        self.is_away = host is not None
+        self.is_away = host is not None and self.size > 0
 
     def storage(self) -> Any:
         """None when it is gone."""
@@ -57,6 +57,7 @@ class Twins:
         self._by_host: dict[int, Twin] = {}
         self._adders: dict[int, Adder] = {}
         self._ring = Ring()
+        self._are_sealed = False
         # Code of the session may use the devices, so the twins may be behind.
         self.is_in_use = False
         self.are_distrusted = False
@@ -134,6 +135,14 @@ class Twins:
                 twin.is_away = False
             return bool(away)
 
+    def seal(self, *, is_sealed: bool) -> None:
+        """torch refuses the address of a sealed storage. So native code that gets past the gate fails, and no write of it is lost."""
+        with self._lock:
+            for twin in self if is_sealed or self._are_sealed else ():
+                if not twin.is_away and (storage := twin.storage()) is not None:
+                    _seal(storage, is_sealed=is_sealed)
+            self._are_sealed = is_sealed
+
     def is_fixed(self, storage: Any) -> bool:
         return storage._cdata in self.exported or not storage.resizable()
 
@@ -209,8 +218,14 @@ def weak(storage: Any) -> Any:
 def plainly() -> Iterator[None]:
     """The work on tensors in here is none of the session's computations, whatever mode the notebook has left on."""
     torch = sys.modules["torch"]
-    with torch._C.DisableTorchFunction(), torch._C._DisableTorchDispatch(), torch.inference_mode(False), torch.no_grad():
-        yield
+    with torch._C.DisableTorchFunction(), torch._C._DisableTorchDispatch(), torch._C._DisableFuncTorch():
+        with torch.inference_mode(False), torch.no_grad():
+            tracing = torch._C._get_tracing_state()
+            torch._C._set_tracing_state(None)
+            try:
+                yield
+            finally:
+                torch._C._set_tracing_state(tracing)
 
 
 def _pieces(twin: Twin, storage: Any) -> list[Piece]:
@@ -221,18 +236,23 @@ def _pieces(twin: Twin, storage: Any) -> list[Piece]:
 
 
 def _resize(storage: Any, size: int) -> None:
-    """An empty storage refuses to be used where torch can do that: a kernel on it would break CUDA for the process."""
-    native = sys.modules["torch"]._C
-    can_refuse = hasattr(native, "_clear_storage_data_ptr_access_error_msg")
-    if storage.nbytes() == size:
-        return
-    if can_refuse:
-        native._clear_storage_data_ptr_access_error_msg(storage._cdata)
+    """An empty storage is sealed, because a kernel on it would break CUDA for the process."""
+    _seal(storage, is_sealed=False)
     try:
-        storage.resize_(size)
+        if storage.nbytes() != size:
+            storage.resize_(size)
     finally:
-        if can_refuse and not storage.nbytes():
-            native._set_storage_data_ptr_access_error_msg(storage._cdata, _AWAY)
+        _seal(storage, is_sealed=storage.nbytes() < size or not size)
+
+
+def _seal(storage: Any, *, is_sealed: bool) -> None:
+    native = sys.modules["torch"]._C
+    if not hasattr(native, "_clear_storage_data_ptr_access_error_msg"):
+        return  # an older torch
+    if is_sealed:
+        native._set_storage_data_ptr_access_error_msg(storage._cdata, _SEALED)
+    else:
+        native._clear_storage_data_ptr_access_error_msg(storage._cdata)
 
 
 @functools.cache
