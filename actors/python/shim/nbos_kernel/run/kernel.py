@@ -16,7 +16,7 @@ import threading
 import time
 import traceback
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from signal import SIGINT, signal
 from typing import Any
 from urllib.parse import quote_from_bytes
@@ -166,11 +166,11 @@ class Kernel(TurnKernel):
             warn(f"{error}; the widget's callback did not run")
 
     def raw_input(self, prompt: str = "") -> Any:
-        with self._lease.paused() if self._allow_stdin else nullcontext():
+        with self._lease.paused():
             return super().raw_input(prompt)
 
     def getpass(self, *args: Any, **kwargs: Any) -> Any:
-        with self._lease.paused() if self._allow_stdin else nullcontext():
+        with self._lease.paused():
             return super().getpass(*args, **kwargs)
 
     def about_to_run(self, nodes: Any, file_name: str) -> None:

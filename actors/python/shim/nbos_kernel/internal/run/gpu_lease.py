@@ -299,7 +299,7 @@ class GpuLease:
         if gap is not None:
             for item in self._work.at_work(self._background):
                 name = f"{item['kind']} {item['name']}"
-                self._tell(f"NB0421: this notebook keeps its GPU while {name} runs. nbos cannot make it wait for the GPU, because {gap}")
+                self._tell(f"NB0424: this notebook keeps its GPU while {name} runs. nbos cannot make it wait for the GPU, because {gap}")
                 return name
         others = self._others()
         if not others or (gap is None and not any(map(starts_cuda, others)) and not CUDA.started()):
