@@ -182,7 +182,7 @@ def _guarded_class(real: Any) -> type | None:
 
     def hashed(_: type) -> int:
         """Code that chooses by class, as ``torch.func`` and the compiler do, may never call ``__torch_function__``."""
-        if sys._getframe(1).f_globals.get("__name__") != "torch.overrides":
+        if not str(sys._getframe(1).f_globals.get("__name__")).startswith(("torch.overrides", "nbos_kernel.")):
             GATE._enter_if_guarding()
         return hash(real)
 
