@@ -20,6 +20,7 @@ _NOT_STARTED = 3
 _NONE_FOUND = ("No CUDA GPUs are available", "no CUDA-capable device", "CUDA_ERROR_NO_DEVICE", "cudaErrorNoDevice")
 # The errors after which, as cuda.h says, the process must end before it can use a GPU again.
 _LASTING = {
+    226: "an invalid access to another GPU, or a hardware error",
     700: "an illegal memory access",
     702: "a kernel that took too long",
     710: "a device-side assert",
@@ -29,8 +30,24 @@ _LASTING = {
     717: "an invalid address space",
     718: "an invalid program counter",
     719: "a kernel that failed",
+    721: "a kernel that did not free its tensor memory",
+    810: "the MPS server has ended this client",
+    911: "an error in a device outside the GPU",
 }
-_LASTING_TEXTS = ("device-side assert", "illegal", "misaligned address", "launch failure", "launch timed out")
+_LASTING_TEXTS = (
+    "device-side assert",
+    "illegal",
+    "misaligned address",
+    "launch failure",
+    "launch timed out",
+    "hardware stack error",
+    "invalid program counter",
+    "global/shared address space",
+    "peer GPU memory over nvlink",
+    "tensor memory not completely freed",
+    "MPS client has been terminated",
+    "external entity outside of CUDA",
+)
 # These packages make their objects on a GPU, also from a pickle.
 ON_GPUS = frozenset("jax jaxlib tensorflow cupy cudf cuml rmm pycuda paddle mxnet warp taichi".split())
 # These ask CUDA for GPUs, when they are imported or when their first object is made, and keep the answer.
