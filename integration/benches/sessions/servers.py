@@ -148,16 +148,38 @@ class Kernel:
         self.server.ask("DELETE", f"kernels/{self.id}")
 
 
-def cluster(nbos: Path, python: Path | None, folder: Path, settings: str = "", lab: bool = False) -> Server:
-    """Three nodes. `settings` are added to their cluster.toml. Without `python`, kernels have the private environment."""
-    ports = free_ports(2 * len(HOSTS))
-    nodes = [NODE.format(name=name, gateway=ports[2 * at], mesh=ports[2 * at + 1]) for at, name in enumerate(HOSTS)]
+def cluster(
+    nbos: Path,
+    python: Path | None,
+    folder: Path,
+    settings: str = "",
+    lab: bool = False,
+    *,
+    hosts: tuple[str, ...] = HOSTS,
+    node: str = NODE,
+) -> Server:
+    """A node for each host. `settings` are added to their cluster.toml. Without `python`, kernels have the private environment."""
+    ports = free_ports(2 * len(hosts))
+    nodes = [node.format(name=name, gateway=ports[2 * at], mesh=ports[2 * at + 1]) for at, name in enumerate(hosts)]
     folder.mkdir()
     # The client answers a ping only while it waits for a cell.
     gateway = f"[gateway]\nlab = {json.dumps(lab)}\npong_timeout_seconds = 3600\n"
     (folder / "cluster.toml").write_text("".join(nodes) + gateway + settings)
     own = ["--python", str(python)] if python else []
     return Server([str(nbos), "up", "--state-dir", "state", *own], ports[0], folder, {"NBOS_TOKEN": TOKEN})
+
+
+def with_gpus(nbos: Path, python: Path, folder: Path) -> tuple[Server, Server]:
+    """jupyter_server, and the one node that `nbos up` starts on a GPU machine. Each has a stand-in GPU of its own."""
+    drivers, machine = Path(__file__).resolve().parents[2] / "drivers", folder / "machine"
+    subprocess.run([drivers / "make", machine, "2"], check=True)
+    subprocess.run([drivers / "torch", machine, python], check=True)
+    own = cluster(nbos, python, folder / "nbos", "[cluster]\nreplicas = 1\n", hosts=HOSTS[:1], node=NODE + "gpus = {{ nvml = true }}\n")
+    servers = jupyter(python, folder / "plain"), own
+    for gpu, server in enumerate(servers):
+        server.variables |= {"LD_LIBRARY_PATH": str(machine), "LD_PRELOAD": str(machine / "libruntime.so"), "OMP_NUM_THREADS": "1"}
+        server.variables |= {"CUDA_VISIBLE_DEVICES": str(gpu), "USE_HUB_KERNELS": "NO", "HF_HUB_OFFLINE": "1"}
+    return servers
 
 
 def jupyter(python: Path, folder: Path) -> Server:

@@ -1,6 +1,6 @@
 """state.py NBOS PYTHON [PART…]: what real sessions cost beside jupyter_server and the machine's limits (`just bench-state`).
 
-It writes docs/internals/results/state.md. With parts, such as `frame` or `steps`, it only prints their rows. SIZE=10 makes the sessions a
+It writes docs/internals/results/state.md. With parts, such as `gpu` or `steps`, it only prints their rows. SIZE=10 makes the sessions a
 hundred times smaller.
 """
 
@@ -21,7 +21,7 @@ from pathlib import Path
 
 from notebooks import SESSIONS, Cell, Session
 from page import ROOT, facts, write
-from servers import Kernel, Server, cluster, jupyter, loopback_bytes, memory, processor_time
+from servers import Kernel, Server, cluster, jupyter, loopback_bytes, memory, processor_time, with_gpus
 
 HERE = Path(__file__).resolve().parent
 # In thousandths of the usual size.
@@ -31,6 +31,12 @@ STEPS = 20
 SMALL_CELLS = 500
 POOL = '[kernel]\npool = { policy = "minimum", size = 5 }\n'
 STEP = "weights += 1; print(time.time())"
+ON_GPU = """import torch
+from transformers import AutoModelForCausalLM, AutoTokenizer, GPT2Config, Trainer
+model = AutoModelForCausalLM.from_config(GPT2Config(n_layer=2, n_head=2, n_embd=64, vocab_size=1000)).cuda().eval()
+x, tokens = torch.ones(1000, device="cuda"), torch.arange(8, device="cuda")[None]
+"""
+GPU_CELLS = ("x.sum().item()", "x += 1", "model(tokens).logits.argmax().item()")
 
 INTRODUCTION = """# What real sessions cost
 
@@ -161,6 +167,21 @@ class Bench:
         with cluster(Path(self.nbos.command[0]), self.python, self.nbos.folder.with_name("pool"), POOL) as pooled:
             self.target("the same with a `[kernel] pool` of five", statistics.median(five_starts(pooled) for _ in range(3)) / plain, 0.1)
 
+    def gpu(self) -> None:
+        """Small cells of a session that has imported transformers, and is alone on its stand-in GPU."""
+        servers = with_gpus(Path(self.nbos.command[0]), self.python, self.nbos.folder.with_name("gpu"))
+        with servers[0], servers[1]:
+            kernels = [Kernel(server) for server in servers]
+            for kernel in kernels:
+                kernel.run(ON_GPU)
+                kernel.server.rest()
+            for code in GPU_CELLS:
+                turns = [[[kernel.run(code).seconds for _ in range(10)] for kernel in kernels] for _ in range(5)]
+                plain, nbos = (1000 * statistics.median(seconds for turn in turns for seconds in turn[side]) for side in (0, 1))
+                self.target(
+                    f"`{code}` on one node with a stand-in GPU: more than the plain server's {plain:.1f} ms", nbos - plain, 20, " ms"
+                )
+
 
 def measure(kernel: Kernel, cell: Cell) -> tuple[float, list[float], float]:
     """The median seconds of a cell, the processor time of each part of its server, and the bytes that another host gets."""
@@ -197,7 +218,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=ROOT / "target") as folder:
         with jupyter(python, Path(folder, "plain")) as plain, cluster(nbos, python, Path(folder, "nbos")) as own:
             bench = Bench(plain, own, python)
-            for part in (bench.small, bench.steps):
+            for part in (bench.small, bench.gpu, bench.steps):
                 if not chosen or part.__name__ in chosen:
                     part()
             for session in SESSIONS:
