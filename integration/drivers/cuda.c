@@ -51,6 +51,8 @@ static const long long CONTEXT = 500LL << 20;
 
 /* CUDA 12.8 (driver 570), the first that shows a process more than one slice, and slices beside whole GPUs. */
 static const long long MANY_SLICES = 12080;
+/* CUDA 13.0 (driver 580), the first that restores a process on other GPUs. */
+static const long long MOVES = 13000;
 /* The first driver that suspends processes which share memory. */
 static const int SHARED_MEMORY = 610;
 
@@ -130,7 +132,7 @@ static int named(const char *name) {
 
 /* CUDA_VISIBLE_DEVICES: what follows a name that is no device is not shown. */
 static void show_devices(void) {
-    const char *visible = getenv("CUDA_VISIBLE_DEVICES");
+    const char *visible = is_there(AT("unmasked")) ? NULL : getenv("CUDA_VISIBLE_DEVICES");
     int count = count_gpus();
     shown_count = 0;
     for (int gpu = 0; !visible && gpu < count; gpu++) show(gpu);
@@ -309,6 +311,11 @@ CUresult standInWork(CUdevice device) {
     return fclose(file) ? UNKNOWN : SUCCESS;
 }
 
+/* Not NVIDIA's: whether a device changes the bytes that it is sent. */
+CUresult standInGarbles(CUdevice device) {
+    return is_there(AT("gpus/%s/garbles", NAME(shown[device])));
+}
+
 CUresult cuCtxDestroy_v2(CUcontext context) {
     USE();
     if (!context) return INVALID_CONTEXT;
@@ -394,7 +401,8 @@ CUresult cuMemFree_v2(CUdeviceptr pointer) {
     }
     struct allocation *made = (struct allocation *)(uintptr_t)pointer;
     if (!made) return SUCCESS;
-    CUresult result = account(shown[made->number], -made->bytes);
+    int device = shown[made->number];
+    CUresult result = is_there(AT("gpus/%s/leaks", NAME(device))) ? SUCCESS : account(device, -made->bytes);
     free(made);
     return result;
 }
@@ -442,6 +450,13 @@ static CUresult loses(const char *name) {
     return is_there(AT("processes/%s/shared", name)) && !is_new ? NOT_SUPPORTED : SUCCESS;
 }
 
+/* All that a process has on its GPUs crosses the bus. */
+static void copy_memory(const char *name) {
+    long long rate = read_number(AT("copy_rate"), 0), bytes = 0;
+    for (int gpu = 0; rate > 0 && gpu < MAX_GPUS; gpu++) bytes += read_number(AT("processes/%s/%d", name, gpu), 0);
+    if (bytes) sleep((unsigned int)(bytes / rate));
+}
+
 static CUresult become(const char *name, long long from, long long to) {
     if (read_number(AT("processes/%s/state", name), RUNNING) != from) return ILLEGAL_STATE;
     CUresult lost = to == CHECKPOINTED ? loses(name) : SUCCESS;
@@ -480,6 +495,7 @@ CUresult cuCheckpointProcessCheckpoint(int pid, CUcheckpointCheckpointArgs *args
     /* The driver says so of every process that uses a slice (github.com/NVIDIA/cuda-checkpoint/issues/42). */
     for (int device = MAX_GPUS; device < MAX_DEVICES; device++)
         if (is_there(AT("processes/%s/%s", name, NAME(device)))) return OUT_OF_MEMORY;
+    copy_memory(name);
     return become(name, LOCKED, CHECKPOINTED);
 }
 
@@ -498,6 +514,19 @@ static int target(const CUcheckpointRestoreArgs *args, int gpu) {
     return -1;
 }
 
+/* Pairs must map all GPUs of the machine onto each other, whatever CUDA_VISIBLE_DEVICES hides, and each onto one of the same chip. */
+static int is_valid_map(const CUcheckpointRestoreArgs *args) {
+    int count = count_gpus(), taken[MAX_GPUS] = {0};
+    if (read_number(AT("cuda_version"), 0) < MOVES || args->gpuPairsCount != (unsigned int)count) return 0;
+    for (int gpu = 0; gpu < count; gpu++) {
+        char chip[MAX_TEXT], other[MAX_TEXT];
+        int to = target(args, gpu);
+        if (to < 0 || taken[to]++) return 0;
+        if (!read_text(AT("gpus/%d/name", gpu), chip) || !read_text(AT("gpus/%d/name", to), other) || strcmp(chip, other)) return 0;
+    }
+    return 1;
+}
+
 CUresult cuCheckpointProcessRestore(int pid, CUcheckpointRestoreArgs *args) {
     long long bytes[MAX_GPUS] = {0};
     char arguments[64] = "";
@@ -507,21 +536,16 @@ CUresult cuCheckpointProcessRestore(int pid, CUcheckpointRestoreArgs *args) {
     if (is_there(AT("processes/%s/stuck", name))) return OPERATING_SYSTEM;
     if (!is_zero(args->reserved, sizeof args->reserved) || args->reserved1) return INVALID_VALUE;
     if (!args->gpuPairs != !args->gpuPairsCount) return INVALID_VALUE;
+    if (args->gpuPairs && !is_valid_map(args)) return INVALID_VALUE;
     int count = count_gpus();
-    for (int gpu = 0; gpu < count; gpu++) {
-        long long had = read_number(AT("processes/%s/%d", name, gpu), 0);
-        int to = target(args, gpu);
-        if (!had) continue;
-        /* Every GPU that it was on is to be named, or none. */
-        if (to < 0) return INVALID_VALUE;
-        bytes[to] += had;
-    }
+    for (int gpu = 0; gpu < count; gpu++) bytes[target(args, gpu)] = read_number(AT("processes/%s/%d", name, gpu), 0);
     for (int gpu = 0; gpu < count; gpu++) {
         if (!bytes[gpu] || used_on(gpu) + bytes[gpu] <= read_number(AT("gpus/%d/memory", gpu), 0)) continue;
         /* Driver 580 never restores it after that, whatever room there is (github.com/NVIDIA/cuda-checkpoint/issues/44). */
         write_number(AT("processes/%s/stuck", name), 1);
         return OUT_OF_MEMORY;
     }
+    copy_memory(name);
     CUresult result = become(name, CHECKPOINTED, LOCKED);
     for (int gpu = 0; gpu < count && !result; gpu++) {
         if (bytes[gpu]) write_number(AT("processes/%s/%d", name, gpu), bytes[gpu]);

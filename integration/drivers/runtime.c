@@ -49,6 +49,7 @@ static _Thread_local cudaError_t last;
     } while (0)
 
 CUresult standInWork(CUdevice device);
+CUresult standInGarbles(CUdevice device);
 
 static long long now_ns(void) {
     struct timespec now;
@@ -303,7 +304,7 @@ cudaError_t cudaMemcpyAsync(void *target, const void *source, size_t bytes, enum
     }
     /* Pageable memory has been read or written when the call returns. */
     reach(copy.place, to.device < 0 ? HOST : STREAM);
-    if (crosses) cross_bus(copy.target, copy.source, bytes, copy.direction);
+    if (crosses) cross_bus(&copy, copy.target);
     else memmove(copy.target, copy.source, bytes);
     return cudaSuccess;
 }

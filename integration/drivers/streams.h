@@ -5,7 +5,7 @@
 
 /* A full queue makes the caller wait, as CUDA's does. */
 enum { MAX_QUEUED = 1024 };
-/* Smaller copies are never delayed, so that they read no file. */
+/* Smaller copies are never delayed or garbled, so that they read no file. */
 enum { DELAYED_BYTES = 64 << 10 };
 
 enum direction { TO_DEVICE, TO_HOST };
@@ -46,13 +46,15 @@ static void map_counters(void) {
     close(file);
 }
 
-static void cross_bus(char *target, const char *source, size_t bytes, enum direction direction) {
+static void cross_bus(const struct entry *copy, char *target) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     pthread_once(&once, map_counters);
-    moved[direction] += bytes;
+    size_t bytes = copy->bytes;
+    moved[copy->direction] += bytes;
     long long rate = bytes < DELAYED_BYTES ? 0 : read_number(AT("copy_rate"), 0);
     long long end = rate > 0 ? now_ns() + (long long)(1e9 * (double)bytes / (double)rate) : 0;
-    memcpy(target, source, bytes);
+    memcpy(target, copy->source, bytes);
+    if (bytes >= DELAYED_BYTES && copy->direction == TO_DEVICE && DRIVER(standInGarbles, copy->place.device)) target[2] += 16;
     while (now_ns() < end) clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &(struct timespec){end / 1000000000, end % 1000000000}, NULL);
 }
 
@@ -81,7 +83,7 @@ static void carry_out(struct entry *entry, enum observer observer) {
         if (it->under_way && !it->is_done && it->target < entry->source + entry->bytes && entry->source < it->target + it->bytes) arrive(it);
     entry->is_done = entry->direction == TO_DEVICE || observer == HOST;
     if (!entry->is_done && !(entry->under_way = malloc(entry->bytes))) abort();
-    cross_bus(entry->is_done ? entry->target : entry->under_way, entry->source, entry->bytes, entry->direction);
+    cross_bus(entry, entry->is_done ? entry->target : entry->under_way);
 }
 
 static void run_until(struct mark mark, enum observer observer) {

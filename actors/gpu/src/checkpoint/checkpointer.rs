@@ -80,7 +80,8 @@ impl Checkpointer {
     }
 
     /// Brings a process back on its devices. `moves` says for each device that it was on, by uuid, which one it is to
-    /// be on now; empty means the same as before.
+    /// be on now; empty means the same as before. A move needs devices of the same chip, and the driver refuses it if
+    /// `CUDA_VISIBLE_DEVICES` hides a GPU of the machine from the caller.
     ///
     /// # Errors
     /// [`Error::Failed`], which says what the process is now: checkpointed, when all could be taken back.
@@ -97,7 +98,6 @@ impl Checkpointer {
         };
         let pairs = match stays {
             true => Vec::new(),
-            // All of them, also those that stay: the driver wants every checkpointed device named, or none.
             false => moves.iter().map(pair).collect::<Result<_, Error>>()?,
         };
         self.bring(pid, Goal::Running, pairs, within).await
@@ -208,7 +208,12 @@ fn drive(
             },
             Step::Lock => moved(driver.lock(pid, u32::try_from(left.as_millis()).unwrap_or(u32::MAX))),
             Step::Checkpoint => moved(driver.checkpoint(pid)),
-            Step::Restore => moved(driver.restore(pid, pairs)),
+            Step::Restore if pairs.is_empty() => moved(driver.restore(pid, &[])),
+            Step::Restore => moved(
+                driver
+                    .gpus()
+                    .and_then(|all| driver.restore(pid, &permutation(pairs, &all))),
+            ),
             Step::Unlock => moved(driver.unlock(pid)),
         };
         match course.step(Instant::now(), answer) {
@@ -216,6 +221,18 @@ fn drive(
             Next::End(result) => return result,
         }
     }
+}
+
+/// The driver wants all GPUs of the machine mapped onto each other. The GPU at the end of a chain of moves goes to the chain's
+/// beginning, which has the same chip.
+fn permutation(moves: &[GpuPair], all: &[[u8; 16]]) -> Vec<GpuPair> {
+    let source = |gpu: [u8; 16]| moves.iter().find(|it| it.to == gpu).map_or(gpu, |it| it.from);
+    let unnamed = all.iter().filter(|gpu| moves.iter().all(|it| it.from != **gpu));
+    let closing = unnamed.map(|&from| GpuPair {
+        from,
+        to: moves.iter().fold(from, |gpu, _| source(gpu)),
+    });
+    moves.iter().copied().chain(closing).collect()
 }
 
 /// `CUDA_ERROR_UNKNOWN`.
@@ -255,6 +272,19 @@ mod tests {
     use nbos_protocol::Code;
 
     use super::*;
+
+    #[test]
+    fn moves_are_completed_to_a_permutation_of_all_gpus() {
+        let pair = |(from, to)| GpuPair {
+            from: [from; 16],
+            to: [to; 16],
+        };
+        let all = [0, 1, 2, 3].map(|gpu| [gpu; 16]);
+        assert_eq!(
+            permutation(&[(0, 1), (1, 2)].map(pair), &all),
+            [(0, 1), (1, 2), (2, 0), (3, 3)].map(pair)
+        );
+    }
 
     #[test]
     fn reads_the_uuids_that_nvml_writes() {

@@ -64,6 +64,9 @@ const _: () = {
 
 type Init = unsafe extern "C" fn(flags: c_uint) -> Code;
 type Version = unsafe extern "C" fn(version: *mut c_int) -> Code;
+type Count = unsafe extern "C" fn(count: *mut c_int) -> Code;
+type Get = unsafe extern "C" fn(device: *mut c_int, ordinal: c_int) -> Code;
+type Uuid = unsafe extern "C" fn(uuid: *mut [u8; 16], device: c_int) -> Code;
 type Read = unsafe extern "C" fn(pid: c_int, out: *mut c_int) -> Code;
 type Lock = unsafe extern "C" fn(pid: c_int, args: *mut LockArgs) -> Code;
 type Checkpoint = unsafe extern "C" fn(pid: c_int, args: *mut CheckpointArgs) -> Code;
@@ -75,6 +78,9 @@ type Unlock = unsafe extern "C" fn(pid: c_int, args: *mut UnlockArgs) -> Code;
 pub(super) struct Driver {
     init: Init,
     version: Version,
+    count: Count,
+    get: Get,
+    uuid: Uuid,
     restore_thread: Read,
     state: Read,
     lock: Lock,
@@ -96,6 +102,9 @@ impl Driver {
             Ok(Self {
                 init: find(&library, b"cuInit\0")?,
                 version: find(&library, b"cuDriverGetVersion\0")?,
+                count: find(&library, b"cuDeviceGetCount\0")?,
+                get: find(&library, b"cuDeviceGet\0")?,
+                uuid: find(&library, b"cuDeviceGetUuid\0")?,
                 restore_thread: find(&library, b"cuCheckpointProcessGetRestoreThreadId\0")?,
                 state: find(&library, b"cuCheckpointProcessGetState\0")?,
                 lock: find(&library, b"cuCheckpointProcessLock\0")?,
@@ -118,6 +127,21 @@ impl Driver {
         let mut version = 0;
         // SAFETY: the pointer is good for the call.
         succeed(unsafe { (self.version)(&raw mut version) }).map(|()| version)
+    }
+
+    /// The uuids of the GPUs that CUDA shows to this process.
+    pub(super) fn gpus(&self) -> Result<Vec<[u8; 16]>, Code> {
+        let mut count = 0;
+        // SAFETY: the pointer is good for the call.
+        succeed(unsafe { (self.count)(&raw mut count) })?;
+        let uuid_of = |ordinal| {
+            let (mut device, mut uuid) = (0, [0; 16]);
+            // SAFETY: the pointer is good for the call.
+            succeed(unsafe { (self.get)(&raw mut device, ordinal) })?;
+            // SAFETY: the pointer is good for the call, and the driver writes 16 bytes.
+            succeed(unsafe { (self.uuid)(&raw mut uuid, device) }).map(|()| uuid)
+        };
+        (0..count).map(uuid_of).collect()
     }
 
     /// The thread of a process that restores it; a process that never used CUDA has none.

@@ -68,7 +68,7 @@ async fn moves_a_process_to_other_devices() {
     let moves = BTreeMap::from([(driver.uuid(0), driver.uuid(0)), (driver.uuid(1), driver.uuid(2))]);
     checkpointer.resume(pid, &moves, WITHIN).await.expect("resumes");
     assert!(
-        driver.calls().contains(&format!("restore {pid} pairs=2")),
+        driver.calls().contains(&format!("restore {pid} pairs=3")),
         "{:?}",
         driver.calls()
     );
