@@ -182,7 +182,7 @@ impl Walled {
         let (notebooks, python, mark, hosts) = (self.path("notebooks"), &self.python, &self.mark, names.len());
         let mut text = format!(
             "[cluster]\nreplicas = {hosts}\n[python]\ninterpreter = {python:?}\n\
-             [kernel]\nisolation = {level:?}\ntake_files = {}\nworking_dir = {notebooks:?}\nenv = {{ {MARK} = {mark:?} }}\n{kernel}\n\
+             [kernel]\nisolation = {level:?}\ntake_files = {}\nworking_dir = {notebooks:?}\nenv.{MARK} = {mark:?}\n{kernel}\n\
              notebooks = {notebooks:?}\n",
             hosts > 1
         );

@@ -118,6 +118,10 @@ impl Enclosure {
         &self.dir
     }
 
+    pub(crate) fn home(&self) -> &Path {
+        &self.home
+    }
+
     pub(crate) fn helper(&self) -> &Helper {
         &self.helper
     }

@@ -15,6 +15,7 @@ mod enclosure;
 mod environment;
 mod event;
 mod flood;
+mod frameworks;
 mod guard_handle;
 mod known;
 mod launch;

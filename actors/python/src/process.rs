@@ -68,7 +68,12 @@ pub struct Remote {
 
 impl Process {
     /// Starts it in the enclosure, or without one under the node's account. Its output goes to the log of `dir`.
-    pub async fn start(program: Program, dir: &ProcessDir, enclosure: Option<&Arc<Enclosure>>) -> Result<Self, String> {
+    pub async fn start(
+        mut program: Program,
+        dir: &ProcessDir,
+        enclosure: Option<&Arc<Enclosure>>,
+    ) -> Result<Self, String> {
+        crate::frameworks::add_defaults(&mut program.env, enclosure.map(|it| it.home()));
         if let Some(enclosure) = enclosure {
             let job = enclosure.start(program, dir).await?;
             return Ok(Self::new(job.pid(), Hold::Isolated(job, Arc::clone(enclosure))));

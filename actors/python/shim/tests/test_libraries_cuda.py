@@ -48,3 +48,14 @@ def test_jax_starts_its_backends_in_a_cell_with_a_lease(notebook: Notebook) -> N
     assert "jaxlib" not in Path(f"/proc/{notebook.here.pid}/maps").read_text()
     assert notebook.show("float(weights.sum()), float(state[0].mu.sum())") == "(3.0, 0.0)" and notebook.why("numbers") is None
     assert notebook.here.cuda == []
+
+
+def test_the_hosts_cache_of_jax_stays_behind_and_the_notebooks_own_travels(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
+    def cache_on(host: str) -> str:
+        monkeypatch.setitem(notebook.machine.env, "JAX_COMPILATION_CACHE_DIR", host)
+        notebook.move()
+        return notebook.show("import jax; print(jax.config.jax_compilation_cache_dir)")
+
+    assert (cache_on("first"), cache_on("second")) == ("first", "second")
+    notebook.show("jax.config.update('jax_compilation_cache_dir', 'own')")
+    assert cache_on("third") == "own"

@@ -1,5 +1,6 @@
 //! Long trainings with the real libraries.
 
 mod checkpoints;
+mod frameworks;
 mod notebooks;
 mod save_points;

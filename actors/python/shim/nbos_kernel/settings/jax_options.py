@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import importlib
+import os
 import sys
 from typing import Any
 
@@ -15,6 +16,7 @@ from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting
 
 _TREES, _SAVING = "jax._src.tree_util", "flax.serialization"
+_CACHE = "jax_compilation_cache_dir"
 # The length of a row that has no function for keys.
 _WITHOUT_KEYS = 5
 
@@ -28,7 +30,13 @@ class JaxConfig(Setting):
 
     def read(self) -> Any:
         config = getattr(sys.modules.get("jax"), "config", None)
-        return None if config is None else {name: it for name, it in config.values.items() if type(it) in ATOMS or is_a(it, enum.Enum)}
+        if config is None:
+            return None
+        options = {name: it for name, it in config.values.items() if type(it) in ATOMS or is_a(it, enum.Enum)}
+        # The folder that the node has named is that of one user on one host.
+        if options.get(_CACHE) == os.environ.get(_CACHE.upper()):
+            options.pop(_CACHE, None)
+        return options
 
     def write(self, value: Any) -> None:
         config = importlib.import_module("jax").config
