@@ -160,10 +160,13 @@ corpus filter="":
     cargo build -p nbos
     NBOS_CORPUS_ALL=1 NBOS_CORPUS={{filter}} cargo test -p nbos-integration --test scenarios corpus::moves:: -- --nocapture --test-threads=1
 
-# what a kernel does with a real GPU between cells: writes docs/internals/results/gpu.md; without an NVIDIA GPU it says so and rehearses
-gpu:
-    .ci/python --for-scenarios
-    python3 integration/gpu/measure.py
+# `nbos doctor` with these options, and the test notebooks, on this machine's NVIDIA GPUs; if no check fails, writes docs/internals/results/gpu.md
+gpu *options:
+    .ci/python --environments libraries
+    cargo build --release -p nbos
+    target/release/nbos doctor --python target/python-tests/bin/python --report target/gpu.md {{options}}
+    target/python-libraries/bin/python -B integration/gpu/examples.py "$(nvidia-smi --id=0 --query-gpu=uuid --format=csv,noheader)" >>target/gpu.md
+    cp target/gpu.md docs/internals/results/gpu.md
 
 # eighteen kernels on six GPUs, a day of the real trace if it is there, else of one that is made; results in target/load-18
 load-18 start="38880" speed="360":

@@ -255,8 +255,13 @@ impl Drivers {
         self.set(&format!("gpus/{gpu}/faults/{function}"), code);
     }
 
-    /// The libraries may be reading: they see the old file or the new one.
-    fn set(&self, name: &str, text: &str) {
+    /// Removes a file of the machine.
+    pub fn unset(&self, name: &str) {
+        fs::remove_file(self.dir.join(name)).expect("the machine has this file");
+    }
+
+    /// Writes a file that `integration/drivers/README.md` names. The libraries may be reading: they see the old file or the new one.
+    pub fn set(&self, name: &str, text: &str) {
         let path = self.dir.join(name);
         let next = path.with_extension("writing");
         fs::write(&next, text).expect("the machine's files are writable");

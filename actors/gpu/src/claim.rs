@@ -30,7 +30,7 @@ impl Claim {
         let until = Instant::now() + FREED_WITHIN;
         let mut names = Vec::new();
         for uuid in gpus.real_uuids() {
-            let bind = || UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("nbos-gpu-{uuid}"))?);
+            let bind = || UnixDatagram::bind_addr(&name_of(uuid)?);
             loop {
                 match bind() {
                     Ok(name) => names.push(name),
@@ -48,6 +48,17 @@ impl Claim {
         }
         Ok(Self { _names: names })
     }
+}
+
+/// Whether a node lends this GPU. The name is not bound for the test, because that could keep a node from starting.
+pub(crate) fn is_claimed(uuid: &str) -> bool {
+    name_of(uuid)
+        .and_then(|name| UnixDatagram::unbound()?.connect_addr(&name))
+        .is_ok()
+}
+
+fn name_of(uuid: &str) -> std::io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(format!("nbos-gpu-{uuid}"))
 }
 
 /// Why a node does not start when `lender` lends one of its GPUs.

@@ -50,4 +50,5 @@ pub mod internal {
     pub use nbos_isolation::internal::{Family, Pace};
 
     pub use crate::ledger::{Loss, Standing};
+    pub use crate::nvml::survey::{IdleGpu, Survey};
 }

@@ -17,6 +17,7 @@ use crate::{Error, GpuProcess, LeaseId, xid};
 mod discovery;
 mod events;
 mod residue;
+pub(crate) mod survey;
 mod visible;
 
 pub(crate) use discovery::discover;

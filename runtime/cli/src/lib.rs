@@ -2,6 +2,7 @@
 
 mod charts;
 pub mod command;
+mod doctor;
 mod explain;
 pub mod load;
 pub mod notebook;

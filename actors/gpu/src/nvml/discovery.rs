@@ -40,6 +40,15 @@ struct Listed {
 /// # Errors
 /// [`Error::NoDriver`], [`Error::NoneVisible`], and [`Error::Device`] about the first one when there are some and none can be read.
 pub(crate) fn discover(residue: Residue) -> Result<Vec<Gpu>, Error> {
+    let (found, left_out) = examine(residue)?;
+    match left_out.into_iter().next() {
+        Some(error) if found.is_empty() => Err(error),
+        Some(_) | None => Ok(found),
+    }
+}
+
+/// The devices that can be read, and the errors of the others.
+pub(super) fn examine(residue: Residue) -> Result<(Vec<Gpu>, Vec<Error>), Error> {
     let started = ask("nvml-start", || {
         let nvml = Nvml::init()?;
         let count = nvml.device_count()?;
@@ -76,10 +85,7 @@ pub(crate) fn discover(residue: Residue) -> Result<Vec<Gpu>, Error> {
         }
     }
     found.sort_unstable_by_key(|gpu| gpu.description.device.index);
-    match left_out.into_iter().next() {
-        Some(error) if found.is_empty() => Err(error),
-        Some(_) | None => Ok(found),
-    }
+    Ok((found, left_out))
 }
 
 /// Takes out what the variable does not show.

@@ -1,6 +1,7 @@
 //! GPUs and their leases.
 
 mod choice;
+mod doctor;
 mod drivers;
 mod failures;
 mod leases;

@@ -42,6 +42,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
             "helper",
             "prepare",
             "check",
+            "doctor",
             "member",
             "join-token",
             "token",

@@ -4,6 +4,7 @@ mod backup;
 mod check;
 mod completions;
 mod departure;
+mod doctor;
 mod drain;
 mod environment;
 mod explain;
@@ -109,6 +110,7 @@ enum Command {
     Upgrade(upgrade::Upgrade),
     Settings(settings::Settings),
     Check(check::Check),
+    Doctor(doctor::Doctor),
     NextSecret(next_secret::NextSecret),
     Environment(environment::Environment),
     Restart(restart::Restart),
@@ -218,6 +220,7 @@ impl Command {
             Self::Upgrade(upgrade) => Box::pin(upgrade.run()).await,
             Self::Settings(settings) => Box::pin(settings.run()).await,
             Self::Check(check) => check.run(),
+            Self::Doctor(doctor) => Box::pin(doctor.run()).await,
             Self::NextSecret(secret) => secret.run(),
             Self::Environment(environment) => Box::pin(environment.run()).await,
             Self::Restart(restart) => Box::pin(restart.run()).await,

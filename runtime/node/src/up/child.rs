@@ -1,5 +1,6 @@
 //! One node's process: spawned, its output logged, restarted when it dies, ended on request.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -40,6 +41,8 @@ pub(super) struct NodeProcess {
     pub(super) program: PathBuf,
     pub(super) arguments: Vec<std::ffi::OsString>,
     pub(super) log: PathBuf,
+    /// All its variables; without them it inherits those of this process.
+    pub(super) environment: Option<BTreeMap<String, String>>,
 }
 
 /// Keeps a node running until `stop` fires; `started` hears of each new process id.
@@ -95,7 +98,11 @@ fn last_words(log: &Path, status: ExitStatus) -> Option<String> {
 
 /// The process, and the task that copies its standard error.
 fn spawn(node: &NodeProcess, log: &Arc<Mutex<RotatingFile>>) -> io::Result<(Child, Pid, JoinHandle<()>)> {
-    let mut child = Command::new(&node.program)
+    let mut command = Command::new(&node.program);
+    if let Some(environment) = &node.environment {
+        command.env_clear().envs(environment);
+    }
+    let mut child = command
         // What process listings show; the path may be a link of the kernel's.
         .arg0("nbos")
         .args(&node.arguments)

@@ -4,6 +4,7 @@ use super::*;
 
 fn shell(dir: &std::path::Path, script: &str) -> NodeProcess {
     NodeProcess {
+        environment: None,
         name: "h1".into(),
         program: "/bin/sh".into(),
         arguments: vec!["-c".into(), script.into()],

@@ -51,6 +51,11 @@ pub struct Cluster {
 impl ClusterPlan {
     /// Checks the ports, starts every node and writes `connection.json`. Must run inside a tokio runtime.
     pub fn start(self) -> Result<Cluster, Error> {
+        self.start_in(None)
+    }
+
+    /// As [`Self::start`]. With an environment, the configured nodes have these variables and no others.
+    pub fn start_in(self, environment: Option<&BTreeMap<String, String>>) -> Result<Cluster, Error> {
         let (state, config, secrets, program) = (self.state, self.config, self.secrets, self.program);
         secrets.check_token(&config)?;
         wait_for_last_run(&state, &config)?;
@@ -74,6 +79,7 @@ impl ClusterPlan {
                 program: program.clone(),
                 arguments: arguments(&node.name, &state),
                 log: state.node_dir(&node.name)?.join("node.log"),
+                environment: environment.cloned(),
             };
             let pids = pids.clone();
             tasks.spawn(keep_running(

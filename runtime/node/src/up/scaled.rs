@@ -85,6 +85,7 @@ impl Template {
         let mut arguments = arguments(name, &self.state);
         arguments.extend(["--mesh", mesh].map(OsString::from));
         Ok(NodeProcess {
+            environment: None,
             name: name.to_owned(),
             program: self.program.clone(),
             arguments,

@@ -1,0 +1,9 @@
+//! `nbos doctor` tries on a machine's own GPUs what the tests show only on stand-ins. A new check goes into `checks.rs`.
+
+mod checks;
+mod report;
+mod sessions;
+mod trial;
+
+pub(crate) use report::Report;
+pub(crate) use trial::{Trial, idle_gpus};
