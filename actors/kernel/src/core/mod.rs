@@ -84,7 +84,7 @@ pub(crate) use durable::Durable;
 pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
 pub(crate) use gpus::{ChildUse, PREFERENCE_KEY};
 pub use history::HistoryBounds;
-pub(crate) use process::GpuResiduePolicy;
+pub(crate) use process::{GpuResiduePolicy, LONGEST_SUSPENSION_US};
 pub(crate) use saves::AfterSave;
 pub(crate) use seeding::Seed;
 pub(crate) use sleep::Attendance;

@@ -121,21 +121,33 @@ impl Cuda {
         }
     }
 
-    /// CUDA stays on its first GPUs, so a process that cannot be replaced without a loss waits for these.
+    /// CUDA stays on its first GPUs, so a process that cannot be replaced without a loss waits for these. A suspended one
+    /// would lose the memory for which it was suspended.
     pub(super) fn candidates(&self, cx: &Context, core: &Core, wish: GpuWish) -> Candidates {
         let of_work = core
             .work_standing()
             .and_then(|_| self.children.needs().or_else(|| Some(self.devices())));
         if let Some(among) = of_work.filter(|among| among.len() == wish.count as usize) {
             let prefers = self.shown();
-            return Candidates { wish, among, prefers };
+            return Candidates {
+                wish,
+                among,
+                after_failure: None,
+                prefers,
+            };
         }
         let of_kind = cx.services.gpus.of_kind(&wish.kind);
         let own = self.started.as_ref().map(|cuda| &cuda.devices);
-        let own = own.filter(|_| self.place() == Place::There && core.needs_its_process());
+        let own = own.filter(|_| self.place() != Place::There || core.needs_its_process());
         let own = own.filter(|own| own.len() == wish.count as usize && own.is_subset(&of_kind));
+        let after_failure = (own.is_some() && !core.needs_its_process()).then(|| of_kind.clone());
         let (among, prefers) = (own.cloned().unwrap_or(of_kind), self.shown());
-        Candidates { wish, among, prefers }
+        Candidates {
+            wish,
+            among,
+            after_failure,
+            prefers,
+        }
     }
 
     /// Devices of a lease that the process does not leave before another session needs them.

@@ -52,8 +52,16 @@ pub(super) struct Candidates {
     pub(super) wish: GpuWish,
     /// Devices by their index on this host.
     pub(super) among: BTreeSet<u32>,
+    /// The devices that will do instead if one of those has failed.
+    pub(super) after_failure: Option<BTreeSet<u32>>,
     /// The uuids of the GPUs that cost the process least.
     pub(super) prefers: Vec<String>,
+}
+
+async fn has_failed(gpus: &Gpus, devices: &BTreeSet<u32>) -> bool {
+    let all = gpus.states().await.unwrap_or_default();
+    all.iter()
+        .any(|it| devices.contains(&it.index) && it.health != nbos_gpu::Health::Healthy)
 }
 
 impl Granted {
@@ -108,7 +116,12 @@ impl Leases {
     ) {
         let gpus = cx.services.gpus.clone();
         let myself = cx.myself.clone();
-        let Candidates { wish, among, prefers } = candidates;
+        let Candidates {
+            wish,
+            among,
+            after_failure,
+            prefers,
+        } = candidates;
         let (count, on_condition) = (wish.count, matches!(terms, Terms::Conditional));
         // The executor alone decides whether its cell goes on waiting.
         let elsewhere = (!on_condition).then(|| ask_other_hosts(cx, &wish));
@@ -137,6 +150,10 @@ impl Leases {
                 if let Some(warning) = warning.filter(|_| is_first) {
                     let _ = myself.cast(Message::Event(Event::Warning(warning)));
                 }
+                let among = match after_failure {
+                    Some(others) if has_failed(&gpus, &among).await => others,
+                    Some(_) | None => among,
+                };
                 let lease = match (gpus.lease_as(standing, request, Some(among)).await, elsewhere) {
                     (Ok(lease), _) => lease,
                     (Err(error), Some(elsewhere)) if error.has_code(ErrorCode::GpusImpossible) => {

@@ -7,4 +7,5 @@ mod failures;
 mod leases;
 mod lending;
 mod lent_once;
+mod suspension;
 mod turns;

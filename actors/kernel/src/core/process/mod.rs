@@ -27,8 +27,8 @@ use recent::Recent;
 pub(super) use passes::{Found, Passes, keys_of, pass_takes_us};
 pub(super) use pinned::complete_pinned;
 pub(super) use recent::delta_of;
-pub(crate) use residue::GpuResiduePolicy;
 pub(super) use residue::{After, Pressure, Residue, Stake, Wanted};
+pub(crate) use residue::{GpuResiduePolicy, LONGEST_SUSPENSION_US};
 pub(super) use subshells::Subshells;
 
 /// A child that cannot be started this often in a row is given up until a client asks for it again.

@@ -24,6 +24,9 @@ pub(crate) enum GpuResiduePolicy {
 /// Others wait this long for GPUs of a process with variables that cannot leave it. Then it is replaced, and the variables are lost.
 const GRACE_PERIOD_US: Micros = 60_000_000;
 
+/// The driver gets at most this long to move a process: half of the time that a cell waits for GPUs by default.
+pub(crate) const LONGEST_SUSPENSION_US: Micros = 300_000_000;
+
 /// A cell without GPUs that still runs in such a process is warned, interrupted this much later, and then has this long to end. All three
 /// times together are less than the ten minutes that a cell waits for GPUs by default.
 const WARNED_US: Micros = 240_000_000;
@@ -176,7 +179,12 @@ impl Residue {
             self.asked = Some((process.number(), now));
             return Wanted::Copies;
         };
-        let is_late = now >= since + GRACE_PERIOD_US;
+        let for_driver = if way == Some(Way::Leaving) {
+            LONGEST_SUSPENSION_US
+        } else {
+            0
+        };
+        let is_late = now >= since + GRACE_PERIOD_US + for_driver;
         if self.policy == GpuResiduePolicy::Suspends && way != Some(Way::Stays) && !is_late {
             if way.is_some() || !may_leave {
                 return Wanted::Nothing;

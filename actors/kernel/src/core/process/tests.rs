@@ -198,6 +198,16 @@ fn a_process_is_replaced_when_it_does_not_leave_gpus_that_others_need() {
 }
 
 #[test]
+fn a_suspension_may_outlast_the_grace_period_but_has_an_end() {
+    let (process, mut residue) = (live(), Residue::new(GpuResiduePolicy::Suspends));
+    let replaced = [0, 1, 200, 400].map(|seconds| {
+        residue.is_wanted(&process, true, Stake::Nothing, seconds * 1_000_000);
+        residue.replaces(&process)
+    });
+    assert_eq!(replaced, [false, false, false, true]);
+}
+
+#[test]
 fn a_process_is_suspended_before_it_is_replaced() {
     let process = live();
     let second = 1_000_000;

@@ -5,20 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nbos_gpu::checkpoint::Checkpointer;
-use nbos_gpu::{Gpus, LeaseId, Release};
+use nbos_gpu::{GpuInfo, Gpus, LeaseId, Release};
 use nbos_protocol::internal::ErrorCode;
 use nbos_python::ChildId;
 use nbos_python::internal::ShimOrder;
 
 use super::{Cuda, Place};
-use crate::core::{Event, Suspension};
+use crate::core::{Event, LONGEST_SUSPENSION_US, Suspension};
 use crate::replica::context::Context;
 use crate::replica::leases::Leases;
 use crate::replica::message::Message;
 use crate::replica::process::Process;
 
-/// The driver has this long for the way there, and for the way back: 64 GiB at 3.4 GB/s, a slow bus. A process that takes longer is replaced.
-const WITHIN: Duration = Duration::from_secs(20);
+/// The driver has this long for each GPU, on the way there and on the way back. A process that takes longer is replaced.
+const EACH_GPU: Duration = Duration::from_secs(20);
+
+/// Bytes a second, for memory that needs longer. Users of the driver report three times as much on an H100.
+const SLOWEST_RATE: u64 = 1_500_000_000;
 
 impl Cuda {
     /// Others need the process's GPUs, and it has more there than copies: it is asked whether it can leave as it is.
@@ -92,11 +95,13 @@ impl Cuda {
         let (place, shown, lent) = (self.place(), self.shown(), leases.lent(lease).unwrap_or_default());
         match checkpointer(cx, process) {
             Some(_) if place == Place::Between => Vec::new(),
-            Some((id, pid, checkpointer)) if place == Place::Suspended && lent.len() == shown.len() => {
+            // The driver may refuse other GPUs to a process from which CUDA_VISIBLE_DEVICES hides some, so that is not tried.
+            Some((id, pid, checkpointer)) if place == Place::Suspended && lent == shown => {
+                let (gpus, devices) = (cx.services.gpus.clone(), self.devices());
                 self.is_at(Place::Between);
                 cx.pipe(async move {
-                    let moves: BTreeMap<String, String> = shown.into_iter().zip(lent.iter().cloned()).collect();
-                    let back = checkpointer.resume(pid, &moves, WITHIN).await;
+                    let within = time_for(&gpus, &devices, |gpu| gpu.memory_total).await;
+                    let back = checkpointer.resume(pid, &BTreeMap::new(), within).await;
                     Message::Back(id, back.map(|()| lent).map_err(|error| error.to_string()))
                 });
                 Vec::new()
@@ -172,11 +177,30 @@ async fn suspend(
     if let Some(other) = gpus.child_on(pid, &(devices | lent)).await {
         return Suspension::Stays(format!("process {other}, which it has started, uses them too"));
     }
-    match checkpointer.suspend(pid, WITHIN).await {
+    // A GPU that is slow to answer shows no used memory.
+    let used = |gpu: &GpuInfo| {
+        if gpu.memory_used > 0 {
+            gpu.memory_used
+        } else {
+            gpu.memory_total
+        }
+    };
+    match checkpointer.suspend(pid, time_for(gpus, devices, used).await).await {
         Ok(()) => Suspension::Off {
             gpus: u32::try_from(devices.len()).unwrap_or(u32::MAX),
         },
         Err(error) if error.left_running() => Suspension::Stays(error.to_string()),
         Err(error) => Suspension::Lost(error.to_string()),
     }
+}
+
+/// The time that the driver gets to move so many bytes of each device.
+async fn time_for(gpus: &Gpus, devices: &BTreeSet<u32>, bytes: fn(&GpuInfo) -> u64) -> Duration {
+    let longest = Duration::from_micros(LONGEST_SUSPENSION_US);
+    let Ok(all) = gpus.inventory().await else {
+        return longest;
+    };
+    let own = all.iter().filter(|gpu| devices.contains(&gpu.index));
+    let times = own.map(|gpu| EACH_GPU.max(Duration::from_secs(bytes(gpu) / SLOWEST_RATE)));
+    times.sum::<Duration>().clamp(EACH_GPU, longest)
 }
