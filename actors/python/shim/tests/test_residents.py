@@ -102,6 +102,24 @@ def test_every_change_of_memory_reaches_the_host(notebook: Notebook) -> None:
 
 
 @heavy
+def test_an_inference_that_writes_has_its_change_in_its_own_delta(notebook: Notebook) -> None:
+    notebook.show(
+        "import torch; from torch import nn; x = torch.rand(4, 64, device='cuda')\n"
+        "model = nn.Sequential(*(nn.Linear(64, 64) for _ in range(150)), nn.BatchNorm1d(64)).cuda().requires_grad_(False).eval()"
+    )
+
+    def has_model(code: str) -> bool:
+        return any("model" in group["names"] for group in notebook.run(code).delta["groups"])
+
+    assert not has_model("y = model(x)") and has_model("model.train();") and has_model("y = model(x)")
+    notebook.show("row = model[0].weight[1]")
+    show = "row += 1; print(model[-1].running_mean.sum(), (model[0].weight[1] - row).any())"
+    standby = notebook.start()
+    expected, notebook.here = notebook.show(show), standby
+    assert notebook.show(show) == expected
+
+
+@heavy
 def test_the_statistics_of_torch_show_only_the_users_memory(notebook: Notebook) -> None:
     cells = [
         "import torch; from torch import cuda; x = torch.ones(1 << 20, device='cuda'); y = x.repeat(8); del y; cuda.reset_peak_memory_stats()",

@@ -24,6 +24,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.snapshot import Snapshot, Unknown
 from nbos_kernel.graph.static import Plan
 from nbos_kernel.graph.walk import Walker
+from nbos_kernel.kinds.tensor_device import HOMES
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.segments import Cut
@@ -79,8 +80,8 @@ class Reading:
                     group.base = None  # the cell may count on their memory being free
 
     def with_gpus(self) -> None:
-        """The cell has GPUs. Their memory cannot be compared here, and tensors that arrive there get other addresses."""
-        for group in self._session.groups.by_key.values():
+        """The cell has GPUs. Tensors that arrive there leave the addresses that the last looks found."""
+        for group in self._session.groups.by_key.values() if list(HOMES) else ():
             if group.facts.addresses:
                 group.base = None
 

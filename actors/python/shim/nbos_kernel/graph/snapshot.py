@@ -21,6 +21,7 @@ from typing import Any
 from nbos_kernel.compat.torch import version_of, without_overrides
 from nbos_kernel.graph.groups import Group, is_class
 from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.gpu.twins import TWINS
 from nbos_kernel.kinds.instances import attributes_of
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.survey import is_value
@@ -160,6 +161,9 @@ def _gradient(tensor: Any) -> Any:
 def _of_tensor(tensor: Any) -> tuple[Any, ...] | object:
     """An object that equals no other, where the state cannot be told."""
     try:
+        if tensor.is_cuda:
+            layout = tensor.storage_offset(), tensor.shape, tensor.stride(), tensor.dtype
+            return TWINS.version(tensor.untyped_storage()), layout, tensor.requires_grad, tensor.grad_fn
         address, size, content = tensor.data_ptr(), tensor.nbytes, None
         if size <= _COMPARED and tensor.is_cpu and address:
             content = ctypes.string_at(address, size) if tensor.is_contiguous() else tensor.tolist()

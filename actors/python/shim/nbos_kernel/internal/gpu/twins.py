@@ -36,6 +36,8 @@ class Twin:
         self.sums: list[bytes | None] = [None] * len(self.chunks)
         # The chunks that were read while a thread may have written to them.
         self.raced: set[int] = set()
+        # Each change of the content replaces this object.
+        self.version = object()
         # Only the host has the content.
         self.is_away = host is not None and self.size > 0
 
@@ -81,6 +83,11 @@ class Twins:
         owner = twin.storage() if (twin := self._by_device.get(lender)) is not None else None
         return (storage, 0) if owner is None else (owner, offset)
 
+    def version(self, storage: Any) -> object:
+        """An object that is the same for as long as the content of a device's storage is known to be."""
+        twin = self._by_device.get(storage._cdata)
+        return object() if twin is None or self.is_in_use else twin.version
+
     def read(self, storage: Any) -> Twin:
         """The twin of a device's storage, with its present content."""
         with self._lock:
@@ -105,7 +112,7 @@ class Twins:
                 if sums is None or sums != twin.sums[number] or (number in twin.raced and not is_raced)
             ]
             for twin, number, _, _ in changed:
-                twin.sums[number] = None
+                twin.sums[number], twin.version = None, object()
                 twin.content.hashes.pop(number, None)
             self._ring.download([Pair(device, twin.chunks[number]) for twin, number, device, _ in changed])
             for twin, number, _, sums in changed:
@@ -126,6 +133,8 @@ class Twins:
             away = [(twin, storage) for twin in self if twin.is_away and (storage := twin.storage()) is not None]
             for twin, storage in away:
                 _resize(storage, twin.size)
+            if not away:
+                return False
             pieces = [piece for twin, storage in away for piece in _pieces(twin, storage)]
             self._ring.upload([Pair(device, twin.chunks[number]) for twin, number, device in pieces])
             unknown = [(twin, number, device) for twin, number, device in pieces if twin.sums[number] is None]
@@ -133,7 +142,7 @@ class Twins:
                 twin.sums[number] = sums
             for twin, _ in away:
                 twin.is_away = False
-            return bool(away)
+            return True
 
     def seal(self, *, is_sealed: bool) -> None:
         """torch refuses the address of a sealed storage. So native code that gets past the gate fails, and no write of it is lost."""
