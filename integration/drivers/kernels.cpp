@@ -43,7 +43,7 @@ void launch(c10::Device device) {
 
 // A storage that has shrunk below its tensor counts as freed, whatever lies behind it.
 void check_memory(const Tensor &tensor) {
-    if (!tensor.is_cuda() || !tensor.numel() || tensor._is_zerotensor()) return;
+    if (!tensor.defined() || !tensor.is_cuda() || !tensor.numel() || tensor._is_zerotensor()) return;
     size_t bytes = at::detail::computeStorageNbytes(tensor.sizes(), tensor.strides(), tensor.itemsize(), tensor.storage_offset());
     // Torch itself may refuse to give the address, before any kernel runs.
     const void *address = tensor.storage().data();
@@ -57,7 +57,6 @@ public:
         if (!tensor.defined() || !tensor.is_cuda()) return tensor;
         for (auto &[original, alias] : tensors)
             if (original.is_same(tensor)) return alias;
-        check_memory(tensor);
         Tensor alias = at::detail::make_tensor<c10::TensorImpl>(memory_of(tensor), c10::DispatchKeySet(c10::DispatchKey::CPU), tensor.dtype());
         alias.unsafeGetTensorImpl()->set_sizes_and_strides(tensor.sizes(), tensor.strides(), tensor.storage_offset());
         alias._set_conj(tensor.is_conj());
@@ -150,10 +149,9 @@ void on_processor(const c10::OperatorHandle &op, torch::jit::Stack *stack) {
     c10::impl::ExcludeDispatchKeyGuard plainly(c10::autocast_dispatch_keyset);
     torch::jit::Stack arguments = torch::jit::pop(*stack, schema.arguments().size());
     c10::Device device = device_of(schema, arguments);
+    for (const c10::IValue &argument : arguments) mapped(argument, [](const Tensor &it) { return check_memory(it), it; });
     if (schema.name() == "aten::copy_" && !running_kernels) {
         Tensor target = arguments[0].toTensor(), source = arguments[1].toTensor();
-        check_memory(target);
-        check_memory(source);
         // Torch's own code copies between host and device, with the runtime's functions.
         if (target.is_cuda() != source.is_cuda()) return stack->push_back(at::native::copy_(target, source, arguments[2].toBool()));
         if (source.device() != device) launch(source.device());
