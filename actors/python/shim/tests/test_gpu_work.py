@@ -102,7 +102,10 @@ class App(http.server.BaseHTTPRequestHandler):
         try: answer = model(x.add_(1)).item()
         except RuntimeError as error: answer = error
         self.send_response(200); self.end_headers(); self.wfile.write(str(answer).encode())
-server = http.server.ThreadingHTTPServer(('127.0.0.1', 0), App); threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+server = http.server.ThreadingHTTPServer(('127.0.0.1', 0), App); threading.Thread(target=server.serve_forever, args=(0.001,), daemon=True).start()
+def tick(wait):
+    while True: wait(0.001)
+for wait in (time.sleep, threading.Event().wait): threading.Thread(target=tick, args=(wait,), daemon=True).start()
 server.server_port"""
     )
     for devices, why, expected in ((notebook.gpus, None, b"4.0"), ([], "NB0702: no GPU", b"NB0702: no GPU"), (notebook.gpus, None, b"6.0")):

@@ -26,7 +26,7 @@ LIBRARY = Library(
         _clear_storage_data_ptr_access_error_msg _set_storage_data_ptr_access_error_msg _construct_storage_from_data_pointer""",
     files="""gpu/cuda.py gpu/sums.py gpu/torch_state.py kinds/tensor_device.py kinds/torch.py kinds/torch_history.py
         kinds/torch_memory.py settings/torch_options.py internal/gpu/arrivals.py internal/gpu/census.py internal/gpu/gate.py
-        internal/gpu/twins.py""",
+        internal/kinds/twins.py""",
 )
 
 

@@ -14,10 +14,11 @@ from typing import Any
 from nbos_kernel.compat.library import is_being_imported
 from nbos_kernel.gpu.cuda import Cuda, shown
 from nbos_kernel.gpu.offload import Backend, Failed, Left
+from nbos_kernel.gpu.sums import Adder
 from nbos_kernel.internal.gpu import arrivals
 from nbos_kernel.internal.gpu.census import Census
 from nbos_kernel.internal.gpu.gate import GATE
-from nbos_kernel.internal.gpu.twins import TWINS
+from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.kinds.tensor_device import HOMES
 
 _HIDDEN = "something that is not a tensor of Python code holds it"
@@ -28,6 +29,7 @@ _EXPORTED = "a tensor's address was given to another library or process"
 class Residents(Backend):
     def __init__(self, memory: Cuda) -> None:
         self.memory = memory
+        TWINS.new_adder = Adder
         self._census = Census(memory)
         # `vacate` comes on another thread, and must not wait for a long upload.
         self._lock = threading.Lock()

@@ -21,7 +21,7 @@ from typing import Any
 from nbos_kernel.compat.torch import version_of, without_overrides
 from nbos_kernel.graph.groups import Group, is_class
 from nbos_kernel.graph.session import Session
-from nbos_kernel.internal.gpu.twins import TWINS
+from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.kinds.instances import attributes_of
 from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.survey import is_value

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import numpy
 import torch
 
-from nbos_kernel.internal.gpu.twins import TWINS, on_host
+from nbos_kernel.internal.kinds.twins import TWINS, on_host
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds import torch_memory as tensors

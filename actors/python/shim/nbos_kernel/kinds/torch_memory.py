@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy
 
-from nbos_kernel.internal.gpu.twins import on_host
+from nbos_kernel.internal.kinds.twins import on_host
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds.tensor_device import HOMES

@@ -1,1 +1,1 @@
-"""The session's tensors on GPUs: found, copied to the host, and guarded while there is no lease."""
+"""The session's tensors on GPUs: found, brought there, and guarded while there is no lease."""

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from nbos_kernel.internal.gpu.census import instances, storage_of, with_parts
-from nbos_kernel.internal.gpu.twins import TWINS, plainly
+from nbos_kernel.internal.kinds.twins import TWINS, plainly
 from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
 
 

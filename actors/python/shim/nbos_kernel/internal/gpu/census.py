@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from nbos_kernel.gpu.cuda import Cuda
-from nbos_kernel.internal.gpu.twins import TWINS, plainly, weak
+from nbos_kernel.internal.kinds.twins import TWINS, plainly, weak
 from nbos_kernel.kinds.tensor_device import is_wrapper
 from nbos_kernel.kinds.torch_history import saved_values
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import threading
 import time
@@ -12,6 +13,8 @@ from typing import NamedTuple
 _GATE = "nbos_kernel.internal.gpu.gate"
 # A thread below a frame of these modules computes without passing the gate again.
 _COMPUTING = ("torch.autograd", "torch._dynamo", "torch._functorch", "torch.jit", "torch.cuda", _GATE)
+# The system's numbers of the calls with which versions of Python sleep, and of `epoll_wait` and `epoll_pwait` for compiled event loops.
+_SLEEPS = {"x86_64": (b"35", b"230", b"270", b"232", b"281"), "aarch64": (b"101", b"115", b"72", b"22")}.get(os.uname().machine, ())
 # A busy thread is looked at so often, until it has been seen in two places.
 _LOOKS = 4
 
@@ -22,6 +25,8 @@ class _Look(NamedTuple):
     place: tuple[int, int]
     sleeps: bool
     computes: bool
+    # It waits for a timer or an event. A loop that wakes up every millisecond is found in that same place each time.
+    polls: bool
 
 
 class Threads:
@@ -35,6 +40,7 @@ class Threads:
         first = {thread: look for thread in threads if (look := _look(thread)) is not None}
         self._waiting = {it.ident: look for it, look in first.items() if self._waiting.get(it.ident) == look}
         unknown = {thread: look for thread, look in first.items() if thread.ident not in self._waiting}
+        unknown = {thread: look for thread, look in unknown.items() if look.computes or not (may_run and look.polls)}
         for _ in range(_LOOKS):
             if not unknown or any(look.computes for look in unknown.values()):
                 break
@@ -44,7 +50,7 @@ class Threads:
                 look = _look(thread)
                 if look == before and before.sleeps:
                     self._waiting[thread.ident] = unknown.pop(thread)
-                elif look is None or (may_run and look.place != before.place and not look.computes):
+                elif look is None or (may_run and (look.polls or look.place != before.place) and not look.computes):
                     del unknown[thread]
                 else:
                     unknown[thread] = look
@@ -71,6 +77,16 @@ def _look(thread: threading.Thread) -> _Look | None:
         with open(f"/proc/self/task/{thread.native_id}/stat", "rb", buffering=0) as stat:
             sleeps = stat.read().rpartition(b")")[2].split()[0] == b"S"
         # This is Linux's clock of one thread. `pthread_getcpuclockid` may crash on a thread that has just ended.
-        return _Look(time.clock_gettime_ns(~thread.native_id << 3 | 6), place, sleeps, computes)
+        return _Look(time.clock_gettime_ns(~thread.native_id << 3 | 6), place, sleeps, computes, _polls(thread, frame))
     except (OSError, IndexError):
         return None
+
+
+def _polls(thread: threading.Thread, frame: FrameType) -> bool:
+    if (frame.f_globals.get("__name__"), frame.f_code.co_name) in (("selectors", "select"), ("threading", "wait")):
+        return True
+    try:
+        with open(f"/proc/self/task/{thread.native_id}/syscall", "rb", buffering=0) as call:
+            return call.read().partition(b" ")[0] in _SLEEPS
+    except OSError:
+        return False

@@ -26,8 +26,8 @@ from nbos_kernel.graph.work import Work
 from nbos_kernel.internal.gpu.gate import GATE, is_own_look
 from nbos_kernel.internal.gpu.imports import after_import
 from nbos_kernel.internal.gpu.threads import Threads, starts_cuda
-from nbos_kernel.internal.gpu.twins import TWINS
 from nbos_kernel.internal.graph import commands
+from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.run.cuda_watch import CudaWatch
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.saves.points import warn

@@ -12,11 +12,13 @@ import sys
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.gpu.sums import Adder
-from nbos_kernel.internal.gpu.ring import Pair, Ring
+from nbos_kernel.internal.kinds.ring import Pair, Ring
 from nbos_kernel.wire.chunks import CHUNK, Hashed
+
+if TYPE_CHECKING:
+    from nbos_kernel.gpu.sums import Adder
 
 _SEALED = "NB0910: this call reads a tensor of the GPU before nbos could lend the GPU to it. Call torch.cuda.synchronize() first"
 
@@ -58,6 +60,7 @@ class Twins:
         self._by_device: dict[int, Twin] = {}
         self._by_host: dict[int, Twin] = {}
         self._adders: dict[int, Adder] = {}
+        self.new_adder: Callable[[int], Adder]
         self._ring = Ring()
         self._are_sealed = False
         # Code of the session may use the devices, so the twins may be behind.
@@ -197,7 +200,7 @@ class Twins:
             # A device that is full to its last megabytes is copied as a whole.
             with suppress(MemoryError, sys.modules["torch"].cuda.OutOfMemoryError):
                 if position not in self._adders:
-                    adder = self._adders[position] = Adder(position)
+                    adder = self._adders[position] = self.new_adder(position)
                     self.scratch[adder.storage._cdata] = weak(adder.storage)
                 found.update(zip(numbers, self._adders[position].sums([pieces[it][2] for it in numbers])))
         return list(map(found.get, range(len(pieces))))

@@ -1,0 +1,1 @@
+"""The host's copies of what torch has on GPUs, which captures read."""
