@@ -9,7 +9,8 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, MessagingErr, RpcReplyPort};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::ledger::{Action, Bounds, Event, GpuLedger, Installed, Standing, Ticket, Wanted, Why};
+use crate::demand::Demand;
+use crate::ledger::{Action, Bounds, Event, GpuLedger, Installed, Standing, Ticket, Why};
 use crate::message::LedgerView;
 use crate::{Health, Lease, Refusal, message};
 
@@ -26,7 +27,7 @@ pub(crate) struct Arguments {
     /// Finds the device actors, which may restart on their own.
     pub(crate) supervisor: SupervisorHandle,
     /// Tells those who have left something on a device that it must come clear.
-    pub(crate) wanted: Arc<watch::Sender<Wanted>>,
+    pub(crate) wanted: Arc<watch::Sender<Demand>>,
 }
 
 /// While devices are lent, the ledger looks at the clock this often. A look that is late by as much shows that the node stood still.
@@ -35,7 +36,7 @@ const LOOK_EVERY: std::time::Duration = std::time::Duration::from_secs(1);
 pub(crate) struct State {
     ledger: GpuLedger,
     supervisor: SupervisorHandle,
-    wanted: Arc<watch::Sender<Wanted>>,
+    wanted: Arc<watch::Sender<Demand>>,
     last_ticket: Ticket,
     owed: BTreeMap<Ticket, Port>,
     timer: Option<Timer>,
@@ -275,12 +276,7 @@ impl State {
     }
 
     fn tell_wanted(&self) {
-        let wanted = self.ledger.wanted();
-        self.wanted.send_if_modified(|before| {
-            let changed = *before != wanted;
-            *before = wanted;
-            changed
-        });
+        self.wanted.send_if_modified(|demand| demand.set(self.ledger.wanted()));
     }
 
     /// One timer, for the nearest deadline; an idle ledger has none.

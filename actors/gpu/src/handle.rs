@@ -17,9 +17,10 @@ use tokio::sync::watch;
 
 use crate::activity::Activity;
 use crate::actor::{Arguments, LEDGER, LedgerActor, device_name};
+use crate::demand::Demand;
 use crate::device::{self, DeviceActor};
 use crate::hardware::{GpuDevice, Reading};
-use crate::ledger::{Bounds, Installed, Standing, Wanted};
+use crate::ledger::{Bounds, Installed, Standing};
 use crate::{
     Device, Error, Fault, GpuInfo, GpuOptions, Lease, LeaseId, LeaseInfo, LeaseRequest, Line, Options, Place, Release,
     message, nvml, process, simulated,
@@ -43,7 +44,7 @@ pub struct Gpus {
     /// Bytes that a session's process may keep on a device for as long as it lives.
     context: u64,
     /// Devices that must come clear.
-    wanted: Arc<watch::Sender<Wanted>>,
+    wanted: Arc<watch::Sender<Demand>>,
 }
 
 fn device(name: String, arguments: device::Arguments) -> ChildSpec {
@@ -54,7 +55,7 @@ fn ledger(
     devices: Vec<Installed>,
     bounds: Bounds,
     siblings: SupervisorHandle,
-    wanted: Arc<watch::Sender<Wanted>>,
+    wanted: Arc<watch::Sender<Demand>>,
 ) -> ChildSpec {
     let generations = AtomicU32::new(0);
     ChildSpec::new(LEDGER, "gpu-ledger", Restart::Permanent, move |parent| {
@@ -231,8 +232,9 @@ impl Gpus {
     /// Returns when others need one of these devices, which the holder had last.
     pub async fn wanted(&self, holder: &str, of: &BTreeSet<u32>) {
         let mut watch = self.wanted.subscribe();
+        let first = watch.borrow().version;
         let is_gone = watch
-            .wait_for(|wanted| sessions::asked_of(wanted, holder, of).next().is_some())
+            .wait_for(|wanted| sessions::asked_of(&wanted.since(first), holder, of).next().is_some())
             .await
             .is_err();
         if is_gone {

@@ -12,6 +12,7 @@ mod activity;
 mod actor;
 mod awaited;
 mod claim;
+mod demand;
 mod device;
 mod error;
 mod fault;

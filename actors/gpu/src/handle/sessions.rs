@@ -44,14 +44,14 @@ impl Gpus {
     pub async fn spared(&self, holder: &str, of: &BTreeSet<u32>) {
         let mut watch = self.wanted.subscribe();
         let _ = watch
-            .wait_for(|wanted| asked_of(wanted, holder, of).next().is_none())
+            .wait_for(|wanted| asked_of(&wanted.now, holder, of).next().is_none())
             .await;
     }
 
     /// Whether the holder's process may be the reason why one of these devices does not come clear for others.
     #[doc(hidden)]
     pub async fn is_in_the_way(&self, holder: &str, pid: u32, of: &BTreeSet<u32>) -> bool {
-        let wanted: Vec<u32> = asked_of(&self.wanted.borrow(), holder, of).collect();
+        let wanted: Vec<u32> = asked_of(&self.wanted.borrow().now, holder, of).collect();
         for index in wanted {
             let Ok(reading) = self.look(index, READ_WITHIN).await else {
                 continue;

@@ -433,3 +433,24 @@ async fn tells_who_waits() {
     assert_eq!(gpus.line().await.expect("answers"), Line::default());
     supervisor.stop().await.expect("stops");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_hears_of_a_need_that_was_met_before_it_looked() {
+    let host = host(1).await;
+    let (gpus, devices, soon) = (&host.gpus, [0].into(), Duration::from_secs(1));
+    let lease = gpus.lease(ask("k1", 1, soon)).await.expect("granted");
+    gpus.release_keeping(lease.id, vec![0]).await.expect("released");
+    let mut watches = ["k1", "k2"].map(|holder| Box::pin(gpus.wanted(holder, &devices)));
+    for watch in &mut watches {
+        tokio::time::timeout(soon, watch).await.expect_err("nobody needs it");
+    }
+    gpus.lease(ask("k2", 1, soon))
+        .await
+        .expect("it is clear at the first look");
+    let [first, second] = watches.map(|watch| tokio::time::timeout(soon, watch));
+    first.await.expect("its copies are to go");
+    second.await.expect_err("it was not asked");
+    tokio::time::timeout(soon, gpus.wanted("k1", &devices))
+        .await
+        .expect_err("it hears it once");
+}
