@@ -289,7 +289,7 @@ async fn take_turns_with_kills(drivers: &Drivers, options: &str) {
         sessions.push(session(&cluster).await);
     }
     let began = Instant::now();
-    let running = sessions.into_iter().map(|(kernel, mut cells)| {
+    let running = sessions.into_iter().enumerate().map(|(number, (kernel, mut cells))| {
         let mut seed = seed.fork();
         async move {
             let (mut done, mut killed) = (0, 0);
@@ -298,6 +298,12 @@ async fn take_turns_with_kills(drivers: &Drivers, options: &str) {
                 let keep = [0, 0, 0, 3_000][seed.between(0, 3) as usize];
                 let milliseconds = seed.between(0, 60);
                 let kill = seed.between(0, 9) == 0;
+                // One session comes back for its memory with every seed, so that there is a process to resume.
+                let (gpus, keep, kill) = if number == 0 {
+                    (2, 3_000, false)
+                } else {
+                    (gpus, keep, kill)
+                };
                 let code = format!("done.append(work({milliseconds} / 1000, {keep}))");
                 let victim = pid(&kernel).await.filter(|_| kill);
                 let execute = on_gpus(gpus as u32, &code);
