@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 import time
+from pathlib import Path
 
 from notebook import PATIENCE, Notebook, browse
 from playwright.sync_api import FrameLocator, Locator, Page, expect
@@ -19,6 +20,11 @@ TENSORBOARD = "%load_ext tensorboard\n%tensorboard --logdir runs"
 GRADIO = """import gradio as gr
 demo = gr.Interface(lambda name, file: f'Hello {name}: {open(file).read()}', ['text', 'file'], 'text', analytics_enabled=False)
 demo.launch()"""
+MODEL_APP = """import gradio as gr
+gr.Interface(lambda n: f'app {ask(n)}', 'text', 'text', analytics_enabled=False).launch()"""
+MODEL_SLIDER = """from ipywidgets import interact
+@interact(n=(1, 9))
+def show(n=1): print('slider', ask(n))"""
 DASK = """from dask.distributed import Client
 client = Client(n_workers=1, threads_per_worker=1)
 print(client.dashboard_link)"""
@@ -122,6 +128,34 @@ def every_app(page: Page, address: str, token: str) -> None:
     dask(page)
     restart(page)
     tensorboard(page)
+
+
+def models(page: Page, address: str, token: str) -> None:
+    """An app and a slider call the model of `model.txt`. Another notebook leaves a file for each of its turns on the same GPU."""
+
+    def other_notebook_has_a_turn() -> None:
+        # The next step may have begun before the last call.
+        step, until = Path(f"step-{len(list(Path().glob('step-*'))) + 2}"), time.monotonic() + PATIENCE / 1000
+        while not step.exists():
+            assert time.monotonic() < until, "the idle notebook keeps the GPU"
+            page.wait_for_timeout(100)
+
+    page.goto(f"{address}/lab?token={token}")
+    page.locator(".jp-LauncherCard[data-category=Notebook]").first.click()
+    notebook = Notebook(page)
+    notebook.run(Path("model.txt").read_text())
+    slider = notebook.run(MODEL_SLIDER)
+    expect(slider).to_contain_text("slider 4096")
+    app = frame_of(notebook.run(MODEL_APP))
+    for n in (2, 3, 4):
+        other_notebook_has_a_turn()
+        slider.locator(".noUi-handle").press("ArrowRight")
+        expect(slider).to_contain_text(f"slider {4096 * n}")
+        other_notebook_has_a_turn()
+        app.get_by_role("textbox").first.fill(str(n))
+        app.get_by_role("button", name="Submit").click()
+        expect(app.get_by_label("output")).to_have_value(f"app {4096 * n}")
+    other_notebook_has_a_turn()
 
 
 if __name__ == "__main__":

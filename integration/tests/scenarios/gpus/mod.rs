@@ -1,5 +1,6 @@
 //! GPUs and their leases.
 
+mod children;
 mod choice;
 mod doctor;
 mod drivers;
@@ -9,3 +10,4 @@ mod lending;
 mod lent_once;
 mod suspension;
 mod turns;
+mod work;

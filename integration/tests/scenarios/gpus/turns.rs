@@ -195,9 +195,9 @@ def train(ending=''):
     assert started.stdout.readline() == b'0 0 0\n'
 "#;
 
-/// Work in the background keeps its GPU for a minute after another session has asked for it.
+/// The driver would fail or hang on each of these processes.
 #[tokio::test]
-async fn heavy_child_processes_and_managed_memory_leave_a_gpu_without_the_driver() {
+async fn heavy_child_processes_keep_their_gpus_and_managed_memory_leaves_without_the_driver() {
     let Some(drivers) = Drivers::with_gpus(4, &this_test()) else {
         return;
     };
@@ -205,23 +205,24 @@ async fn heavy_child_processes_and_managed_memory_leave_a_gpu_without_the_driver
     cluster.up().await;
     let managed = "work(keep=9_000); import ctypes as c\n\
                    assert c.CDLL('libcuda.so.1').cuMemAllocManaged(c.byref(c.c_void_p()), c.c_size_t(1 << 20), 1) == 0";
-    let mut sessions = Vec::new();
+    let (mut sessions, mut kernels) = (Vec::new(), Vec::new());
     for code in ["train()", "work(); train()", "train(' &')", managed] {
-        let (_, mut cells) = session(&cluster).await;
+        let (kernel, mut cells) = session(&cluster).await;
         work(&mut cells, 1, &format!("{TRAIN}{code}\ndone.append(7)")).await;
+        kernels.extend(pid(&kernel).await);
         sessions.push(cells);
     }
     let before = drivers.used_by();
     assert_eq!(before.len(), 5, "all stay while no other session needs their GPUs");
     let (_, mut others) = session(&cluster).await;
-    let (_, took) = work(&mut others, 4, "work()").await;
-    println!("another session had the GPUs after {took:?}");
-    assert!(drivers.used_by().iter().all(|pid| !before.contains(pid)));
-    assert_eq!(drivers.suspensions(), [""; 0], "the driver would have failed or hung");
-    for (number, cells) in sessions.iter_mut().enumerate() {
-        let ran = cells.run(&Execute::new("print(done)")).await;
-        assert_eq!(ran.stdout(), "[7]\n");
-        assert!(number > 1 || ran.stderr().contains("NB0421"), "{}", ran.stderr());
+    work(&mut others, 1, "work()").await;
+    let gone: Vec<u32> = before.iter().copied().filter(|pid| !is_alive(*pid)).collect();
+    assert_eq!(gone, kernels[3..], "only the process without work is replaced");
+    before.into_iter().filter(|pid| !kernels.contains(pid)).for_each(kill_9);
+    work(&mut others, 4, "work()").await;
+    assert_eq!(drivers.suspensions(), [""; 0]);
+    for cells in &mut sessions {
+        assert_eq!(cells.ok("print(done)").await, "[7]\n");
     }
 }
 

@@ -282,11 +282,17 @@ async fn heavy_an_app_keeps_its_session_awake() {
     let thread = "import http.server as h, threading\ndef serve():\n    s = h.HTTPServer(('127.0.0.1', 0), h.SimpleHTTPRequestHandler)\n    \
         threading.Thread(target=s.serve_forever, daemon=True).start()\n    print(s.server_port)\nserve()";
     let unasked = port_of(&mut cells, thread).await;
-    // The kernel does not know of a daemon, so only its use counts.
-    let (kernel, mut cells) = ada.opens("daemon.ipynb").await;
+    let (_, mut cells) = ada.opens("daemon.ipynb").await;
+    let daemon = port_of(&mut cells, DAEMON).await;
+    // The kernel takes a daemonic process of `multiprocessing` for an idle worker, so only its use counts.
+    let worker = thread.replace(
+        "threading.Thread",
+        "__import__('multiprocessing').get_context('fork').Process",
+    );
+    let (kernel, mut cells) = ada.opens("worker.ipynb").await;
     let root = enter(
         h1,
-        &format!("/proxy/{}/", port_of(&mut cells, DAEMON).await),
+        &format!("/proxy/{}/", port_of(&mut cells, &worker).await),
         &ada.token,
     )
     .await;
@@ -296,8 +302,10 @@ async fn heavy_an_app_keeps_its_session_awake() {
     })
     .await;
     holds("the unused session sleeps", LONG, async || kernel.record().await.asleep).await;
-    let root = enter(h1, &format!("/proxy/{unasked}/"), &ada.token).await;
-    get(h1, &root, "").await.is(200, "Directory listing");
+    for port in [unasked, daemon] {
+        let root = enter(h1, &format!("/proxy/{port}/"), &ada.token).await;
+        get(h1, &root, "").await.is(200, "Directory listing");
+    }
     cluster.stop().await;
 }
 

@@ -252,6 +252,30 @@ async fn heavy_a_kernel_that_uses_the_gpu_of_another_user_is_ended() {
 }
 
 #[tokio::test]
+async fn heavy_the_helper_stops_a_child_that_comes_late_to_its_gpu_until_it_has_a_lease() {
+    let Some(walled) = Walled::start(1, "user", "").await else {
+        return;
+    };
+    let (hers, mut ada) = walled.session(&walled.user("ada").await, "python3").await;
+    let (his, mut bob) = walled.session(&walled.user("bob").await, "python3").await;
+    let script = daemon(&mut ada).await;
+    ada.ok("%%gpu 1\npass").await;
+    holds("the daemon is listed", LONG, async || {
+        hers.record().await.work.iter().any(|it| it.name == script.to_string())
+    })
+    .await;
+    bob.send_together(&["%%gpu 1\nimport time; display(0); time.sleep(300)"])
+        .await;
+    next(&mut bob, "display_data").await;
+    fs::write(walled.path(&format!("h1/nodes/h1/gpus/0/{script}")), "500000000").expect("a simulated GPU");
+    holds("her script is stopped", SHORT, async || is_stopped(script)).await;
+    assert_eq!(ada.ok("print(1)").await, "1\n", "her kernel is not");
+    his.interrupt().await;
+    holds("her script goes on", SHORT, async || !is_stopped(script)).await;
+    assert_eq!((hers.record().await.resources.leased, is_alive(script)), (1, true));
+}
+
+#[tokio::test]
 async fn heavy_the_helper_pauses_the_processes_of_a_cell_whose_node_hangs() {
     let Some(walled) = Walled::start(3, "user", "").await else {
         return;
