@@ -61,6 +61,8 @@ pub enum ProcessEvent {
     /// That work needs no GPUs any more, or no longer waits for them.
     GpuRest {
         left: Vec<LeftOnDevice>,
+        /// The work waits for its user.
+        waits: bool,
     },
     /// CUDA has started in the process. It sees these GPUs, by uuid, and no others as long as it lives.
     Cuda {

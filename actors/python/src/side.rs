@@ -111,6 +111,8 @@ enum Header {
     GpuRest {
         #[serde(default)]
         left: Vec<LeftOnDevice>,
+        #[serde(default)]
+        waits: bool,
     },
     Cuda {
         shown: Vec<String>,
@@ -367,7 +369,7 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(from: &mut R, buffers: &Buffers) 
         Header::Released { released, waits: false } => Ok(Frame::Event(ProcessEvent::Released(released))),
         Header::Released { released, waits: true } => Ok(Frame::Event(ProcessEvent::ReleasedAtPrompt(released))),
         Header::GpuWork { id, what } => Ok(Frame::Event(ProcessEvent::GpuWork { id, what })),
-        Header::GpuRest { left } => Ok(Frame::Event(ProcessEvent::GpuRest { left })),
+        Header::GpuRest { left, waits } => Ok(Frame::Event(ProcessEvent::GpuRest { left, waits })),
         Header::Cuda { shown } => Ok(Frame::Event(ProcessEvent::Cuda { shown })),
         Header::Vacated { indices } => Ok(Frame::Event(ProcessEvent::Vacated { indices })),
         Header::Aside { against } => Ok(Frame::Event(ProcessEvent::Aside { against })),

@@ -65,7 +65,12 @@ impl Core {
                 self.released(&released);
             }
             ProcessEvent::GpuWork { id, what } => self.work_asks(id, &what),
-            ProcessEvent::GpuRest { left } => self.work_rests(&left),
+            ProcessEvent::GpuRest { left, waits } => {
+                if let Some(cell) = self.turn.cell().filter(|cell| waits && cell.is_running()) {
+                    self.tenure.note_yielded(cell.msg_id());
+                }
+                self.work_rests(&left);
+            }
             ProcessEvent::Cuda { shown } => self.residue.cuda_started(&shown, &self.process),
             // The shell has heard it: it tells the host's ledger, or brings files to other hosts.
             ProcessEvent::Vacated { .. }

@@ -95,6 +95,7 @@ impl Core {
             cell.hear_change(arrival, delta, self.step.now);
             // A process that does not say when its GPUs are free has freed them by now.
             self.gpus.give_back(&mut self.step);
+            self.tell_kept();
         }
     }
 
@@ -328,10 +329,7 @@ impl Core {
             };
             cell.needs_mut().lease_anyway(gpus, because);
         }
-        // Work that stayed behind would get no GPUs any more.
-        let has_gpu_work =
-            self.process.has_gpu_work() || self.residue.cuda_gpus(&self.process).is_some() && self.facts().is_at_work();
-        if self.process.holds_stale(&self.log) || has_gpu_work {
+        if self.process.holds_stale(&self.log) || self.is_tied_by_work() {
             cell.needs_mut().stay_here();
         }
         if cell.needs().gpus() > 0 {

@@ -26,6 +26,7 @@ impl Core {
             (None, Some(cell)) if declines(cell) => wish = GpuWish::any(0),
             (None, _) => {}
         }
+        self.tenure.note_work();
         let is_lent = self.gpus.work.is_in_process();
         self.gpus.work.ask(id, what, wish, &mut self.step);
         if let Some(limit) = self
@@ -54,10 +55,26 @@ impl Core {
             self.gpus.give_back(&mut self.step);
             if !self.gpus.work.is_in_process() {
                 self.leaves_gpus(&released.left);
-            } else if let Some(notice) = self.tenure.keeps(&self.gpus.work) {
-                self.tell_of_work(notice);
             }
         }
+    }
+
+    /// The cell at hand has reported its change. Work that still has the cell's GPUs outlasts it.
+    pub(super) fn tell_kept(&mut self) {
+        let had_gpus = self.turn.cell().is_some_and(|cell| cell.needs().gpus() > 0);
+        if had_gpus
+            && self.gpus.work.is_in_process()
+            && let Some(notice) = self.tenure.keeps(&self.gpus.work)
+        {
+            self.tell_of_work(notice);
+        }
+    }
+
+    /// The session has work on GPUs, or threads that may ask for them and would get none if they stayed behind.
+    pub(super) fn is_tied_by_work(&self) -> bool {
+        let has_threads = |work: Work| self.facts().is_ours(&work) && work.items.iter().any(|it| it.kind != "process");
+        let has_cuda = self.residue.cuda_gpus(&self.process).is_some();
+        self.process.has_gpu_work() || has_cuda && self.log.state().work().is_some_and(has_threads)
     }
 
     /// No code of the process uses its GPUs any more.

@@ -22,7 +22,7 @@ const MAX_UNREAD: usize = 4;
 
 #[derive(Default)]
 pub(in crate::core) struct Tenure {
-    /// The process of which the next five fields speak.
+    /// The process of which the fields below speak, except for `unread`.
     process: u64,
     /// The holders of which the user has read that they keep GPUs.
     told: BTreeSet<Holder>,
@@ -30,6 +30,8 @@ pub(in crate::core) struct Tenure {
     prompt: Option<String>,
     /// The last cell that has given its GPUs up at a prompt.
     yielded: Option<String>,
+    /// That cell has not asked for them again. A debugger's breakpoint shows only in this way.
+    is_paused: bool,
     /// The header of the request, such as a widget's message, that the process serves outside a cell.
     request: Option<Bytes>,
     term: Term,
@@ -59,11 +61,15 @@ impl Tenure {
     }
 
     pub(in crate::core) fn set_prompt(&mut self, msg_id: Option<String>) {
-        self.prompt = msg_id;
+        (self.prompt, self.is_paused) = (msg_id, false);
     }
 
     pub(in crate::core) fn note_yielded(&mut self, msg_id: &str) {
-        self.yielded = Some(msg_id.to_owned());
+        (self.yielded, self.is_paused) = (Some(msg_id.to_owned()), true);
+    }
+
+    pub(in crate::core) fn note_work(&mut self) {
+        self.is_paused = false;
     }
 
     pub(in crate::core) fn has_yielded(&self, cell: &Cell) -> bool {
@@ -71,7 +77,9 @@ impl Tenure {
     }
 
     pub(in crate::core) fn is_at_prompt(&self, turn: &Turn) -> bool {
-        turn.is_running() && turn.arrival().is_none() && turn.cell().map(Cell::msg_id) == self.prompt.as_deref()
+        let waits =
+            |cell: &Cell| self.prompt.as_deref() == Some(cell.msg_id()) || self.is_paused && self.has_yielded(cell);
+        turn.is_running() && turn.arrival().is_none() && turn.cell().is_some_and(waits)
     }
 
     pub(in crate::core) fn request_begins(&mut self, header: &Bytes) {

@@ -33,7 +33,10 @@ impl Solo {
     }
 
     fn rests(&mut self) {
-        self.child(ProcessEvent::GpuRest { left: Vec::new() });
+        self.child(ProcessEvent::GpuRest {
+            left: Vec::new(),
+            waits: false,
+        });
     }
 
     fn finishes(&mut self, id: &str) {
@@ -139,7 +142,6 @@ fn a_callback_takes_the_place_of_a_waiting_cell_and_both_get_the_lease() {
 fn a_prompt_holds_nothing_and_its_answer_says_that_it_waits() {
     let mut kernel = on_a_gpu();
     kernel.child(ProcessEvent::ReleasedAtPrompt(released("a")));
-    kernel.says("python", "a", Channel::Stdin, "input_request", &json!({}));
     let info = kernel.core.info();
     assert_eq!(
         (kernel.lent.len(), info.work.unwrap().items[0].what.as_str()),
@@ -152,6 +154,24 @@ fn a_prompt_holds_nothing_and_its_answer_says_that_it_waits() {
     let is_refusal =
         |it: &ChildCommand| matches!(it, ChildCommand::Lend { lease: Err(why), .. } if why.starts_with("NB0412"));
     assert!(kernel.orders.iter().any(is_refusal));
+}
+
+#[test]
+fn a_cell_that_keeps_its_gpu_at_a_prompt_is_shown_as_waiting_and_not_as_wasteful() {
+    let mut kernel = on_a_gpu();
+    assert!(kernel.core.may_waste_gpus() && kernel.core.info().work.is_none());
+    kernel.says("python", "a", Channel::Stdin, "input_request", &json!({}));
+    assert!(!kernel.core.may_waste_gpus() && kernel.core.info().work.is_some());
+}
+
+#[test]
+fn work_that_ends_with_its_cell_is_no_news() {
+    let mut kernel = on_a_gpu();
+    kernel.works(1);
+    kernel.child(ProcessEvent::Released(released("a")));
+    kernel.rests();
+    kernel.ends("a");
+    assert_eq!((kernel.said(ErrorCode::GpusKept), kernel.lent.len()), (0, 0));
 }
 
 #[test]

@@ -105,7 +105,7 @@ impl Host {
                 let taken = kernel.submit(&format!("c{}", self.cells), [0, 1, 1, 1, 2][self.chance.below(5)]);
                 self.cells += usize::from(matches!(taken, Some(KernelReply::Accepted)));
             }
-            4..9 if python.work.is_none() => {
+            4..9 if python.work.is_none() && kernel.core.process.is_live() => {
                 self.asks += 1;
                 (python.work, python.blocks_main_thread) = (Some((self.asks, None)), self.chance.one_in(2));
                 python.unanswered.insert(self.asks);
