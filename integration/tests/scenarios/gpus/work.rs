@@ -110,7 +110,8 @@ async fn heavy_a_prompt_gives_its_gpu_away_and_queues_again_with_the_answer() {
     let process = ada.ok(MODEL).await;
     let chat = "while True: print('answer', ask(input()), flush=True)";
     // Without `nosigint`, an interrupt after `c` would open the debugger again.
-    let debugged = "import pdb\ndef f(): pdb.Pdb(nosigint=True).set_trace(); print('answer', ask(2), flush=True); input()\nf()";
+    let debugged =
+        "import pdb\ndef f(): pdb.Pdb(nosigint=True).set_trace(); print('answer', ask(2), flush=True); input()\nf()";
     for (cell, value) in [(chat, "2"), (debugged, "c")] {
         ada.send_with(cell, json!({"allow_stdin": true})).await;
         ada.next("input_request").await;

@@ -279,6 +279,12 @@ fn run(installed: u32, ops: Vec<Op>) {
                 observer.deadlines.insert(lease, now + LEASE_TERM);
             }
             observer.see(now, &actions);
+            // No action says that a clearing was given up. The device still has the memory of its last holder.
+            let is_kept = |device: &u32, _: &mut _| matches!(ledger.slots[device].state, SlotState::Kept { .. });
+            for (device, last) in observer.dirty.extract_if(.., is_kept) {
+                assert!(observer.owed.is_empty(), "clearing stops although somebody waits");
+                observer.kept.insert(device, last);
+            }
             assert_eq!(ledger.violation(), None);
             assert!(
                 !tick || ledger.next_tick().is_none_or(|due| due > now),
