@@ -90,7 +90,7 @@ mod tests {
             middle(&mut outputs);
             outputs.apply("stream", &json!({"name": "stderr", "text": end}));
             fill(
-                &mut json!({"execution_count": 3, "outputs": [{"text": whole}]}),
+                &mut json!({"execution_count": 3, "outputs": [{"text": [whole]}]}),
                 Some(3),
                 &outputs,
             )
