@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 LARGE = 0.005
 # Seconds that each mutable object adds to that.
 PER_OBJECT = 4e-6
+# Seconds that each storage of a GPU adds, with its tensors and their module.
+PER_TWIN = 2e-4
 # The idle kernel trusts a look for so many seconds, and for so many times what a look takes, while only reading cells run.
 _TRUSTED, _TRUSTED_LOOKS = 60.0, 100
 # Up to so many identities are searched for in a segment one by one.

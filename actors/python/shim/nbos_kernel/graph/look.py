@@ -16,7 +16,7 @@ from types import ModuleType
 from typing import Any
 
 from nbos_kernel.graph.appendix import Appendices, Spared
-from nbos_kernel.graph.base import LARGE, PER_OBJECT, Base
+from nbos_kernel.graph.base import LARGE, PER_OBJECT, PER_TWIN, Base
 from nbos_kernel.graph.codec import Context, stand_in
 from nbos_kernel.graph.groups import (
     CLASS_PREFIX,
@@ -33,6 +33,7 @@ from nbos_kernel.graph.groups import (
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
 from nbos_kernel.internal.graph.stale import passes
+from nbos_kernel.internal.kinds.twins import TWINS
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.objects.segments import Cutter, remember
@@ -205,7 +206,8 @@ class Look:
         """After a look at all of a group. `earlier` is its base if it has the same objects and bytes as then."""
         remember(group.facts.cuts)
         before, group.base = group.base, None
-        if group.held is NOTHING and context.pickler is not None and _guess(group, payload) + PER_OBJECT * len(group.facts.tokens) >= LARGE:
+        more = PER_OBJECT * len(group.facts.tokens) + PER_TWIN * TWINS.count(group.facts.addresses)
+        if group.held is NOTHING and context.pickler is not None and _guess(group, payload) + more >= LARGE:
             if packed is None and before is not None and before.fingerprint == group.fingerprint:
                 packed = before.packed
             # A base only makes later looks quicker, so the capture stands without one.

@@ -77,6 +77,9 @@ class Twins:
     def __iter__(self) -> Iterator[Twin]:
         return iter(list(self._by_device.values()))
 
+    def count(self, storages: set[int]) -> int:
+        return len(self._by_device.keys() & storages)
+
     def of_host(self, storage: Any) -> Twin | None:
         return self._by_host.get(storage._cdata)
 
