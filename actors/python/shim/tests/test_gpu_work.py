@@ -9,6 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 from bed import DEADLINE, Notebook
+from replica import Result
 from test_debugger import ask, break_at
 
 pytestmark = pytest.mark.skipif(importlib.util.find_spec("torch") is None, reason="torch is not installed")
@@ -74,9 +75,20 @@ def test_a_callback_gets_a_lease_whatever_it_begins_with(notebook: Notebook) -> 
 
 @heavy
 def test_native_code_that_gets_past_the_gate_fails_and_changes_nothing(notebook: Notebook) -> None:
+    def unleased(code: str) -> Result:
+        notebook.manifest.take(result := notebook.here.execute(code, stop_on_error=False), notebook.here.host)
+        return result
+
     notebook.show(MODEL)
-    assert notebook.here.execute("torch.Tensor(x).add_(1)", stop_on_error=False).evalue.startswith("NB0910")
-    assert notebook.here.execute("torch.cuda.synchronize(); torch.Tensor(x).add_(1).tolist()").text == "[2.0, 2.0]"
+    assert unleased("torch.Tensor(x).add_(1)").evalue.startswith("NB0910")
+    assert unleased("torch.cuda.synchronize(); torch.Tensor(x).add_(1).tolist()").text == "[2.0, 2.0]"
+    notebook.show("class Own(torch.Tensor): pass\nown = x.as_subclass(Own)")
+    assert unleased("own.add_(1)").evalue.startswith("NB0910")
+    click(notebook, button(notebook, "own.add_(1)"))
+    notebook.here.frame("gpu_rest")
+    assert notebook.give_way() == 0
+    notebook.move()
+    assert notebook.show("own.tolist(), type(own) is Own") == "([3.0, 3.0], True)"
 
 
 @heavy

@@ -90,6 +90,7 @@ class Residents(Backend):
             return False
         self._storages = []
         TWINS.are_distrusted = False
+        TWINS.seal(is_sealed=False)
         try:
             found = self._census.take()
             GATE.rearm()
@@ -140,7 +141,7 @@ class Residents(Backend):
         self._storages, self._indices = [], [device.index for device in shown()]
         with self._lock:
             TWINS.is_in_use = False
-            TWINS.seal(is_sealed=self.gap is None)
+            TWINS.seal(is_sealed=not self._census.has_graphs)
         return self._left
 
     def can_leave(self) -> bool:

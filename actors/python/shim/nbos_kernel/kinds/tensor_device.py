@@ -10,6 +10,8 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
+from nbos_kernel.internal.kinds.twins import TWINS
+
 # A pickle with this name in it can only be loaded in a cell with GPUs.
 MARK = "made_on_a_gpu"
 
@@ -53,7 +55,8 @@ def is_wrapper(tensor: Any) -> bool:
     if type(tensor).__torch_dispatch__ is torch.Tensor.__torch_dispatch__:
         return False
     try:
-        return not tensor.untyped_storage().data_ptr()
+        storage = tensor.untyped_storage()
+        return not TWINS.count({storage._cdata}) and not storage.data_ptr()
     except RuntimeError:
         return True
 

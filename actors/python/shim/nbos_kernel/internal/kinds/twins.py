@@ -155,7 +155,7 @@ class Twins:
         with self._lock:
             for twin in self if is_sealed or self._are_sealed else ():
                 if not twin.is_away and (storage := twin.storage()) is not None:
-                    _seal(storage, is_sealed=is_sealed)
+                    _seal(storage, is_sealed=is_sealed and not self.is_fixed(storage))
             self._are_sealed = is_sealed
 
     def is_fixed(self, storage: Any) -> bool:
