@@ -104,6 +104,11 @@ def test_a_cell_magic_leaves_no_doubt_behind(child: Child, code: str) -> None:
     assert gpu(child, "y = 2") is None
 
 
+def test_the_thread_that_waits_for_a_command_leaves_none_either(child: Child) -> None:
+    assert child.execute("import asyncio; await asyncio.create_subprocess_exec('sleep', '30');").status == "ok"
+    assert gpu(child, "y = 2") is None
+
+
 def test_a_loop_of_the_notebook_on_a_thread_does(child: Child) -> None:
     child.execute("%%bash\necho 1")
     child.execute("import asyncio, threading; threading.Thread(target=asyncio.new_event_loop().run_forever, daemon=True).start()")

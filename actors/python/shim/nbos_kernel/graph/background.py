@@ -16,8 +16,8 @@ from nbos_kernel.settings.modules import is_made_here
 
 # Packages whose threads and tasks are the kernel's own.
 _KERNEL_PARTS = ("ipykernel", "IPython", "tornado", "zmq", "nbos_kernel", "jupyter_client", "debugpy", "_pydev")
-# The threads of these modules only wait for processes that compile, and stay for as long as this one lives.
-_COMPILERS = "torch._inductor.compile_worker."
+# The threads of these modules only wait for child processes. That of a ``%%bash`` may outlive its cell for a moment.
+_WAITERS = ("torch._inductor.compile_worker.", "asyncio.unix_events")
 
 _OF_EVERY_THREAD = frozenset(vars(threading.Thread()))
 
@@ -57,7 +57,7 @@ class Background:
 def _is_the_notebooks(thread: threading.Thread) -> bool:
     if not thread.is_alive() or type(thread).__module__.startswith(_KERNEL_PARTS) or thread.name.startswith("nbos"):
         return False
-    if str(getattr(stdlib.target_of(thread), "__module__", "")).startswith(_COMPILERS):
+    if str(getattr(stdlib.target_of(thread), "__module__", "")).startswith(_WAITERS):
         return False
     return not _serves_script_magics(thread) and not _has_nothing_of_the_notebook(thread)
 
