@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 from urllib.parse import quote, unquote_to_bytes
 
+import built_scanner  # noqa: F401 - before the shim loads it
 import zmq
 from blake3 import blake3
 from jupyter_client.blocking import BlockingKernelClient

@@ -141,7 +141,11 @@ fn digest_beside(target: &Path) -> io::Result<Vec<u8>> {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
             let (name, path) = (entry.file_name(), entry.path());
-            if name == COMPILED || path == target.join(BESIDE) || path == target.join("nbos_kernel") {
+            if name == COMPILED
+                || [BESIDE, files::SCANNER, "nbos_kernel"]
+                    .iter()
+                    .any(|own| path == target.join(own))
+            {
                 continue;
             }
             match entry.file_type()?.is_dir() {

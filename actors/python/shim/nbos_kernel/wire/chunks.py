@@ -56,6 +56,10 @@ class Chunks:
         self.check: Callable[[], None] = lambda: None
         # The notebook's own threads may write while chunks are named and sent: work on copies.
         self.copies = False
+        # Every byte is hashed, whatever is known about its page.
+        self.distrusts = False
+        # These count bytes since the process began.
+        self.hashed = self.sent = 0
         self._references: dict[str, int] = {}
         self._by_group: dict[str, tuple[list[str], list[str]]] = {}
         self._group_of: dict[str, str] = {}
@@ -77,6 +81,12 @@ class Chunks:
         hashes.update(zip(new, self._put_in_parallel(list(new.values()), threads) if threads else map(self._put, new.values())))
         return {"size": len(view), "chunks": [hashes[number][1] for number in range(len(parts))]}
 
+    def digest(self, data: Buffer) -> bytes:
+        """A fingerprint of a buffer's content. Nothing is named or sent."""
+        view = as_bytes_view(data)
+        self.hashed += len(view)
+        return xxh3_128_digest(view)
+
     def _put_in_parallel(self, parts: list[memoryview], threads: int) -> list[tuple[bytes, str]]:
         """Later chunks are hashed while this thread sends an earlier one. The threads end with the call."""
         pool = ThreadPoolExecutor(threads, "nbos-hash")
@@ -92,6 +102,7 @@ class Chunks:
 
     def _hash(self, view: memoryview) -> tuple[bytes, str]:
         """A chunk's fingerprint and name."""
+        self.hashed += len(view)
         # The length tells chunks of zeros apart for certain.
         fast = xxh3_128_digest(view) + len(view).to_bytes(4, "little")
         return fast, self._names.get(fast) or blake3(view).hexdigest()
@@ -106,6 +117,7 @@ class Chunks:
         if name not in self._references and name not in self._sent:
             self.check()
             self.send(name, view)
+            self.sent += len(view)
         self._sent.add(name)
         self._names[fast] = name
         self._fast[name] = fast

@@ -1,0 +1,1 @@
+//! Changes in graphs of Python objects.
