@@ -18,6 +18,7 @@ from nbos_kernel.gpu.devices import gpus
 from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.unsent import take_back
+from nbos_kernel.internal.wire import pages
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.saves.points import ITERATOR, Cell, Outcome, Point, warn, warn_of_failure
 from nbos_kernel.wire import questions
@@ -53,6 +54,7 @@ class Saver:
         shell = self.session.shell
         self._next_number = shell.execution_count + is_numbered
         cell = Cell.running = Cell(code, shell, self._commit, self.session.why_it_stays)
+        pages.code_runs()
         try:
             yield
         finally:
@@ -80,6 +82,7 @@ class Saver:
                 self.session.chunks.hold(delta.groups, delta.deleted)
             else:
                 take_back(self.session, delta)
+        pages.code_runs()
         if said == b"stands":
             warn("NB0936: the cell has made a save point and waits there, because its host is being stopped")
             time.sleep(_STANDS)

@@ -1,22 +1,21 @@
 """Large memory in content-addressed chunks: named, and sent to the replica once.
 
 A chunk's name is its BLAKE3, which the replica checks and other hosts trust. To see that a chunk has not changed
-since it was named a faster fingerprint is enough; with it, an unchanged array costs one pass over its memory at
-the speed of the memory.
+since it was named a faster fingerprint is enough, and that is kept while the chunk's pages are not written.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
-from itertools import zip_longest
+from collections.abc import Callable, Generator, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from typing import Any
 
 from blake3 import blake3
 from xxhash import xxh3_128_digest
 
+from nbos_kernel.internal.wire import pages
 from nbos_kernel.wire.frames import Buffer, as_bytes_view
 
 # Contract of the side channel: every chunk of a buffer has this size but its last.
@@ -26,6 +25,10 @@ CHUNK = 4 << 20
 HASHERS = 3
 # A buffer with fewer chunks is hashed before the threads would be of use.
 MANY = 4
+# A smaller buffer is hashed faster than Linux is asked about its pages.
+TRACKED = 64 << 10
+# Most `bytes` that are sent are pickles, whose memory is soon used again. From this size on, malloc gives it back to Linux instead.
+TRACKED_BYTES = 32 << 20
 
 # {"size": bytes, "chunks": [names]}, as the side channel has it.
 Layout = dict[str, Any]
@@ -37,9 +40,9 @@ class Interrupted(Exception):
 
 
 class Hashed:
-    """Memory that keeps the fingerprint and the name of each chunk, by number. Its owner removes those of the chunks that it writes."""
+    """Memory that keeps the fingerprint of each chunk, by number. Its owner removes those of the chunks that it writes."""
 
-    hashes: dict[int, tuple[bytes, str]]
+    hashes: dict[int, bytes]
 
 
 class Chunks:
@@ -71,57 +74,73 @@ class Chunks:
     def put(self, data: Buffer) -> Layout:
         """Name a buffer's chunks, and send those that are not known."""
         view = as_bytes_view(data)
-        parts = [view[at : at + CHUNK] for at in range(0, len(view), CHUNK)]
-        owner: Any = view.obj
-        hashes = owner.hashes if issubclass(type(owner), Hashed) else {}
-        for number, hashed in hashes.items():
-            self._put(parts[number], hashed)
-        new = {number: part for number, part in enumerate(parts) if number not in hashes}
-        threads = 0 if self.copies or len(new) < MANY else _spare_cores()
-        hashes.update(zip(new, self._put_in_parallel(list(new.values()), threads) if threads else map(self._put, new.values())))
-        return {"size": len(view), "chunks": [hashes[number][1] for number in range(len(parts))]}
+        prints, note = self._look(view, TRACKED_BYTES if type(view.obj) is bytes else TRACKED)
+        names = list(map(self._names.get, prints))
+        new = {number: view[number * CHUNK : (number + 1) * CHUNK] for number, name in enumerate(names) if name is None}
+        with closing(self._hash_all(list(new.values()))) as hashes:
+            for number, (part, fast, name) in zip(new, hashes):
+                self.hashed += len(part)
+                note(number, part, fast)
+                self.check()
+                if name not in self._references and name not in self._sent:
+                    self.send(name, part)
+                    self.sent += len(part)
+                self._sent.add(name)
+                self._names[fast] = names[number] = name
+                self._fast[name] = fast
+        return {"size": len(view), "chunks": names}
 
     def digest(self, data: Buffer) -> bytes:
         """A fingerprint of a buffer's content. Nothing is named or sent."""
         view = as_bytes_view(data)
-        self.hashed += len(view)
-        return xxh3_128_digest(view)
+        if len(view) < TRACKED:
+            self.hashed += len(view)
+            return xxh3_128_digest(view)
+        prints, note = self._look(view, TRACKED)
+        for number in [number for number, fast in enumerate(prints) if fast == pages.UNKNOWN]:
+            self.check()
+            part = self._steady(view[number * CHUNK : (number + 1) * CHUNK])
+            prints[number] = xxh3_128_digest(part)
+            self.hashed += len(part)
+            note(number, part, prints[number])
+        return xxh3_128_digest(b"".join(prints))
 
-    def _put_in_parallel(self, parts: list[memoryview], threads: int) -> list[tuple[bytes, str]]:
-        """Later chunks are hashed while this thread sends an earlier one. The threads end with the call."""
-        pool = ThreadPoolExecutor(threads, "nbos-hash")
+    def _look(self, view: memoryview, tracked_from: int) -> tuple[list[bytes], pages.Note]:
+        """The fingerprints that are known without a hash, and the function that keeps new ones."""
+        self.check()
+        owner: Any = view.obj
+        count = -(-len(view) // CHUNK)
+        if issubclass(type(owner), Hashed):
+            kept = owner.hashes
+            return [kept.get(number, pages.UNKNOWN) for number in range(count)], lambda number, _, fast: kept.update({number: fast})
+        unknown = [pages.UNKNOWN] * count
+        prints, note = (len(view) >= tracked_from and pages.look(view, count)) or (unknown, lambda *_: None)
+        return unknown if self.distrusts else prints, note
+
+    def _hash_all(self, parts: list[memoryview]) -> Generator[tuple[memoryview, bytes, str]]:
+        """Spare cores hash later chunks while this thread sends an earlier one. Their threads end with the generator."""
+        if self.copies or len(parts) < MANY or not (threads := _spare_cores()):
+            yield from map(self._hash, parts)
+            return
+        pool, hashes = ThreadPoolExecutor(threads, "nbos-hash"), []
         try:
-            hashes: list[Future[tuple[bytes, str]]] = []
             # A process at its limit of threads hashes the rest itself.
             with suppress(RuntimeError):
                 for part in parts:
                     hashes.append(pool.submit(self._hash, part))
-            return [self._put(part, None if hashed is None else hashed.result()) for part, hashed in zip_longest(parts, hashes)]
+            yield from (hashed.result() for hashed in hashes)
+            yield from map(self._hash, parts[len(hashes) :])
         finally:
             pool.shutdown(cancel_futures=True)
 
-    def _hash(self, view: memoryview) -> tuple[bytes, str]:
-        """A chunk's fingerprint and name."""
-        self.hashed += len(view)
-        # The length tells chunks of zeros apart for certain.
-        fast = xxh3_128_digest(view) + len(view).to_bytes(4, "little")
-        return fast, self._names.get(fast) or blake3(view).hexdigest()
+    def _hash(self, part: memoryview) -> tuple[memoryview, bytes, str]:
+        """A chunk with its fingerprint and its name. A kept fingerprint could be older than the bytes that get the name."""
+        part = self._steady(part)
+        fast = xxh3_128_digest(part)
+        return part, fast, self._names.get(fast) or blake3(part).hexdigest()
 
-    def _put(self, view: memoryview, hashed: tuple[bytes, str] | None = None) -> tuple[bytes, str]:
-        self.check()
-        if self.copies and hashed is None:
-            view = memoryview(bytes(view))
-        fast, name = hashed or self._hash(view)
-        if fast in self._names:
-            return fast, name
-        if name not in self._references and name not in self._sent:
-            self.check()
-            self.send(name, view)
-            self.sent += len(view)
-        self._sent.add(name)
-        self._names[fast] = name
-        self._fast[name] = fast
-        return fast, name
+    def _steady(self, part: memoryview) -> memoryview:
+        return memoryview(bytes(part)) if self.copies and type(part.obj) is not bytes else part
 
     def hold(self, groups: Iterable[dict[str, Any]], deleted: Iterable[str]) -> None:
         """A delta was sent or an apply received: from here on the manifest is this."""

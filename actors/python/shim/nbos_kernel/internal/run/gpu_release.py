@@ -13,6 +13,7 @@ from nbos_kernel.graph.background import SUBSHELLS
 from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.scrub import Scrub
 from nbos_kernel.internal.run.gpu_lease import GpuLease
+from nbos_kernel.internal.wire import pages
 from nbos_kernel.wire.side import Side
 
 # Seconds that are waited for a pass over the session to give way.
@@ -45,7 +46,7 @@ class GpuRelease:
                 if against is None:
                     self.on_gpus.clear()
                     self._scrub.stand_by()
-                    self._capture.narrow = True
+                    self._capture.narrow = pages.is_cuda_suspended = True
                     gc.freeze()  # garbage may hold memory there, too
             except Exception as error:  # noqa: BLE001 - libraries are asked, whatever their version
                 against = f"it could not be looked through: {type(error).__name__}: {error}"
@@ -57,6 +58,7 @@ class GpuRelease:
         """All that this process has on GPUs is there again, or never left. They may be others."""
         if not self.on_gpus.is_set():
             gc.unfreeze()
+            pages.is_cuda_suspended = False
             self._capture.narrow, self._capture.look_at_everything = False, True
         if DRIVER.shown and header.get("shown"):
             DRIVER.shown = tuple(map(str, header["shown"]))

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    import ctypes
 
 # "off" keeps the library from loading, and "no-pages" keeps it from tracking written pages.
 SWITCH = os.environ.get("NBOS_SCANNER", "")
@@ -21,10 +18,8 @@ def _load() -> tuple[ctypes.PyDLL | None, str]:
     if sys.implementation.name != "cpython" or "t" in sys.abiflags or object.__basicsize__ != 16:
         return None, "it needs an ordinary 64-bit build of CPython"
     try:
-        import ctypes
-
         return ctypes.PyDLL(str(Path(__file__).parents[3] / "nbos-scanner.so")), ""
-    except (ImportError, OSError) as error:
+    except OSError as error:
         return None, str(error)
 
 

@@ -1,0 +1,181 @@
+//! The write protection of this process's pages. A write to a protected page never waits: Linux only removes the protection.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader};
+use std::mem::ManuallyDrop;
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::fs::MetadataExt;
+
+use super::sys::{self, Filter, Request};
+use super::{Span, common};
+
+// These are the categories of ioctl_pagemap_scan(2).
+const WP_ALLOWED: usize = 1;
+const WRITTEN: usize = 1 << 1;
+const PRESENT: usize = 1 << 3;
+const SWAPPED: usize = 1 << 4;
+const IS_HUGE: usize = 1 << 6;
+
+/// A discarded page has changed, but Linux does not call it written. So we ask for the pages that are there and still protected.
+pub(super) const PROTECTED: Filter = Filter {
+    all: WP_ALLOWED,
+    none: WRITTEN,
+    any: PRESENT | SWAPPED,
+};
+pub(super) const UNREGISTERED: Filter = Filter {
+    all: 0,
+    none: WP_ALLOWED,
+    any: 0,
+};
+pub(super) const ABSENT: Filter = Filter {
+    all: 0,
+    none: PRESENT | SWAPPED,
+    any: 0,
+};
+pub(super) const HUGE: Filter = Filter {
+    all: IS_HUGE,
+    none: 0,
+    any: 0,
+};
+
+/// CUDA is asked about one address in so many bytes, which costs a small part of hashing them.
+const CUDA_STEP: usize = 256 << 10;
+
+pub(super) struct Linux {
+    faults: Descriptor,
+    pagemap: Descriptor,
+}
+
+/// A cell may close a descriptor of ours, and get its number for a file of its own. So we never close one.
+struct Descriptor {
+    file: ManuallyDrop<File>,
+    identity: [u64; 2],
+    open: fn() -> io::Result<File>,
+}
+
+struct Mapping {
+    span: Span,
+    /// Only this process's page tables lead to private memory without a file.
+    is_own: bool,
+}
+
+impl Linux {
+    pub(super) fn open() -> io::Result<Self> {
+        Ok(Self {
+            faults: Descriptor::new(open_faults)?,
+            pagemap: Descriptor::new(open_pagemap)?,
+        })
+    }
+
+    pub(super) fn scan(&mut self, span: &Span, filter: Filter) -> io::Result<Vec<Span>> {
+        sys::scan(self.pagemap.number()?, span, filter)
+    }
+
+    /// Registers the mappings that have these pages, and tells `registers` of them first. Registering a part of a mapping would split it,
+    /// which makes mremap(2) fail and counts against the limit on mappings.
+    pub(super) fn register(&mut self, span: &Span, registers: impl FnOnce(&Span)) -> io::Result<()> {
+        const MODE_WP: usize = 2;
+        let whole = own_mappings(span)?;
+        registers(&whole);
+        self.request(Request::Register, &whole, MODE_WP)?;
+        // A thread may have mapped a file there meanwhile.
+        if let Err(error) = own_mappings(&whole) {
+            self.request(Request::Unregister, &whole, 0)?;
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    pub(super) fn protect(&mut self, span: &Span) -> io::Result<()> {
+        self.request(Request::WriteProtect, span, 1)
+    }
+
+    pub(super) fn release(&mut self, span: &Span) -> io::Result<()> {
+        self.request(Request::WriteProtect, span, 0)
+    }
+
+    fn request(&mut self, request: Request, span: &Span, mode: usize) -> io::Result<()> {
+        sys::request(self.faults.number()?, request, [span.start, span.len(), mode])
+    }
+}
+
+impl Descriptor {
+    fn new(open: fn() -> io::Result<File>) -> io::Result<Self> {
+        let file = open()?;
+        Ok(Self {
+            identity: identity(&file)?,
+            file: ManuallyDrop::new(file),
+            open,
+        })
+    }
+
+    fn number(&mut self) -> io::Result<RawFd> {
+        if identity(&self.file).ok() != Some(self.identity) {
+            *self = Self::new(self.open)?;
+        }
+        Ok(self.file.as_raw_fd())
+    }
+}
+
+fn identity(file: &File) -> io::Result<[u64; 2]> {
+    file.metadata().map(|found| [found.dev(), found.ino()])
+}
+
+/// Whether a device may write to some of these pages, which no protection notices. Pinning a page counts as a write, so it is enough to ask
+/// about pages that have just been protected.
+pub(super) fn may_be_pinned(spans: &[Span]) -> bool {
+    // The address is unknown to CUDA, CUDA has not started, its library is a stub, or there is no GPU.
+    const NOT_OF_CUDA: [i32; 4] = [1, 3, 34, 100];
+    // Linux counts the pages that RDMA and io_uring have pinned, but does not say which they are.
+    let status = fs::read("/proc/self/status").unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let pinned = status.lines().find_map(|line| line.strip_prefix("VmPin:"));
+    let mut addresses = spans
+        .iter()
+        .flat_map(|span| span.clone().step_by(CUDA_STEP).chain([span.end - 1]));
+    pinned.map(str::trim) != Some("0 kB")
+        || sys::cuda_memory_query().is_some_and(|query| addresses.any(|address| !NOT_OF_CUDA.contains(&query(address))))
+}
+
+fn open_faults() -> io::Result<File> {
+    const VERSION: usize = 0xaa;
+    const WP_UNPOPULATED_AND_ASYNC: usize = 1 << 13 | 1 << 15;
+    let faults = sys::userfaultfd()?;
+    sys::request(faults.as_raw_fd(), Request::Api, [VERSION, WP_UNPOPULATED_AND_ASYNC, 0])?;
+    Ok(faults.into())
+}
+
+fn open_pagemap() -> io::Result<File> {
+    File::open("/proc/self/pagemap")
+}
+
+/// The extent of the mappings that overlap a span. Fails if another process or a device could write to one of them.
+fn own_mappings(span: &Span) -> io::Result<Span> {
+    let mut whole = span.clone();
+    for line in BufReader::new(File::open("/proc/self/maps")?).split(b'\n') {
+        let mapping = Mapping::parse(&String::from_utf8_lossy(&line?)).ok_or(io::ErrorKind::InvalidData)?;
+        if mapping.span.start >= span.end {
+            break;
+        }
+        if !common(&mapping.span, span).is_empty() {
+            if !mapping.is_own {
+                return Err(io::ErrorKind::Unsupported.into());
+            }
+            whole = whole.start.min(mapping.span.start)..whole.end.max(mapping.span.end);
+        }
+    }
+    Ok(whole)
+}
+
+impl Mapping {
+    /// Reads a line of proc_pid_maps(5).
+    fn parse(line: &str) -> Option<Self> {
+        let mut fields = line.split_ascii_whitespace();
+        let (start, end) = fields.next()?.split_once('-')?;
+        let (rights, device, inode) = (fields.next()?, fields.nth(1)?, fields.next()?);
+        Some(Self {
+            span: usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?,
+            is_own: rights.ends_with('p') && device == "00:00" && inode == "0",
+        })
+    }
+}

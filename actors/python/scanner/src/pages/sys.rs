@@ -1,0 +1,107 @@
+//! The calls of Linux and of CUDA's driver that Rust cannot check. None of them changes the content of the memory that it names.
+#![allow(unsafe_code)]
+
+use std::ffi::{c_char, c_int, c_long, c_ulong, c_void};
+use std::io;
+use std::os::fd::{FromRawFd, OwnedFd, RawFd};
+
+use super::Span;
+
+unsafe extern "C" {
+    safe fn getpagesize() -> c_int;
+    fn syscall(number: c_long, ...) -> c_long;
+    fn ioctl(descriptor: c_int, request: c_ulong, ...) -> c_int;
+    fn madvise(start: usize, len: usize, advice: c_int) -> c_int;
+    fn dlopen(name: *const c_char, flags: c_int) -> *mut c_void;
+    fn dlsym(library: *mut c_void, name: *const c_char) -> *mut c_void;
+}
+
+/// `UFFDIO_API`, `UFFDIO_REGISTER`, `UFFDIO_UNREGISTER` and `UFFDIO_WRITEPROTECT` of ioctl_userfaultfd(2).
+#[derive(Clone, Copy)]
+#[repr(u32)]
+pub(super) enum Request {
+    Api = 0xc018_aa3f,
+    Register = 0xc020_aa00,
+    Unregister = 0x8010_aa01,
+    WriteProtect = 0xc018_aa06,
+}
+
+/// `MADV_POPULATE_READ` and `MADV_COLLAPSE` of madvise(2).
+#[derive(Clone, Copy)]
+pub(super) enum Advice {
+    PopulateRead = 22,
+    Collapse = 25,
+}
+
+/// Selects the pages that have `all` of these categories, `none` of those, and `any` of the last if there are some.
+#[derive(Clone, Copy)]
+pub(super) struct Filter {
+    pub(super) all: usize,
+    pub(super) none: usize,
+    pub(super) any: usize,
+}
+
+pub(super) fn page_size() -> usize {
+    getpagesize() as usize
+}
+
+/// The flag `UFFD_USER_MODE_ONLY` lets every account make this call.
+pub(super) fn userfaultfd() -> io::Result<OwnedFd> {
+    const CLOSE_ON_EXEC_AND_USER_MODE_ONLY: c_long = 0o2_000_000 | 1;
+    let number = match (std::env::consts::OS, std::env::consts::ARCH, usize::BITS) {
+        ("linux", "x86_64", 64) => 323,
+        ("linux", "aarch64", 64) => 282,
+        _ => return Err(io::ErrorKind::Unsupported.into()),
+    };
+    // SAFETY: the call takes no pointer, and nothing else owns the new descriptor.
+    unsafe { checked(syscall(number, CLOSE_ON_EXEC_AND_USER_MODE_ONLY) as c_int).map(|new| OwnedFd::from_raw_fd(new)) }
+}
+
+pub(super) fn request(faults: RawFd, request: Request, [first, second, third]: [usize; 3]) -> io::Result<()> {
+    let mut argument = [first, second, third, 0];
+    // SAFETY: the structure of each request has at most four words, and Linux writes to nothing else.
+    checked(unsafe { ioctl(faults, request as c_ulong, argument.as_mut_ptr()) }).map(drop)
+}
+
+/// The selected pages, in order: ioctl_pagemap_scan(2).
+pub(super) fn scan(pagemap: RawFd, span: &Span, Filter { all, none, any }: Filter) -> io::Result<Vec<Span>> {
+    const PAGEMAP_SCAN: c_ulong = 0xc060_6610;
+    let (mut found, mut start, mut regions) = (Vec::new(), span.start, [[0_usize; 3]; 64]);
+    while start < span.end {
+        let (out, room) = (regions.as_mut_ptr() as usize, regions.len());
+        let mut argument = [96, 0, start, span.end, 0, out, room, 0, none, all | none, any, 0];
+        // SAFETY: `argument` is a `pm_scan_arg` of 96 bytes, whose `vec` has room for `vec_len` regions.
+        let count = checked(unsafe { ioctl(pagemap, PAGEMAP_SCAN, argument.as_mut_ptr()) })? as usize;
+        found.extend(regions.iter().take(count).map(|[start, end, _]| *start..*end));
+        start = if count < room { span.end } else { regions[room - 1][1] };
+    }
+    Ok(found)
+}
+
+/// Both kinds of advice only make later accesses faster, so a refusal does no harm.
+pub(super) fn advise(span: &Span, advice: Advice) {
+    // SAFETY: both keep the content of the memory.
+    unsafe { madvise(span.start, span.len(), advice as c_int) };
+}
+
+/// A function that gives the result code of asking CUDA for the memory type of an address. `None` while nothing has loaded the driver.
+pub(super) fn cuda_memory_query() -> Option<impl Fn(usize) -> c_int> {
+    const LAZY_AND_NO_LOAD: c_int = 1 | 4;
+    const MEMORY_TYPE: c_int = 2;
+    type Query = unsafe extern "C" fn(*mut u64, c_int, usize) -> c_int;
+    // SAFETY: the library is never closed, cuda.h gives the function this signature, and the attribute has four bytes.
+    unsafe {
+        let library = std::ptr::NonNull::new(dlopen(c"libcuda.so.1".as_ptr(), LAZY_AND_NO_LOAD))?;
+        let symbol = dlsym(library.as_ptr(), c"cuPointerGetAttribute".as_ptr());
+        let query = std::mem::transmute::<*mut c_void, Option<Query>>(symbol)?;
+        Some(move |address| query(&mut 0, MEMORY_TYPE, address))
+    }
+}
+
+fn checked(result: c_int) -> io::Result<c_int> {
+    if result < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(result)
+    }
+}

@@ -1,0 +1,171 @@
+//! Protects the pages of buffers, and says which fingerprints still hold.
+//!
+//! A protected page has not changed since it was protected. So every step that may add protection first outdates all chunks with that page,
+//! and the shim hashes a chunk only afterwards.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::linux::{self, Linux};
+use super::records::Records;
+use super::sys::{self, Advice};
+use super::{CHUNK, Print, Span, common, joined};
+
+/// A buffer that so many runs of code in a row have rewritten has no protection during the next, because each page would cost a fault.
+const HOT_AFTER: u32 = 2;
+/// Finding out that a mapping is shared can take longer than hashing its buffer, so the answer is kept for so many runs of code.
+const REFUSED_FOR: u64 = 8;
+
+pub(super) struct Tracker {
+    linux: Linux,
+    records: Records,
+    page: usize,
+    looks: u64,
+    runs: u64,
+    /// The buffer of the last look, if all its pages were protected then.
+    open: Option<Span>,
+    /// The buffers that the last runs have rewritten, by start and end.
+    rewrites: BTreeMap<(usize, usize), Rewrites>,
+}
+
+/// Whether a look may protect pages, for which it has to ask CUDA.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cuda {
+    Answers,
+    Suspended,
+}
+
+#[derive(Default)]
+struct Rewrites {
+    /// Since the last run of code began.
+    bytes: usize,
+    runs: u32,
+}
+
+impl Tracker {
+    pub(super) fn open() -> io::Result<Self> {
+        Ok(Self {
+            linux: Linux::open()?,
+            records: Records::default(),
+            page: sys::page_size(),
+            looks: 0,
+            runs: 0,
+            open: None,
+            rewrites: BTreeMap::new(),
+        })
+    }
+
+    /// Fills in the fingerprints that still hold, and returns the number of this look. After an error the pages cannot tell.
+    pub(super) fn look(&mut self, content: &[u8], prints: &mut [Print], cuda: Cuda) -> io::Result<u64> {
+        let buffer = content.as_ptr().addr()..content.as_ptr().addr() + content.len();
+        (self.looks, self.open) = (self.looks + 1, None);
+        if content.len() < 2 * self.page {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        let record = self.records.of(&buffer, self.page);
+        record.seen = self.looks;
+        let written = record.compare(&self.linux.scan(&record.pages, linux::PROTECTED)?);
+        if !written.is_empty() {
+            if cuda == Cuda::Suspended {
+                return Err(io::ErrorKind::ResourceBusy.into());
+            }
+            self.register(&buffer, &written)?;
+            self.protect(&buffer, &written)?;
+        }
+        let record = self.records.of(&buffer, self.page);
+        for (number, (bytes, out)) in content.chunks(CHUNK).zip(prints).enumerate() {
+            let chunk = &record.chunks[number];
+            if chunk.is_current && chunk.edges == record.edges(number, bytes) {
+                *out = chunk.print.unwrap_or_default();
+            }
+        }
+        self.open = Some(buffer);
+        Ok(self.looks)
+    }
+
+    /// Keeps the fingerprint of a chunk. `content` is what was hashed, which is a copy where threads may write.
+    pub(super) fn note(&mut self, look: u64, number: usize, content: &[u8], print: Print) {
+        // A later look may have protected a page that was written after the hash.
+        let Some(buffer) = self
+            .open
+            .as_ref()
+            .filter(|it| look == self.looks && number < it.len().div_ceil(CHUNK))
+        else {
+            return;
+        };
+        let record = self.records.of(buffer, self.page);
+        let edges = record.edges(number, content);
+        let chunk = &mut record.chunks[number];
+        if chunk.is_mostly_written && chunk.print.is_some_and(|before| before != print) {
+            self.rewrites.entry((buffer.start, buffer.end)).or_default().bytes += content.len();
+        }
+        (chunk.print, chunk.edges, chunk.is_current) = (Some(print), edges, true);
+    }
+
+    /// The notebook's code begins or goes on.
+    pub(super) fn code_runs(&mut self) {
+        self.runs += 1;
+        self.rewrites
+            .retain(|(start, end), rewrites| rewrites.bytes > (end - start) / 2);
+        for (&(start, end), rewrites) in &mut self.rewrites {
+            *rewrites = Rewrites {
+                bytes: 0,
+                runs: rewrites.runs.saturating_add(1),
+            };
+            if rewrites.runs >= HOT_AFTER {
+                // This fails if the buffer has been freed.
+                let _ = self.linux.release(&self.records.of(&(start..end), self.page).pages);
+            }
+        }
+    }
+
+    fn register(&mut self, buffer: &Span, written: &[Span]) -> io::Result<()> {
+        for span in written {
+            for new in self.linux.scan(span, linux::UNREGISTERED)? {
+                if self.runs < self.records.of(buffer, self.page).refused_until {
+                    return Err(io::ErrorKind::Unsupported.into());
+                }
+                // Some versions of Linux leave the marks of protection on pages that have moved, and these count again from now on.
+                let registered = self.linux.register(&new, |whole| self.records.outdate(whole, buffer));
+                let record = self.records.of(buffer, self.page);
+                record.had_huge_pages = false;
+                registered.inspect_err(|_| record.refused_until = self.runs + REFUSED_FOR)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn protect(&mut self, buffer: &Span, written: &[Span]) -> io::Result<()> {
+        self.keep_huge_pages(buffer, written)?;
+        let mut protected = written.iter().try_for_each(|span| {
+            self.records.outdate(span, buffer);
+            self.linux.protect(span)
+        });
+        if linux::may_be_pinned(written) {
+            protected = Err(io::ErrorKind::ResourceBusy.into());
+        }
+        if protected.is_err() {
+            written.iter().for_each(|span| drop(self.linux.release(span)));
+        }
+        protected
+    }
+
+    /// A write to a protected huge page splits it, which would slow the notebook's code down for good.
+    fn keep_huge_pages(&mut self, buffer: &Span, written: &[Span]) -> io::Result<()> {
+        let record = self.records.of(buffer, self.page);
+        if record.had_huge_pages {
+            let rewritten = (0..record.chunks.len()).filter(|number| record.chunks[*number].is_mostly_written);
+            for span in joined(rewritten.map(|number| common(&record.span_of(number), &record.pages))) {
+                sys::advise(&(span.start.next_multiple_of(self.page)..span.end), Advice::Collapse);
+            }
+        }
+        for span in written.iter().filter(|span| span.len() >= CHUNK) {
+            // The hash would read untouched memory in small pages once it is protected.
+            for absent in self.linux.scan(span, linux::ABSENT)? {
+                sys::advise(&absent, Advice::PopulateRead);
+            }
+            record.had_huge_pages = record.had_huge_pages || !self.linux.scan(span, linux::HUGE)?.is_empty();
+        }
+        Ok(())
+    }
+}
