@@ -24,6 +24,13 @@ OPTIONAL = (
     sklearn.LIBRARY,
     torch.LIBRARY,
     # One file uses each of these.
+    Library(
+        "numba",
+        checked={"numba.core.dispatcher": "Dispatcher._rebuild Dispatcher._reduce_states Dispatcher._uuid Dispatcher._reset_overloads"},
+        unchecked="_can_compile _compiler _make_finalizer",
+        files="kinds/numba.py",
+    ),
+    Library("polars", checked={}, unchecked="_ldf", files="kinds/polars.py"),
     Library("accelerate", checked={"accelerate.state": "PartialState._shared_state"}, files="kinds/accelerate.py"),
     Library("comm", checked={}, unchecked="_closed _msg_callback", files="settings/comms.py"),
     Library("flax", checked={"flax.serialization": "_STATE_DICT_REGISTRY"}, files="settings/jax_options.py"),

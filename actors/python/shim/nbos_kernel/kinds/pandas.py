@@ -12,6 +12,7 @@ import pandas
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.objects.digests import Shown, hash_of
 from nbos_kernel.objects.kind import Found, Kind, Sharing, Type
+from nbos_kernel.objects.rebuild import bare
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -139,6 +140,17 @@ class Column(Kind):
             return f"{kind} {column.dtype} {len(column)} {hash_of(column.to_numpy().tobytes())}", []
         values = [repr(it) if type(it).__module__.startswith("pandas.") else it for it in column]
         return f"{kind} {column.dtype} {len(column)}", [("<values>", values)]
+
+
+class ArrowColumn(Kind):
+    types = ("pandas.arrays.ArrowExtensionArray", "pandas.core.arrays.arrow.array.ArrowExtensionArray")
+
+    def reduce(self, pickler: StatePickler, column: Any) -> Any:
+        """The hook of pandas copies the whole column. Only a small slice of a larger one needs that."""
+        data = vars(column).get("_pa_array")
+        if data is None or not _is_known(column) or not 0 < data.get_total_buffer_size() <= 2 * data.nbytes:
+            return pickler.whole(column)
+        return bare, (type(column),), vars(column) | {"_pa_array": data.chunks, "_cache": {}}
 
 
 class Moment(Kind):

@@ -56,6 +56,16 @@ class Hooks(NamedTuple):
     frees: bool
 
 
+class Call:
+    """The object loads as the result of a call, so a reduce value can be built from a library's own functions."""
+
+    def __init__(self, function: Any, *arguments: Any) -> None:
+        self._reduced = function, arguments
+
+    def __reduce__(self) -> Any:
+        return self._reduced
+
+
 @functools.lru_cache(maxsize=4096)
 def of(cls: type) -> Hooks | None:
     """None when none of the rules can apply to its instances."""
@@ -92,6 +102,8 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
         return pickler.pin(obj, OWNS_NATIVE)
     reduced = pickler.ordinary(obj)
     if not hooks.pickles or not isinstance(reduced, tuple) or reduced[0] is rebuild.pinned:
+        return reduced
+    if not attributes and DISKS.carries is None:
         return reduced
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
     given = {id(it): it for it in _parts((arguments, state), 3)}
@@ -133,8 +145,8 @@ def _attributes(obj: Any) -> dict[str, Any]:
 
 def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     """Whether the attribute is a pointer or, in an object with a ``__del__``, anything else that cannot leave this process."""
-    if type(value) is int:
-        return hooks.frees and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
+    if type(value) in ATOMS:
+        return hooks.frees and type(value) is int and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
     return any(_is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in _parts(value, 1) if type(it) not in ATOMS)
 
 
@@ -158,12 +170,13 @@ def _refuses(value: Any) -> bool:
     return False
 
 
-def _parts(value: Any, depth: int) -> Iterator[Any]:
+def _parts(value: Any, depth: int) -> list[Any]:
     """The value and, so many levels deep, what it contains."""
-    yield value
+    found = [value]
     if depth and type(value) in _CONTAINERS and (type(value) is dict and depth > 1 or len(value) <= _FEW):
         for it in list(value.values() if type(value) is dict else value):
-            yield from _parts(it, depth - 1)
+            found += _parts(it, depth - 1) if type(it) in _CONTAINERS else (it,)
+    return found
 
 
 def _is_given(name: str, value: Any, state: Any, given: dict[int, Any]) -> bool:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pickle
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from nbos_kernel.kinds import numpy_memory as arrays
+from nbos_kernel.kinds.pickle_hooks import Call
 from nbos_kernel.objects.kind import Found, Kind
 
 if TYPE_CHECKING:
@@ -17,11 +20,14 @@ class DecisionTree(Kind):
     types = ("sklearn.tree._tree.Tree",)
 
     def reduce(self, pickler: StatePickler, tree: Any) -> Any:
-        """What it shows of itself are arrays in its memory; those travel as such, the tree as copies of them."""
+        """The arrays of its state lie in its memory, and would travel as views of the tree. So the tree gives only their bytes."""
         reduced = pickler.ordinary(tree)
         if len(reduced) != 3 or type(reduced[2]) is not dict:
             return reduced
-        return *reduced[:2], {name: value.copy() if hasattr(value, "copy") else value for name, value in reduced[2].items()}
+        for name, it in reduced[2].items():
+            if type(it) is numpy.ndarray:
+                reduced[2][name] = Call(arrays.own, pickle.PickleBuffer(arrays.bytes_of(it)), None, it.dtype, it.shape, "C", True)
+        return reduced
 
 
 class SearchTree(Kind):

@@ -1,7 +1,8 @@
-"""The global random generators of Python, numpy and torch. Generators that variables hold are ordinary objects."""
+"""The global random generators of Python, numpy, torch and numba. Generators that variables hold are ordinary objects."""
 
 from __future__ import annotations
 
+import ctypes
 import random
 import sys
 from typing import Any
@@ -11,7 +12,9 @@ from nbos_kernel.settings.setting import Ask, Put, Setting, Value
 
 # After everything that is imported or unpickled: either may draw.
 _LAST = 4
-KEYS = ("@random", "@numpy.random", "@torch.random")
+KEYS = ("@random", "@numpy.random", "@torch.random", "@random.numba")
+# An index, 624 words, and a flag with a normal variate.
+_NUMBA_STATE = ctypes.c_char * (4 + 624 * 4 + 4 + 8)
 
 
 def _numpy() -> Any:
@@ -45,6 +48,18 @@ def _set_torch(value: Any) -> None:
     torch.default_generator.set_state(torch.frombuffer(bytearray(value), dtype=torch.uint8))
 
 
+def _numba_memory() -> list[Any]:
+    """Compiled functions have generators of their own. numba's function to read one leaves out a waiting normal variate."""
+    it = sys.modules.get("numba._helperlib")
+    return [_NUMBA_STATE.from_address(find()) for find in (it.rnd_get_py_state_ptr, it.rnd_get_np_state_ptr)] if it else []
+
+
+def _set_numba(value: Any) -> None:
+    for memory, state in zip(_numba_memory(), value):
+        memory.raw = state
+
+
 def generators() -> list[Setting]:
     rows: list[tuple[Ask, Put]] = [(random.getstate, random.setstate), (_numpy, _set_numpy), (_torch, _set_torch)]
+    rows.append((lambda: tuple(map(bytes, _numba_memory())) or None, _set_numba))
     return [Value(key, get, put, rank=_LAST, always=True) for key, (get, put) in zip(KEYS, rows)]

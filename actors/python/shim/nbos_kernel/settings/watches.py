@@ -203,7 +203,7 @@ class Watch:
             owner = sys.modules.get(getattr(it, "__module__", None) or "")
             path = None if owner is None else holders.path_of(owner)
         name = getattr(it, "__name__", self._name)
-        if path is None or not re.match("set[_A-Z]", name):
+        if path is None or type(name) is not str or not re.match("set[_A-Z]", name):
             return None
         for getter in ("g" + name[1:], name[3:].lstrip("_")):
             if is_plain(ask(owner, SETTER, (name, getter))):

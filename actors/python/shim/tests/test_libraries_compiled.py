@@ -1,0 +1,123 @@
+"""Objects whose content is in compiled code are right after a move, and a cell sends only the part that it changes."""
+
+from __future__ import annotations
+
+import pytest
+from moving import Moving, moving
+from replica import Store
+from test_libraries_state import needs, stays_the_same
+
+pytestmark = pytest.mark.heavy
+
+
+def sent(session: Moving, code: str) -> int:
+    result = session.attempt(code)
+    assert result.status == "ok", result.evalue
+    return len(result.body) + sum(len(Store.chunks[name]) for name in result.chunks)
+
+
+JITTED = """
+import numba, numpy as np
+K, TABLE = 2, np.arange(3)
+@numba.njit
+def f(x): return x * K + TABLE[1]
+@numba.njit
+def total(n): return f(0) if n == 0 else f(n) + total(n - 1)
+@numba.njit("i4(i4)")
+def fixed(x): return x + K
+f.note = "mine"
+total(3)
+K = 10
+"""
+
+
+def test_a_called_numba_function_moves_with_the_globals_that_it_was_compiled_with() -> None:
+    needs("numba")
+    with moving() as session:
+        session.run(JITTED, "TABLE[1] = 100")
+        assert sent(session, "print(f(3))") < 10_000
+        assert stays_the_same(session, "f(3), total(3), fixed(1.5), f.note, K", "f.signatures")[0] == "(7, 16, 3, 'mine', 10)"
+        assert stays_the_same(session, "f(3), f(3.0)") == ["(7, 130.0)"]
+        session.crash()
+        assert session.run("f(3), f(3.0), total(3)") == "(7, 130.0, 16)"
+        session.run("f.recompile()")
+        assert stays_the_same(session, "f(3)") == ["130"]
+        assert session.notices == session.pinned() == []
+
+
+def test_numbas_random_numbers_go_on_after_a_move() -> None:
+    needs("numba")
+    with moving() as session:
+        session.run("import numba, numpy as np; seed, draw = numba.njit(lambda: np.random.seed(1)), numba.njit(lambda: np.random.randn())")
+        expected = session.run("seed(); draw(); draw(), draw()")
+        session.run("seed(); draw()")
+        session.move()
+        assert session.run("draw(), draw()") == expected
+
+
+def test_a_numba_function_that_needs_a_registration_is_pinned() -> None:
+    needs("numba")
+    with moving() as session:
+        session.run("import numba; half = numba.extending.register_jitable(lambda x: x / 2); f = numba.njit(lambda x: half(x)); f(1)")
+        assert "f" in session.pinned()
+
+
+def test_a_numba_ufunc_moves_unless_it_was_compiled_with_a_global() -> None:
+    needs("numba")
+    with moving() as session:
+        session.run("import numba; K = 1; free, bound = numba.vectorize(lambda x: x + 1), numba.vectorize(lambda x: x + K); bound(1)")
+        assert stays_the_same(session, "int(free(2))") == ["3"]
+        assert session.pinned() == ["bound"]
+
+
+FRAME = """
+import polars as pl
+from polars.testing import assert_frame_equal
+def make():
+    a = pl.col("a")
+    return pl.select(a=pl.int_range(200_000)).with_columns(
+        text=pl.format("a rather long text {}", a), odd=a % 2 == 1, gaps=pl.when(a > 5).then(a / 3), pair=pl.concat_list(a, a),
+        at=a.cast(pl.Datetime("ms", "Europe/Paris")), day=a.cast(pl.Date), span=a.cast(pl.Duration("ns")), time=a.cast(pl.Time),
+        kind=(a % 3).cast(str).cast(pl.Enum(["2", "1", "0"])), row=pl.struct(a), wide=a.cast(pl.Int128), down=a.sort(descending=True),
+        fixed=pl.concat_arr(a, a), **{"": a})
+frame = make()
+alias, part, twice = frame, frame[50_003:], pl.concat([frame, frame])
+"""
+
+
+def test_a_polars_frame_sends_only_its_changed_columns() -> None:
+    needs("polars", "pyarrow")
+    with moving() as session:
+        session.run(FRAME)
+        assert sent(session, "more = frame.select(pl.col('a').neg().alias('b'), 'text', 'at')") < 2_000_000
+        session.run("frame[7, 'gaps'] = -1")
+        stays_the_same(session, "frame.schema", "[(it['SORTED_ASC'], it['SORTED_DESC']) for it in frame.flags.values()]")
+        session.run("fresh = make(); assert_frame_equal(part, fresh[50_003:]); assert_frame_equal(twice, pl.concat([fresh, fresh]))")
+        session.run("fresh[7, 'gaps'] = -1; assert_frame_equal(frame, fresh); frame[8, 'a'] = 0")
+        assert stays_the_same(session, "alias is frame, alias[8, 'a'], twice[8, 'a']") == ["(True, 0, 8)"]
+        assert session.notices == []
+
+
+def test_a_lazy_frame_moves_with_its_data() -> None:
+    needs("polars")
+    with moving() as session:
+        session.run("import polars as pl, numpy as np; a = np.ones(200_000); query = pl.DataFrame({'a': a}).lazy().sum()")
+        assert stays_the_same(session, "query.collect().item()") == ["200000.0"]
+
+
+def test_arrow_columns_of_pandas_move_and_a_small_slice_leaves_its_column_behind() -> None:
+    needs("pandas", "pyarrow")
+    with moving() as session:
+        session.run("import pandas as pd; texts = pd.Series([f'text {i}' for i in range(200_000)] + [None])")
+        assert sent(session, "few = texts.str.upper()[5:9]") < 100_000
+        session.run("twice = pd.concat([texts, texts[9:]]); numbers = texts.str.len().astype('int32[pyarrow]'); texts[1] = 'new'")
+        stays_the_same(session, "texts", "few", "twice", "numbers", "twice.str.len().sum()")
+        assert session.notices == []
+
+
+def test_a_write_into_the_memory_of_a_decision_tree_moves() -> None:
+    needs("sklearn")
+    with moving() as session:
+        session.run("import numpy as np, sklearn.tree; X = np.random.rand(5000, 2)")
+        session.run("tree = sklearn.tree.DecisionTreeRegressor().fit(X, X[:, 0])", "tree.tree_.value[:] += 1")
+        assert stays_the_same(session, "np.allclose(tree.predict(X), X[:, 0] + 1), tree.tree_.node_count > 9000") == ["(True, True)"]
