@@ -113,6 +113,12 @@ bench-state *parts:
     cargo build --release -p nbos
     target/python-suites/bin/python -B integration/benches/sessions/state.py target/release/nbos target/python-libraries/bin/python {{parts}}
 
+# measures everyday notebooks beside jupyter_server, in a release build, ten minutes; writes docs/internals/results/everyday.md
+bench-everyday *names:
+    .ci/python --environments suites compiled pandas2
+    cargo build --release -p nbos
+    target/python-suites/bin/python -B integration/benches/sessions/everyday.py target/release/nbos {{names}}
+
 # measures how fast a kernel starts beside jupyter_server, and as root also under isolation, in a release build; writes docs/internals/results/start.md
 bench-start:
     cargo build --release -p nbos

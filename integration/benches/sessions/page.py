@@ -7,9 +7,11 @@ import platform
 import re
 import subprocess
 import time
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
+RESULTS = ROOT / "docs/internals/results"
 # The text from here on is written by hand, and stays.
 NOTES = "\n## What limits it\n"
 
@@ -27,6 +29,18 @@ def facts(recipe: str) -> str:
     return "".join(f"- {name}: {fact}\n" for name, fact in known.items())
 
 
+def table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    first, *others = ("| " + " | ".join(str(it).replace("|", "\\|") for it in row) + " |" for row in (head, *rows))
+    return "\n".join(["", first, "|---" * len(head) + "|", *others, ""])
+
+
+def write_section(name: str, title: str, text: str) -> None:
+    """Replace one section of a page, or add it before the notes."""
+    figures = (RESULTS / name).read_text().partition(NOTES)[0]
+    before, _, rest = figures.partition(f"\n## {title}\n")
+    write(name, f"{before}\n## {title}\n\n{text}" + "".join(rest.partition("\n## ")[1:]))
+
+
 def write(name: str, figures: str) -> None:
-    page = ROOT / "docs/internals/results" / name
+    page = RESULTS / name
     page.write_text(figures + "".join(page.read_text().partition(NOTES)[1:]))

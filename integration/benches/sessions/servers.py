@@ -37,6 +37,8 @@ class Reply:
     # The Unix time of its arrival.
     at: float
     stdout: str
+    # The cell's results and displays as text, and the notices of nbos.
+    shown: str = ""
 
 
 class Server:
@@ -80,12 +82,12 @@ class Server:
     def processes(self) -> list[psutil.Process]:
         return [self.process, *self.process.children(recursive=True)]
 
-    def rest(self) -> None:
-        """Return when the server has finished what it does after its replies."""
-        deadline = time.monotonic() + LONGEST
+    def rest(self, quiet: float = 0.6, longest: float = LONGEST) -> None:
+        """Return when the server has finished what it does after its replies: it was nearly idle for `quiet` seconds."""
+        deadline = time.monotonic() + longest
         while time.monotonic() < deadline:
             before = processor_time(self.processes())
-            time.sleep(0.6)
+            time.sleep(quiet)
             if processor_time(self.processes()) - before < 0.05:
                 return
 
@@ -120,19 +122,32 @@ class Kernel:
 
     def wait(self, msg_id: str) -> Reply:
         """Return when the cell has replied and the kernel is idle."""
-        awaited, stdout = 2, ""
-        while awaited:
+        return self._replies([msg_id], self._began)[0]
+
+    def run_all(self, cells: list[str]) -> list[Reply]:
+        """Send all cells at once. A cell's time begins when the cell before it has ended."""
+        began = time.perf_counter()
+        return self._replies([self.send(code) for code in cells], began)
+
+    def _replies(self, msg_ids: list[str], began: float) -> list[Reply]:
+        awaited, replies = dict.fromkeys(msg_ids, 2), {msg_id: Reply(0, 0, "") for msg_id in msg_ids}
+        while any(awaited.values()):
             # jupyter_server leaves Nagle's algorithm on, so it would otherwise wait 40 ms for a delayed acknowledgement.
             self._socket.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
             message = json.loads(self._socket.recv())
-            content = message["content"]
-            if message["parent_header"].get("msg_id") != msg_id:
+            content, msg_id = message["content"], message["parent_header"].get("msg_id")
+            if not awaited.get(msg_id):
                 continue
             if content.get("status", "ok") != "ok":
                 raise SystemExit(f"a cell has failed: {content}")
-            stdout += content["text"] if content.get("name") == "stdout" else ""
-            awaited -= "status" in content or content.get("execution_state") == "idle"
-        return Reply(time.perf_counter() - self._began, time.time(), stdout)
+            reply, text = replies[msg_id], content.get("text", "")
+            reply.stdout += text if content.get("name") == "stdout" else ""
+            reply.shown += text if "nbos: " in text else content.get("data", {}).get("text/plain", "")
+            awaited[msg_id] -= "status" in content or content.get("execution_state") == "idle"
+            if not awaited[msg_id]:
+                now = time.perf_counter()
+                reply.seconds, reply.at, began = now - began, time.time(), now
+        return list(replies.values())
 
     def parts(self) -> list[list[psutil.Process]]:
         """The Python process that runs the cells, those of the standbys, and all other processes of the server."""

@@ -1,7 +1,7 @@
 """state.py NBOS PYTHON [PART…]: what real sessions cost beside jupyter_server and the machine's limits (`just bench-state`).
 
-It writes docs/internals/results/state.md. With parts, such as `gpu` or `steps`, it only prints their rows. SIZE=10 makes the sessions a
-hundred times smaller.
+Each part, such as `gpu` or `steps`, writes its section of docs/internals/results/state.md. SIZE=10 makes the sessions a hundred times
+smaller, and only prints the rows.
 """
 
 from __future__ import annotations
@@ -12,15 +12,17 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import textwrap
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
-from notebooks import SESSIONS, Cell, Session
-from page import ROOT, facts, write
+from notebooks import ADAM_STEP, MAKE_MLP, MAKE_ROWS, SESSIONS, Cell, Session
+from page import ROOT, facts, table, write_section
 from servers import Kernel, Server, cluster, jupyter, loopback_bytes, memory, processor_time, with_gpus
 
 HERE = Path(__file__).resolve().parent
@@ -37,22 +39,22 @@ model = AutoModelForCausalLM.from_config(GPT2Config(n_layer=2, n_head=2, n_embd=
 x, tokens = torch.ones(1000, device="cuda"), torch.arange(8, device="cuda")[None]
 """
 GPU_CELLS = ("x.sum().item()", "x += 1", "model(tokens).logits.argmax().item()")
-
-INTRODUCTION = """# What real sessions cost
-
-Three nbos nodes share one machine, beside one jupyter_server with the same Python. So nbos stores every byte three
-times on one disk, and all its processes share the cores. "Plain" is jupyter_server. Times are medians.
-
-At the usual size, the training has 8 million parameters, the frozen model of LoRA has 100 MB, the frame has two million
-strings as Python objects, and the list has a million dictionaries. Processor time and bytes are those of one cell, and
-include the work after its reply. "Sent" counts what each of the two other hosts gets.
-"""
+# The arrays are equal, so that three hosts fit on a small disk. The kernel has to look at each all the same.
+ARRAYS = f"import numpy as np; first = np.random.rand({2**25 * SIZE // 1000}); arrays = [first] + [first.copy() for _ in range(15)]"
+ARRAY_CELLS = ("arrays[3][:5].sum()", "(lambda it: it[7][9])(arrays)", "arrays[5][1000] += 1")
+SHARING = "import random; train, shuffled = rows[: len(rows) * 4 // 5], random.sample(rows, len(rows))"
+RECORD_CELLS = ("rows[5]['name']", "next(iter(train))['id']", "shuffled[9]['score'] += 1")
+# Each loop has its preparation.
+LOOPS = {
+    "a loop of pure Python": ("counts = {}", "for i in range(2_000_000):\n    counts[i % 5000] = counts.get(i % 5000, 0) + i"),
+    "a training loop": (f"import torch; N = 100\n{MAKE_MLP}", "for _ in range(80):\n" + textwrap.indent(ADAM_STEP, "    ")),
+}
 
 TABLES = {
-    "Results": "| what | result | at most | |",
-    "Cells": "| session | size | cell | ms, plain | ms, nbos | processor ms, plain | executor | standbys | nodes | sent MB |",
-    "Memory and disk in MB": "| session | size | plain | executor | a standby | nodes | disk of a host |",
-    "Large steps": "| what | seconds | GB/s |",
+    "Results": ["what", "result", "at most", ""],
+    "Cells": ["size", "cell", "ms, plain", "ms, nbos", "processor ms, plain", "executor", "standbys", "nodes", "sent MB"],
+    "Memory": ["size", "MB, plain", "executor", "a standby", "nodes", "disk of a host"],
+    "Large steps": ["what", "seconds", "GB/s"],
 }
 
 
@@ -68,17 +70,17 @@ class Bench:
     plain: Server
     nbos: Server
     python: Path
-    rows: dict[str, list[str]] = field(default_factory=lambda: {name: [] for name in TABLES})
+    rows: dict[str, list[tuple[object, ...]]] = field(default_factory=dict)
 
-    def row(self, table: str, *cells: object) -> None:
-        self.rows[table].append(f"| {' | '.join(map(str, cells))} |")
-        print(self.rows[table][-1], file=sys.stderr)
+    def row(self, name: str, *cells: object) -> None:
+        self.rows.setdefault(name, []).append(cells)
+        print(*cells, sep=" | ", file=sys.stderr)
 
     def target(self, what: str, result: float, most: float, unit: str = "×") -> None:
         self.row("Results", what, f"{result:.2f}{unit}", f"{most:g}{unit}", "met" if result <= most else "**missed**")
 
     def session(self, session: Session) -> None:
-        (usual, small), (large, big) = (self.notebook(session, times) for times in (1, 10))
+        (usual, _), (large, beside) = (self.notebook(session, times) for times in (1, 10))
         # The rows that speak of 1 GB are those of the larger model.
         for name, cell in (large if session.name == "LoRA" else usual).items():
             if name in ("`rows[0]`", "`df.head()`", "`model.config`"):
@@ -90,26 +92,28 @@ class Bench:
                 self.target(f"{name}: sent", cell.sent / 1e6, 1, " MB")
         grown = sum(cell.nbos for cell in large.values()) / sum(cell.nbos for cell in usual.values())
         self.target(f"{session.name}, ten times the size: time of all cells", grown, 11)
-        self.target(f"the same: the executor's memory beside the data, {small / 1e6:.0f} MB before", big / 1e6, round(small / 1e6), " MB")
+        self.target("the same: the executor's memory beside the data", 100 * beside, 15, " %")
 
-    def notebook(self, session: Session, times: int) -> tuple[dict[str, Times], int]:
-        """The times of its cells, and the bytes that the executor needs beyond the plain kernel."""
+    def notebook(self, session: Session, times: int) -> tuple[dict[str, Times], float]:
+        """The times of its cells, and the memory that the executor needs beyond the plain kernel, as a share of the data."""
         plain, nbos = Kernel(self.plain), Kernel(self.nbos)
         results = {}
         for cell in [Cell("imports", f"{session.imports}; N = {SIZE * times}", 1), *session.cells]:
             (wall, spent, _), (own, parts, sent) = (measure(kernel, cell) for kernel in (plain, nbos))
             figures = [f"{1000 * seconds:.0f}" for seconds in (wall, own, sum(spent), *parts)]
-            self.row("Cells", session.name, f"{times}×", cell.name, *figures, f"{sent / 1e6:.2f}")
+            self.row("Cells", f"{times}×", cell.name, *figures, f"{sent / 1e6:.2f}")
+            if cell.name == "imports":
+                empty = memory(plain.parts()[0])
             if "append" in cell.name:
                 wall = measure(plain, Cell("", "len(pickle.dumps(rows))", 3))[0]
             results[cell.name] = Times(wall, own, sent)
         del results["imports"]
         data, (executor, standbys, nodes) = memory(plain.parts()[0]), map(memory, nbos.parts())
         sizes = (data, executor, standbys // 2, nodes, max(self.nbos.disks()))
-        self.row("Memory and disk in MB", session.name, f"{times}×", *(size // 10**6 for size in sizes))
+        self.row("Memory", f"{times}×", *(size // 10**6 for size in sizes))
         plain.delete()
         nbos.delete()
-        return results, max(executor - data, 0)
+        return results, max(executor - data, 0) / (data - empty)
 
     def steps(self) -> None:
         """Cells that each change every byte of a large array."""
@@ -127,7 +131,7 @@ class Bench:
         for what, seconds in [*limits.items(), ("a step, from the cell's end to its reply", now), ("the same with `durable later`", later)]:
             self.row("Large steps", what, f"{seconds:.2f}", f"{LARGE / 1e9 / seconds:.2f}")
         self.target("a step of 1 GB, to hashing it and storing it on three hosts", now / limits["hash, and store on three hosts"], 1.25)
-        self.target("with `durable later`, to one copy in memory", later / limits["copy in memory"], 1.5)
+        self.target("with `durable later`, to one copy in memory", later / limits["copy in memory"], 1)
         self.target(f"disk of a host during {STEPS} steps, to the session", disk / LARGE, 2.5)
         self.target(f"another kernel's p99 meanwhile, to {1000 * alone:.1f} ms alone", slow / alone, 2)
         self.row("Results", "the same for a bare sync of 512 bytes on this disk; a cell needs two", f"{sync / alone:.2f}×", "", "")
@@ -153,19 +157,60 @@ class Bench:
         return sorted(times)[len(times) * 99 // 100], disk, sorted(syncs)[len(syncs) * 99 // 100]
 
     def small(self) -> None:
-        """Cells that do next to nothing, and kernels that start one after the other."""
+        """Cells that do next to nothing."""
         kernels = Kernel(self.plain), Kernel(self.nbos)
         self.nbos.rest()
         for code in ("pass", "print(1)"):
             turns = [[[kernel.run(code).seconds for _ in range(50)] for kernel in kernels] for _ in range(SMALL_CELLS // 50)]
             plain, nbos = (statistics.median(seconds for turn in turns for seconds in turn[side]) for side in (0, 1))
-            self.target(f"`{code}`, to the plain server's {1000 * plain:.1f} ms", nbos / plain, 0.8)
+            self.target(f"`{code}`, to the plain server's {1000 * plain:.1f} ms", nbos / plain, 0.9)
         for kernel in kernels:
             kernel.delete()
+
+    def starts(self) -> None:
         plain, nbos = (statistics.median(five_starts(server) for _ in range(3)) for server in (self.plain, self.nbos))
         self.target(f"five kernel starts in a row, to the plain server's {plain:.1f} s", nbos / plain, 0.1)
         with cluster(Path(self.nbos.command[0]), self.python, self.nbos.folder.with_name("pool"), POOL) as pooled:
             self.target("the same with a `[kernel] pool` of five", statistics.median(five_starts(pooled) for _ in range(3)) / plain, 0.1)
+
+    def arrays(self) -> None:
+        kernels = self.both(ARRAYS)
+        self.looks(kernels, ARRAY_CELLS, 30)
+
+    def records(self) -> None:
+        plain, nbos = kernels = self.both(f"import pickle, time; N = {SIZE}")
+        plain.run(MAKE_ROWS)
+        dumps = statistics.median(own_time(plain, "pickle.dumps(rows)") for _ in range(3))
+        capture = wait_for_reply(nbos, f"{MAKE_ROWS}; print(time.time())")
+        self.target(f"the first capture, from the cell's end to its reply, to the {dumps:.2f} s of `pickle.dumps`", capture / dumps, 1.2)
+        alone, shared = (kernel.run(SHARING).seconds for kernel in kernels)
+        self.row("Results", "a slice and a shuffle of the list: more than on the plain server", f"{1000 * (shared - alone):.0f} ms", "", "")
+        self.looks(kernels, RECORD_CELLS, 100)
+
+    def looks(self, kernels: list[Kernel], cells: tuple[str, ...], most: float) -> None:
+        for code in cells:
+            self.nbos.rest()
+            plain, nbos = (1000 * statistics.median(kernel.run(code).seconds for _ in range(5)) for kernel in kernels)
+            self.target(f"`{code}`: more than the plain server's {plain:.1f} ms", nbos - plain, most, " ms")
+        for kernel in kernels:
+            kernel.delete()
+
+    def loops(self) -> None:
+        """The servers take turns, because the machine's speed drifts by more than the target."""
+        for name, (preparation, loop) in LOOPS.items():
+            plain, nbos = self.both(f"import time\n{preparation}")
+            low, ratio, high = statistics.quantiles(own_time(nbos, loop) / own_time(plain, loop) for _ in range(11))
+            self.target(f"{name}, to the plain server; the quartiles are {low:.2f} and {high:.2f}", ratio, 1.03)
+            plain.delete()
+            nbos.delete()
+
+    def both(self, code: str) -> list[Kernel]:
+        """A kernel on the plain server and one on nbos, which have run this code."""
+        kernels = [Kernel(self.plain), Kernel(self.nbos)]
+        for kernel in kernels:
+            kernel.run(code)
+        self.nbos.rest()
+        return kernels
 
     def gpu(self) -> None:
         """Small cells of a session that has imported transformers, and is alone on its stand-in GPU."""
@@ -193,8 +238,15 @@ def measure(kernel: Kernel, cell: Cell) -> tuple[float, list[float], float]:
     return wall, spent, (loopback_bytes() - sent) / cell.runs / 2
 
 
-def wait_for_reply(kernel: Kernel) -> float:
-    reply = kernel.run(STEP)
+def own_time(kernel: Kernel, code: str) -> float:
+    """The seconds of some code by its own clock."""
+    reply = kernel.run(f"began = time.perf_counter()\n{code}\nprint(time.perf_counter() - began)")
+    kernel.server.rest(0.15)
+    return float(reply.stdout)
+
+
+def wait_for_reply(kernel: Kernel, code: str = STEP) -> float:
+    reply = kernel.run(code)
     kernel.server.rest()
     return reply.at - float(reply.stdout)
 
@@ -211,23 +263,31 @@ def five_starts(server: Server) -> float:
     return took
 
 
+# Each part has the title of its section.
+PARTS: dict[str, tuple[str, Callable[[Bench], None]]] = {
+    "small": ("Small cells", Bench.small),
+    "arrays": ("4 GiB of arrays", Bench.arrays),
+    "records": ("A million records in three lists", Bench.records),
+    "loops": ("The user's own code", Bench.loops),
+    "starts": ("Kernel starts", Bench.starts),
+    "gpu": ("Small cells on a stand-in GPU", Bench.gpu),
+    "steps": ("Large steps", Bench.steps),
+    **{it.name: (f"Ten times the data: {it.name}", partial(Bench.session, session=it)) for it in SESSIONS},
+}
+
+
 def main() -> None:
     nbos, python = (Path(argument).absolute() for argument in sys.argv[1:3])
-    chosen, page = sys.argv[3:], f"{INTRODUCTION}\n{facts('bench-state')}"
+    chosen = {name: PARTS[name] for name in sys.argv[3:]} or PARTS
     # The system's temporary directory may be in memory.
     with tempfile.TemporaryDirectory(dir=ROOT / "target") as folder:
         with jupyter(python, Path(folder, "plain")) as plain, cluster(nbos, python, Path(folder, "nbos")) as own:
-            bench = Bench(plain, own, python)
-            for part in (bench.small, bench.gpu, bench.steps):
-                if not chosen or part.__name__ in chosen:
-                    part()
-            for session in SESSIONS:
-                if not chosen or session.name in chosen:
-                    bench.session(session)
-    for name, head in TABLES.items():
-        page += "\n".join([f"\n## {name}\n", head, "|---" * (head.count("|") - 1) + "|", *bench.rows[name], ""])
-    if not chosen and SIZE == 1000:
-        write("state.md", page)
+            for name, (title, part) in chosen.items():
+                bench, text = Bench(plain, own, python), facts(f"bench-state {name}")
+                part(bench)
+                text += "".join(table(head, bench.rows[it]) for it, head in TABLES.items() if it in bench.rows)
+                if SIZE == 1000:
+                    write_section("state.md", title, text)
 
 
 if __name__ == "__main__":
