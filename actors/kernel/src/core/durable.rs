@@ -50,7 +50,7 @@ impl Asked {
                 _ => {
                     let code = ErrorCode::MagicNotUnderstood;
                     return Err(format!(
-                        "{code}: `{line}`: write `%nbos durable`, `%nbos durable now` or `%nbos durable later`"
+                        "{code}: `{line}`: write `%nbos why`, `%nbos durable`, `%nbos durable now` or `%nbos durable later`"
                     ));
                 }
             };

@@ -109,7 +109,9 @@ fn classify(code: &str) -> Vec<(&str, Line)> {
         if is_head && (text.is_empty() || text.starts_with('#')) {
             return Line::Comment;
         }
-        if is_python && ["%gpu", "%nbos"].contains(&first) && line.starts_with('%') && statement.has_ended() {
+        // Only Python knows what a capture has cost.
+        let is_why = text.split('#').take(1).flat_map(str::split_whitespace).eq(["%nbos", "why"]);
+        if is_python && !is_why && ["%gpu", "%nbos"].contains(&first) && line.starts_with('%') && statement.has_ended() {
             return if first == "%gpu" { Line::NotebookGpu } else { Line::Nbos };
         }
         is_head = false;

@@ -14,7 +14,7 @@ LIBRARY = Library(
             _C._InferenceMode _C._get_cudnn_benchmark _C._get_cudnn_deterministic _C._get_deterministic_algorithms
             _C._get_deterministic_algorithms_warn_only _C._get_deterministic_fill_uninitialized_memory _C._get_float32_matmul_precision
             _C._get_warnAlways _C._len_torch_function_stack _C._set_grad_enabled _C.DisableTorchFunctionSubclass _GLOBAL_DEVICE_CONTEXT
-            _C.DisableTorchFunction _tensor_str.PRINT_OPTS Tensor._version Tensor._indices Tensor._values
+            _C.DisableTorchFunction _tensor_str.PRINT_OPTS Tensor._indices Tensor._values
             UntypedStorage._new_with_weak_ptr _C._DisableTorchDispatch _C._DisableFuncTorch _C._to_dlpack _C._get_tracing_state
             _C._set_tracing_state""",
         "torch.cuda": "_initialized _lazy_seed_tracker _queued_calls",
@@ -39,11 +39,6 @@ def backends_of_groups() -> list[Any]:
 def without_overrides() -> Any:
     """A context in which no ``__torch_function__`` is called, neither of a subclass nor of a mode."""
     return sys.modules["torch"]._C.DisableTorchFunction()
-
-
-def version_of(tensor: Any) -> int:
-    """The counter of writes that a tensor shares with its views. A tensor made in inference mode has none, and raises."""
-    return int(tensor._version)
 
 
 def recorded_steps() -> int:

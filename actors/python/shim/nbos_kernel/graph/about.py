@@ -29,6 +29,8 @@ _MAX_NAME = 64
 _MAX_BITS = 64
 # Bytes in memory of a typical mutable object with its values, and of an item of a large container. Pickles take a tenth of that.
 _PER_OBJECT, _PER_ITEM = 250, 50
+# The same for a node of a heap without its values, and for each key or value.
+_PER_NODE, _PER_REFERENCE = 100, 30
 # A group that takes fewer bytes than this needs no line for its memory.
 _NOTABLE = 1 << 20
 
@@ -49,7 +51,8 @@ def describe(delta: Delta, namespace: dict[str, Any], groups: Groups) -> None:
 
 def _memory(facts: Facts) -> int:
     segments = (segment for cut in facts.cuts.values() for segment in cut.segments)
-    return _PER_OBJECT * len(facts.tokens) + sum(_PER_OBJECT * len(it.ids) + _PER_ITEM * it.count for it in segments)
+    heap = _PER_NODE * facts.nodes + _PER_REFERENCE * facts.items
+    return heap + _PER_OBJECT * len(facts.tokens) + sum(_PER_OBJECT * len(it.ids) + _PER_ITEM * it.count for it in segments)
 
 
 def line(value: Any) -> str:

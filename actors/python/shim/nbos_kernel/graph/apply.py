@@ -25,6 +25,8 @@ from nbos_kernel.graph.postponed import WAITING, Received, Waiting, must_wait, s
 from nbos_kernel.graph.replaced import let_go, quietly
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker
+from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects.loading import Loaded
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
@@ -328,6 +330,7 @@ class Apply:
             if member in groups.by_member:
                 groups.remove(groups.by_member[member])
         walker = Walker(session.namespace, session.codec.by_name, session.codec.singletons, {}, cutter=AsLoaded())
+        walker.ends = {entry for heap in FILLING.heaps for entry in heap.entries}
         facts = None
         for member in members:
             if is_class(member):
@@ -337,6 +340,8 @@ class Apply:
             else:
                 found = walker.variable(member, session.namespace[member])
             if facts is None:
+                for heap in FILLING.heaps:
+                    self._adopt(heap, walker)
                 facts = found
             else:
                 facts.merge(found)
@@ -346,8 +351,17 @@ class Apply:
         made = Group(group["key"], members, facts)
         made.cost = made.last = guess(group["size"], sum(buffer["size"] for buffer in group["buffers"]), facts)
         made.received, made.layouts = body.fingerprint(), group["buffers"][body.pieces :]
-        made.pinned_names, made.pins = session.pinned_below(made.names, pins), pins
+        made.pinned_names, made.pins = session.pinned_below(made, pins), pins
         groups.add(made)
+
+    def _adopt(self, heap: Loaded, walker: Walker) -> None:
+        """The nodes keep their numbers, so that a small change sends a small delta from this host too."""
+        self._session.may_scan = True
+        walker.outside(heap.outside)
+        walker.found.tokens += [~block for block in heap.blocks]
+        if scanner.IS_LOADED:
+            with contextlib.suppress(MemoryError):
+                walker.found.nodes += scanner.call(b"adopt", heap.unpickler.memo.copy())
 
     def _inputs(self, parts: dict[str, Any]) -> list[history.Entry]:
         """The history that comes with this frame. What cannot be read of it is reported when its turn comes."""

@@ -3,14 +3,14 @@
 The look after a cell is part of every cell, so it is as small as what the cell can have done. A cell that reaches only
 plain variables (``plain``) costs a look at those that it names; nothing else is read. Any other costs a look at what
 its code can touch and at the state beside the variables, and a look at all variables while that is cheap
-(`FULL_PASS`). A large group that the cell has only read is
-spared (``reading``). What is left is looked at by the idle kernel right after the reply, and before a planned move.
+(`FULL_PASS`). What is left is looked at by the idle kernel right after the reply, and before a planned move.
 """
 
 from __future__ import annotations
 
 import pickle
 import sys
+import time
 from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from types import ModuleType
@@ -19,16 +19,15 @@ from typing import Any
 from IPython.core.inputtransformer2 import TransformerManager
 
 from nbos_kernel.graph import about, histories, reach, static
-from nbos_kernel.graph.appendix import Spared
 from nbos_kernel.graph.background import Background
 from nbos_kernel.graph.groups import NOTHING, Group, is_variable
 from nbos_kernel.graph.look import Look
 from nbos_kernel.graph.names import Names
 from nbos_kernel.graph.plain import Plain
-from nbos_kernel.graph.reading import Reading
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
+from nbos_kernel.internal.graph import unnamed
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import BOOK, is_absent
 from nbos_kernel.settings import collector, history
@@ -44,6 +43,10 @@ from nbos_kernel.wire.streams import Payload
 FULL_PASS = 0.0007
 # As before, for groups whose bytes must be made once before a cell that may change them.
 LEARN = 0.010
+# A long cell ends with a look at everything, too, if that adds no more than this share to its time.
+_SHARE = 0.02
+# The idle pass leaves out a group that takes so many seconds, if no code has run since its last look that could have changed it.
+_LARGE = 0.005
 
 
 # The names of pinned files begin so. This released name is not used here, because the replica says which pins are files.
@@ -65,7 +68,7 @@ class Capture:
         # There is time to look closely; as long as it takes.
         self._deep = self._whole = False
         self._plain = Plain(session)
-        self._reading = Reading(session)
+        self._began = time.perf_counter()
         # False from the first statement of a cell until its variables are captured.
         self._is_looked_at = False
         # Of the cell that was captured last.
@@ -87,7 +90,7 @@ class Capture:
         """A new cell; its statements are added to the plan as IPython runs them."""
         self._plan, self._before, self._before_reads = Plan(), set(), set()
         self._plain.begin()
-        self._reading.begin()
+        self._began, self._session.may_scan = time.perf_counter(), self._session.stale.is_understood
         self._session.deferred.begin()
         # What began since the last cell was begun by something that has everything looked at.
         self._beside_cells = self._beside_cells and self._background.runs()
@@ -116,7 +119,7 @@ class Capture:
         reached = session.groups.closure(names, reads) | names | reads
         return session.deferred.behind(reached, self._everything() or not reads.isdisjoint(DYNAMIC))
 
-    def planned(self, *, has_gpus: bool = False) -> None:
+    def planned(self) -> None:
         """The plan has grown and its code is about to run: note what that code can reach as things
         are now, and what the groups that came from elsewhere look like in our own bytes."""
         session = self._session
@@ -138,10 +141,7 @@ class Capture:
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)
-        if has_gpus:
-            self._reading.with_gpus()
         self._is_looked_at = False
-        self._reading.planned(self._plan, self._before, hot, is_open=self._everything() or self.narrow, is_plain=self._plain.so_far)
 
     # After a cell.
 
@@ -153,14 +153,14 @@ class Capture:
     def finish(self, check: Callable[[], None]) -> Delta:
         """The delta of the cell. Never raises: what could not be looked at or sent is pinned or stale. `check` may raise
         `Interrupted` before a chunk is sent."""
+        self._session.costs.begin()
         with collector.held():
             names = self._session.bindings.look()
             plain = not self._everything() and self._plain.ended(self._plan.names | self._before_reads, names[1], names[2])
             delta = self._begin_look(check, plain)
-            spared = self._reading.ended(names[1], names[2], is_open=self._everything())
-            if not plain and (spared is None or not spared.is_proved):
+            if not plain:
                 self._session.groups.doubts += 1
-            self._variables(delta, names, plain, spared)
+            reasons = self._variables(delta, names, plain)
             self._is_looked_at = True
             self.was_plain = plain and not self.has_stale()
         if plain:
@@ -176,6 +176,7 @@ class Capture:
             _warn(self._session.lost.popitem()[1])
         for text in self._session.stale.news.values():
             _warn(text)
+        self._session.costs.end(self._session.groups, delta, reasons)
         return self._end_look(delta)
 
     def _named(self) -> set[str]:
@@ -194,7 +195,11 @@ class Capture:
         trusted = {member for group in groups if self._is_trusted(group) for member in group.members}
         self._plan = Plan(everything=True)
         self._deep = self._whole = True
-        self._variables(delta, names, trusted=trusted.difference(names[1], names[2]))
+        self._session.chunks.distrusts = not trusts
+        try:
+            self._variables(delta, names, trusted=trusted.difference(names[1], names[2]))
+        finally:
+            self._session.chunks.distrusts = False
         self._beside(delta)
         self._deep = self._whole = self.look_at_everything = False
         return self._end_look(delta)
@@ -245,7 +250,7 @@ class Capture:
             self._session.groups.doubts += 1
 
     def _is_trusted(self, group: Group) -> bool:
-        return group.base is not None and group.base.is_fresh(self._session.groups.doubts, group.cost)
+        return group.cost >= _LARGE and group.looked == self._session.groups.doubts
 
     def idle_groups(self, keys: Iterable[str], give_way: Callable[[], None]) -> tuple[Delta, bool]:
         """Another part: these groups. False when it was interrupted."""
@@ -393,30 +398,38 @@ class Capture:
         plan = self._plan
         return Scope(plan.names | self._before_reads, plan.texts, plan.stores, self._everything(), self._deep, self._whole)
 
-    def _touched(self, names: Names, plain: bool) -> set[str]:
-        """Members to look at. A plain cell cannot have changed what it does not name."""
+    def _what_to_capture(self, names: Names, plain: bool) -> dict[str, str]:
+        """The members to look at, each with its reason."""
         session, groups = self._session, self._session.groups
         current, rebound, gone = names
-        if self._everything():
-            return current | set(groups.by_member)
         reads: set[str] = set(self._before_reads)
-        if self.narrow:
-            return groups.closure({*self._plan.names, *rebound, *gone}, reads) | rebound
-        hot = () if plain else session.places.hot(self._scope())
-        touched = groups.closure({*self._plan.names, *rebound, *gone, *hot}, reads) | self._before
-        if not reads.isdisjoint(DYNAMIC):
-            return current | set(groups.by_member)
-        if groups.cost < FULL_PASS and not plain:
-            touched |= set(groups.by_member)
-        # A name that an old function reads and that is new has no group yet; rebound has it.
-        return touched | rebound | (self._unverified & current)
+        reasons = dict.fromkeys(rebound, "the cell has set it")
 
-    def _variables(
-        self, delta: Delta, names: Names, plain: bool = False, spared: Spared | None = None, trusted: Iterable[str] = ()
-    ) -> None:
+        def add(members: Iterable[str], reason: str) -> None:
+            reasons.update((member, reason) for member in members if member not in reasons)
+
+        add(groups.closure({*self._plan.names, *rebound, *gone}, reads), "the cell's code leads to it")
+        if self.narrow:
+            return reasons
+        if not plain and not self._everything():
+            add(groups.closure(session.places.hot(self._scope()), reads), "a hook or a setting leads to it")
+            named = {it.key: it for it in filter(None, map(groups.by_member.get, reasons))}.values()
+            texts = [*self._plan.codes, *(it for group in named for it in (group.held, *group.facts.codes))]
+            add(groups.closure(unnamed.in_texts(texts), reads), "code in a text may name it")
+            add(groups.closure(unnamed.in_callbacks(groups, session.namespace), reads), "a library holds a function that leads to it")
+        if self._everything() or not reads.isdisjoint(DYNAMIC):
+            add((*current, *groups.by_member), "a thread runs" if self._beside_cells else "code has run that can reach any variable")
+        add(self._before, "the cell's code leads to it")
+        add(self._unverified & current, "an earlier capture was incomplete")
+        if not plain and groups.cost < max(FULL_PASS, _SHARE * (time.perf_counter() - self._began)):
+            add(groups.by_member, "a look at all variables is cheap")
+        return reasons
+
+    def _variables(self, delta: Delta, names: Names, plain: bool = False, trusted: Iterable[str] = ()) -> dict[str, str]:
         session, (current, _, gone) = self._session, names
         places = set() if plain else self._look_at_places()
-        touched = self._touched(names, plain).difference(trusted)
+        reasons = self._what_to_capture(names, plain)
+        touched = reasons.keys() - trusted
         now = session.places.now
         touched -= {member for member in now if member in touched and (plain or session.places.same(member))}
         touched |= places
@@ -424,11 +437,12 @@ class Capture:
             touched.update(group.members[0] for group in session.groups.stale.values())
         look = Look(session, delta, current)
         try:
-            look.run(touched, gone, spared)
+            look.run(touched, gone)
             self._unverified = look.again
         except Exception as error:  # noqa: BLE001
             self._give_up(error, delta, current, touched)
             delta.deleted += gone
+        return reasons
 
     def _look_at_places(self) -> set[str]:
         """Read the places; returns the members that are new or gone."""

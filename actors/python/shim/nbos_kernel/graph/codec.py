@@ -9,7 +9,7 @@ import struct
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from nbos_kernel.graph.groups import is_class
@@ -17,7 +17,6 @@ from nbos_kernel.graph.pickler import (
     ByNamePickler,
     ClassPart,
     Persistent,
-    Reference,
     StatePickler,
     StateUnpickler,
     Variable,
@@ -25,6 +24,7 @@ from nbos_kernel.graph.pickler import (
 from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.internal.graph.stale import passes
+from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.kinds import classes
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder
@@ -48,12 +48,7 @@ class Context:
     """A look's knowledge of a group beside its facts. Without it, every object is pickled in the stream."""
 
     cutter: Cutter
-    # For an appendix: the numbers of the objects in the pickle before it, the places of those in segments, and what its reducers have made.
-    numbers: dict[int, int] = field(default_factory=dict)
-    places: dict[int, tuple[int, ...]] = field(default_factory=dict)
-    made: dict[Any, Reference] = field(default_factory=dict)
-    # The pickler of the last stream.
-    pickler: StatePickler | None = None
+    heap: Heap | None = None
 
 
 class Codec:
@@ -97,16 +92,17 @@ class Codec:
         sink = Sink(self.check, skeletons)
         instead: dict[int, Any] = self.by_name if facts.by_name else {}
         cuttings = {} if context is None else context.cutter.cuttings(facts.cuts)
-        if context is not None and (cuttings or context.places):
-            instead = instead | {key: it for key, it in cuttings.items() if it.is_replaced} | context.places
+        heap = None if context is None else context.heap
+        if cuttings:
+            instead = instead | {key: it for key, it in cuttings.items() if it.is_replaced}
         pickler = (
             ByNamePickler(sink, self.namespace, self.singletons, facts, instead)
-            if instead or facts.by_name or (context is not None and context.numbers)
+            if instead or facts.by_name or heap is not None
             else StatePickler(sink, self.namespace, self.singletons, facts)
         )
-        if context is not None:
-            pickler.cuttings, pickler.numbers, pickler.made = cuttings, context.numbers, dict(context.made)
-            context.pickler = pickler
+        if heap is not None:
+            heap.is_written = False
+        pickler.cuttings, pickler.heap = cuttings, heap
         pickler.name, pickler.classes, pickler.skeletons = name, set(of), skeletons
         pickler.dump(obj)
         return sink, pickler
@@ -133,6 +129,8 @@ class Codec:
             skeletons, pins = sink.parts, dict(pickler.pins)
         # All methods come first, then the rest of the classes, then what may hold instances of them.
         states.sort(key=lambda part: part.part[2] is not None)
+        if context is not None and context.heap is not None:
+            states += context.heap.call, context.heap
         sink, pickler = self.pickle(
             (states, variables, [classes.identity(cls) for cls in made]),
             facts,
@@ -204,7 +202,8 @@ class Codec:
 
 
 def _resolver(memo: dict[int, Any]) -> Callable[..., Any]:
-    """Finds the object at the place of a `Reference`."""
+    """Finds an object for an appendix: by its number in the memo of the first pickle, or by that of its container, its segment, and its
+    place among the private objects there."""
 
     @functools.cache
     def private(container: int, segment: int) -> list[Any]:

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from nbos_kernel.graph.base import Base
 from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.internal.objects.heap import Unit
 from nbos_kernel.objects.filling import Untouched
 from nbos_kernel.objects.pins import Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
@@ -52,9 +52,16 @@ def walk_one(walker: Walker, member: str, value: Any) -> Facts:
 
 def guess(stream: int, beside: int, facts: Facts) -> float:
     """Seconds that a look at a group of so many bytes takes, until it was measured: 100 MB/s of pickles, 5 GB/s of
-    raw memory, 0.2 µs for each object in a segment, and what a small object takes."""
-    segments = sum(it.size / 100e6 + 0.2e-6 * len(it.ids) for cut in facts.cuts.values() for it in cut.segments)
-    return 60e-6 + stream / 100e6 + beside / 5e9 + segments
+    raw memory, and what a small object takes."""
+    return 60e-6 + stream / 100e6 + beside / 5e9 + segments_cost(facts) + scan_cost(facts)
+
+
+def segments_cost(facts: Facts) -> float:
+    return sum(it.size / 100e6 + 0.2e-6 * len(it.ids) for cut in facts.cuts.values() for it in cut.segments)
+
+
+def scan_cost(facts: Facts) -> float:
+    return 30e-9 * facts.nodes + 8e-9 * facts.items
 
 
 @dataclass
@@ -79,8 +86,11 @@ class Group:
     pins: list[Pin] = field(default_factory=list)
     # Names whose value, as a whole, is a pinned object: (name, pin).
     pinned_names: list[tuple[str, Pin]] = field(default_factory=list)
-    # Of a large group: its last look, on which a cell that only reads can build.
-    base: Base | None = None
+    # `Groups.doubts` at the last look.
+    looked: int = -1
+    # See ``seals`` and ``heap``.
+    seal: int | None = None
+    units: list[Unit] = field(default_factory=list)
     # Of a group that was loaded: segments that the next version need not load again.
     untouched: Untouched | None = None
     # The number of the first cell whose change the stored version may lack (``stale``); 0 if it lacks none.
@@ -96,7 +106,7 @@ class Group:
 
     def unsent(self) -> None:
         """Others do not have its content."""
-        self.fingerprint, self.received, self.held, self.flat, self.base = b"unsent", None, NOTHING, None, None
+        self.fingerprint, self.received, self.held, self.flat, self.seal, self.looked = b"unsent", None, NOTHING, None, None, -1
 
     @property
     def needed(self) -> bool:
@@ -120,6 +130,8 @@ class Groups:
         self.cost = 0.0
         # Counts the times that code has run which may have changed any group.
         self.doubts = 0
+        # The variables that the scanner has refused, with the identities of their values.
+        self.refused: dict[str, int] = {}
 
     def add(self, group: Group) -> None:
         if group.key in self.by_key:
@@ -152,14 +164,6 @@ class Groups:
         for token in group.facts.tokens:
             if owner.get(token) is group:
                 del owner[token]
-
-    def rename(self, group: Group, members: Iterable[str]) -> None:
-        """The group has these members now, and keeps its key."""
-        for member in group.members:
-            del self.by_member[member]
-        group.members = in_order(members)
-        group.names = list(filter(is_variable, group.members))
-        self.by_member.update(dict.fromkeys(group.members, group))
 
     def measured(self, group: Group, seconds: float) -> None:
         """A look at it took so long. Other processes make single looks slow; what two of them agree on counts."""

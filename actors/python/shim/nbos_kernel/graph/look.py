@@ -11,12 +11,9 @@ import operator
 import sys
 import time
 from collections.abc import Container, Iterable
-from contextlib import suppress
 from types import ModuleType
 from typing import Any
 
-from nbos_kernel.graph.appendix import Appendices, Spared
-from nbos_kernel.graph.base import LARGE, PER_OBJECT, PER_TWIN, Base
 from nbos_kernel.graph.codec import Context, stand_in
 from nbos_kernel.graph.groups import (
     CLASS_PREFIX,
@@ -32,8 +29,10 @@ from nbos_kernel.graph.groups import (
 )
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
+from nbos_kernel.internal.graph import seals
 from nbos_kernel.internal.graph.stale import passes
-from nbos_kernel.internal.kinds.twins import TWINS
+from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects.heap import Heap, Scan
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.objects.segments import Cutter, remember
@@ -73,6 +72,13 @@ class Look:
         self._nans: frozenset[int] | None = None
         # Verified with other content than the manifest has; they may be grouped anew after that.
         self._dirty: set[str] = set()
+        self._pickled: list[Group] = []
+        # The seals that groups had when this look began.
+        self._seals: dict[str, int | None] = {}
+        self._may_scan = session.may_scan and scanner.IS_LOADED
+        # A refusal that a thread may have caused is not remembered.
+        self._refused = dict(session.groups.refused) if session.chunks.copies else session.groups.refused
+        self._at_hand: Iterable[str] = ()
         self._failed_classes: dict[str, str] = {}
         # Members whose capture has failed for a reason that passes, and the last such reason.
         self._unsent: set[str] = set()
@@ -80,21 +86,16 @@ class Look:
         # Names that are stale or pinned although they could be replicated: the next look must try again.
         self.again: set[str] = set()
 
-    def run(self, touched: Iterable[str], gone: list[str], spared: Spared | None = None) -> None:
+    def run(self, touched: Iterable[str], gone: list[str]) -> None:
         """Raises `Interrupted` when it gave way; what it found until then is in the delta."""
         try:
-            if spared is not None and spared.groups:
-                with neutral():
-                    appendices = Appendices(self._session, spared, self._cutter)
-                    touched = appendices.run(touched)
-                self._changed += [(group, RANK_VARIABLES, packed) for group, packed in appendices.changed]
-                self._dirty.update(group.key for group, _ in appendices.changed)
             touched = self._unsettled(touched)
             if touched:
                 with neutral():
                     rest = self._verify(touched)
                     if rest:
-                        self._restructure(rest)
+                        self._scan_and_restructure(rest)
+                    self._seal()
         except Exception as error:
             self._emit()
             if not self._postpones(error, touched):
@@ -117,8 +118,7 @@ class Look:
         if len(self._changed) > 1:  # new names come elsewhere in the order that the namespace has here
             places = {name: place for place, name in enumerate(list(self._session.namespace))}
             self._changed.sort(key=lambda it: min((places.get(name, -1) for name in it[0].names), default=-1))
-        # A group with a new appendix may have been looked at after all.
-        for group, rank, packed in {id(it[0]): it for it in self._changed}.values():
+        for group, rank, packed in self._changed:
             if groups.by_key.get(group.key) is group:
                 delta.add(group.key, group.names, rank, packed)
         if BOOK.owns_any():
@@ -134,6 +134,7 @@ class Look:
                     if group.held is namespace.get(member, self) and _stays(group.held):
                         continue
                 elif group.flat is not None and self._still_flat(group, namespace.get(member)):
+                    group.looked = self._session.groups.doubts
                     continue
             found.append(member)
         return found
@@ -150,8 +151,11 @@ class Look:
                 rest.append(member)
             elif group.key not in done:
                 done.add(group.key)
-                if group.stale_since or not self._same_shape(group):
-                    rest += group.members
+                with self._session.costs.of(group.members):
+                    if not group.stale_since and (self._is_sealed(group) or (not group.facts.entries and self._same_shape(group))):
+                        group.looked = self._session.groups.doubts
+                    else:
+                        rest += group.members
         return rest
 
     def _same_shape(self, group: Group) -> bool:
@@ -185,8 +189,7 @@ class Look:
             return False  # the other way keeps its stored version
         except Exception:  # noqa: BLE001 - the other way isolates what is wrong with it
             return False
-        earlier = group.base if not changed and facts.tokens == known.tokens else None
-        group.facts, group.fingerprint, group.layouts = facts, fingerprint, layouts
+        group.facts, group.fingerprint, group.layouts, group.seal = facts, fingerprint, layouts, None
         for name in group.names:
             session.bindings.note(name, id(values[name]))
         if payload.pins or group.pins:
@@ -197,24 +200,40 @@ class Look:
             self._dirty.add(group.key)
             self._changed.append((group, _rank(values), packed))
         _quick(group, values)
-        self._set_base(group, payload, context, packed, earlier)
+        self._pickled.append(group)
         took = time.perf_counter() - start
         session.groups.measured(group, 0.0 if group.held is not NOTHING else took if group.flat is None else _cost(group.flat))
         return True
 
-    def _set_base(self, group: Group, payload: Payload, context: Context, packed: Packed | None, earlier: Base | None) -> None:
-        """After a look at all of a group. `earlier` is its base if it has the same objects and bytes as then."""
-        remember(group.facts.cuts)
-        before, group.base = group.base, None
-        more = PER_OBJECT * len(group.facts.tokens) + PER_TWIN * TWINS.count(group.facts.addresses)
-        if group.held is NOTHING and context.pickler is not None and _guess(group, payload) + more >= LARGE:
-            if packed is None and before is not None and before.fingerprint == group.fingerprint:
-                packed = before.packed
-            # A base only makes later looks quicker, so the capture stands without one.
-            with suppress(MemoryError):
-                base = Base(group, payload, packed, context.pickler, earlier)
-                base.looked(self._session.groups.doubts)
-                group.base = base
+    def _is_sealed(self, group: Group) -> bool:
+        """Whether the group's seal holds."""
+        session = self._session
+        if session.codec.distrusted or not self._current.issuperset(group.names):
+            return False
+        if (group.seal is None or session.chunks.distrusts) and not (session.chunks.copies and seals.is_worth(group)):
+            return False
+        now = self._seals[group.key] = self._seal_of(group)
+        if now != group.seal or session.chunks.distrusts:
+            group.seal = None
+        return group.seal is not None
+
+    def _seal(self) -> None:
+        """Seals the groups that were pickled. A thread may have changed one since, unless it is as it was before."""
+        session = self._session
+        self._cutter = Cutter(session.chunks)  # the last one has copies of containers, which count as references
+        for group in self._pickled:
+            if session.groups.by_key.get(group.key) is group and group.flat is None and seals.is_worth(group):
+                with session.costs.of(group.members):
+                    now = self._seal_of(group)
+                group.seal = now if not session.chunks.copies or now == self._seals.get(group.key) else None
+
+    def _seal_of(self, group: Group) -> int | None:
+        try:
+            return seals.of(self._session, group, self._named_nans())
+        except Interrupted:
+            if self._give_way:
+                raise
+            return None
 
     def _still_flat(self, group: Group, value: Any) -> bool:
         """The quick way for a container of values that cannot change: the same one with the same content?"""
@@ -233,12 +252,17 @@ class Look:
         return self._session.namespace[member]
 
     def _walker(self, owner: dict[int, Any]) -> Walker:
-        session = self._session
+        session, codec = self._session, self._session.codec
+        walker = Walker(session.namespace, codec.by_name, codec.singletons, owner, self._named_nans(), codec.check, self._cutter)
+        if self._may_scan:
+            refused = self._refused
+            walker.is_scanned = lambda name: refused.get(name) != id(session.namespace.get(name))
+        return walker
+
+    def _named_nans(self) -> frozenset[int]:
         if self._nans is None:
-            self._nans = nans_of(session.namespace)
-        return Walker(
-            session.namespace, session.codec.by_name, session.codec.singletons, owner, self._nans, session.codec.check, self._cutter
-        )
+            self._nans = nans_of(self._session.namespace)
+        return self._nans
 
     @staticmethod
     def _walk(walker: Walker, values: dict[str, Any]) -> Facts:
@@ -254,9 +278,29 @@ class Look:
 
     # What did not.
 
-    def _restructure(self, touched: list[str]) -> None:
+    def _scan_and_restructure(self, touched: list[str]) -> None:
+        """Begins again without the scanner for the variables that it refuses."""
+        session, old = self._session, dict(self._old)
+        while True:
+            scan = Scan(self._cutter.store, session.codec.singletons, lambda: [*session.codec.by_name, *self._named_nans()])
+            try:
+                self._restructure(touched, scan)
+                break
+            except scanner.Refused:
+                names = {name: id(session.namespace.get(name)) for name in self._at_hand}
+                self._may_scan = not names.items() <= self._refused.items()
+                self._refused.update(names)
+                self._old, self._cutter = dict(old), Cutter(session.chunks, session.codec.check)
+            finally:
+                scan.end()
+        if scanner.IS_LOADED and (scan.has_begun or any(group.facts.nodes for group in self._old.values())):
+            heaps = (group.facts for group in session.groups.by_key.values() if group.facts.nodes)
+            scanner.call(b"keep", [~token for facts in heaps for token in facts.tokens if token < 0])
+
+    def _restructure(self, touched: list[str], scan: Scan) -> None:
         groups = self._session.groups
         walker = self._walker(groups.owner)
+        walker.scan = scan
         classes: dict[str, Any] = {}
         broken: dict[str, str] = {}
         try:
@@ -297,10 +341,15 @@ class Look:
                 value = classes[member] if is_class(member) else self._value(member, {})
             except KeyError:
                 continue
+            self._at_hand = (member,)
             try:
-                facts = walk_one(walker, member, value)
+                with session.costs.of(self._at_hand):
+                    facts = walk_one(walker, member, value)
+                    walker.join_heaps()
             except Exception as error:  # objects of the notebook are asked in there
                 if not passes(error):
+                    if walker.scan is not None and walker.scan.has_begun and walker.is_scanned(member):
+                        raise scanner.Refused from error
                     broken[member] = f"NB0904: it could not be looked through: {type(error).__name__}: {error}"
                 elif not self._postpones(error, [member]):
                     raise
@@ -327,19 +376,26 @@ class Look:
                     facts.merge(walker.facts[member])
                 facts.classes.update({m[len(CLASS_PREFIX) :]: classes[m] for m in ordered if is_class(m)})
                 values = {m: classes[m] if is_class(m) else self._value(m, {}) for m in ordered}
-                group = Group(key_of(ordered), ordered, facts)
-                made += self._capture(group, values, broken)
+                group = Group(key_of(ordered), ordered, facts, looked=session.groups.doubts)
+                self._at_hand = ordered
+                with session.costs.of(ordered):
+                    made += self._capture(group, values, broken, walker.scan if facts.entries else None)
         except BaseException:
             for group in made:
                 session.groups.remove(group)
             raise
 
-    def _capture(self, group: Group, values: dict[str, Any], broken: dict[str, str]) -> list[Group]:
+    def _capture(self, group: Group, values: dict[str, Any], broken: dict[str, str], scan: Scan | None) -> list[Group]:
         """Pickle a new group. Returns the groups that came of it: more than one when it had to be pinned."""
         session, context = self._session, Context(self._cutter)
         try:
             sound = {m: stand_in(v, m, broken[m]) if m in broken and not is_class(m) else v for m, v in values.items()}
-            payload = session.codec.dump_isolated(sound, group.facts, context)
+            if scan is None:
+                payload = session.codec.dump_isolated(sound, group.facts, context)
+            else:
+                context.heap = Heap(scan, group.facts.tokens, group.facts.entries)
+                payload, group.units = session.codec.dump(sound, group.facts, context), context.heap.units
+                context.heap.check_use()
             group.fingerprint = payload.fingerprint()
             group.layouts = self._cutter.store.layouts(payload.buffers)
             self._pins(group, payload)
@@ -351,14 +407,15 @@ class Look:
                 return []
             if passes(error):
                 raise
+            if scan is not None:
+                raise scanner.Refused from error
             why = f"NB0904: it could not be captured: {str(error) or type(error).__name__}"
             self._failed_classes.update({member: why for member in group.members if is_class(member)})
             return self._stand_ins(group, values, why)
         _quick(group, values)
         if group.held is NOTHING:
             group.cost = group.last = _guess(group, payload) if group.flat is None else _cost(group.flat)
-        group.base = before.base if unchanged and before is not None else None
-        self._set_base(group, payload, context, packed, None)
+        self._pickled.append(group)
         session.groups.add(group)
         if packed is not None:
             self._changed.append((group, _rank(values), packed))
@@ -411,7 +468,7 @@ class Look:
 
     def _pins(self, group: Group, payload: Payload) -> None:
         group.pins = list({pin.id: pin for pin in payload.pins.values()}.values())
-        group.pinned_names = self._session.pinned_below(group.names, group.pins)
+        group.pinned_names = self._session.pinned_below(group, group.pins)
 
     def _drop_unneeded_classes(self) -> None:
         groups = self._session.groups
@@ -470,7 +527,7 @@ def _quick(group: Group, values: dict[str, Any]) -> None:
         elif type(value) is ModuleType:
             if not (facts.tokens or facts.uses or facts.by_name):
                 group.held = value
-        elif len(facts.tokens) == 1 and facts.tokens[0] == id(value) and not facts.by_name and not facts.types:
+        elif len(facts.tokens) == 1 + len(facts.entries) and facts.tokens[0] == id(value) and not facts.by_name and not facts.types:
             group.flat = _content(value)
 
 

@@ -2,7 +2,7 @@
 
 The payload of a group is ``u32le skeleton length | skeletons | state``. The skeletons are a pickled
 list (empty for most groups), the state is one pickle of ``(variables, class states)``: one pickle, so
-that aliases survive. A further pickle may follow, the appendix (``appendix``).
+that aliases survive. In released state a further pickle may follow, the *appendix*, with variables that refer to objects of the first.
 """
 
 from __future__ import annotations
@@ -22,6 +22,8 @@ import cloudpickle as cloudpickle_package
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.internal.objects.heap import Call, Heap
+from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.kinds import (  # noqa: F401 - the same
     classes,
     compressed,
@@ -40,7 +42,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
     values,
 )
 from nbos_kernel.objects import codes, originals, rebuild
-from nbos_kernel.objects.classify import defines, is_a, is_notebook_class, real_class
+from nbos_kernel.objects.classify import ATOMS, defines, is_a, is_notebook_class, real_class
 from nbos_kernel.objects.kind import Kind, known
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, PinKind, Placeholder, Recipe, absent, pin_of, recipe_of
@@ -76,19 +78,6 @@ class ClassPart:
         self.part = part
 
 
-class Reference:
-    """Stands, in an appendix, for an object of the pickle before it.
-
-    `place` is the object's number in the memo of that pickle. For a private object of a segment it is the number of the container, that
-    of the segment, and the object's place among the private ones.
-    """
-
-    __slots__ = ("place",)
-
-    def __init__(self, *place: int) -> None:
-        self.place = place
-
-
 class StatePickler(cloudpickle_package.Pickler):
     """cloudpickle with the notebook's rules."""
 
@@ -107,8 +96,7 @@ class StatePickler(cloudpickle_package.Pickler):
         self.made: dict[Any, Any] = {}
         # The containers that travel in segments, by their identities.
         self.cuttings: dict[int, Cutting] = {}
-        # In an appendix: the objects of the pickle before it, with their numbers there.
-        self.numbers: dict[int, int] = {}
+        self.heap: Heap | None = None
         self._singletons = singletons
         self._facts = facts
         self._plain: set[type] = set()
@@ -125,6 +113,11 @@ class StatePickler(cloudpickle_package.Pickler):
             return self._instance(obj, shape)
         if cls is Cutting:
             return obj.reduced()  # it sends chunks, and an interrupt must not become a pin
+        if cls is Call:
+            return tuple(obj)
+        if cls is Heap:  # it follows its call
+            obj.is_written = True
+            return tuple, ()
         if id(obj) in ORIGINALS.names:
             return originals.original, ORIGINALS.names[id(obj)]
         if id(obj) in ORIGINALS.back and ORIGINALS.is_back(obj):
@@ -175,6 +168,8 @@ class StatePickler(cloudpickle_package.Pickler):
 
     def note(self, pin: Pin) -> Pin:
         """A pin below the variable that is being pickled."""
+        if self.heap is not None and not self.heap.is_written:
+            raise Refused  # a heap does not know its variables
         return self.pins.setdefault((self.name, pin.id), pin)
 
     def received(self, pin: Pin) -> Pin:
@@ -250,6 +245,10 @@ class StatePickler(cloudpickle_package.Pickler):
         if self._walked is None:
             self._walked = frozenset(self._facts.tokens)
         return id(obj) in self._walked
+
+    def elements(self, array: Any) -> Any:
+        """The object that stands for the elements of a large array, if one does."""
+        return (self.heap and self.heap.elements(array)) or self.cuttings.get(id(array))
 
     def arrays_below(self, root: Any) -> int:
         """How many arrays of this group lie in the memory of `root`."""
@@ -362,7 +361,7 @@ class _OfPlaceholder(Kind):
 
 class ByNamePickler(StatePickler):
     """For the few groups in which an object of builtin type is not pickled as it is: one that travels by name (the namespace itself,
-    ``sys.path``), in segments, or as a reference. Asking for every list and dict costs too much for the others."""
+    ``sys.path``), in segments, or in a heap. Asking for every list and dict costs too much for the others."""
 
     def __init__(self, sink: Any, namespace: dict[str, Any], singletons: Singletons, facts: Facts, instead: dict[int, Any]) -> None:
         """`instead` has the persistent ids, by the identities of the objects."""
@@ -371,15 +370,12 @@ class ByNamePickler(StatePickler):
         self._nans: dict[int, float] = {}
 
     def persistent_id(self, obj: Any) -> Any:
+        if self.heap is not None and type(obj) not in ATOMS and (node := self.heap.reference(obj)) is not None:
+            return node
         found = self._instead.get(id(obj))
-        if found is None:
-            if id(obj) in self.numbers:
-                return (self.numbers[id(obj)],)
-            if type(obj) is Reference:
-                return obj.place
-            if type(obj) is float and obj != obj and self._facts.by_name:
-                self._nans[id(obj)] = obj
-                return f"nan:{list(self._nans).index(id(obj))}"
+        if found is None and type(obj) is float and obj != obj and self._facts.by_name:
+            self._nans[id(obj)] = obj
+            return f"nan:{list(self._nans).index(id(obj))}"
         return found
 
 
@@ -389,7 +385,7 @@ class Persistent:
     def __init__(self, named: dict[str, Any]) -> None:
         self._named = named
         self._nans: dict[str, float] = {}
-        # Gives the object at the place of a `Reference`.
+        # Gives the object that an appendix refers to.
         self.resolve: Callable[..., Any] | None = None
 
     def __call__(self, pid: Any) -> Any:
@@ -397,7 +393,7 @@ class Persistent:
             return self._nans.setdefault(pid, float("nan")) if pid.startswith("nan:") else self._named[pid]
         if type(pid) is tuple and self.resolve is not None:
             return self.resolve(*pid)
-        return pid  # a container, made of its segments
+        return pid  # a node of the heap, or a container that was made of its segments
 
 
 class StateUnpickler(pickle.Unpickler):

@@ -108,7 +108,7 @@ _DATA = frozenset(
 # Magics that run nothing but themselves.
 _HARMLESS = frozenset(
     "matplotlib who who_ls pwd cd history hist lsmagic precision pprint colors xmode markdown html HTML latex javascript js "
-    "svg SVG writefile".split()
+    "svg SVG writefile nbos".split()
 )
 _WARNINGS, _FIGURES = PLACE_PREFIX + "registry:warnings", PLACE_PREFIX + "pyplot"
 # The error of the last cell that failed runs nothing; code that asks for it has one of the names in `_FAR`, or a magic.
@@ -438,8 +438,11 @@ class Search:
         """Whether the last look has found nothing but plain data in a large container, and nothing can have changed it since."""
         groups = self._session.groups
         for group in list(groups.by_key.values()) if self._is_looked_at else ():
-            if (base := group.base) is not None and (cut := base.cuts.get(id(container))) is not None and base.is_current(groups.doubts):
-                return not cut.types
+            if group.looked == groups.doubts:
+                if id(container) in group.facts.entries:
+                    return not group.facts.has_outside
+                if (cut := group.facts.cuts.get(id(container))) is not None:
+                    return not cut.types
         return False
 
     def leads_to(self, values: Iterable[Any]) -> None:

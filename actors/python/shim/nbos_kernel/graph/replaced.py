@@ -17,6 +17,7 @@ from nbos_kernel.compat import stdlib
 from nbos_kernel.graph.groups import Group
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.internal.objects import scanner
 from nbos_kernel.kinds.suspended import leave_options, leave_unawaited
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.pins import BOOK
@@ -43,7 +44,7 @@ def quietly(session: Session, names: Iterable[str], finalizers: Iterable[Any] | 
     if finalizers:
         for finalizer in finalizers:
             alive = finalizer.peek()
-            if alive is not None and id(alive[0]) in tokens:
+            if alive is not None and (id(alive[0]) in tokens or scanner.token_at(id(alive[0])) in tokens):
                 finalizer.detach()
     for cls, _ in saved:
         type.__setattr__(cls, "__del__", lambda self: None)

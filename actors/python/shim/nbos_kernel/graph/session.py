@@ -16,6 +16,7 @@ from nbos_kernel.graph.groups import CLASS_PREFIX, Group, Groups, is_class
 from nbos_kernel.graph.names import Bindings
 from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
+from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
 from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
@@ -72,6 +73,9 @@ class Session:
         self.groups = Groups()
         self.stale = Stale(self.groups)
         self.chunks = Chunks()
+        self.costs = Costs(self.chunks)
+        # Nodes of an older version cannot load a heap. A cell or a loaded heap shows that the cluster has none.
+        self.may_scan = False
         self.project = Project()
         self.packages = Baggage(self.chunks)
         self.deferred = Deferred()
@@ -118,8 +122,9 @@ class Session:
     def learn(self, group: Group) -> None:
         """Before a cell touches a group that came from elsewhere: what are our own bytes for it?"""
         try:
-            # Segments are too many to pickle ahead. One that comes out differently here is sent once more.
-            group.fingerprint = group.received if group.facts.cuts else self.codec.dump(self.values(group), group.facts).fingerprint()
+            # Segments and units are too many to pickle ahead. One that comes out differently here is sent once more.
+            is_large = group.facts.cuts or group.facts.entries
+            group.fingerprint = group.received if is_large else self.codec.dump(self.values(group), group.facts).fingerprint()
             self.groups.unknown.pop(group.key, None)
         except Exception:  # noqa: BLE001 - not knowing them, it is sent once more
             group.fingerprint = None
@@ -138,15 +143,17 @@ class Session:
             return group.facts.classes[member[len(CLASS_PREFIX) :]]
         return self.places.now[member] if is_place(member) else self.namespace[member]
 
-    def pinned_below(self, names: Iterable[str], pins: Iterable[Pin]) -> list[tuple[str, Pin]]:
-        """For each of these variables one of `pins` that hangs from it, if any does; that of a history only if no other does."""
+    def pinned_below(self, group: Group, pins: Iterable[Pin]) -> list[tuple[str, Pin]]:
+        """For each of its variables one of `pins` that hangs from it, if any does; that of a history only if no other does."""
         wanted = {pin.id for pin in pins}
         if not wanted:
             return []
         owned = {key: pin for key, pin in BOOK.owned_ids().items() if pin.id in wanted}
         found: list[tuple[str, Pin]] = []
-        for name in names:
-            facts = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {}).variable(name, self.namespace[name])
+        for name in group.names:
+            walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
+            walker.ends = group.facts.entries.difference(group.facts.arrays)  # no pin lies below the nodes of a heap
+            facts = walker.variable(name, self.namespace[name])
             below = [owned[token] for token in facts.tokens if token in owned]
             below += [pin_of(it) for it in facts.stand_ins if pin_of(it).id in wanted]
             if below:

@@ -26,7 +26,7 @@ QUIET_MAGICS = frozenset(
     "alias autosave bash cd colors conda config dirs edit env hist history html HTML javascript js latex load_ext ls "
     "lsmagic magic markdown matplotlib mamba micromamba mkdir more notebook page pfile pdoc pdef pip pinfo pinfo2 popd "
     "pprint precision psearch psource pushd pwd pycat recall rehashx ruby perl script sh set_env svg SVG sx system "
-    "unalias uv who who_ls whos writefile file xmode".split()
+    "unalias uv who who_ls whos writefile file xmode nbos".split()
 )
 # Magics whose argument or body is ordinary code.
 CODE_MAGICS = frozenset("time timeit capture prun".split())
@@ -45,7 +45,7 @@ class Plan:
     # Attributes that the cell's own code sets or deletes, and dotted names in its strings when it has calls that take such.
     stores: set[str] = field(default_factory=set)
     texts: set[str] = field(default_factory=set)
-    statements: list[ast.stmt] = field(default_factory=list)
+    codes: list[CodeType] = field(default_factory=list)
 
 
 def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
@@ -55,7 +55,7 @@ def analyse(nodes: list[ast.stmt], transform: Any, plan: Plan) -> None:
     names: set[str] = set()
     code_names(code, names)
     plan.names |= names
-    plan.statements += nodes
+    plan.codes.append(code)
     code_stores(code, plan.stores)
     if not names.isdisjoint(_BY_TEXT):
         _code_texts(code, plan.texts)

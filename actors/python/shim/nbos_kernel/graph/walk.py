@@ -12,10 +12,14 @@ import abc
 import collections
 import gc
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Container
+from types import CodeType
 from typing import Any, TypeVar
 
 from nbos_kernel.compat import cloudpickle, stdlib
+from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects.heap import Found, Scan
+from nbos_kernel.internal.objects.layouts import Sort, likely_sort
 from nbos_kernel.objects.classify import (
     ATOMS,
     CLASS_NOISE,
@@ -34,7 +38,7 @@ from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
 Made = TypeVar("Made")
 
 _STRIDE = 4096
-_NOTHING, _PARTS = Sharing.NOTHING, Sharing.PARTS
+_NOTHING, _PARTS, _INSTANCE = Sharing.NOTHING, Sharing.PARTS, Sort.INSTANCE
 # Most objects are in one of these: told apart here, and not by a kind, because that is faster.
 _LIST, _DICT, _TUPLE = "list", "dict", "tuple"
 _CONTAINERS: dict[type, str] = {
@@ -48,10 +52,12 @@ _CONTAINERS: dict[type, str] = {
 }
 
 
+class NeedsScan(Exception):
+    """A walk without a scan has come to an entry."""
+
+
 class Facts:
     """What was found below one variable or class."""
-
-    __slots__ = ("tokens", "reads", "classes", "arrays", "by_name", "stand_ins", "uses", "speaks", "types", "cuts", "addresses")
 
     def __init__(self) -> None:
         self.tokens: list[int] = []
@@ -65,6 +71,10 @@ class Facts:
         self.types: set[type] = set()  # of the objects below, but for atoms and builtin containers; `object` stands for any
         self.cuts: dict[int, Cut] = {}  # the containers below that travel in segments, whose private objects are no tokens
         self.addresses: set[int] = set()  # the tokens that are memory, and no objects
+        self.entries: set[int] = set()  # the objects at which the walk ends and the heap begins; the heap's blocks are tokens
+        self.nodes = self.items = 0  # of the heap
+        self.has_outside = False  # the heap refers to more than builtin containers and values
+        self.codes: list[CodeType] = []  # of the notebook's functions
 
     def merge(self, other: Facts) -> None:
         self.tokens += other.tokens
@@ -78,6 +88,10 @@ class Facts:
         self.types |= other.types
         self.cuts |= other.cuts
         self.addresses |= other.addresses
+        self.entries |= other.entries
+        self.nodes, self.items = self.nodes + other.nodes, self.items + other.items
+        self.has_outside |= other.has_outside
+        self.codes += other.codes
 
 
 # Their length is known without running code of the notebook.
@@ -130,6 +144,14 @@ class Walker:
         self._stack: list[Any] = []
         # For kinds: things that are no tokens, and that the walk of this member has gone through.
         self.passed: set[Any] = set()
+        # The walk ends at these objects: the entries that an earlier walk or a load has found.
+        self.ends: Container[int] = ()
+        # Says of a variable whether the scanner is to take its many plain objects. Without a `scan`, that raises `NeedsScan`.
+        self.is_scanned: Callable[[str], bool] = lambda _: False
+        self.scan: Scan | None = None
+        self._may_enter = False
+        self._outside: list[Any] = []
+        self._nodes: set[int] = set()  # the tokens that are nodes of a heap, too
 
     def find(self, member: str) -> str:
         parent = self._parent
@@ -155,8 +177,31 @@ class Walker:
             return facts
         if kind in ATOMS or kind is tuple or kind is frozenset:
             self.meet(value)
+        self._may_enter = self.is_scanned(name)
         self._walk([value])
+        if self._outside:
+            self.outside(self._outside)
         return facts
+
+    def outside(self, objects: list[Any]) -> None:
+        """The heap of the member at hand refers to these objects. No entry lies below them."""
+        self._may_enter, self._stack = False, []
+        self.elements(objects)
+        self._walk(self._stack)
+
+    def join_heaps(self) -> None:
+        """The member at hand may share an object that one walk has taken for a token, and another one for a node."""
+        facts, scan = self.found, self.scan
+        assert scan is not None
+        blocks = set(map(scanner.token_at, facts.tokens))
+        self.met += filter(None, map(self._owner.get, blocks))
+        for token in scan.met(facts.tokens):
+            self.share(scanner.token_at(token))
+            self._nodes.add(token)
+        for token in scan.met([*self._seen, *self._owner]) if facts.nodes else ():
+            if token not in self._nodes:
+                self._nodes.add(token)
+                self.share(token)
 
     def place(self, member: str, value: Any) -> Facts:
         """As a variable whose value is made anew each time: its own identity means nothing."""
@@ -177,7 +222,7 @@ class Walker:
 
     def _start(self, member: str) -> Facts:
         self._parent[member] = member
-        self._member, self.passed = member, set()
+        self._member, self.passed, self._outside, self._may_enter = member, set(), [], False
         self.found = self.facts[member] = Facts()
         return self.found
 
@@ -186,7 +231,7 @@ class Walker:
         atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
         classes: set[type] = set()
-        steps = 0
+        steps = run = 0
         while stack:
             steps += 1
             if self._check is not None and steps % _STRIDE == 0:
@@ -201,9 +246,17 @@ class Walker:
                 kind = known(cls)
                 if kind.sharing is _NOTHING:
                     continue
+            if self._may_enter:
+                # A graph of small objects has no large container. It shows by a long run of plain ones.
+                sort = likely_sort(cls)
+                run = run + 1 if sort else 0
+                if sort >= _INSTANCE and (run >= MANY or (container or cls in TABLES) and len(obj) >= MANY) and self._enters(obj):
+                    continue
             if id(obj) in by_name:
                 facts.by_name = True
                 facts.types.add(object)
+            elif id(obj) in self.ends:
+                self._ends_at(obj)
             elif container is _LIST:
                 if share(id(obj)) and obj and not (len(obj) >= MANY and cls is list and self.cuts(obj)):
                     types_in = set(map(type, obj))
@@ -245,6 +298,31 @@ class Walker:
                     stack.append(getattr(obj, "default_factory", None))
                 else:
                     stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not cls]
+
+    def _enters(self, obj: Any) -> bool:
+        """False for an object that the scanner does not take for a node."""
+        if id(obj) in self._by_name:
+            return False
+        if self.scan is None:
+            raise NeedsScan
+        found = self.scan.enter(self._member, [obj])
+        if found.blocks:
+            self._ends_at(obj)
+            self._scanned(found)
+        return bool(found.blocks)
+
+    def _ends_at(self, obj: Any) -> None:
+        self.found.entries.add(id(obj))
+        if type(obj) is not tuple and type(obj) is not frozenset:
+            self.share(id(obj))
+
+    def _scanned(self, found: Found) -> None:
+        facts = self.found
+        facts.nodes, facts.items = facts.nodes + found.nodes, facts.items + found.items
+        facts.has_outside |= not ATOMS.issuperset(map(type, found.outside))
+        self._outside += found.outside
+        for block in found.blocks:
+            self.share(~block)
 
     def _values(self, values: Any) -> None:
         """Those of a dictionary. Most hold nothing but what cannot change."""
@@ -296,6 +374,13 @@ class Walker:
 
     def cuts(self, container: Any, values: Callable[[], list[Any]] | None = None) -> bool:
         """The walk has met a large list or dictionary, or an array with these `values`. False when that does not travel in segments."""
+        if values is not None and self._may_enter:
+            if self.scan is None:
+                raise NeedsScan
+            found = self.scan.enter_array(self._member, container, values)
+            self.found.entries.add(id(container))
+            self._scanned(found)
+            return True
         if self._cutter is None:
             return False
         if self._nans is None:

@@ -43,6 +43,7 @@ class Function(Kind):
         names = func.__globals__
         if names is walker.namespace:
             code_names(func.__code__, walker.found.reads)
+            walker.found.codes.append(func.__code__)
         elif cloudpickle.should_pickle_by_reference(func) or shown_as(func) is not None:
             return
         if not walker.meet(func):

@@ -11,7 +11,7 @@ import gc
 import os
 import pickle
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 import numpy
@@ -78,9 +78,14 @@ class Array(Kind):
                 return borrowed
         layout = (arrays.class_of(array), array.dtype, array.shape, arrays.order_of(array), bool(array.flags.writeable))
         if array.dtype.hasobject:
-            elements = pickler.cuttings.get(id(array)) or arrays.elements_in_order(array)
+            elements = pickler.elements(array) or arrays.elements_in_order(array)
             return arrays.own_objects, layout, (elements, arrays.state_of(array)), None, None, arrays.set_objects
         return arrays.own, (pickle.PickleBuffer(arrays.bytes_of(array)), *layout), arrays.state_of(array), None, None, arrays.set_state
+
+    def state(self, array: Any, digest: Callable[[Any], bytes]) -> Any:
+        if type(array) is not numpy.ndarray or array.dtype.kind not in "biufc" or array.base is not None or not array.flags.carray:
+            return None
+        return array.dtype, array.shape, array.size and digest(array.data)
 
     def digest(self, array: Any) -> Found:
         flags = f"{array.flags.c_contiguous}{array.flags.f_contiguous}{array.flags.writeable}"

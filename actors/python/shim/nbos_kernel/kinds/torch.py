@@ -7,11 +7,13 @@ A tensor in the middle of a computation keeps its value everywhere; ``torch_hist
 from __future__ import annotations
 
 import pickle
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import numpy
 import torch
 
+from nbos_kernel.compat.torch import without_overrides
 from nbos_kernel.internal.kinds.twins import TWINS, on_host
 from nbos_kernel.kinds import numpy_memory as arrays
 from nbos_kernel.kinds import torch_history as history
@@ -65,6 +67,18 @@ class Tensor(Kind):
             return pickler.ordinary(on_host(tensor, real_class(type(tensor))))
         reduced = pickler.ordinary(tensor)
         return _on_a_gpu(reduced, tensor.device) if tensor.device.type == "cuda" else reduced
+
+    def state(self, tensor: Any, digest: Callable[[Any], bytes]) -> Any:
+        with without_overrides():
+            if not _is_ours(tensor) or _is_spoiled(tensor) or not tensor.is_leaf or not (tensor.is_cuda or tensor.is_cpu):
+                return None
+            storage = tensor.untyped_storage()
+            if tensor.is_cuda:
+                content: Any = TWINS.version(storage)
+            else:
+                content = storage.data_ptr(), HOMES.of(storage), storage.nbytes() and digest(arrays.bytes_for_now(storage))
+            layout = id(tensor.dtype), tensor.storage_offset(), *tensor.shape, *tensor.stride(), tensor.is_conj(), tensor.is_neg()
+            return content, layout, tensor.requires_grad, tensor.grad, tensor._base, _attributes(tensor)
 
     def _reduce(self, pickler: StatePickler, tensor: Any) -> Any:
         storage, offset = None, 0

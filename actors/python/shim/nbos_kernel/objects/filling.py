@@ -46,6 +46,8 @@ class Filling:
     def __init__(self) -> None:
         # Of the load at hand, by the identities of the containers.
         self.filled: dict[int, Filled] = {}
+        # The heaps of the load at hand (``loading``).
+        self.heaps: list[Any] = []
         self._old: dict[bytes, Any] = {}
         self._new: Untouched | None = None
         self._all: weakref.WeakSet[Untouched] = weakref.WeakSet()
@@ -63,7 +65,7 @@ class Filling:
         try:
             yield self._new
         finally:
-            self.filled, self._old, self._new = {}, {}, None
+            self.filled, self.heaps, self._old, self._new = {}, [], {}, None
 
     def touched(self, *, goes_on: bool = False) -> None:
         """Code of the notebook runs or has run. `goes_on`: on a thread or in a task, also while groups are loaded."""

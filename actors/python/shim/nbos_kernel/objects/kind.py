@@ -81,6 +81,10 @@ class Kind:
         """The pickle protocol's reduce value. Functions that it names are called wherever the session is loaded."""
         return pickler.ordinary(x)
 
+    def state(self, x: Any, digest: Callable[[Any], bytes]) -> Any:
+        """A quicker description than its reduce value that changes whenever it does; None if there is none. `digest` is for memory."""
+        raise NotImplementedError
+
     def digest(self, x: Any) -> Found:
         """What the audit compares with the copy in another process. Usually the attributes and the content."""
         raise NotImplementedError
@@ -105,11 +109,11 @@ class Kind:
 class Known:
     """The answers for the instances of one class. None: nothing special is known."""
 
-    __slots__ = ("children", "digest", "is_value", "reach", "reduce", "sharing", "stays", "walk")
+    __slots__ = ("children", "digest", "is_value", "reach", "reduce", "sharing", "state", "stays", "walk")
 
     def __init__(self, cls: type) -> None:
         _load_files(cls)
-        shared, below, stays, travel, digest, reach = (_nearest(cls, question) for question in _QUESTIONS)
+        shared, below, stays, travel, digest, reach, state = (_nearest(cls, question) for question in _QUESTIONS)
         self.sharing = Sharing.OBJECT if shared is None else shared.sharing(cls)
         self.children: Callable[[Any], Iterable[Any]] | None = None if below is None else below.children
         self.walk: Callable[[Walker, Any], None] | None = below.walk if below is not None and _answers(below, "walk") else None
@@ -118,6 +122,7 @@ class Known:
         if travel is not None:
             self.reduce = travel._travel if _answers(travel, "stays") else travel.reduce
         self.reach: Callable[[Search, Any], None] | None = None if reach is None else reach.reach
+        self.state = None if state is None else state.state
         if digest is not None and digest.of_libraries and cls.__module__ == "__main__":
             digest = None
         self.digest: Callable[[Any], Found] | None = None if digest is None else digest.digest
@@ -137,6 +142,7 @@ _QUESTIONS = {
     "reduce": ("reduce", "stays"),
     "digest": ("digest",),
     "reach": ("reach",),
+    "state": ("state",),
 }
 # By question: the kinds of exactly these classes, and those of all that is derived from them.
 _EXACT: dict[str, dict[Type, Kind]] = {name: {} for name in _QUESTIONS}

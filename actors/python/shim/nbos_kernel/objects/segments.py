@@ -1,4 +1,4 @@
-"""A large list, dictionary or array of objects travels in segments, so that a small change sends a small delta.
+"""Without the scanner, a large list, dictionary or array of objects travels in segments, so that a small change sends a small delta.
 
 A *segment* is a run of items with a pickle of its own, which lies beside the group's stream like the memory of an array. Its borders
 follow the items: an insertion changes one segment, and the others keep their chunks. Items that `survey` refuses stay in the stream.
@@ -52,8 +52,6 @@ class Segment:
     ids: array[int] = field(default_factory=lambda: array("Q"))
     # Its levels, if it has no outside objects.
     depth: int | None = None
-    # The lowest and the highest of `ids`.
-    span: tuple[int, int] = (0, 0)
 
 
 @dataclass(eq=False)
@@ -94,6 +92,12 @@ class Stored(bytes):
     """Takes the place of a segment's pickle among the buffers of a payload."""
 
     layout: Layout
+
+    @staticmethod
+    def mark(layout: Layout) -> pickle.PickleBuffer:
+        made = Stored(b"\0")
+        made.layout = layout
+        return pickle.PickleBuffer(made)
 
 
 class Store:
@@ -180,8 +184,6 @@ class Cutting:
         if data is None or found.outside:
             data = survey.dumps(content, found.outside, found.records)
         segment = Segment(count, (), xxh3_128_digest(data), len(data), None, found.ids, None if found.outside else found.depth)
-        same = before is not None and before.ids == found.ids
-        segment.span = before.span if before is not None and same else (min(found.ids, default=0), max(found.ids, default=0))
         if before is not None and before.digest == segment.digest and self._store.has(before.layout):
             segment.layout = before.layout
         keep = segment.layout is None and self._store.may_keep(len(data))
@@ -210,9 +212,7 @@ class Cutting:
             if len(data) < _INLINE:
                 return data, outside
             segment.layout = self._store.chunks.put(data)
-        mark = Stored(b"\0")
-        mark.layout = segment.layout
-        return pickle.PickleBuffer(mark), outside
+        return Stored.mark(segment.layout), outside
 
 
 class Cutter:

@@ -58,17 +58,30 @@ class Singletons:
         named = self._named.get(id(obj))
         if named is not None:
             return named
-        home = getattr(type(obj), "__module__", None)
+        home: Any = getattr(type(obj), "__module__", None)
+        name = self._of_module(home).get(id(obj))
+        return (home, name, type(obj).__qualname__) if name is not None and _is_of_library(home, name) else None
+
+    def of_class(self, cls: type) -> list[int]:
+        """The identities of those that the module of this class holds."""
+        home: Any = getattr(cls, "__module__", None)
+        return [key for key, name in self._of_module(home).items() if _is_of_library(home, name)]
+
+    def of_any_class(self) -> list[int]:
+        """The identities of the others, and of the objects that patches have replaced."""
+        return [*self._named, *ORIGINALS.names, *ORIGINALS.back]
+
+    def _of_module(self, home: Any) -> dict[int, str]:
         if not isinstance(home, str) or home in ("__main__", "builtins") or home in cloudpickle.PICKLE_BY_VALUE_MODULES:
-            return None
-        attributes = self._by_module.get(home)
-        if attributes is None:
-            attributes = self._by_module[home] = _instances(home)
-        name = attributes.get(id(obj))
-        # What the notebook itself put there is no library's.
-        if name is None or ORIGINALS.known(home, name) or (home, name) in REPLACED:
-            return None
-        return home, name, type(obj).__qualname__
+            return {}
+        if home not in self._by_module:
+            self._by_module[home] = _instances(home)
+        return self._by_module[home]
+
+
+def _is_of_library(home: str, name: str) -> bool:
+    """An object that the notebook itself put there is no library's."""
+    return not ORIGINALS.known(home, name) and (home, name) not in REPLACED
 
 
 def _instances(module_name: str) -> dict[int, str]:

@@ -1,6 +1,7 @@
 """``%%gpu``, ``%gpu`` and ``%nbos`` for IPython's help and completion.
 
-The replica reads these lines and takes them out before the cell comes here. So one that Python runs is in a wrong place.
+The replica reads these lines and takes them out before the cell comes here. So one that Python runs is in a wrong place, except
+``%nbos why``.
 """
 
 from __future__ import annotations
@@ -8,6 +9,8 @@ from __future__ import annotations
 from typing import Any
 
 from IPython.core.error import UsageError
+
+from nbos_kernel.objects.rebuild import Context
 
 _MISPLACED = (
     "NB0414: this line cannot ask for GPUs here. Write %%gpu at the top of the cell, above all code; "
@@ -57,15 +60,20 @@ def _for_the_notebook(line: str) -> None:
 
 
 def _nbos(line: str) -> None:
-    """Choose whether replies wait until a cell's change is on other hosts.
+    """Choose whether replies wait until a cell's change is on other hosts, or ask what the last cell has cost.
 
     ::
 
       %nbos durable [now|later]
+      %nbos why
 
     now    a reply means that the change is on a majority of the hosts
     later  the reply comes first; a lost host returns the session to its last safe cell
 
     Without a choice, it shows the current one and the last safe cell.
+
+    why    the time and the bytes that nbos spent on the last cell, by variable
     """
-    raise UsageError("NB0481: write %nbos on a line of its own in a notebook's cell, without indentation")
+    if line.partition("#")[0].strip() != "why":
+        raise UsageError("NB0481: write %nbos on a line of its own in a notebook's cell, without indentation")
+    print(Context.shell.kernel.costs.report())

@@ -81,6 +81,7 @@ class Kernel(TurnKernel):
         self._state = Session(self.shell)
         self._state.ambient.append(CUDA.state.setting())
         self._capture = Capture(self._state)
+        self.costs = self._state.costs
         self._apply = Apply(self._state)
         self._renames = Renames(self._state)
         # Subshells run cells beside the main one. Counting them tells whether the namespace stands still.
@@ -196,7 +197,7 @@ class Kernel(TurnKernel):
         for doubt in OPENED.doubts():
             warn(doubt)
         try:
-            self._capture.planned(has_gpus=bool(self._devices))
+            self._capture.planned()
         except Exception:  # noqa: BLE001 - code that cannot be analysed can still run
             plan.everything = True
         self._bring_tensors(nodes)

@@ -10,6 +10,7 @@ from ipykernel import zmqshell
 from IPython.core.interactiveshell import ExecutionResult
 
 from nbos_kernel.gpu.offload import Failed
+from nbos_kernel.internal.graph import unnamed
 from nbos_kernel.packages.script import ScriptError
 from nbos_kernel.run import boards
 from nbos_kernel.settings.visible import VISIBLE
@@ -38,6 +39,11 @@ class ZMQInteractiveShell(zmqshell.ZMQInteractiveShell):
             self.showtraceback((type(error), error, None))  # no line of the cell has run
             return True
         return await super().run_ast_nodes(nodelist, cell_name, *args, **kwargs)
+
+    def run_code(self, code_obj: Any, *args: Any, **kwargs: Any) -> Any:
+        """Gives IPython's own coroutine, so that the cell's stack has no further frame."""
+        unnamed.note(code_obj)
+        return super().run_code(code_obj, *args, **kwargs)
 
     def transform_cell(self, raw_cell: str) -> Any:
         if "%tensorboard" in raw_cell:

@@ -8,6 +8,7 @@ and the values that autograd holds. Only its address changes.
 from __future__ import annotations
 
 import functools
+import itertools
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from nbos_kernel.gpu.sums import Adder
 
 _SEALED = "NB0910: this call reads a tensor of the GPU before nbos could lend the GPU to it. Call torch.cuda.synchronize() first"
+_VERSIONS = itertools.count()
 
 
 class Twin:
@@ -39,7 +41,7 @@ class Twin:
         # The chunks that were read while a thread may have written to them.
         self.raced: set[int] = set()
         # Each change of the content replaces this object.
-        self.version = object()
+        self.version = next(_VERSIONS)
         # Only the host has the content.
         self.is_away = host is not None and self.size > 0
 
@@ -89,10 +91,10 @@ class Twins:
         owner = twin.storage() if (twin := self._by_device.get(lender)) is not None else None
         return (storage, 0) if owner is None else (owner, offset)
 
-    def version(self, storage: Any) -> object:
-        """An object that is the same for as long as the content of a device's storage is known to be."""
+    def version(self, storage: Any) -> int:
+        """A number that is the same for as long as the content of a device's storage is known to be."""
         twin = self._by_device.get(storage._cdata)
-        return object() if twin is None or self.is_in_use else twin.version
+        return next(_VERSIONS) if twin is None or self.is_in_use else twin.version
 
     def read(self, storage: Any) -> Twin:
         """The twin of a device's storage, with its present content."""
@@ -118,7 +120,7 @@ class Twins:
                 if sums is None or sums != twin.sums[number] or (number in twin.raced and not is_raced)
             ]
             for twin, number, _, _ in changed:
-                twin.sums[number], twin.version = None, object()
+                twin.sums[number], twin.version = None, next(_VERSIONS)
                 twin.content.hashes.pop(number, None)
             self._ring.download([Pair(device, twin.chunks[number]) for twin, number, device, _ in changed])
             for twin, number, _, sums in changed:

@@ -1,0 +1,122 @@
+//! The commands of the shim, as its `internal/objects/scanner.py` sends them.
+
+use std::mem::take;
+use std::ops::Range;
+use std::sync::{LazyLock, Mutex};
+
+use super::encode::{Encoder, NODES};
+use super::fingerprint::Fingerprint;
+use super::memory::{Map, Push};
+use super::numbers::{Numbers, join, split};
+use super::reader::{Reader, integers};
+use super::scan::Scan;
+use super::sys::{Object, Owned};
+use super::{Result, Stop};
+
+/// Nobody waits for this lock: its holder may be waiting for the interpreter's.
+static STATE: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
+
+#[derive(Default)]
+struct State {
+    /// A scan has the numbers while it lasts.
+    numbers: Numbers,
+    scan: Option<Scan>,
+}
+
+pub(super) fn serve(request: Object) -> Result<Owned> {
+    let state = &mut *STATE.try_lock().map_err(|_| Stop::Refused)?;
+    let (command, argument) = (request.list_item(0)?.hold(), request.list_item(1)?);
+    match (command.content()?, &mut state.scan) {
+        (b"begin", None) => {
+            let reader = Reader::new(argument)?;
+            state.scan = Some(Scan::new(take(&mut state.numbers), reader));
+        }
+        (b"end", _) => {
+            if let Some(scan) = state.scan.take() {
+                state.numbers = scan.numbers;
+            }
+        }
+        (b"keep", None) => {
+            let mut blocks = Map::default();
+            integers(argument).try_for_each(|block| blocks.try_push((block as usize, ())))?;
+            state.numbers.keep(&blocks);
+        }
+        (b"adopt", None) => return adopt(&mut state.numbers, argument),
+        (b"fingerprint", None) => {
+            let mut fingerprint = Fingerprint::new(&state.numbers, Reader::new(argument)?)?;
+            fingerprint.counts = index(request.list_item(5)?)? != 0;
+            let (root, explain) = (request.list_item(2)?.hold(), request.list_item(3)?);
+            return Owned::integer(fingerprint.of(root, explain, integers(request.list_item(4)?))? as i64);
+        }
+        (command, Some(scan)) => {
+            scan.reader.reset();
+            return of_scan(scan, command, argument);
+        }
+        _ => return Err(Stop::Refused),
+    }
+    Owned::list([])
+}
+
+/// Twice the number of the node at an address, plus one if the scan at hand has met it. Without that, the node may be long gone.
+pub(super) fn find(address: usize) -> Option<i64> {
+    let state = STATE.try_lock().ok()?;
+    let numbers = state.scan.as_ref().map_or(&state.numbers, |scan| &scan.numbers);
+    let number = numbers.near(address)?;
+    Some(2 * i64::from(number) + i64::from(state.scan.as_ref().is_some_and(|scan| scan.met(address).is_some())))
+}
+
+fn of_scan(scan: &mut Scan, command: &[u8], argument: Object) -> Result<Owned> {
+    match command {
+        b"variable" => {
+            scan.numbers.close();
+            Owned::list([])
+        }
+        b"enter" => {
+            let (range, found) = (scan.enter(argument)?, take(&mut scan.found));
+            Owned::list([
+                list(found.blocks),
+                Owned::list(found.outside.into_iter().map(Ok)),
+                pieces(scan, range),
+                Owned::integer(found.nodes as i64),
+                Owned::integer(found.items as i64),
+            ])
+        }
+        b"met" => list(integers(argument).map(|it| it as usize).filter(|it| scan.met(*it).is_some())),
+        b"sweep" => sweep(scan, index(argument)?),
+        b"block" => Encoder::new(scan)?.block(index(argument)?),
+        b"piece" => Encoder::new(scan)?.piece(index(argument)?),
+        _ => Err(Stop::Refused),
+    }
+}
+
+/// Frees the numbers of a block that the scan has not met. Gives its signature, and its long containers with their pieces.
+fn sweep(scan: &mut Scan, index: usize) -> Result<Owned> {
+    let block = scan.blocks.get(index).ok_or(Stop::Refused)?;
+    for (place, _) in block.nodes.iter().enumerate().filter(|(_, node)| node.is_none()) {
+        scan.numbers.forget(join(index, place));
+    }
+    let long = scan.long.iter().filter(|(number, _)| split(**number as u32).0 == index);
+    let long = long.map(|(number, range)| Owned::list([Owned::integer(*number as i64), pieces(scan, range.clone())]));
+    Owned::list([Owned::integer(block.signature as i64), Owned::list(long)])
+}
+
+/// Takes the nodes from a copy of a loader's memo. Gives their count.
+fn adopt(numbers: &mut Numbers, memo: Object) -> Result<Owned> {
+    let (mut at, mut count) = (0, 0);
+    let nodes = std::iter::from_fn(|| memo.next_pair(&mut at));
+    let nodes = nodes.filter_map(|[place, node]| Some(((place.integer()? as u32).checked_sub(NODES)?, node.address())));
+    numbers.adopt(nodes.inspect(|_| count += 1))?;
+    Owned::integer(count)
+}
+
+fn pieces(scan: &Scan, range: Range<usize>) -> Result<Owned> {
+    Owned::list(range.map(|index| list([index, scan.pieces[index].signature as usize])))
+}
+
+fn list(items: impl IntoIterator<Item = usize>) -> Result<Owned> {
+    Owned::list(items.into_iter().map(|it| Owned::integer(it as i64)))
+}
+
+fn index(it: Object) -> Result<usize> {
+    it.integer().and_then(|it| it.try_into().ok()).ok_or(Stop::Refused)
+}

@@ -1,0 +1,294 @@
+//! Writes a block or a piece as pickles, so that any Python can load it without this library.
+//!
+//! A *unit* is a row of sections: `u8 stage | u32le length | pickle`. One unpickler runs the sections of all units in the order of their
+//! stages, and its memo has the nodes. Stage 0 makes the mutable nodes, empty, and the texts. The next stages make tuples by their rank,
+//! and [`FILL`] fills the mutable nodes. `internal/objects/loading.py` in the shim is the reader.
+
+use std::ops::Range;
+
+use super::memory::{Map, Push, mix};
+use super::numbers::join;
+use super::reader::Sort;
+use super::scan::{Form, RANKS, Scan};
+use super::sys::{Object, Owned};
+use super::{Result, Stop};
+
+/// The places in the memo: a piece's container, `object.__setattr__`, `tuple.__new__`, the repeated texts of a section, and the nodes.
+const CONTAINER: u32 = 0;
+const SET_ATTRIBUTE: u32 = 1;
+const NEW_TUPLE: u32 = 2;
+const TEXTS: u32 = 3;
+pub(super) const NODES: u32 = 1 << 16;
+
+const FILL: u8 = RANKS;
+
+/// Pickle's opcodes, by its names.
+mod op {
+    pub(super) const ADDITEMS: u8 = 0x90;
+    pub(super) const APPENDS: u8 = b'e';
+    pub(super) const BINBYTES: [u8; 2] = [b'C', b'B'];
+    pub(super) const BINFLOAT: u8 = b'G';
+    pub(super) const BINGET: [u8; 2] = [b'h', b'j'];
+    pub(super) const BININT: [u8; 2] = [b'K', b'J'];
+    pub(super) const BININT2: u8 = b'M';
+    pub(super) const BINPERSID: u8 = b'Q';
+    pub(super) const BINPUT: [u8; 2] = [b'q', b'r'];
+    pub(super) const BINUNICODE: [u8; 2] = [0x8c, b'X'];
+    pub(super) const BUILD: u8 = b'b';
+    pub(super) const EMPTY_DICT: u8 = b'}';
+    pub(super) const EMPTY_LIST: u8 = b']';
+    pub(super) const EMPTY_SET: u8 = 0x8f;
+    pub(super) const EMPTY_TUPLE: u8 = b')';
+    pub(super) const FROZENSET: u8 = 0x91;
+    pub(super) const LONG1: u8 = 0x8a;
+    pub(super) const MARK: u8 = b'(';
+    pub(super) const NEWFALSE: u8 = 0x89;
+    pub(super) const NEWOBJ: u8 = 0x81;
+    pub(super) const NEWTRUE: u8 = 0x88;
+    pub(super) const NONE: u8 = b'N';
+    pub(super) const POP: u8 = b'0';
+    pub(super) const REDUCE: u8 = b'R';
+    pub(super) const SETITEMS: u8 = b'u';
+    pub(super) const TUPLE: u8 = b't';
+    pub(super) const TUPLE2: u8 = 0x86;
+    pub(super) const TUPLE3: u8 = 0x87;
+}
+
+/// The encoder signs what it writes. The shim remembers a unit by the scan's signature, so both must agree.
+pub(super) struct Encoder<'a> {
+    scan: &'a mut Scan,
+    sections: [Section; FILL as usize + 1],
+    stage: usize,
+    signature: u64,
+    outside: Owned,
+    values: Owned,
+    /// The persistent ids, by address: outside objects count from 0, and values down from -1.
+    ids: Map<i64>,
+}
+
+#[derive(Default)]
+struct Section {
+    bytes: Bytes,
+    /// By signature, where each text first ends, and its place in the memo once it has come again.
+    texts: Map<(usize, Option<u32>)>,
+    repeated: Vec<(usize, u32)>,
+}
+
+#[derive(Default)]
+struct Bytes(Vec<u8>);
+
+impl<'a> Encoder<'a> {
+    pub(super) fn new(scan: &'a mut Scan) -> Result<Self> {
+        scan.is_closed = true;
+        Ok(Self {
+            scan, sections: std::array::from_fn(|_| Section::default()), stage: FILL.into(), signature: 0, outside: Owned::list([])?,
+            values: Owned::list([])?, ids: Map::default(),
+        })
+    }
+
+    pub(super) fn block(mut self, index: usize) -> Result<Owned> {
+        let mut sum = 0_u64;
+        for place in 0..self.scan.blocks.get(index).ok_or(Stop::Refused)?.nodes.len() {
+            if let Some(node) = &self.scan.blocks[index].nodes[place] {
+                let rank = self.scan.blocks[index].rank(place);
+                self.node(node.get(), join(index, place), rank)?;
+                sum = sum.wrapping_add(mix(self.signature, rank.into()));
+            }
+        }
+        self.signature = sum;
+        let expected = self.scan.blocks[index].signature;
+        self.finish(expected)
+    }
+
+    pub(super) fn piece(mut self, index: usize) -> Result<Owned> {
+        let piece = self.scan.pieces.get(index).ok_or(Stop::Refused)?;
+        let (source, sort, mut at, expected) = (piece.source.get(), piece.sort, piece.start, piece.signature);
+        (0..piece.length).try_for_each(|_| self.scan.next(source, sort, &mut at))?;
+        self.signature = sort.sign(0);
+        self.fill(CONTAINER, sort, 0..self.scan.reader.read.len())?;
+        self.scan.reader.done(0)?;
+        self.finish(expected)
+    }
+
+    fn node(&mut self, it: Object, number: u32, rank: u8) -> Result {
+        let (layout, memo) = (self.scan.reader.layout(it)?, NODES + number);
+        let content;
+        (content, self.signature) = self.scan.read(it, layout, number)?;
+        self.stage = rank.into();
+        match layout.sort {
+            Sort::Tuple if layout.is_derived => {
+                self.out().sized(op::BINGET, NEW_TUPLE)?;
+                self.foreign(it.class(), Form::Outside)?;
+                self.items(&[op::MARK], content.items.clone(), &[op::TUPLE, op::TUPLE2, op::REDUCE])
+            }
+            _ if layout.is_derived => {
+                self.foreign(it.class(), Form::Outside)?;
+                self.out().put(&[op::EMPTY_TUPLE, op::NEWOBJ])
+            }
+            Sort::Tuple => self.items(&[op::MARK], content.items.clone(), &[op::TUPLE]),
+            Sort::Frozenset => self.items(&[op::MARK], content.items.clone(), &[op::FROZENSET]),
+            Sort::List => self.out().put(&[op::EMPTY_LIST]),
+            Sort::Dict => self.out().put(&[op::EMPTY_DICT]),
+            Sort::Set => self.out().put(&[op::EMPTY_SET]),
+            sort => self.out().atom(it, sort),
+        }?;
+        self.out().sized(op::BINPUT, memo)?;
+        self.out().put(&[op::POP])?;
+
+        self.stage = FILL.into();
+        if !layout.sort.is_frozen() {
+            self.fill(memo, layout.sort, content.items.clone())?;
+        }
+        self.fill(memo, Sort::Instance, content.attributes)?;
+        for at in content.slots.step_by(2) {
+            self.out().sized(op::BINGET, SET_ATTRIBUTE)?;
+            self.out().sized(op::BINGET, memo)?;
+            self.items(&[], at..at + 2, &[op::TUPLE3, op::REDUCE, op::POP])?;
+        }
+        self.scan.reader.done(content.items.start)
+    }
+
+    fn fill(&mut self, memo: u32, sort: Sort, items: Range<usize>) -> Result {
+        if items.is_empty() {
+            return Ok(());
+        }
+        self.out().sized(op::BINGET, memo)?;
+        match sort {
+            Sort::List => self.items(&[op::MARK], items, &[op::APPENDS, op::POP]),
+            Sort::Dict => self.items(&[op::MARK], items, &[op::SETITEMS, op::POP]),
+            Sort::Set => self.items(&[op::MARK], items, &[op::ADDITEMS, op::POP]),
+            Sort::Instance => self.items(&[op::EMPTY_DICT, op::MARK], items, &[op::SETITEMS, op::BUILD, op::POP]),
+            _ => Err(Stop::Refused),
+        }
+    }
+
+    #[inline(never)]
+    fn items(&mut self, before: &[u8], items: Range<usize>, after: &[u8]) -> Result {
+        self.out().put(before)?;
+        for at in items {
+            let it = self.scan.reader.read[at];
+            let item = self.scan.item(it)?;
+            self.signature = mix(self.signature, item.signature);
+            match item.form {
+                Form::Atom(sort @ (Sort::Str | Sort::Bytes)) => self.sections[self.stage].text(it, sort, item.signature),
+                Form::Atom(sort) => self.out().atom(it, sort),
+                Form::Node => {
+                    let number = self.scan.numbers.near(it.address()).ok_or(Stop::Refused)?;
+                    self.out().sized(op::BINGET, NODES + number)
+                }
+                Form::Value | Form::Outside => self.foreign(it, item.form),
+            }?;
+        }
+        self.out().put(after)
+    }
+
+    fn foreign(&mut self, it: Object, form: Form) -> Result {
+        if !self.ids.contains_key(&it.address()) {
+            let (list, id) = match form {
+                Form::Value => (&self.values, !(self.values.get().list_len() as i64)),
+                _ => (&self.outside, self.outside.get().list_len() as i64),
+            };
+            list.append(it)?;
+            self.ids.try_push((it.address(), id))?;
+        }
+        let id = self.ids[&it.address()];
+        self.out().integer(id)?;
+        self.out().put(&[op::BINPERSID])
+    }
+
+    fn out(&mut self) -> &mut Bytes {
+        &mut self.sections[self.stage].bytes
+    }
+
+    /// Gives a list of the unit, its outside objects and its values.
+    fn finish(mut self, expected: u64) -> Result<Owned> {
+        if self.signature != expected {
+            return Err(Stop::Refused);
+        }
+        let mut unit = Bytes::default();
+        for (stage, section) in (0..).zip(&mut self.sections) {
+            section.write(stage, &mut unit)?;
+        }
+        Owned::list([Owned::bytes(&unit.0), Ok(self.outside), Ok(self.values)])
+    }
+}
+
+impl Section {
+    /// Equal texts are written once. Their identities play no part, so a loaded copy gives the same bytes.
+    fn text(&mut self, it: Object, sort: Sort, signature: u64) -> Result {
+        let next = TEXTS + self.repeated.len() as u32;
+        match self.texts.get_mut(&(signature as usize)) {
+            Some((_, Some(memo))) => self.bytes.sized(op::BINGET, *memo),
+            Some((end, memo)) if next < NODES => {
+                self.repeated.try_push((*end, *memo.insert(next)))?;
+                self.bytes.sized(op::BINGET, next)
+            }
+            _ => {
+                self.bytes.atom(it, sort)?;
+                self.texts.try_push((signature as usize, (self.bytes.0.len(), None)))
+            }
+        }
+    }
+
+    fn write(&mut self, stage: u8, unit: &mut Bytes) -> Result {
+        if self.bytes.0.is_empty() {
+            return Ok(());
+        }
+        unit.put(&[stage, 0, 0, 0, 0])?;
+        let (start, mut written) = (unit.0.len(), 0);
+        self.repeated.sort_unstable();
+        for &(end, memo) in &self.repeated {
+            unit.put(&self.bytes.0[std::mem::replace(&mut written, end)..end])?;
+            unit.sized(op::BINPUT, memo)?;
+        }
+        unit.put(&self.bytes.0[written..])?;
+        let length = u32::try_from(unit.0.len() - start).map_err(|_| Stop::Refused)?;
+        unit.0[start - 4..start].copy_from_slice(&length.to_le_bytes());
+        Ok(())
+    }
+}
+
+impl Bytes {
+    #[inline(always)]
+    fn put(&mut self, bytes: &[u8]) -> Result {
+        if self.0.capacity() - self.0.len() < bytes.len() {
+            self.0.try_reserve(bytes.len())?;
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Writes the opcode for one byte or the one for four.
+    fn sized(&mut self, [short, long]: [u8; 2], value: u32) -> Result {
+        match value.to_le_bytes() {
+            [low, 0, 0, 0] => self.put(&[short, low]),
+            [a, b, c, d] => self.put(&[long, a, b, c, d]),
+        }
+    }
+
+    fn integer(&mut self, value: i64) -> Result {
+        match i32::try_from(value) {
+            Ok(0x100..0x1_0000) => self.put(&[op::BININT2, value as u8, (value >> 8) as u8]),
+            Ok(value) => self.sized(op::BININT, value as u32),
+            Err(_) => self.put(&[op::LONG1, 8]).and_then(|()| self.put(&value.to_le_bytes())),
+        }
+    }
+
+    fn atom(&mut self, it: Object, sort: Sort) -> Result {
+        match sort {
+            Sort::None => self.put(&[op::NONE]),
+            Sort::Bool => self.put(&[if it.integer() == Some(0) { op::NEWFALSE } else { op::NEWTRUE }]),
+            Sort::Int => self.integer(it.integer().ok_or(Stop::Refused)?),
+            Sort::Float => self.put(&[op::BINFLOAT]).and_then(|()| self.put(&it.float().to_be_bytes())),
+            Sort::Str => self.text(op::BINUNICODE, it.utf8()?.content()?),
+            Sort::Bytes => self.text(op::BINBYTES, it.hold().content()?),
+            Sort::Tuple => self.put(&[op::EMPTY_TUPLE]),
+            _ => Err(Stop::Refused),
+        }
+    }
+
+    fn text(&mut self, opcodes: [u8; 2], bytes: &[u8]) -> Result {
+        self.sized(opcodes, bytes.len() as u32)?;
+        self.put(bytes)
+    }
+}

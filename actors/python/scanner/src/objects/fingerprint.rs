@@ -1,0 +1,94 @@
+//! One signature for a graph of objects of any classes.
+//!
+//! Objects count by the order in which they are met, not by their addresses. So the shim can answer for an object of compiled code with
+//! new objects that describe it.
+
+use super::Result;
+use super::memory::{Addresses, Map, Push, mix};
+use super::numbers::Numbers;
+use super::reader::{Reader, Sort};
+use super::sys::{Object, Owned};
+
+pub(super) struct Fingerprint<'a> {
+    reader: Reader,
+    numbers: &'a Numbers,
+    /// The reference counts of mutable objects are part of the signature.
+    pub counts: bool,
+    signature: u64,
+    met: Vec<Owned>,
+    places: Addresses,
+    /// The places of the objects that only the shim can read, which may be too small for `places`.
+    hidden: Map<u32>,
+    unread: Owned,
+    waiting: Vec<Object>,
+}
+
+impl<'a> Fingerprint<'a> {
+    pub(super) fn new(numbers: &'a Numbers, reader: Reader) -> Result<Self> {
+        Ok(Self {
+            reader, numbers, counts: false, signature: 0, met: Vec::new(), places: Addresses::default(), hidden: Map::default(),
+            unread: Owned::list([])?, waiting: Vec::new(),
+        })
+    }
+
+    /// `explain` takes a list of hidden objects and gives their descriptions. The objects at the addresses `tokens` and the nodes of
+    /// scans count with their identities too: an equal object in their place may belong to another variable.
+    pub(super) fn of(mut self, mut root: Owned, explain: Object, tokens: impl Iterator<Item = i64>) -> Result<u64> {
+        loop {
+            self.waiting.try_push(root.get())?;
+            while let Some(it) = self.waiting.pop() {
+                self.visit(it)?;
+            }
+            let unread = std::mem::replace(&mut self.unread, Owned::list([])?);
+            if unread.get().list_len() == 0 {
+                break;
+            }
+            root = self.reader.call(explain, unread.get())?;
+        }
+        Ok(tokens.fold(self.signature, |all, token| {
+            let address = token as usize;
+            let place = self.hidden.get(&address).copied().or_else(|| self.places.get(address));
+            let place = place.filter(|it| self.met[*it as usize].get().address() == address);
+            mix(all, place.map_or(u64::MAX, u64::from))
+        }))
+    }
+
+    fn visit(&mut self, it: Object) -> Result {
+        let layout = self.reader.layout(it)?;
+        self.reader.items(it, layout.sort)?;
+        let content = self.reader.content(it, layout, 0)?;
+        self.signature = mix(self.signature, content.sign(it.class()));
+        for at in content.all() {
+            let item = self.item(self.reader.read[at])?;
+            self.signature = mix(self.signature, item);
+        }
+        self.reader.done(0)
+    }
+
+    fn item(&mut self, it: Object) -> Result<u64> {
+        let (sort, address) = (self.reader.layout(it)?.sort, it.address());
+        match sort.atom(it) {
+            Some(_) if sort == Sort::Float && it.float().is_nan() && self.reader.is_named(it) => {}
+            Some((signature, _)) => return Ok(signature),
+            None => {}
+        }
+        if sort == Sort::Value || self.reader.is_named(it) {
+            return Ok(Sort::Value.sign(address as u64));
+        }
+        let known = if sort.has_content() { self.places.get(address) } else { self.hidden.get(&address).copied() };
+        if let Some(place) = known {
+            return Ok(Sort::Instance.sign(place.into()));
+        }
+        let place = self.met.len() as u32;
+        self.met.try_push(it.hold())?;
+        if !sort.has_content() {
+            self.hidden.try_push((address, place))?;
+            self.unread.append(it)?;
+            return Ok(Sort::Other.sign(it.class().address() as u64));
+        }
+        self.places.set(address, place)?;
+        self.waiting.try_push(it)?;
+        let count = if self.counts && !sort.is_frozen() { it.references() } else { 0 };
+        Ok(Sort::List.sign(u64::from(count) << 32 | u64::from(self.numbers.near(address).unwrap_or(u32::MAX))))
+    }
+}

@@ -1,0 +1,255 @@
+//! The part of Python's stable ABI that the scanner uses, and the functions that Python calls.
+//!
+//! Two rules make these calls sound. The thread holds the interpreter's lock, because Python calls through `ctypes.PyDLL`. And an
+//! [`Object`] is borrowed: it is used only while an [`Owned`] holds it, or no Python code has run since a holder showed it. Only
+//! [`Object::call`] and the drop of an [`Owned`] can run Python code, because the garbage collector is paused.
+#![allow(unsafe_code)]
+
+use std::ffi::{c_char, c_int, c_void};
+use std::num::NonZeroUsize;
+use std::{ptr, slice};
+
+use super::memory::Push;
+use super::{Result, Stop, calls};
+
+/// The number of the slot `tp_traverse`.
+const TRAVERSE: c_int = 71;
+
+/// A borrowed `PyObject *`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[repr(transparent)]
+pub(super) struct Object(NonZeroUsize);
+
+/// A reference of our own.
+#[repr(transparent)]
+pub(super) struct Owned(Object);
+
+#[repr(C)]
+struct Head {
+    references: isize,
+    class: Object,
+}
+
+type Visit = extern "C" fn(Object, &mut Vec<Object>) -> c_int;
+type Traverse = extern "C" fn(Object, Visit, &mut Vec<Object>) -> c_int;
+
+// The safe ones check the classes of their arguments.
+unsafe extern "C" {
+    safe fn Py_IncRef(it: Object);
+    safe fn Py_DecRef(it: Object);
+    safe fn PyErr_Clear();
+    safe fn PyErr_NoMemory() -> Option<Owned>;
+    safe fn PyGC_Disable() -> c_int;
+    safe fn PyGC_Enable() -> c_int;
+    safe fn PyBool_FromLong(value: std::ffi::c_long) -> Option<Owned>;
+    safe fn PyLong_FromLongLong(value: i64) -> Option<Owned>;
+    safe fn PyLong_AsLongLongAndOverflow(it: Object, overflow: &mut c_int) -> i64;
+    safe fn PyFloat_AsDouble(it: Object) -> f64;
+    safe fn PyObject_Hash(it: Object) -> isize;
+    safe fn PyObject_GenericGetAttr(it: Object, name: Object) -> Option<Owned>;
+    safe fn PyObject_GenericGetDict(it: Object, unused: *mut c_void) -> Option<Owned>;
+    safe fn PyUnicode_GetLength(it: Object) -> isize;
+    safe fn PyBytes_Size(it: Object) -> isize;
+    safe fn PyBytes_AsString(it: Object) -> *const u8;
+    safe fn PyList_New(length: isize) -> Option<Owned>;
+    safe fn PyList_Append(list: Object, item: Object) -> c_int;
+    safe fn PyList_Size(it: Object) -> isize;
+    safe fn PyList_GetItem(it: Object, at: isize) -> Option<Object>;
+    safe fn PyTuple_Size(it: Object) -> isize;
+    safe fn PyTuple_GetItem(it: Object, at: isize) -> Option<Object>;
+    safe fn PySet_Size(it: Object) -> isize;
+    safe fn PyDict_Size(it: Object) -> isize;
+    safe fn PyDict_Next(it: Object, at: &mut isize, key: &mut Object, value: &mut Object) -> c_int;
+    fn PyType_GetSlot(class: Object, slot: c_int) -> Option<Traverse>;
+    fn PyBytes_FromStringAndSize(bytes: *const u8, length: isize) -> Option<Owned>;
+    fn PyUnicode_AsEncodedString(it: Object, encoding: *const c_char, errors: *const c_char) -> Option<Owned>;
+    fn PyObject_CallFunctionObjArgs(function: Object, ...) -> Option<Owned>;
+}
+
+/// Serves a list of a command and its arguments. Gives `False` for [`Stop::Refused`].
+#[cfg_attr(not(test), unsafe(no_mangle))]
+#[cfg_attr(test, expect(dead_code, reason = "a test program has no interpreter to link to"))]
+extern "C" fn nbos_objects(request: Object) -> Option<Owned> {
+    let was_on = PyGC_Disable() != 0;
+    let answer = calls::serve(request);
+    if was_on {
+        PyGC_Enable();
+    }
+    match answer {
+        Ok(answer) => Some(answer),
+        Err(Stop::Raised) => None,
+        Err(Stop::NoMemory) => PyErr_NoMemory(),
+        Err(Stop::Refused) => PyBool_FromLong(0),
+    }
+}
+
+/// As [`calls::find`], or -1.
+#[cfg_attr(not(test), unsafe(no_mangle))]
+#[cfg_attr(test, expect(dead_code, reason = "a test program has no interpreter to link to"))]
+extern "C" fn nbos_objects_find(address: usize) -> i64 {
+    calls::find(address).unwrap_or(-1)
+}
+
+impl Object {
+    pub(super) fn address(self) -> usize {
+        self.0.get()
+    }
+
+    fn head(self) -> Head {
+        // SAFETY: the object lives, and the stable ABI fixes its first two fields.
+        unsafe { ptr::with_exposed_provenance::<Head>(self.address()).read() }
+    }
+
+    pub(super) fn class(self) -> Self {
+        self.head().class
+    }
+
+    /// Later versions of Python keep flags in the upper half of the field.
+    pub(super) fn references(self) -> u32 {
+        self.head().references as u32
+    }
+
+    pub(super) fn hold(self) -> Owned {
+        Py_IncRef(self);
+        Owned(self)
+    }
+
+    pub(super) fn call(self, argument: Self) -> Result<Owned> {
+        // SAFETY: a null pointer ends the arguments.
+        unsafe { PyObject_CallFunctionObjArgs(self, argument.address(), 0_usize) }.ok_or(Stop::Raised)
+    }
+
+    /// The value of an `int`, if it fits.
+    pub(super) fn integer(self) -> Option<i64> {
+        let mut overflow = 0;
+        let value = PyLong_AsLongLongAndOverflow(self, &mut overflow);
+        (overflow == 0).then_some(value)
+    }
+
+    pub(super) fn float(self) -> f64 {
+        PyFloat_AsDouble(self)
+    }
+
+    /// The hash of an exact `str` or `bytes`, which the object remembers.
+    pub(super) fn hash(self) -> u64 {
+        PyObject_Hash(self) as u64
+    }
+
+    pub(super) fn text_len(self) -> usize {
+        PyUnicode_GetLength(self) as usize
+    }
+
+    pub(super) fn bytes_len(self) -> usize {
+        PyBytes_Size(self) as usize
+    }
+
+    pub(super) fn list_len(self) -> usize {
+        PyList_Size(self) as usize
+    }
+
+    pub(super) fn tuple_len(self) -> usize {
+        PyTuple_Size(self) as usize
+    }
+
+    pub(super) fn set_len(self) -> usize {
+        PySet_Size(self) as usize
+    }
+
+    pub(super) fn dict_len(self) -> usize {
+        PyDict_Size(self) as usize
+    }
+
+    /// A `str` as pickle writes it. The copy is ours: a `str` would keep one that it made itself.
+    pub(super) fn utf8(self) -> Result<Owned> {
+        // SAFETY: a null pointer means UTF-8, and the other name ends with a zero.
+        unsafe { PyUnicode_AsEncodedString(self, ptr::null(), c"surrogatepass".as_ptr()) }.ok_or(Stop::Raised)
+    }
+
+    pub(super) fn list_item(self, at: usize) -> Result<Self> {
+        PyList_GetItem(self, at as isize).ok_or_else(refused)
+    }
+
+    pub(super) fn tuple_item(self, at: usize) -> Result<Self> {
+        PyTuple_GetItem(self, at as isize).ok_or_else(refused)
+    }
+
+    /// The next key and value of a dictionary. A position of before a change is safe, too.
+    pub(super) fn next_pair(self, at: &mut isize) -> Option<[Self; 2]> {
+        let (mut key, mut value) = (self, self);
+        (PyDict_Next(self, at, &mut key, &mut value) != 0).then_some([key, value])
+    }
+
+    /// Appends the objects that the garbage collector sees in a container.
+    pub(super) fn referents(self, into: &mut Vec<Self>) -> Result {
+        extern "C" fn visit(it: Object, into: &mut Vec<Object>) -> c_int {
+            c_int::from(into.try_push(it).is_err())
+        }
+        // SAFETY: this slot has that signature.
+        let traverse = unsafe { PyType_GetSlot(self.class(), TRAVERSE) }.ok_or_else(refused)?;
+        (traverse(self, visit, into) == 0).then_some(()).ok_or(Stop::NoMemory)
+    }
+
+    /// The `__dict__` of an instance, which holds it.
+    pub(super) fn attributes(self) -> Result<Self> {
+        PyObject_GenericGetDict(self, ptr::null_mut()).ok_or(Stop::Raised)?.lent()
+    }
+
+    /// The value of one of an instance's `__slots__`, if it is set.
+    pub(super) fn slot(self, name: Self) -> Result<Option<Self>> {
+        let value = PyObject_GenericGetAttr(self, name);
+        if value.is_none() {
+            PyErr_Clear();
+        }
+        value.map(Owned::lent).transpose()
+    }
+}
+
+impl Owned {
+    pub(super) fn integer(value: i64) -> Result<Self> {
+        PyLong_FromLongLong(value).ok_or(Stop::Raised)
+    }
+
+    pub(super) fn bytes(bytes: &[u8]) -> Result<Self> {
+        // SAFETY: Python copies the slice.
+        unsafe { PyBytes_FromStringAndSize(bytes.as_ptr(), bytes.len() as isize) }.ok_or(Stop::Raised)
+    }
+
+    pub(super) fn list(items: impl IntoIterator<Item = Result<Self>>) -> Result<Self> {
+        let list = PyList_New(0).ok_or(Stop::Raised)?;
+        items.into_iter().try_for_each(|item| list.append(item?.0))?;
+        Ok(list)
+    }
+
+    pub(super) fn append(&self, item: Object) -> Result {
+        (PyList_Append(self.0, item) == 0).then_some(()).ok_or(Stop::Raised)
+    }
+
+    pub(super) fn get(&self) -> Object {
+        self.0
+    }
+
+    /// The content of a `bytes`.
+    pub(super) fn content(&self) -> Result<&[u8]> {
+        let length = usize::try_from(PyBytes_Size(self.0)).map_err(|_| Stop::Raised)?;
+        // SAFETY: it is a `bytes` of this length, which cannot change and lives as long as `self`.
+        Ok(unsafe { slice::from_raw_parts(PyBytes_AsString(self.0), length) })
+    }
+
+    /// Gives up our reference, where there is another one.
+    fn lent(self) -> Result<Object> {
+        (self.0.references() > 1).then_some(self.0).ok_or(Stop::Refused)
+    }
+}
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        Py_DecRef(self.0);
+    }
+}
+
+/// A container has shrunk, or compiled code has not filled it yet.
+#[cold]
+fn refused() -> Stop {
+    PyErr_Clear();
+    Stop::Refused
+}

@@ -1,0 +1,92 @@
+"""The *seal* of a group: the scanner's fingerprint of all its objects. While it holds, the group needs no walk and no pickle.
+
+The scanner reads containers and instances of Python classes by itself. Any other object is described by its kind's `state`, or else by its
+reduce value, and the scanner goes on with that. Large memory counts by `Chunks.digest`.
+"""
+
+from __future__ import annotations
+
+import pickle
+from typing import Any
+
+from nbos_kernel.graph.groups import Group, is_class, scan_cost, segments_cost
+from nbos_kernel.graph.pickler import StatePickler
+from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.kinds.twins import TWINS
+from nbos_kernel.internal.objects import layouts, scanner
+from nbos_kernel.internal.objects.heap import rules
+from nbos_kernel.objects.classify import ATOMS
+from nbos_kernel.objects.kind import known
+from nbos_kernel.objects.pins import Pin, PinKind
+from nbos_kernel.wire.chunks import Interrupted
+from nbos_kernel.wire.streams import Sink
+
+# A group gets a seal if Python takes so many seconds for its objects.
+_WORTH = 0.002
+# Seconds for a mutable object, and for a storage of a GPU with its tensors and their module.
+_PER_OBJECT, _PER_TWIN = 4e-6, 2e-4
+# Descriptions may make new objects that need descriptions, without an end.
+_ROUNDS = 200
+
+
+def is_worth(group: Group) -> bool:
+    facts = group.facts
+    if not scanner.IS_LOADED or any(map(is_class, group.members)) or any(pin.kind != "autograd" for pin in group.pins):
+        return False
+    spared = _PER_OBJECT * len(facts.tokens) + _PER_TWIN * TWINS.count(facts.addresses) + segments_cost(facts)
+    return spared >= _WORTH + scan_cost(facts)
+
+
+def of(session: Session, group: Group, nans: frozenset[int]) -> int | None:
+    """None if the scanner cannot tell."""
+    codec, facts = session.codec, group.facts
+    how = rules(layouts.to_compare, codec.singletons, [*codec.by_name, *nans], codec.check or (lambda: None))
+    # Only its reference count shows that an object is still private to a segment.
+    counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
+    try:
+        values = session.values(group)
+        roots = values, [id(values[name]) for name in group.names]
+        return int(scanner.call(b"fingerprint", how, roots, _Describer(session, group), facts.tokens, counts))
+    except Interrupted:
+        raise
+    except (Exception, scanner.Refused):  # noqa: BLE001 - the look that follows deals with errors of libraries
+        return None
+
+
+class _Describer(StatePickler):
+    """Asks for reduce values, and writes nothing."""
+
+    def __init__(self, session: Session, group: Group) -> None:
+        super().__init__(Sink(), session.namespace, session.codec.singletons, group.facts)
+        self._session, self._rounds = session, 0
+
+    def __call__(self, hidden: list[Any]) -> list[Any]:
+        self._rounds += 1
+        if self._rounds > _ROUNDS:
+            raise scanner.Refused
+        return list(map(self._describe, hidden))
+
+    def _describe(self, obj: Any) -> Any:
+        cls: Any = type(obj)
+        if self._session.codec.check is not None:
+            self._session.codec.check()
+        if cls is pickle.PickleBuffer or cls is bytearray:
+            return self._session.chunks.digest(pickle.PickleBuffer(obj).raw())
+        kind = known(cls)
+        if kind.state is not None and (state := kind.state(obj, self._session.chunks.digest)) is not None:
+            return state
+        if cls in ATOMS and kind.reduce is None:
+            return pickle.dumps(obj, 5)
+        reduced = self.reducer_override(obj)
+        if type(reduced) is not tuple:
+            return id(obj)  # it travels by its name
+        return *reduced[:3], *(it if it is None else list(it) for it in reduced[3:5])
+
+    def pinned(self, obj: Any, why: str, kind: PinKind = "object") -> Pin:
+        """Only a look may make a pin, or give it the name of a variable."""
+        if kind != "autograd":
+            raise scanner.Refused
+        return Pin(str(id(obj)), "", "", why, kind=kind)
+
+    def received(self, pin: Pin) -> Pin:
+        return pin

@@ -1,0 +1,60 @@
+"""The variables that a cell can change without naming them: through code in a text, or a callback that a library holds."""
+
+from __future__ import annotations
+
+import functools
+import re
+import sys
+import weakref
+from collections.abc import Iterable, Iterator
+from types import CodeType, FunctionType
+from typing import Any
+
+from nbos_kernel.graph.groups import Groups
+from nbos_kernel.objects.bytecode import code_names
+
+# Code that changes an object has a call, an index, an attribute or an augmented assignment.
+_CHANGES = re.compile(r"\w[(\[]|\w\.[^\W\d]|[-+*/|&^@%]=")
+_NAME = re.compile(r"[^\W\d]\w*")
+# A longer text is data.
+_LONGEST = 10_000
+# By identity, the code of functions that no variable has led to, and of the statement that made them. It lives while a function has it.
+_DEFINED: dict[int, tuple[weakref.ref[CodeType], weakref.ref[CodeType]]] = {}
+
+
+def note(statement: CodeType) -> None:
+    for code in statement.co_consts:
+        if type(code) is CodeType:
+            _DEFINED[id(code)] = weakref.ref(code, functools.partial(_DEFINED.pop, id(code))), weakref.ref(statement)
+
+
+def in_texts(values: Iterable[Any]) -> Iterator[str]:
+    """The names in those texts that may be code, also among the constants of code objects."""
+    for it in values:
+        if type(it) is CodeType:
+            yield from in_texts(it.co_consts)
+        elif type(it) is str and len(it) < _LONGEST and _CHANGES.search(it):
+            yield from _NAME.findall(it)
+
+
+def in_callbacks(groups: Groups, namespace: dict[str, Any]) -> set[str]:
+    """The names that functions of the notebook lead to, if something else than its variables holds them."""
+    names = set[str]()
+    for group in [it for it in groups.by_key.values() if it.facts.codes]:
+        for code in group.facts.codes:
+            _DEFINED.pop(id(code), None)
+        is_function = len(group.members) == 1 and type(namespace.get(group.key)) is FunctionType
+        if is_function and _holders(namespace, group.key) > _ALONE:
+            names.add(group.key)
+    for function, statement in list(_DEFINED.values()):
+        # A traceback keeps its statement alive, and with it the code.
+        if (held := function()) is not None and statement() is None:
+            code_names(held, names)
+    return names
+
+
+def _holders(namespace: dict[str, Any], name: str) -> int:
+    return sys.getrefcount(namespace.get(name))
+
+
+_ALONE = _holders({"it": object()}, "it")

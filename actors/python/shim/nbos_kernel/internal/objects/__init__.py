@@ -1,0 +1,1 @@
+"""The newer modules of ``objects/``."""

@@ -1,0 +1,196 @@
+"""The *heap* of a group: its many plain objects, which the scanner reads and writes in place of the walk and the pickler.
+
+The walk hands over *entries*. The scan follows them up to *outside* objects, which it hands back. The heap travels in *units*, each a chunk
+that is known by its signature. Its outside objects are loaded before it, so none of them may lead back into it.
+"""
+
+from __future__ import annotations
+
+import io
+import pickle
+import weakref
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from types import FunctionType
+from typing import Any, NamedTuple
+
+from nbos_kernel.internal.objects import layouts, loading, scanner
+from nbos_kernel.internal.objects.scanner import Refused
+from nbos_kernel.objects.classify import is_a, is_notebook_class
+from nbos_kernel.objects.segments import Store, Stored
+from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.wire.chunks import Layout
+
+# A smaller unit stays in the group's stream (bytes).
+_INLINE = 8 << 10
+
+
+class Found(NamedTuple):
+    """All that some entries lead to. Nodes and items that the scan has met before do not count."""
+
+    blocks: list[int]
+    outside: list[Any]
+    # The index and the signature of each piece of the entries themselves.
+    pieces: list[list[int]]
+    nodes: int
+    items: int
+
+
+@dataclass(eq=False)
+class Unit:
+    content: bytes | Layout
+    # The signature has the identities of both. Values cannot change, and are kept so that no other value gets their identity.
+    outside: list[int]
+    values: list[Any]
+
+
+class Call(NamedTuple):
+    """The pickler writes this as its reduce value."""
+
+    function: Callable[..., Any]
+    arguments: tuple[Any, ...]
+
+
+# By signature. Groups keep their units alive.
+_UNITS: weakref.WeakValueDictionary[int, Unit] = weakref.WeakValueDictionary()
+
+
+def rules(layout_of: Callable[[Any], layouts.Layout], singletons: Singletons, named: Iterable[int], check: Callable[[], None]) -> list[Any]:
+    """The argument of `Reader::new` in the scanner."""
+    return [lambda cls: layout_of(cls).for_scanner(singletons.of_class(cls)), lambda _: check(), [*named, *singletons.of_any_class()]]
+
+
+class Scan:
+    """The scan of one walk. It begins with the first entry, and holds its objects until `end`."""
+
+    def __init__(self, store: Store, singletons: Singletons, named: Callable[[], Iterable[int]]) -> None:
+        self._store, self._singletons, self._named = store, singletons, named
+        self.has_begun = False
+        self._member = ""
+        self._failure: BaseException | None = None
+        self.outside: dict[int, Any] = {}
+        # The large arrays of objects, by their identities.
+        self.arrays: dict[int, tuple[Any, Found]] = {}
+
+    def enter(self, member: str, entries: list[Any]) -> Found:
+        if not self.has_begun:
+            # Other threads would run during a check, and could change a container that is half read.
+            check = (lambda: None) if self._store.chunks.copies else self._store.check
+            self._call(b"begin", rules(layouts.to_copy, self._singletons, self._named(), check))
+            self.has_begun = True
+        if member != self._member:
+            self._member = member
+            self._call(b"variable", None)
+        found = Found(*self._call(b"enter", entries))
+        self.outside.update(zip(map(id, found.outside), found.outside))
+        return found
+
+    def enter_array(self, member: str, array: Any, elements: Callable[[], list[Any]]) -> Found:
+        if id(array) not in self.arrays:
+            self.arrays[id(array)] = array, self.enter(member, elements())
+        return self.arrays[id(array)][1]
+
+    def met(self, addresses: list[int]) -> list[int]:
+        return self._call(b"met", addresses) if self.has_begun else []
+
+    def end(self) -> None:
+        if self.has_begun:
+            scanner.call(b"end")
+        self.outside, self.arrays, self._failure = {}, {}, None
+
+    def sweep(self, block: int) -> Any:
+        return self._call(b"sweep", block)
+
+    def unit(self, command: bytes, index: int, signature: int) -> Unit:
+        """Encodes and sends a block or a piece, unless other hosts have it."""
+        unit = _UNITS.get(signature)
+        if unit is None or not (isinstance(unit.content, bytes) or self._store.has(unit.content)):
+            data, outside, values = self._call(command, index)
+            if values:
+                data += _section_of(values)
+            unit = _UNITS[signature] = Unit(data if len(data) < _INLINE else self._store.chunks.put(data), list(map(id, outside)), values)
+        return unit
+
+    def _call(self, command: bytes, argument: Any) -> Any:
+        """A scan that has failed is incomplete, so it fails for all that follows."""
+        if self._failure is not None:
+            raise self._failure
+        try:
+            return scanner.call(command, argument)
+        except BaseException as error:
+            self._failure = error
+            raise
+
+
+class Heap:
+    """One group's part of a scan, for its pickler."""
+
+    def __init__(self, scan: Scan, tokens: Iterable[int], entries: set[int]) -> None:
+        self._scan, self._entries = scan, entries
+        self._blocks = {~token for token in tokens if token < 0}
+        self.units: list[Unit] = []
+        blocks, units = sorted(self._blocks), []
+        for block in blocks:
+            signature, containers = scan.sweep(block)
+            units.append(self._unit(b"block", block, signature, None))
+            units += [self._unit(b"piece", index, sign, number) for number, pieces in sorted(containers) for index, sign in pieces]
+        self.call = Call(loading.Loaded, (blocks, units))
+        self._has_outside = any(not is_a(it, type, float, str, bytes) for _, outside, _ in units for it in outside)
+        # All is sent before the pickler begins, which would take an interrupt for the failure of an array.
+        self._arrays = {
+            key: Call(loading.items, (self.call, [self._unit(b"piece", index, sign, None) for index, sign in found.pieces]))
+            for key, (_, found) in scan.arrays.items()
+            if key in entries
+        }
+        self.is_written = False
+        self._used: dict[int, Call] = {}
+
+    def reference(self, obj: Any) -> Call | None:
+        """For a node of this heap."""
+        number = scanner.met(id(obj))
+        if number is None or number // scanner.BLOCK not in self._blocks or (not self.is_written and _is_constant(obj)):
+            return None
+        return self._use(id(obj), Call(loading.node, (self.call, number)))
+
+    def elements(self, array: Any) -> Call | None:
+        return self._use(id(array), self._arrays[id(array)]) if id(array) in self._arrays else None
+
+    def check_use(self) -> None:
+        """The walk also meets objects that pickles leave out. Their outside objects may not load."""
+        if not self._used or (self._has_outside and not self._entries.issubset(self._used)):
+            raise Refused
+
+    def _use(self, key: int, call: Call) -> Call:
+        if not self.is_written:
+            raise Refused
+        return self._used.setdefault(key, call)
+
+    def _unit(self, command: bytes, index: int, signature: int, container: int | None) -> loading.Unit:
+        unit = self._scan.unit(command, index, signature)
+        self.units.append(unit)
+        data = unit.content if isinstance(unit.content, bytes) else Stored.mark(unit.content)
+        return data, list(map(self._scan.outside.__getitem__, unit.outside)), container
+
+
+def _is_constant(obj: Any) -> bool:
+    """Code and classes share such objects with the data. A copy does no harm: a node inside it is found in its turn."""
+    return type(obj) is tuple or type(obj) is frozenset
+
+
+class _ValuePickler(pickle.Pickler):
+    def reducer_override(self, obj: Any) -> Any:
+        """A value may hold an object of the notebook, as a date does its time zone."""
+        if is_notebook_class(obj) if is_a(obj, type) else (obj if type(obj) is FunctionType else type(obj)).__module__ == "__main__":
+            raise Refused
+        return NotImplemented
+
+
+def _section_of(values: list[Any]) -> bytes:
+    file = io.BytesIO()
+    try:
+        _ValuePickler(file, 5).dump(values[::-1])
+    except MemoryError:
+        raise
+    except Exception as error:
+        raise Refused from error
+    return loading.SECTION.pack(loading.VALUES, file.tell()) + file.getvalue()

@@ -1,0 +1,109 @@
+"""Tells the scanner how the instances of a class are laid out. Their sizes show whether compiled code keeps anything in them."""
+
+from __future__ import annotations
+
+import abc
+import collections
+import copyreg
+import enum
+import functools
+import struct
+from types import GetSetDescriptorType, MemberDescriptorType
+from typing import Any, NamedTuple
+
+from nbos_kernel.objects.classify import defines, is_notebook_class
+from nbos_kernel.objects.digests import Named
+from nbos_kernel.objects.kind import Sharing, known
+from nbos_kernel.objects.survey import is_value
+
+# As in `reader.rs`.
+Sort = enum.IntEnum("Sort", "OTHER VALUE NONE BOOL INT FLOAT STR BYTES INSTANCE LIST DICT SET TUPLE FROZENSET ORDERED", start=0)
+
+_BUILTINS = (type(None), bool, int, float, str, bytes, object, list, dict, set, tuple, frozenset, collections.OrderedDict)
+_SORTS: dict[type, Sort] = {**dict(zip(_BUILTINS, list(Sort)[2:])), collections.defaultdict: Sort.DICT}
+# A class with one of these has a say in how its instances are pickled, loaded or freed.
+_HOOKS = frozenset("__reduce__ __reduce_ex__ __getstate__ __setstate__ __getattr__ __getattribute__ __del__ __class__".split())
+_MAKERS = frozenset("__new__ __getnewargs__ __getnewargs_ex__".split())
+_POINTER = struct.calcsize("P")
+# Flags of a class: the dictionary lies in front of the instance, and the garbage collector knows the instance.
+_MANAGED_DICT, _HAVE_GC = 1 << 4, 1 << 14
+
+
+class Layout(NamedTuple):
+    sort: Sort
+    is_derived: bool = False
+    has_own_hash: bool = False
+    has_attributes: bool = False
+    slots: tuple[str, ...] = ()
+
+    def for_scanner(self, singletons: list[int]) -> tuple[Any, ...]:
+        return *self[:4], ["__dict__", dict, *self.slots], singletons
+
+
+_OTHER = Layout(Sort.OTHER)
+
+
+def to_compare(cls: Any) -> Layout:
+    """For a fingerprint. The scanner reads an object if all its state is in Python's own containers and attributes."""
+    if cls in _BUILTINS and cls is not object:
+        return Layout(_SORTS[cls])
+    if issubclass(cls, type):
+        return Layout(Sort.VALUE)
+    kind = known(cls)
+    # An object with a `__del__` may keep its state in compiled code, behind a number.
+    if kind.children or kind.stays or kind.sharing is not Sharing.OBJECT or defines(cls, "__del__") or not cls.__flags__ & _HAVE_GC:
+        return _OTHER
+    base, slots = cls, dict[str, Any]()
+    while base not in _SORTS:
+        own = _slots(base) if "__slots__" in vars(base) else {}
+        if _hidden_bytes(base) - _hidden_bytes(base.__base__) != _POINTER * len(own) or not slots.keys().isdisjoint(own):
+            return _OTHER
+        base, slots = base.__base__, slots | own
+    slots |= _slots(base)
+    if _SORTS[base] < Sort.INSTANCE or cls.__itemsize__ != base.__itemsize__ or any(_nearest(cls, it) is not slots[it] for it in slots):
+        return _OTHER
+    has_own_hash = all(_nearest(cls, "__hash__") is not it for it in (None, base.__hash__))
+    return Layout(_SORTS[base], True, has_own_hash, cls.__dictoffset__ != 0, tuple(slots))
+
+
+def to_copy(cls: Any) -> Layout:
+    """For a scan. The scanner writes an object if, moreover, a loader can make it without code of its class."""
+    if is_value(cls) or _is_value_of_a_library(cls):
+        return Layout(_SORTS.get(cls, Sort.VALUE))
+    layout = to_compare(cls)
+    if not layout.is_derived or cls is collections.defaultdict or cls is collections.Counter:
+        return _OTHER if layout.sort in (Sort.VALUE, Sort.ORDERED) else layout
+    defined = {name for base in cls.__mro__ if base not in _SORTS for name in vars(base)}
+    if known(cls).reduce or cls in copyreg.dispatch_table or type(cls) not in (type, abc.ABCMeta) or not defined.isdisjoint(_HOOKS):
+        return _OTHER
+    if layout.sort is Sort.TUPLE:
+        return _OTHER if layout.has_attributes else layout
+    is_usual = not layout.has_attributes or type(_nearest(cls, "__dict__")) is GetSetDescriptorType
+    return layout if layout.sort is Sort.INSTANCE and is_usual and defined.isdisjoint(_MAKERS) else _OTHER
+
+
+@functools.lru_cache(maxsize=4096)
+def likely_sort(cls: type) -> Sort:
+    """As `to_copy` said once. The class may have changed since."""
+    return Sort.VALUE if issubclass(cls, type) else to_copy(cls).sort
+
+
+def _is_value_of_a_library(cls: Any) -> bool:
+    """As a path or a timestamp. A `Named` object is a value only to the audit."""
+    kind = known(cls)
+    if not kind.is_value or kind.reduce or kind.children or getattr(kind.digest, "__func__", None) is Named.digest:
+        return False
+    return _nearest(cls, "__hash__") is not None and not is_notebook_class(cls)
+
+
+def _slots(cls: type) -> dict[str, Any]:
+    return {name: it for name, it in vars(cls).items() if type(it) is MemberDescriptorType and it.__objclass__ is cls}
+
+
+def _hidden_bytes(cls: type) -> int:
+    has_dict = cls.__dictoffset__ != 0 and not cls.__flags__ & _MANAGED_DICT
+    return cls.__basicsize__ - _POINTER * (has_dict + (cls.__weakrefoffset__ > 0))
+
+
+def _nearest(cls: type, name: str) -> Any:
+    return next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), None)

@@ -1,0 +1,39 @@
+"""Calls the native scanner of objects. Its ``objects/calls.rs`` has the commands."""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Callable
+from typing import Any
+
+from nbos_kernel.internal.wire.native import LIBRARY
+
+# `BLOCK` in `numbers.rs`.
+BLOCK = 8192
+IS_LOADED = LIBRARY is not None
+
+if LIBRARY is not None:
+    _serve = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object)(("nbos_objects", LIBRARY))
+    _find: Callable[[int], int] = ctypes.PYFUNCTYPE(ctypes.c_int64, ctypes.c_size_t)(("nbos_objects_find", LIBRARY))
+
+
+class Refused(BaseException):
+    """These objects need the plain Python path. This is no `Exception`, which the code around a library's hooks would turn into a pin."""
+
+
+def call(command: bytes, argument: Any = None, *more: Any) -> Any:
+    answer = _serve([command, argument, *more])
+    if answer is False:
+        raise Refused
+    return answer
+
+
+def met(address: int) -> int | None:
+    """The number of an object that the scan at hand has met."""
+    found = _find(address)
+    return found >> 1 if found > 0 and found & 1 else None
+
+
+def token_at(address: int) -> int:
+    """The token of the block that has or had a node at this address, or 0. Tokens of blocks are negative, unlike those of objects."""
+    return ~((_find(address) >> 1) // BLOCK) if IS_LOADED else 0
