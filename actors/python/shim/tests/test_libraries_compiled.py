@@ -121,3 +121,27 @@ def test_a_write_into_the_memory_of_a_decision_tree_moves() -> None:
         session.run("import numpy as np, sklearn.tree; X = np.random.rand(5000, 2)")
         session.run("tree = sklearn.tree.DecisionTreeRegressor().fit(X, X[:, 0])", "tree.tree_.value[:] += 1")
         assert stays_the_same(session, "np.allclose(tree.predict(X), X[:, 0] + 1), tree.tree_.node_count > 9000") == ["(True, True)"]
+
+
+FIGURE = """
+import matplotlib.pyplot as plt, numpy as np
+def draw():
+    figure, (left, right) = plt.subplots(2)
+    left.plot([1, 2], "o--", label="$x$"), left.scatter([1], [2]), left.hist([1, 2]), left.legend()
+    figure.colorbar(right.imshow(np.eye(2)))
+    figure.canvas.draw(), plt.close(figure)
+    return figure
+first = draw()
+line = first.axes[0].lines[0]
+"""
+
+
+def test_a_new_figure_is_sent_without_the_earlier_ones() -> None:
+    needs("matplotlib")
+    with moving() as session:
+        session.run(FIGURE)
+        assert ["second"] in [group["names"] for group in session.attempt("second = draw()").delta["groups"]]
+        session.move()
+        is_same = "first.savefig('1.raw'), second.savefig('2.raw'); open('1.raw', 'rb').read() == open('2.raw', 'rb').read()"
+        assert session.run(is_same) == "True"
+        assert session.run("line.set_color('red')", is_same) == "False"

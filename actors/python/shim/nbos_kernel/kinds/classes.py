@@ -234,6 +234,10 @@ def slot_of(cls: Any, name: str) -> Any:
 class EnumMember(Kind):
     types = (enum.Enum,)
 
+    def sharing(self, cls: type) -> Sharing:
+        """A library's member travels by name, so it joins no variables."""
+        return Sharing.OBJECT if is_notebook_class(cls) else Sharing.NOTHING
+
     def reduce(self, pickler: StatePickler, member: Any) -> Any:
         cls = type(member)
         if not is_notebook_class(cls):

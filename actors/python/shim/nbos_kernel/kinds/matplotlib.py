@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import functools
+import gc
 import itertools
 import sys
 import types
+import weakref
 from typing import TYPE_CHECKING, Any
 
+import matplotlib
+
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, full_name
 from nbos_kernel.objects.rebuild import bare
@@ -15,6 +20,7 @@ from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
+    from nbos_kernel.graph.walk import Walker
 
 _WINDOWS = ("matplotlib.backend", "matplotlib._pylab_helpers", "matplotlib_inline", "ipympl")
 # Of a canvas: kept by the backend while it draws.
@@ -25,6 +31,27 @@ _CONNECTED = ("toolbar", "toolmanager", "key_press_handler_id", "button_press_ha
 _NOTED = ("stale", "invalid", "cached", "mouseover", "remove_method", "layout", "renderer", "tight")
 _CACHED = frozenset({"_x", "_y", "_xy", "_subslice", "_transformed_path", "_path", "_dpi", "_original_dpi", "number", "_us_lw"})
 _OF_TRANSFORMS = frozenset({"_invalid", "_inverted", "_parents", "_shorthand_name"})
+_PARTS = "artist.Artist markers.MarkerStyle path.Path transforms.TransformNode ticker.ScalarFormatter colors.Colormap".split()
+_HOLDERS = "markers markers.MarkerStyle path.Path transforms.IdentityTransform _cm _cm_listed".split()
+
+
+class Part(Kind):
+    """All figures refer to the same constants of matplotlib. If these joined them, each new figure would send all earlier ones again."""
+
+    types = tuple(f"matplotlib.{name}" for name in _PARTS)
+
+    def walk(self, walker: Walker, part: Any) -> None:
+        constants = _constants(weakref.ref(walker))
+        walker.meet(own := vars(part))
+        below = *own.values(), *gc.get_referents(part)
+        walker.push(*[it for it in below if type(it) not in ATOMS and id(it) not in constants and it is not type(part)])
+
+
+class Renderer(Kind):
+    types = ("matplotlib.backends.backend_agg.RendererAgg",)
+
+    def children(self, renderer: Any) -> Any:
+        return (renderer._renderer,)
 
 
 class Artist(Kind):
@@ -140,6 +167,17 @@ class Transform(Kind):
         own = type(transform).__name__ in ("Affine2D", "Bbox", "LockableBbox")
         skipped = _OF_TRANSFORMS if own else _OF_TRANSFORMS | {"_mtx", "_matrix", "_points", "_affine"}
         return full_name(type(transform)), attributes(transform, skipped)
+
+
+@functools.lru_cache(maxsize=1)
+def _constants(_walk: object) -> dict[int, Any]:
+    """Each walk asks anew, because a style replaces the parameters, and unit shapes are made on demand."""
+    found = list(dict.values(matplotlib.rcParams))
+    for module, _, name in (it.partition(".") for it in _HOLDERS):
+        home = sys.modules.get(f"matplotlib.{module}")
+        found += getattr(getattr(home, name, home), "__dict__", {}).values()
+    found += [array for it in found if type(it).__name__ == "Path" for array in vars(it).values()]
+    return {id(it): it for it in found}
 
 
 def _content_of(array: Any) -> Any:
