@@ -70,6 +70,15 @@ def test_a_numba_ufunc_moves_unless_it_was_compiled_with_a_global() -> None:
         assert session.pinned() == ["bound"]
 
 
+def test_an_array_from_numba_moves_unless_it_hides_a_view_of_another() -> None:
+    needs("numba")
+    with moving() as session:
+        session.run("import numba, numpy as np; a = np.ones(4); new, view = numba.njit(lambda it: (it * 2, it[1:]))(a); end = new[2:]")
+        session.move()
+        assert session.run("end += 1; new") == "array([2., 2., 3., 3.])"
+        assert session.pinned() == ["view"]
+
+
 FRAME = """
 import polars as pl
 from polars.testing import assert_frame_equal
@@ -98,11 +107,12 @@ def test_a_polars_frame_sends_only_its_changed_columns() -> None:
         assert session.notices == []
 
 
-def test_a_lazy_frame_moves_with_its_data() -> None:
+def test_a_lazy_frame_moves_with_a_later_write_into_the_array_below_it() -> None:
     needs("polars")
     with moving() as session:
         session.run("import polars as pl, numpy as np; a = np.ones(200_000); query = pl.DataFrame({'a': a}).lazy().sum()")
-        assert stays_the_same(session, "query.collect().item()") == ["200000.0"]
+        session.run("a[0] = 2")
+        assert stays_the_same(session, "query.collect().item()") == ["200001.0"]
 
 
 def test_arrow_columns_of_pandas_move_and_a_small_slice_leaves_its_column_behind() -> None:
@@ -145,3 +155,23 @@ def test_a_new_figure_is_sent_without_the_earlier_ones() -> None:
         is_same = "first.savefig('1.raw'), second.savefig('2.raw'); open('1.raw', 'rb').read() == open('2.raw', 'rb').read()"
         assert session.run(is_same) == "True"
         assert session.run("line.set_color('red')", is_same) == "False"
+
+
+IMAGES = "from PIL import Image; many = [Image.new(mode, (9, 9)) for mode in ['RGB', 'P', '1', 'F'] * 400]"
+ENCODINGS = "import tokenizers as t; many = t.Tokenizer(t.models.WordLevel({'a': 1}, 'a')).encode_batch(['a'] * 1500)"
+
+
+@pytest.mark.parametrize(
+    ("library", "making", "change", "question", "answer"),
+    [
+        ("PIL", IMAGES, "many[4].im.putpixel((8, 8), (0, 0, 1))", "many[4].getpixel((8, 8))", "(0, 0, 1)"),
+        ("tokenizers", ENCODINGS, "many[4].pad(2)", "many[4].ids", "[1, 0]"),
+    ],
+    ids=["image", "encoding"],
+)
+def test_a_write_into_one_of_many_compiled_objects_is_safe(library: str, making: str, change: str, question: str, answer: str) -> None:
+    needs(library)
+    with moving() as session:
+        session.run(making, "len(many)", "len(many)", change)
+        session.crash()
+        assert session.run(question) == answer

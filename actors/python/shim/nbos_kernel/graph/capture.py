@@ -29,6 +29,7 @@ from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
 from nbos_kernel.internal.graph import unnamed
 from nbos_kernel.objects.filling import FILLING
+from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.pins import BOOK, is_absent
 from nbos_kernel.settings import collector, history
 from nbos_kernel.settings.places import CALLBACKS, Scope
@@ -195,11 +196,11 @@ class Capture:
         trusted = {member for group in groups if self._is_trusted(group) for member in group.members}
         self._plan = Plan(everything=True)
         self._deep = self._whole = True
-        self._session.chunks.distrusts = not trusts
+        self._session.chunks.distrusts = Kind.distrusts = not trusts
         try:
             self._variables(delta, names, trusted=trusted.difference(names[1], names[2]))
         finally:
-            self._session.chunks.distrusts = False
+            self._session.chunks.distrusts = Kind.distrusts = False
         self._beside(delta)
         self._deep = self._whole = self.look_at_everything = False
         return self._end_look(delta)

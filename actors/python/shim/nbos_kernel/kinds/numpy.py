@@ -339,6 +339,9 @@ def _borrowed(pickler: StatePickler, array: Any, lender: Any) -> Any:
         return _mapped(pickler, array, lender)
     if type(lender).__module__ == "mmap":
         return pickler.pin(array, "it lies in mapped memory")
+    if type(lender).__module__ == "_nrt_python":
+        is_alone = lender.refcount == 1 and memoryview(lender).nbytes >= array.nbytes
+        return None if is_alone else pickler.pin(array, "numba hides the array that it is a view of")
     if f"{type(lender).__module__}.{type(lender).__qualname__}" == "sklearn.tree._tree.Tree":
         return _of_a_tree(array, lender)
     try:

@@ -55,7 +55,7 @@ class Query(Kind):
     def reduce(self, pickler: Any, query: Any) -> Any:
         """A plan contains the frames that it reads, and never changes, unless it has pickled a Python function with its globals."""
         plan, data = _PLANS.get(id(query), (None, b""))
-        if plan is not query._ldf or getattr(pickler, "distrusts", False) or len(vars(query)) > 1:
+        if plan is not query._ldf or Kind.distrusts or len(vars(query)) > 1:
             reduced = pickler.whole(query)
             data = (*reduced, b"")[2]
             if type(data) is not bytes or len(data) < _LARGE_PLAN or b"__main__" in data:

@@ -60,6 +60,8 @@ class Kind:
     is_value = False
     # Whether `digest` is only for classes of libraries: objects of a class that the notebook derived hold more.
     of_libraries = False
+    # This is set for the pass before a planned move, in which no kind may rely on an earlier answer.
+    distrusts = False
 
     def sharing(self, cls: type) -> Sharing:
         """Asked once for each class."""
