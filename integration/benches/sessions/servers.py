@@ -142,7 +142,9 @@ class Kernel:
                 raise SystemExit(f"a cell has failed: {content}")
             reply, text = replies[msg_id], content.get("text", "")
             reply.stdout += text if content.get("name") == "stdout" else ""
-            reply.shown += text if "nbos: " in text else content.get("data", {}).get("text/plain", "")
+            shown = text if "nbos: " in text else content.get("data", {}).get("text/plain", "")
+            # The line of progress goes away at the cell's end.
+            reply.shown += "" if shown.startswith("nbos: saving the session") else shown
             awaited[msg_id] -= "status" in content or content.get("execution_state") == "idle"
             if not awaited[msg_id]:
                 now = time.perf_counter()
