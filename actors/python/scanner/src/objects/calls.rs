@@ -102,8 +102,8 @@ fn sweep(scan: &mut Scan, index: usize) -> Result<Owned> {
 
 /// Takes the nodes from a copy of a loader's memo. Gives their count.
 fn adopt(numbers: &mut Numbers, memo: Object) -> Result<Owned> {
-    let (mut at, mut count) = (0, 0);
-    let nodes = std::iter::from_fn(|| memo.next_pair(&mut at));
+    let (mut at, mut count, mut pair) = (0, 0, [memo; 2]);
+    let nodes = std::iter::from_fn(|| memo.next_pair(&mut at, &mut pair).ok().map(|()| pair));
     let nodes = nodes.filter_map(|[place, node]| Some(((place.integer()? as u32).checked_sub(NODES)?, node.address())));
     numbers.adopt(nodes.inspect(|_| count += 1))?;
     Owned::integer(count)

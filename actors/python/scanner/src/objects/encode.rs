@@ -4,6 +4,7 @@
 //! stages, and its memo has the nodes. Stage 0 makes the mutable nodes, empty, and the texts. The next stages make tuples by their rank,
 //! and [`FILL`] fills the mutable nodes. `internal/objects/loading.py` in the shim is the reader.
 
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 use super::memory::{Map, Push, mix};
@@ -70,8 +71,8 @@ pub(super) struct Encoder<'a> {
 struct Section {
     bytes: Bytes,
     /// By signature, where each text first ends, and its place in the memo once it has come again.
-    texts: Map<(usize, Option<u32>)>,
-    repeated: Vec<(usize, u32)>,
+    texts: Map<(u32, Option<NonZeroU32>)>,
+    repeated: Vec<(u32, u32)>,
 }
 
 #[derive(Default)]
@@ -102,8 +103,8 @@ impl<'a> Encoder<'a> {
 
     pub(super) fn piece(mut self, index: usize) -> Result<Owned> {
         let piece = self.scan.pieces.get(index).ok_or(Stop::Refused)?;
-        let (source, sort, mut at, expected) = (piece.source.get(), piece.sort, piece.start, piece.signature);
-        (0..piece.length).try_for_each(|_| self.scan.next(source, sort, &mut at))?;
+        let (source, sort, mut at, expected) = (piece.source.get(), piece.sort, [piece.start], piece.signature);
+        (0..piece.length).try_for_each(|_| self.scan.reader.batch(source, sort, at[0], &mut at))?;
         self.signature = sort.sign(0);
         self.fill(CONTAINER, sort, 0..self.scan.reader.read.len())?;
         self.scan.reader.done(0)?;
@@ -167,11 +168,16 @@ impl<'a> Encoder<'a> {
         self.out().put(before)?;
         for at in items {
             let it = self.scan.reader.read[at];
+            if let Some((signature, _)) = self.scan.reader.atoms.sign(it) {
+                self.signature = mix(self.signature, signature);
+let sort = self.scan.reader.layout(it)?.sort;
+self.sections[self.stage].atom(it, sort, signature)?;
+                continue;
+            }
             let item = self.scan.item(it)?;
             self.signature = mix(self.signature, item.signature);
             match item.form {
-                Form::Atom(sort @ (Sort::Str | Sort::Bytes)) => self.sections[self.stage].text(it, sort, item.signature),
-                Form::Atom(sort) => self.out().atom(it, sort),
+Form::Atom(sort) => self.sections[self.stage].atom(it, sort, item.signature),
                 Form::Node => {
                     let number = self.scan.numbers.near(it.address()).ok_or(Stop::Refused)?;
                     self.out().sized(op::BINGET, NODES + number)
@@ -215,29 +221,34 @@ impl<'a> Encoder<'a> {
 
 impl Section {
     /// Equal texts are written once. Their identities play no part, so a loaded copy gives the same bytes.
-    fn text(&mut self, it: Object, sort: Sort, signature: u64) -> Result {
+    #[inline(always)]
+    fn atom(&mut self, it: Object, sort: Sort, signature: u64) -> Result {
+        if !matches!(sort, Sort::Str | Sort::Bytes) {
+            return self.bytes.atom(it, sort);
+        }
         let next = TEXTS + self.repeated.len() as u32;
         match self.texts.get_mut(&(signature as usize)) {
-            Some((_, Some(memo))) => self.bytes.sized(op::BINGET, *memo),
+            Some((_, Some(memo))) => self.bytes.sized(op::BINGET, memo.get()),
             Some((end, memo)) if next < NODES => {
-                self.repeated.try_push((*end, *memo.insert(next)))?;
+                *memo = NonZeroU32::new(next);
+self.repeated.try_push((*end, next))?;
                 self.bytes.sized(op::BINGET, next)
             }
             _ => {
                 self.bytes.atom(it, sort)?;
-                self.texts.try_push((signature as usize, (self.bytes.0.len(), None)))
+                self.texts.try_push((signature as usize, (self.bytes.0.len() as u32, None)))
             }
         }
     }
 
     fn write(&mut self, stage: u8, unit: &mut Bytes) -> Result {
-        if self.bytes.0.is_empty() {
+        if u32::try_from(self.bytes.0.len()).map_err(|_| Stop::Refused)? == 0 {
             return Ok(());
         }
         unit.put(&[stage, 0, 0, 0, 0])?;
         let (start, mut written) = (unit.0.len(), 0);
         self.repeated.sort_unstable();
-        for &(end, memo) in &self.repeated {
+        for (end, memo) in self.repeated.iter().map(|&(end, memo)| (end as usize, memo)) {
             unit.put(&self.bytes.0[std::mem::replace(&mut written, end)..end])?;
             unit.sized(op::BINPUT, memo)?;
         }
@@ -280,7 +291,10 @@ impl Bytes {
             Sort::Bool => self.put(&[if it.integer() == Some(0) { op::NEWFALSE } else { op::NEWTRUE }]),
             Sort::Int => self.integer(it.integer().ok_or(Stop::Refused)?),
             Sort::Float => self.put(&[op::BINFLOAT]).and_then(|()| self.put(&it.float().to_be_bytes())),
-            Sort::Str => self.text(op::BINUNICODE, it.utf8()?.content()?),
+            Sort::Str => match it.short_ascii() {
+                Some((bytes, length)) => self.text(op::BINUNICODE, &bytes[..length]),
+                None => self.text(op::BINUNICODE, it.utf8()?.content()?),
+            },
             Sort::Bytes => self.text(op::BINBYTES, it.hold().content()?),
             Sort::Tuple => self.put(&[op::EMPTY_TUPLE]),
             _ => Err(Stop::Refused),

@@ -58,7 +58,11 @@ impl<'a> Fingerprint<'a> {
         self.reader.items(it, layout.sort)?;
         let content = self.reader.content(it, layout, 0)?;
         self.signature = mix(self.signature, content.sign(it.class()));
-        for at in content.all() {
+        let mut rest = content.all();
+        loop {
+            let count;
+            (self.signature, count, _) = self.reader.atoms.run(&self.reader.read[rest.clone()], self.signature);
+            let Some(at) = rest.nth(count) else { break };
             let item = self.item(self.reader.read[at])?;
             self.signature = mix(self.signature, item);
         }

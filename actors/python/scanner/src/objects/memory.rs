@@ -3,10 +3,13 @@
 use std::collections::{HashMap, TryReserveError};
 use std::hash::{BuildHasherDefault, Hasher};
 
-use super::{Result, Stop};
+use super::{Result, Stop, sys};
 
 /// A page of an [`Addresses`] covers one pool of Python's allocator, whose objects have one size.
 const PAGE: usize = 16 << 10;
+
+/// A process has its objects in few regions of this size.
+const REGION: usize = 256 << 20;
 
 /// No two containers or instances begin within so many bytes: each has its head and that of the collector.
 const GRAIN: usize = 32;
@@ -23,7 +26,9 @@ pub(super) struct Mixer(u64);
 
 /// A number for each of millions of objects. Neighbours in memory are neighbours here, so a scan seldom misses the processor's cache.
 #[derive(Default)]
-pub(super) struct Addresses(Map<Vec<u32>>);
+pub(super) struct Addresses(Vec<(usize, Vec<Option<Page>>)>);
+
+type Page = Box<[u32; PAGE / GRAIN]>;
 
 /// Adds a value to a signature. Every bit of both reaches every bit of the result.
 pub(super) fn mix(signature: u64, value: u64) -> u64 {
@@ -32,37 +37,60 @@ pub(super) fn mix(signature: u64, value: u64) -> u64 {
 }
 
 impl Addresses {
+    #[inline(always)]
     pub(super) fn get(&self, address: usize) -> Option<u32> {
-        self.0.get(&(address / PAGE))?[address % PAGE / GRAIN].checked_sub(1)
+        self.find(address)?.checked_sub(1)
+    }
+
+    pub(super) fn prefetch(&self, address: usize) {
+        if let Some(cell) = self.find(address) {
+            sys::prefetch(std::ptr::from_ref(cell).addr());
+        }
+    }
+
+    #[inline(always)]
+    fn find(&self, address: usize) -> Option<&u32> {
+        let (_, pages) = self.0.iter().find(|(region, _)| *region == address / REGION)?;
+        Some(&pages[address % REGION / PAGE].as_ref()?[address % PAGE / GRAIN])
     }
 
     pub(super) fn set(&mut self, address: usize, number: u32) -> Result {
-        if !self.0.contains_key(&(address / PAGE)) {
-            let mut page = Vec::new();
-            page.try_reserve_exact(PAGE / GRAIN)?;
-            page.resize(PAGE / GRAIN, 0);
-            self.0.try_push((address / PAGE, page))?;
-        }
-        self.store(address, number + 1);
+        *self.cell(address)? = number + 1;
         Ok(())
     }
 
     /// Removes an address, unless it has got another number.
     pub(super) fn remove(&mut self, address: usize, number: u32) {
-        if self.get(address) == Some(number) {
-            self.store(address, 0);
+        if self.get(address) == Some(number) && let Ok(cell) = self.cell(address) {
+            *cell = 0;
         }
     }
 
     pub(super) fn shrink(&mut self) {
-        self.0.retain(|_, page| page.iter().any(|cell| *cell != 0));
+        for page in self.0.iter_mut().flat_map(|(_, pages)| pages) {
+            page.take_if(|page| page.iter().all(|cell| *cell == 0));
+        }
+        self.0.retain(|(_, pages)| pages.iter().any(Option::is_some));
     }
 
-    fn store(&mut self, address: usize, cell: u32) {
-        if let Some(page) = self.0.get_mut(&(address / PAGE)) {
-            page[address % PAGE / GRAIN] = cell;
+    fn cell(&mut self, address: usize) -> Result<&mut u32> {
+        let at = self.0.iter().take_while(|(region, _)| *region != address / REGION).count();
+        if at == self.0.len() {
+            self.0.try_push((address / REGION, empty(REGION / PAGE)?))?;
         }
+        let page = match &mut self.0[at].1[address % REGION / PAGE] {
+            Some(page) => page,
+            none => none.insert(empty(PAGE / GRAIN)?.try_into().map_err(|_| Stop::NoMemory)?),
+        };
+        Ok(&mut page[address % PAGE / GRAIN])
     }
+}
+
+fn empty<T: Default>(length: usize) -> Result<Vec<T>> {
+    let mut made = Vec::new();
+    made.try_reserve_exact(length)?;
+    made.resize_with(length, T::default);
+    Ok(made)
 }
 
 impl<T> Push<T> for Vec<T> {

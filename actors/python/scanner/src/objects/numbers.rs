@@ -50,6 +50,10 @@ impl Numbers {
         self.by_address.get(address)
     }
 
+    pub(super) fn prefetch(&self, address: usize) {
+        self.by_address.prefetch(address);
+    }
+
     /// Gives a new number.
     pub(super) fn give(&mut self, address: usize) -> Result<u32> {
         let block = match self.open {

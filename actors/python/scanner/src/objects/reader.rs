@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::atoms::Atoms;
 use super::memory::{Map, Push, mix};
 use super::sys::{Object, Owned};
 use super::{Result, Stop};
@@ -12,9 +13,10 @@ const STRIDE: usize = 1 << 16;
 const RECENT: usize = 64;
 
 /// The builtin class that gives an object its content. `Sort` in the shim's `layouts.py` has the same order.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Sort {
     /// Only the shim can read it.
+    #[default]
     Other,
     /// As `Other`, and it cannot change.
     Value,
@@ -33,7 +35,9 @@ pub(super) enum Sort {
     OrderedDict,
 }
 
-#[derive(Clone, Copy)]
+/// A layout fits one register.
+#[derive(Clone, Copy, Default)]
+#[repr(align(8))]
 pub(super) struct Layout {
     pub sort: Sort,
     /// The class is not the builtin one itself.
@@ -41,8 +45,8 @@ pub(super) struct Layout {
     /// Code of the class computes its hash.
     pub has_own_hash: bool,
     has_attributes: bool,
-    /// A list of `"__dict__"`, the class `dict` and the names of its slots.
-    names: Object,
+    /// The place in [`Reader::held`] of a list of `"__dict__"`, the class `dict` and the names of its slots.
+    names: u32,
 }
 
 /// The places of an object's content in [`Reader::read`]. Keys or names take turns with their values.
@@ -56,6 +60,7 @@ pub(super) struct Content {
 pub(super) struct Reader {
     /// The content of the objects at hand, innermost last. The reader holds it before it calls the shim.
     pub read: Vec<Object>,
+    pub atoms: Atoms,
     held: Vec<Owned>,
     /// So many of `read` are held.
     safe: usize,
@@ -63,7 +68,7 @@ pub(super) struct Reader {
     check: Owned,
     steps: usize,
     layouts: Map<Layout>,
-    recent: [Option<(Object, Layout)>; RECENT],
+    recent: [(usize, Layout); RECENT],
     /// The addresses of the objects that every process has of its own.
     named: Map<()>,
 }
@@ -88,12 +93,16 @@ impl Sort {
         let (value, size) = match self {
             Self::Str => (it.hash(), it.text_len()),
             Self::Int | Self::Bool => (it.integer()? as u64, 2),
-            Self::Float => (it.float().to_bits(), 7),
+            Self::Float => return Some(Self::float(it.float())),
             Self::Bytes => (it.hash(), it.bytes_len()),
             Self::None => (0, 0),
             _ => return None,
         };
         Some((self.sign(value) ^ size as u64, size))
+    }
+
+    pub(super) fn float(value: f64) -> (u64, usize) {
+        (Self::Float.sign(value.to_bits()), 7)
     }
 
     pub(super) fn sign(self, value: u64) -> u64 {
@@ -118,13 +127,13 @@ impl Reader {
     pub(super) fn new(rules: Object) -> Result<Self> {
         let mut reader = Self {
             read: Vec::new(),
-            held: Vec::new(),
+            atoms: Atoms::default(), held: Vec::new(),
             safe: 0,
             describe: rules.list_item(0)?.hold(),
             check: rules.list_item(1)?.hold(),
             steps: 0,
             layouts: Map::default(),
-            recent: [None; RECENT],
+            recent: [Default::default(); RECENT],
             named: Map::default(),
         };
         reader.name(rules.list_item(2)?)?;
@@ -140,18 +149,18 @@ impl Reader {
     pub(super) fn layout(&mut self, it: Object) -> Result<Layout> {
         let class = it.class();
         let at = mix(0, class.address() as u64) as usize % RECENT;
-        match self.recent[at] {
-            Some((known, layout)) if known == class => Ok(layout),
-            _ => self.describe(class, at),
+        if self.recent[at].0 != class.address() {
+            self.describe(class, at)?;
         }
+        Ok(self.recent[at].1)
     }
 
     /// Appends the items of a container to `read`.
     #[inline(always)]
     pub(super) fn items(&mut self, it: Object, sort: Sort) -> Result {
         match sort {
-            Sort::List => (0..it.list_len()).try_for_each(|at| self.read.try_push(it.list_item(at)?)),
-            Sort::Tuple => (0..it.tuple_len()).try_for_each(|at| self.read.try_push(it.tuple_item(at)?)),
+            Sort::List => self.extend(it, 0..it.list_len(), Object::list_item),
+            Sort::Tuple => self.extend(it, 0..it.tuple_len(), Object::tuple_item),
             Sort::Dict => self.pairs(it),
             Sort::Set | Sort::Frozenset => it.referents(&mut self.read),
             // The collector is shown the keys in their true order.
@@ -165,17 +174,21 @@ impl Reader {
     pub(super) fn content(&mut self, it: Object, layout: Layout, start: usize) -> Result<Content> {
         let items = start..self.read.len();
         let mut attributes = items.end..items.end;
+        if !layout.is_derived {
+            return Ok(Content { slots: attributes.clone(), items, attributes });
+        }
+        let names = self.held[layout.names as usize].get();
         if layout.has_attributes {
             let own = it.attributes()?;
-            if own.references() == 1 && own.class() == layout.names.list_item(1)? {
+            if own.references() == 1 && own.class() == names.list_item(1)? {
                 self.pairs(own)?;
                 attributes.end = self.read.len();
             } else {
-                self.pair([layout.names.list_item(0)?, own])?;
+                self.pair([names.list_item(0)?, own])?;
             }
         }
-        for at in 2..if layout.is_derived { layout.names.list_len() } else { 0 } {
-            let name = layout.names.list_item(at)?;
+        for at in 2..names.list_len() {
+            let name = names.list_item(at)?;
             if let Some(value) = it.slot(name)? {
                 self.pair([name, value])?;
             }
@@ -192,6 +205,7 @@ impl Reader {
         self.safe = self.safe.min(start);
         if self.steps >= STRIDE {
             self.steps = 0;
+self.atoms.grow()?;
             self.call(self.check.get(), self.check.get())?;
         }
         Ok(())
@@ -210,22 +224,51 @@ impl Reader {
         self.safe = 0;
     }
 
-    pub(super) fn pair(&mut self, [key, value]: [Object; 2]) -> Result {
-        self.read.try_push(key)?;
-        self.read.try_push(value)
+    fn pair(&mut self, pair: [Object; 2]) -> Result {
+        self.room(pair[0], 2)?.copy_from_slice(&pair);
+        Ok(())
+    }
+
+    /// Appends the next items of a long list, or the next keys and values. Each of `ends` gets the position after one.
+    #[inline(always)]
+    pub(super) fn batch(&mut self, it: Object, sort: Sort, mut at: isize, ends: &mut [isize]) -> Result {
+        if sort != Sort::Dict {
+            ends.iter_mut().zip(at + 1..).for_each(|(end, at)| *end = at);
+            return self.extend(it, at as usize..at as usize + ends.len(), Object::list_item);
+        }
+        for (pair, end) in self.room(it, 2 * ends.len())?.as_chunks_mut().0.iter_mut().zip(ends) {
+            it.next_pair(&mut at, pair)?;
+            *end = at;
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn extend(&mut self, it: Object, places: Range<usize>, item: impl Fn(Object, usize) -> Result<Object>) -> Result {
+        for (place, at) in self.room(it, places.len())?.iter_mut().zip(places) {
+            *place = item(it, at)?;
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn room(&mut self, filler: Object, count: usize) -> Result<&mut [Object]> {
+        let start = self.read.len();
+        if self.read.capacity() - start < count {
+            self.read.try_reserve(count)?;
+        }
+        self.read.resize(start + count, filler);
+        Ok(&mut self.read[start..])
     }
 
     #[inline(always)]
     fn pairs(&mut self, it: Object) -> Result {
         let mut at = 0;
-        while let Some(pair) = it.next_pair(&mut at) {
-            self.pair(pair)?;
-        }
-        Ok(())
+        self.room(it, 2 * it.dict_len())?.as_chunks_mut().0.iter_mut().try_for_each(|pair| it.next_pair(&mut at, pair))
     }
 
     #[cold]
-    fn describe(&mut self, class: Object, at: usize) -> Result<Layout> {
+    fn describe(&mut self, class: Object, at: usize) -> Result {
         if !self.layouts.contains_key(&class.address()) {
             self.held.try_push(class.hold())?;
             let answer = self.call(self.describe.get(), class)?;
@@ -235,13 +278,15 @@ impl Reader {
                 is_derived: number(1)? != 0,
                 has_own_hash: number(2)? != 0,
                 has_attributes: number(3)? != 0,
-                names: answer.get().tuple_item(4)?,
+                names: self.held.len() as u32,
             };
             self.name(answer.get().tuple_item(5)?)?;
-            self.held.try_push(answer)?;
+            self.held.try_push(answer.get().tuple_item(4)?.hold())?;
+self.atoms.learn(class, layout.sort)?;
             self.layouts.try_push((class.address(), layout))?;
         }
-        Ok(self.recent[at].insert((class, self.layouts[&class.address()])).1)
+        self.recent[at] = (class.address(), self.layouts[&class.address()]);
+Ok(())
     }
 
     fn name(&mut self, addresses: Object) -> Result {

@@ -3,17 +3,16 @@
 //! A *node* is a container, an instance or a long text. Nodes refer to each other by number, so sharing and cycles cost nothing more.
 //! The items of a long container lie in *pieces*, whose borders follow the content: an insertion changes one piece.
 
-use std::hint::black_box;
 use std::ops::Range;
 
 use super::memory::{Map, Push, mix};
 use super::numbers::{Numbers, split};
 use super::reader::{Content, Layout, Reader, Sort};
-use super::sys::{Object, Owned};
-use super::{Result, Stop};
+use super::sys::{Object, Owned, prefetch};
+use super::{Result, Stop, atoms};
 
 /// Texts of these sizes are nodes. A shorter one is copied, and the shim sends a longer one from where it lies.
-const LONG_TEXT: Range<usize> = 256..1 << 20;
+const LONG_TEXT: Range<usize> = atoms::LONG_TEXT..1 << 20;
 
 /// A container with so many items has pieces.
 const LONG: usize = 8192;
@@ -33,6 +32,12 @@ pub(super) const RANKS: u8 = 32;
 /// The bit of [`Block::marks`] for an object whose hash needs its content. A loader has not filled it when it makes the keys.
 const NO_KEY: u8 = 0x80;
 
+/// The bit of [`Block::marks`] for a node that is met and not visited yet.
+const WAITS: u8 = 0x40;
+
+/// A node whose number is further than this from the last one probably lies elsewhere in memory.
+const NEAR: u32 = 256;
+
 pub(super) struct Scan {
     pub numbers: Numbers,
     pub reader: Reader,
@@ -44,7 +49,11 @@ pub(super) struct Scan {
     /// While nodes are encoded, one that the scan has not met is a change by a thread.
     pub is_closed: bool,
     entries: u32,
-    waiting: Vec<(Object, u32, bool)>,
+    /// New nodes that lie too deep to be visited at once.
+    deep: Vec<u32>,
+    /// Known nodes that are visited later, in the order of their numbers. The order of a shuffled list would take five times as long.
+    far: Vec<u32>,
+    last: u32,
     depth: usize,
     tuples: u8,
 }
@@ -109,14 +118,23 @@ impl Scan {
     pub(super) fn new(numbers: Numbers, reader: Reader) -> Self {
         Self {
             numbers, reader, blocks: Vec::new(), pieces: Vec::new(), long: Map::default(), found: Found::default(), is_closed: false,
-            entries: 0, waiting: Vec::new(), depth: 0, tuples: 0,
+            entries: 0, deep: Vec::new(), far: Vec::new(), last: 0, depth: 0, tuples: 0,
         }
     }
 
     /// Visits all that the items of a list lead to. Gives the list's pieces.
     pub(super) fn enter(&mut self, list: Object) -> Result<Range<usize>> {
         (self.entries, self.found, self.is_closed) = (self.entries + 1, Found::default(), false);
-        self.cut(list.hold(), Sort::List)
+        let pieces = self.cut(list.hold(), Sort::List)?;
+        while !self.far.is_empty() {
+            let mut far = std::mem::take(&mut self.far);
+            far.sort_unstable();
+            for number in far {
+                self.resume(number, false)?;
+                self.visit_deep()?;
+            }
+        }
+        Ok(pieces)
     }
 
     /// The number of the node at this address, if this scan has met one.
@@ -156,16 +174,6 @@ impl Scan {
         Ok((content, signature))
     }
 
-    /// Appends the next item of a long container to the reader's, or its next key and value.
-    #[inline(always)]
-    pub(super) fn next(&mut self, source: Object, sort: Sort, at: &mut isize) -> Result {
-        if sort == Sort::Dict {
-            return self.reader.pair(source.next_pair(at).ok_or(Stop::Refused)?);
-        }
-        *at += 1;
-        self.reader.read.try_push(source.list_item(*at as usize - 1)?)
-    }
-
     fn outside(&mut self, it: Object) -> Result<Item> {
         if !self.is_closed && !self.found.seen.contains_key(&it.address()) {
             self.found.outside.try_push(it.hold())?;
@@ -177,12 +185,21 @@ impl Scan {
     #[inline(always)]
     fn node(&mut self, it: Object, layout: Layout) -> Result<Item> {
         let known = self.numbers.near(it.address());
-        let is_met = |(block, place)| self.blocks.get(block).and_then(|it: &Block| it.marks.get(place)).is_some_and(|it: &u8| *it != 0);
-        let number = match known {
-            Some(number) if is_met(split(number)) => number,
-            _ if self.reader.is_named(it) => return self.outside(it),
-            _ => self.meet(it, layout, known)?,
-        };
+        match known.filter(|number| self.mark(*number) != 0) {
+            Some(number) => self.reference(number),
+            None if self.reader.is_named(it) => self.outside(it),
+            None => self.meet(it, layout, known).and_then(|number| self.reference(number)),
+        }
+    }
+
+    #[inline(always)]
+    fn mark(&self, number: u32) -> u8 {
+        let (block, place) = split(number);
+        self.blocks.get(block).and_then(|it| it.marks.get(place)).map_or(0, |it| *it)
+    }
+
+    #[inline(always)]
+    fn reference(&mut self, number: u32) -> Result<Item> {
         let (index, place) = split(number);
         let block = &mut self.blocks[index];
         if std::mem::replace(&mut block.entry, self.entries) != self.entries {
@@ -192,6 +209,41 @@ impl Scan {
         Ok(Item { mark: block.marks[place], ..Item::new(Sort::Instance.sign(number.into()), Form::Node, 5) })
     }
 
+    /// The mark of an item of a tuple, or of a key. Refuses a key that a loader could not hash.
+    fn final_mark(&mut self, it: Object, mut mark: u8, is_key: bool) -> Result<u8> {
+        if mark & WAITS != 0 && self.reader.layout(it)?.sort.is_frozen() {
+            let number = self.numbers.near(it.address()).ok_or(Stop::Refused)?;
+            self.resume(number, false)?;
+            mark = self.mark(number);
+        }
+        if is_key && mark & NO_KEY != 0 { Err(Stop::Refused) } else { Ok(mark & !WAITS) }
+    }
+
+    fn visit_deep(&mut self) -> Result {
+        while self.depth < DEPTH && let Some(number) = self.deep.pop() {
+            self.resume(number, true)?;
+        }
+        Ok(())
+    }
+
+    fn resume(&mut self, number: u32, is_new: bool) -> Result {
+        let (index, place) = split(number);
+        let block = &mut self.blocks[index];
+        let Some(node) = block.nodes[place].as_ref().filter(|_| block.marks[place] & WAITS != 0).map(Owned::get) else {
+            return Ok(());
+        };
+        block.marks[place] &= !WAITS;
+        let layout = self.reader.layout(node)?;
+        // A thread may have given it another class.
+        if matches!(layout.sort, Sort::Other | Sort::Value) {
+            return Err(Stop::Refused);
+        }
+        self.last = number;
+prefetch(node.address() + atoms::AHEAD);
+        self.visit(node, layout, number, is_new)
+    }
+
+    #[inline(always)]
     fn meet(&mut self, it: Object, layout: Layout, known: Option<u32>) -> Result<u32> {
         if self.is_closed {
             return Err(Stop::Refused);
@@ -211,10 +263,12 @@ impl Scan {
         block.marks[place] = if layout.has_own_hash { NO_KEY | 1 } else { 1 };
         self.found.nodes += 1;
         // A tuple needs the ranks of its items. No mutable object is visited meanwhile, for it could lead back to the tuple.
-        if layout.sort.is_frozen() || self.tuples == 0 && self.depth < DEPTH {
+        let is_near = known.is_none() || std::mem::replace(&mut self.last, number).abs_diff(number) <= NEAR;
+        if is_near && (layout.sort.is_frozen() || self.tuples == 0 && self.depth < DEPTH) {
             self.visit(it, layout, number, known.is_none())?;
         } else {
-            self.waiting.try_push((it, number, known.is_none()))?;
+            block.marks[place] |= WAITS;
+            if known.is_none() { &mut self.deep } else { &mut self.far }.try_push(number)?;
         }
         Ok(number)
     }
@@ -231,13 +285,21 @@ impl Scan {
             self.outside(it.class())?;
         }
         let (mut weight, mut rank, mut marks) = (16, 1, 0);
-        for at in content.all() {
+        let mut rest = content.all();
+        loop {
+            let (signed, count, more) = self.reader.atoms.run(&self.reader.read[rest.clone()], signature);
+            (signature, weight) = (signed, weight + more);
+            let Some(at) = rest.nth(count) else { break };
             let item = self.item(self.reader.read[at])?;
             signature = mix(signature, item.signature);
-            (weight, rank, marks) = (weight + usize::from(item.weight), rank.max(item.mark & !NO_KEY), marks | item.mark);
-            match at.checked_sub(content.items.end) {
-                None => item.check_key(sort, at - content.items.start)?,
-                Some(at) => item.check_key(Sort::Dict, at)?,
+            weight += usize::from(item.weight);
+            if item.mark > 1 {
+                let of_pairs = at.checked_sub(content.items.end);
+                let is_key = of_pairs.map_or_else(|| is_key(sort, at - content.items.start), |at| is_key(Sort::Dict, at));
+                if is_key || sort.is_frozen() {
+                    let mark = self.final_mark(self.reader.read[at], item.mark, is_key)?;
+                    (rank, marks) = (rank.max(mark & !NO_KEY), marks | mark);
+                }
             }
         }
         self.found.items += content.all().len();
@@ -268,22 +330,48 @@ impl Scan {
         let count = || if sort == Sort::Dict { it.dict_len() } else { it.list_len() };
         let total = count();
         let mean = PIECE << ((total >> 17).max(1).ilog2() & !1).min(4);
-        let begin = |start| Piece { source: it.hold(), sort, start, length: 0, signature: sort.sign(0) };
+        let begin = |start| Piece { source: it.hold(), sort, start, length: 0, signature: 0 };
         let (mut pieces, mut piece, mut at, mut weight, mut rolling) = (Vec::new(), begin(0), 0, 0, 0_u64);
+        let (mut has_nodes, mut signature) = (false, sort.sign(0));
         for first in (0..total).step_by(BATCH) {
             let (start, mut ends) = (self.reader.read.len(), [0; BATCH]);
             let ends = &mut ends[..BATCH.min(total - first)];
-            for end in &mut *ends {
-                self.next(it, sort, &mut at)?;
-                *end = at;
+            self.reader.batch(it, sort, at, ends)?;
+            at = ends[ends.len() - 1];
+            let (mut met, nodes) = ([None; 2 * BATCH], std::mem::take(&mut has_nodes));
+            let batch = &self.reader.read[start..];
+            // Short loops let the processor wait for many places in memory at once. A node that was met need not be fetched at all.
+            if nodes {
+                batch.iter().for_each(|it| self.numbers.prefetch(it.address()));
+                for (met, it) in met.iter_mut().zip(batch) {
+                    *met = self.numbers.near(it.address());
+                }
             }
-            black_box(self.reader.read[start..].iter().fold(0, |all, it| all ^ it.references()));
+            for (met, it) in met.iter_mut().zip(batch) {
+                if let Some((block, place)) = met.take_if(|number| self.mark(*number) == 0).map(split) && let Some(block) = self.blocks.get(block) {
+                    prefetch(block.nodes.as_ptr().wrapping_add(place).addr());
+                }
+                if met.is_none() {
+                    prefetch(it.address());
+                }
+            }
             for (index, end) in ends.iter().enumerate() {
                 let before = weight;
-                for part in 0..width {
-                    let item = self.item(self.reader.read[start + index * width + part])?;
-                    item.check_key(sort, part)?;
-                    piece.signature = mix(piece.signature, item.signature);
+                for place in index * width..(index + 1) * width {
+                    let it = self.reader.read[start + place];
+                    if met[place].is_none() && let Some((atom, size)) = self.reader.atoms.sign(it) {
+                        (signature, weight, rolling) = (mix(signature, atom), weight + size + 2, (rolling << 2).wrapping_add(atom));
+                        continue;
+                    }
+                    let item = match met[place] {
+                        Some(number) => self.reference(number)?,
+                        None => self.item(it)?,
+                    };
+                    has_nodes |= item.mark != 0;
+                    if item.mark > 1 && is_key(sort, place) {
+                        self.final_mark(it, item.mark, true)?;
+                    }
+                    signature = mix(signature, item.signature);
                     weight += usize::from(item.weight);
                     // Addresses would move the borders in another process.
                     if matches!(item.form, Form::Atom(_) | Form::Node) {
@@ -292,24 +380,19 @@ impl Scan {
                 }
                 piece.length += 1;
                 if weight >= 4 * mean || weight >= mean / 2 && (mix(0, rolling) as usize & (mean - 1)) < weight - before {
+piece.signature = std::mem::replace(&mut signature, sort.sign(0));
                     pieces.try_push(std::mem::replace(&mut piece, begin(*end)))?;
                     weight = 0;
                 }
             }
             self.reader.done(start)?;
-            while self.depth < DEPTH && let Some((node, number, is_new)) = self.waiting.pop() {
-                let layout = self.reader.layout(node)?;
-                if !layout.sort.has_content() && layout.sort.atom(node).is_none() {
-                    return Err(Stop::Refused);
-                }
-                self.visit(node, layout, number, is_new)?;
-            }
+            self.visit_deep()?;
         }
         // A thread that only appends leaves the items as they were when this began.
         if count() < total {
             return Err(Stop::Refused);
         }
-        pieces.try_push(piece)?;
+        pieces.try_push(Piece { signature, ..piece })?;
         self.found.items += total * width;
         self.pieces.try_reserve(pieces.len())?;
         let first = self.pieces.len();
@@ -322,13 +405,10 @@ impl Item {
     fn new(signature: u64, form: Form, weight: u16) -> Self {
         Self { signature, form, mark: 0, weight }
     }
+}
 
-    /// Refuses the item at this place of a container if it is a key there, and a loader cannot hash it.
-    #[inline(always)]
-    fn check_key(self, sort: Sort, at: usize) -> Result {
-        let is_key = || matches!(sort, Sort::Set | Sort::Frozenset) || sort == Sort::Dict && at.is_multiple_of(2);
-        if self.mark & NO_KEY != 0 && is_key() { Err(Stop::Refused) } else { Ok(()) }
-    }
+fn is_key(sort: Sort, at: usize) -> bool {
+    matches!(sort, Sort::Set | Sort::Frozenset) || sort == Sort::Dict && at.is_multiple_of(2)
 }
 
 /// The length of a container that a loader can fill in several steps; zero for any other object.

@@ -63,6 +63,7 @@ unsafe extern "C" {
     fn PyType_GetSlot(class: Object, slot: c_int) -> Option<Traverse>;
     fn PyBytes_FromStringAndSize(bytes: *const u8, length: isize) -> Option<Owned>;
     fn PyUnicode_AsEncodedString(it: Object, encoding: *const c_char, errors: *const c_char) -> Option<Owned>;
+    fn PyUnicode_AsUCS4(it: Object, buffer: *mut u32, length: isize, with_zero: c_int) -> *mut u32;
     fn PyObject_CallFunctionObjArgs(function: Object, ...) -> Option<Owned>;
 }
 
@@ -159,6 +160,14 @@ impl Object {
         PyDict_Size(self) as usize
     }
 
+    /// The bytes of a short `str` of ASCII and their number, without an allocation.
+    pub(super) fn short_ascii(self) -> Option<([u8; 16], usize)> {
+        let (mut wide, length) = ([0; 16], self.text_len());
+        // SAFETY: Python is told the buffer's length.
+        let fits = length <= wide.len() && !unsafe { PyUnicode_AsUCS4(self, wide.as_mut_ptr(), 16, 0) }.is_null();
+        (fits && wide.iter().fold(0, |all, it| all | it) < 0x80).then(|| (wide.map(|it| it as u8), length))
+    }
+
     /// A `str` as pickle writes it. The copy is ours: a `str` would keep one that it made itself.
     pub(super) fn utf8(self) -> Result<Owned> {
         // SAFETY: a null pointer means UTF-8, and the other name ends with a zero.
@@ -174,9 +183,8 @@ impl Object {
     }
 
     /// The next key and value of a dictionary. A position of before a change is safe, too.
-    pub(super) fn next_pair(self, at: &mut isize) -> Option<[Self; 2]> {
-        let (mut key, mut value) = (self, self);
-        (PyDict_Next(self, at, &mut key, &mut value) != 0).then_some([key, value])
+    pub(super) fn next_pair(self, at: &mut isize, [key, value]: &mut [Self; 2]) -> Result {
+        (PyDict_Next(self, at, key, value) != 0).then_some(()).ok_or(Stop::Refused)
     }
 
     /// Appends the objects that the garbage collector sees in a container.
@@ -244,6 +252,16 @@ impl Owned {
 impl Drop for Owned {
     fn drop(&mut self) {
         Py_DecRef(self.0);
+    }
+}
+
+/// Asks the processor to fetch memory that will be read soon.
+#[inline(always)]
+pub(super) fn prefetch(_address: usize) {
+    // SAFETY: the instruction is a hint, and takes any address.
+    #[cfg(target_arch = "x86_64")]
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(ptr::without_provenance(_address));
     }
 }
 
