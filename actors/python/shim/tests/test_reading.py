@@ -1,4 +1,4 @@
-"""A cell that only reads a large object does not wait for a look at it. One that looks like a read and writes loses nothing."""
+"""A cell that only reads a large object does not wait for Python to walk it. One that looks like a read and writes loses nothing."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ from nbos_kernel.graph.checkout import IF_NEEDED
 
 needs_torch = pytest.mark.skipif(importlib.util.find_spec("torch") is None, reason="torch is not installed")
 
-# Writes down the variables of each look at all of a group, and whether a cell waited for it.
+# Writes down the variables of each walk and whether a cell waited for it, and how much Python has done for the cell.
 SPY = """
 from nbos_kernel.graph.look import Look
 def spy(walk):
     def noted(look, *arguments):
         found = walk(look, *arguments)
-        names = arguments[0].members if walk.__name__ == '_same_shape' else arguments[1].facts
-        with open(%r, 'a') as file: file.writelines(f'{"idle" if look._give_way else "cell"}:{name}\\n' for name in names)
+        facts = dict.fromkeys(arguments[0].members, arguments[0].facts) if walk.__name__ == '_same_shape' else arguments[1].facts
+        with open(%r, 'a') as file:
+            file.writelines(f'{"idle" if look._give_way else "cell"}:{name}\\n' for name in facts)
+            if not look._give_way and any(it.cuts or len(it.tokens) > 1500 for it in facts.values()): file.write('slowly\\n')
         return found
     return noted
 Look._same_shape, Look._walk_all = spy(Look._same_shape), spy(Look._walk_all)
@@ -30,7 +32,8 @@ Look._same_shape, Look._walk_all = spy(Look._same_shape), spy(Look._walk_all)
 MODEL = """
 import torch
 from torch import nn
-model = nn.Sequential(nn.Linear(2048, 2048), nn.BatchNorm1d(2048), nn.Linear(2048, 2048)).eval(); x = torch.rand(4, 2048)
+model = nn.Sequential(nn.Linear(2048, 2048), nn.BatchNorm1d(2048), nn.Linear(2048, 2048), *(nn.Identity() for _ in range(60))).eval()
+x = torch.rand(4, 2048)
 """
 
 
@@ -48,10 +51,10 @@ class Watched(Session):
         self._log.write_text("")
         return found
 
-    def reads(self, code: str, name: str) -> None:
+    def reads(self, code: str, most: int = 50_000) -> None:
         self.looks()
-        self.run(code)
-        assert f"cell:{name}" not in self.looks(), code
+        assert sent(self.run(code)) < most, code
+        assert "slowly" not in self.looks(), code
 
     def until_idle_pass(self, name: str) -> set[str]:
         """The looks up to the idle kernel's next one at a variable."""
@@ -78,12 +81,12 @@ def test_reads_of_containers_are_spared_and_their_aliases_survive_a_crash(sessio
         *("some = [r['tags'] for r in rows[100:130]]", "for r in rows[:2]: print(r.get('a'))", "print(json.dumps(random.choice(rows)))"),
         *("gone = rows[1]", "gone = 1", "whole = rows"),
     ):
-        session.reads(code, "rows")
+        session.reads(code)
     assert sent(session.run("last = rows[-1]")) < 50_000
     checks = "_4 is rows[0], first is rows[20_000], tags is first['tags'], some[29] is rows[129]['tags'], r is rows[1], whole is rows, gone"
     assert session.after_a_crash(f"print({checks}, last is rows[-1])") == "True True True True True True 1 True"
     session.run("tags.append('written through an alias')")
-    session.reads("first = rows[3]", "rows")  # the last look has put its old value into the pickle itself
+    session.reads("first = rows[3]")
     assert session.after_a_crash("print(rows[20_000]['tags'], first is rows[3])") == "[20000, 'written through an alias'] True"
 
 
@@ -111,9 +114,9 @@ texts = [f'{i:020}' for i in range(60_000)]; holder = Holder(texts)
         "points": ["points[7].n", "point = points[7]", "points[:2]"],
         "texts": ["texts[0]"],
     }
-    for name, reads in cells.items():
+    for reads in cells.values():
         for code in reads:
-            session.reads(code, name)
+            session.reads(code)
     assert session.after_a_crash("part[0] = 1; print(arr[5], point is points[7])") == "1.0 True"
 
 
@@ -127,26 +130,28 @@ def test_the_idle_kernel_looks_again_only_after_a_cell_that_may_have_written(ses
     session.run("small = [[]]; " + ROWS)
     session.run("last = [[]]")
     session.looks()
-    session.reads("rows[0]", "rows")
+    session.reads("rows[0]")
     session.until_idle_pass("last")
     session.looks()
-    session.reads("rows[1]", "rows")
+    session.reads("rows[1]")
     assert "idle:rows" not in session.until_idle_pass("last")
     session.run("sys.getrecursionlimit()")
     session.until_idle_pass("rows")
 
 
 def test_the_pass_before_an_undo_looks_at_a_large_group_only_after_a_cell_that_may_have_written(session: Watched) -> None:
-    def is_looked_at(code: str) -> bool:
+    def is_looked_at(code: str | None) -> bool:
         session.looks()
-        session.run(code)
+        if code is not None:
+            session.run(code)
         session.here.send({"t": "scrub", "id": IF_NEEDED})
         session.here.frame()
         return not session.looks().isdisjoint({"cell:rows", "idle:rows"})
 
     session.run("small = [[]]; " + ROWS)
     assert is_looked_at("sys.getrecursionlimit()")
-    assert not is_looked_at("print(small[0])")
+    session.run("rows[0]")
+    assert not is_looked_at(None), "the cell has just looked at it"
     assert is_looked_at("small.append(sys.getrecursionlimit())")
 
 
@@ -207,6 +212,22 @@ WRITERS = {
         "it.fillna(1, inplace=True);",
         "it.a.sum() == 4_000_000",
     ),
+    "format": (
+        "import functools\nclass G:\n    split = functools.cached_property(lambda _: 1)\nit = [G() for _ in range(20_000)]",
+        "print('{0.split}'.format(it[3]))",
+        "'split' in vars(it[3])",
+    ),
+    "text": ("import cProfile; it = np.zeros(4_000_000)\ndef train(): it[9] += 1", "cProfile.run('train()')", "it[9] == 1"),
+    "text in a variable": (f"it = {LARGE}; command = 'it.pop()'", "cProfile.run(command)", "len(it) == 19_999"),
+    "text in a function": (f"it = {LARGE}\ndef timed(): cProfile.run('it[5] = 0')", "timed()", "it[5] == 0"),
+    "command": (f"it = {LARGE}", "!echo {it.pop()}", "len(it) == 19_999"),
+    "query": (
+        "it = collections.defaultdict(int, zip(range(20_000), range(20_000))); few = pd.DataFrame({'a': [1]})",
+        "few.query('a > @it[-1]');",
+        "-1 in it",
+    ),
+    "callback": (f"import keeper; it = {LARGE}\ndef step(): it.pop()\nkeeper.keep(step)", "keeper.call()", "len(it) == 19_999"),
+    "callback without a name": (f"it = {LARGE}; keeper.keep(lambda: it.pop())", "keeper.call()", "len(it) == 19_999"),
     "formatter": (
         f"it = {LARGE}; get_ipython().display_formatter.formatters['text/html'].for_type(list, lambda row: row.append(1))",
         "it[5]",
@@ -216,6 +237,7 @@ WRITERS = {
 
 
 def test_a_cell_that_looks_like_a_read_and_writes_has_the_change_in_its_own_delta(session: Watched) -> None:
+    (session.folder / "keeper.py").write_text("import queue\nkeep = (_q := queue.SimpleQueue()).put\ndef call(): _q.get()()")
     for number, (make, cell, holds) in enumerate(WRITERS.values()):
         own = [_renamed(it, number) for it in (make, cell, holds)]
         session.run(own[0])
@@ -234,11 +256,14 @@ def _renamed(code: str, number: int) -> str:
 @pytest.mark.heavy
 def test_an_inference_is_spared_and_its_outputs_survive_a_crash(session: Watched) -> None:
     session.run(MODEL)
+    session.looks()
+    session.run("with torch.no_grad(): y = model(x)")
+    assert "cell:model" not in session.looks(), "its seal holds"
     for code in (
         *("with torch.no_grad(): y = model(x)", "out = model(x)", "out = model(x * 2)", "model", "layer = model[0]"),
         *("with torch.inference_mode(): print(model(x).argmax(1))", "row = model[2].weight.detach()[3]"),
     ):
-        session.reads(code, "model")
+        session.reads(code, 400_000)
     total = session.run("print(float(out.detach().sum()))").text.strip()
     check = "row.zero_(); print(float(out.detach().sum()), layer is model[0], float(model[2].weight[3].detach().abs().sum()))"
     assert session.after_a_crash(check) == f"{total} True 0.0"
@@ -271,11 +296,8 @@ def test_an_inference_that_writes_loses_nothing(session: Watched) -> None:
     is_in_own_delta("handle = model.register_forward_hook(lambda m, _, y: setattr(m, 'seen', y.detach()))", "y = model(x).detach()")
     assert session.after_a_crash(state) == session.run(state).text.strip()
 
-    # A library that writes a large tensor behind its version counter: the idle kernel finds that, and so does a planned move.
+    # A library writes a large tensor behind its version counter.
     session.run("y = None; handle.remove(); model[0].register_forward_pre_hook(sly.bump);")
-    session.reads("with torch.no_grad(): y = model(x)", "model")
-    session.until_idle_pass("model")
-    assert any("model" in group["names"] for header, _ in session.run("pass").deltas for group in header["groups"])
-    session.reads("with torch.no_grad(): y = model(x)", "model")
-    session.manifest.barrier(session.here)
+    is_in_own_delta("with torch.no_grad(): y = model(x)")
+    is_in_own_delta("with torch.no_grad(): y = model(x)")
     assert session.after_a_crash("print(float(model[0].weight[0, 0].detach()))") == "10.0"

@@ -1,4 +1,4 @@
-"""Large containers travel in segments: a small change sends little, and nothing is lost by it."""
+"""Large containers travel in units, or without the scanner in segments: a small change sends little, and nothing is lost by it."""
 
 from __future__ import annotations
 
@@ -16,9 +16,14 @@ ROWS = "rows = [{'a': i, 'b': f'row {i:040}', 'tags': [i]} for i in range(30_000
 class Session:
     """An executor whose cells are committed, and what a crash right after a cell leaves of them."""
 
-    def __init__(self) -> None:
-        self.manifest, self.here = Manifest(), Child("h1", deadline=180).ready()
-        self._children = [self.here]
+    def __init__(self, scanner: str = "") -> None:
+        self.manifest, self.scanner, self._children = Manifest(), scanner, []
+        self.here = self._start()
+
+    def _start(self) -> Child:
+        own = {"fork": False, "more_env": {"NBOS_SCANNER": self.scanner}} if self.scanner else {}
+        self._children.append(Child(f"h{len(self._children) + 1}", deadline=180, **own).ready())
+        return self._children[-1]
 
     def run(self, code: str) -> Result:
         result = self.here.execute(code)
@@ -28,8 +33,7 @@ class Session:
 
     def rebuilt(self) -> Child:
         """A process that has what was committed with the cells so far."""
-        self._children.append(Child(f"h{len(self._children) + 1}", deadline=180).ready())
-        assert self.manifest.restore(self._children[-1]) == []
+        assert self.manifest.restore(self._start()) == []
         return self._children[-1]
 
     def after_a_crash(self, code: str) -> str:
@@ -42,9 +46,9 @@ class Session:
             child.end()
 
 
-@pytest.fixture
-def session() -> Iterator[Session]:
-    made = Session()
+@pytest.fixture(params=["", pytest.param("off", marks=pytest.mark.heavy)], ids=["scanner", "python"])
+def session(request: pytest.FixtureRequest) -> Iterator[Session]:
+    made = Session(request.param)
     yield made
     made.end()
 
@@ -163,6 +167,7 @@ def test_any_order_of_reads_writes_and_crashes_leaves_what_one_process_has(sessi
 
 
 @pytest.mark.heavy
+@pytest.mark.parametrize("session", ["off"], indirect=True)
 def test_a_standby_loads_only_the_segments_that_changed_until_a_cell_has_run_there(session: Session, tmp_path: Path) -> None:
     standby, manifest, log = session.rebuilt(), session.manifest, tmp_path / "loads"
     spy = "from nbos_kernel.objects import survey; own = survey.loads\n"

@@ -110,8 +110,13 @@ fn classify(code: &str) -> Vec<(&str, Line)> {
             return Line::Comment;
         }
         // Only Python knows what a capture has cost.
-        let is_why = text.split('#').take(1).flat_map(str::split_whitespace).eq(["%nbos", "why"]);
-        if is_python && !is_why && ["%gpu", "%nbos"].contains(&first) && line.starts_with('%') && statement.has_ended() {
+        let is_why = text
+            .split('#')
+            .take(1)
+            .flat_map(str::split_whitespace)
+            .eq(["%nbos", "why"]);
+        if is_python && !is_why && ["%gpu", "%nbos"].contains(&first) && line.starts_with('%') && statement.has_ended()
+        {
             return if first == "%gpu" { Line::NotebookGpu } else { Line::Nbos };
         }
         is_head = false;

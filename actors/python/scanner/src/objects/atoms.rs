@@ -58,15 +58,18 @@ impl Atoms {
     pub(super) fn sign(&mut self, it: Object) -> Option<(u64, usize)> {
         let class = Some(it.class());
         if class == self.text {
- if it.references() < SHARED { prefetch(it.address() + AHEAD); return short(it); }
-        let at = (it.address() >> 6 ^ it.address() >> 22) & self.texts.len().wrapping_sub(1);
-        let recent = self.texts.get_mut(at)?;
-        if recent.0.as_ref().map(Owned::get) == Some(it) {
-            return Some((recent.1, self.sizes[at].into()));
-        }
+            if it.references() < SHARED {
+                prefetch(it.address() + AHEAD);
+                return short(it);
+            }
+            let at = (it.address() >> 6 ^ it.address() >> 22) & self.texts.len().wrapping_sub(1);
+            let recent = self.texts.get_mut(at)?;
+            if recent.0.as_ref().map(Owned::get) == Some(it) {
+                return Some((recent.1, self.sizes[at].into()));
+            }
             let (signature, size) = short(it)?;
-                *recent = (Some(it.hold()), signature);
-self.sizes[at] = size as u8;
+            *recent = (Some(it.hold()), signature);
+            self.sizes[at] = size as u8;
             return Some((signature, size));
         }
         prefetch(it.address() + AHEAD);
@@ -83,8 +86,8 @@ self.sizes[at] = size as u8;
     fn resize(&mut self, size: usize) -> Result {
         if self.texts.len() < size {
             self.texts.try_reserve_exact(size - self.texts.len())?;
-self.sizes.try_reserve_exact(size)?;
-self.sizes.resize(size, 0);
+            self.sizes.try_reserve_exact(size)?;
+            self.sizes.resize(size, 0);
             self.texts.resize_with(size, Default::default);
         }
         Ok(())

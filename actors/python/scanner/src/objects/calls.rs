@@ -81,7 +81,11 @@ fn of_scan(scan: &mut Scan, command: &[u8], argument: Object) -> Result<Owned> {
                 Owned::integer(found.items as i64),
             ])
         }
-        b"met" => list(integers(argument).map(|it| it as usize).filter(|it| scan.met(*it).is_some())),
+        b"met" => list(
+            integers(argument)
+                .map(|it| it as usize)
+                .filter(|it| scan.met(*it).is_some()),
+        ),
         b"sweep" => sweep(scan, index(argument)?),
         b"block" => Encoder::new(scan)?.block(index(argument)?),
         b"piece" => Encoder::new(scan)?.piece(index(argument)?),

@@ -1,24 +1,26 @@
 //! Writes a block or a piece as pickles, so that any Python can load it without this library.
 //!
 //! A *unit* is a row of sections: `u8 stage | u32le length | pickle`. One unpickler runs the sections of all units in the order of their
-//! stages, and its memo has the nodes. Stage 0 makes the mutable nodes, empty, and the texts. The next stages make tuples by their rank,
-//! and [`FILL`] fills the mutable nodes. `internal/objects/loading.py` in the shim is the reader.
+//! stages, and its memo has the nodes. Stage 0 makes the mutable nodes, empty, and the texts. The next stages make tuples and arrays by
+//! their rank, and [`FILL`] fills the mutable nodes. `internal/objects/loading.py` in the shim is the reader.
 
 use std::num::NonZeroU32;
 use std::ops::Range;
 
 use super::memory::{Map, Push, mix};
 use super::numbers::join;
-use super::reader::Sort;
+use super::reader::{Layout, Sort};
 use super::scan::{Form, RANKS, Scan};
 use super::sys::{Object, Owned};
 use super::{Result, Stop};
 
-/// The places in the memo: a piece's container, `object.__setattr__`, `tuple.__new__`, the repeated texts of a section, and the nodes.
+/// The places in the memo: a piece's container, `object.__setattr__`, `tuple.__new__`, the maker of arrays, the repeated
+/// texts of a section, and the nodes.
 const CONTAINER: u32 = 0;
 const SET_ATTRIBUTE: u32 = 1;
 const NEW_TUPLE: u32 = 2;
-const TEXTS: u32 = 3;
+const NEW_ARRAY: u32 = 3;
+const TEXTS: u32 = 8;
 pub(super) const NODES: u32 = 1 << 16;
 
 const FILL: u8 = RANKS;
@@ -82,8 +84,13 @@ impl<'a> Encoder<'a> {
     pub(super) fn new(scan: &'a mut Scan) -> Result<Self> {
         scan.is_closed = true;
         Ok(Self {
-            scan, sections: std::array::from_fn(|_| Section::default()), stage: FILL.into(), signature: 0, outside: Owned::list([])?,
-            values: Owned::list([])?, ids: Map::default(),
+            scan,
+            sections: std::array::from_fn(|_| Section::default()),
+            stage: FILL.into(),
+            signature: 0,
+            outside: Owned::list([])?,
+            values: Owned::list([])?,
+            ids: Map::default(),
         })
     }
 
@@ -113,10 +120,11 @@ impl<'a> Encoder<'a> {
 
     fn node(&mut self, it: Object, number: u32, rank: u8) -> Result {
         let (layout, memo) = (self.scan.reader.layout(it)?, NODES + number);
-        let content;
+        let mut content;
         (content, self.signature) = self.scan.read(it, layout, number)?;
         self.stage = rank.into();
         match layout.sort {
+            Sort::Array => self.array(it, layout, std::mem::take(&mut content.slots)),
             Sort::Tuple if layout.is_derived => {
                 self.out().sized(op::BINGET, NEW_TUPLE)?;
                 self.foreign(it.class(), Form::Outside)?;
@@ -149,6 +157,22 @@ impl<'a> Encoder<'a> {
         self.scan.reader.done(content.items.start)
     }
 
+    fn array(&mut self, it: Object, layout: Layout, slots: Range<usize>) -> Result {
+        self.out().sized(op::BINGET, NEW_ARRAY)?;
+        self.out().put(&[op::MARK])?;
+        self.foreign(it.class(), Form::Outside)?;
+        self.items(&[op::EMPTY_DICT, op::MARK], slots, &[op::SETITEMS])?;
+        let array = self.scan.reader.array(it, layout).ok_or(Stop::Refused)?;
+        let out = &mut self.sections[self.stage].bytes;
+        out.text(op::BINBYTES, array.content())?;
+        self.signature = mix(
+            self.signature,
+            array.sign(&out.0[out.0.len() - array.content().len()..]),
+        );
+        array.layout().try_for_each(|it| out.integer(it))?;
+        out.put(&[op::TUPLE, op::REDUCE])
+    }
+
     fn fill(&mut self, memo: u32, sort: Sort, items: Range<usize>) -> Result {
         if items.is_empty() {
             return Ok(());
@@ -170,14 +194,14 @@ impl<'a> Encoder<'a> {
             let it = self.scan.reader.read[at];
             if let Some((signature, _)) = self.scan.reader.atoms.sign(it) {
                 self.signature = mix(self.signature, signature);
-let sort = self.scan.reader.layout(it)?.sort;
-self.sections[self.stage].atom(it, sort, signature)?;
+                let sort = self.scan.reader.layout(it)?.sort;
+                self.sections[self.stage].atom(it, sort, signature)?;
                 continue;
             }
             let item = self.scan.item(it)?;
             self.signature = mix(self.signature, item.signature);
             match item.form {
-Form::Atom(sort) => self.sections[self.stage].atom(it, sort, item.signature),
+                Form::Atom(sort) => self.sections[self.stage].atom(it, sort, item.signature),
                 Form::Node => {
                     let number = self.scan.numbers.near(it.address()).ok_or(Stop::Refused)?;
                     self.out().sized(op::BINGET, NODES + number)
@@ -231,12 +255,13 @@ impl Section {
             Some((_, Some(memo))) => self.bytes.sized(op::BINGET, memo.get()),
             Some((end, memo)) if next < NODES => {
                 *memo = NonZeroU32::new(next);
-self.repeated.try_push((*end, next))?;
+                self.repeated.try_push((*end, next))?;
                 self.bytes.sized(op::BINGET, next)
             }
             _ => {
                 self.bytes.atom(it, sort)?;
-                self.texts.try_push((signature as usize, (self.bytes.0.len() as u32, None)))
+                self.texts
+                    .try_push((signature as usize, (self.bytes.0.len() as u32, None)))
             }
         }
     }
@@ -288,9 +313,15 @@ impl Bytes {
     fn atom(&mut self, it: Object, sort: Sort) -> Result {
         match sort {
             Sort::None => self.put(&[op::NONE]),
-            Sort::Bool => self.put(&[if it.integer() == Some(0) { op::NEWFALSE } else { op::NEWTRUE }]),
+            Sort::Bool => self.put(&[if it.integer() == Some(0) {
+                op::NEWFALSE
+            } else {
+                op::NEWTRUE
+            }]),
             Sort::Int => self.integer(it.integer().ok_or(Stop::Refused)?),
-            Sort::Float => self.put(&[op::BINFLOAT]).and_then(|()| self.put(&it.float().to_be_bytes())),
+            Sort::Float => self
+                .put(&[op::BINFLOAT])
+                .and_then(|()| self.put(&it.float().to_be_bytes())),
             Sort::Str => match it.short_ascii() {
                 Some((bytes, length)) => self.text(op::BINUNICODE, &bytes[..length]),
                 None => self.text(op::BINUNICODE, it.utf8()?.content()?),

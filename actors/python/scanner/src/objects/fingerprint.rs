@@ -26,8 +26,15 @@ pub(super) struct Fingerprint<'a> {
 impl<'a> Fingerprint<'a> {
     pub(super) fn new(numbers: &'a Numbers, reader: Reader) -> Result<Self> {
         Ok(Self {
-            reader, numbers, counts: false, signature: 0, met: Vec::new(), places: Addresses::default(), hidden: Map::default(),
-            unread: Owned::list([])?, waiting: Vec::new(),
+            reader,
+            numbers,
+            counts: false,
+            signature: 0,
+            met: Vec::new(),
+            places: Addresses::default(),
+            hidden: Map::default(),
+            unread: Owned::list([])?,
+            waiting: Vec::new(),
         })
     }
 
@@ -79,7 +86,11 @@ impl<'a> Fingerprint<'a> {
         if sort == Sort::Value || self.reader.is_named(it) {
             return Ok(Sort::Value.sign(address as u64));
         }
-        let known = if sort.has_content() { self.places.get(address) } else { self.hidden.get(&address).copied() };
+        let known = if sort.has_content() {
+            self.places.get(address)
+        } else {
+            self.hidden.get(&address).copied()
+        };
         if let Some(place) = known {
             return Ok(Sort::Instance.sign(place.into()));
         }
@@ -92,7 +103,11 @@ impl<'a> Fingerprint<'a> {
         }
         self.places.set(address, place)?;
         self.waiting.try_push(it)?;
-        let count = if self.counts && !sort.is_frozen() { it.references() } else { 0 };
+        let count = if self.counts && !sort.is_frozen() {
+            it.references()
+        } else {
+            0
+        };
         Ok(Sort::List.sign(u64::from(count) << 32 | u64::from(self.numbers.near(address).unwrap_or(u32::MAX))))
     }
 }

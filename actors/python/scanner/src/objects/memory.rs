@@ -61,7 +61,9 @@ impl Addresses {
 
     /// Removes an address, unless it has got another number.
     pub(super) fn remove(&mut self, address: usize, number: u32) {
-        if self.get(address) == Some(number) && let Ok(cell) = self.cell(address) {
+        if self.get(address) == Some(number)
+            && let Ok(cell) = self.cell(address)
+        {
             *cell = 0;
         }
     }
@@ -74,7 +76,11 @@ impl Addresses {
     }
 
     fn cell(&mut self, address: usize) -> Result<&mut u32> {
-        let at = self.0.iter().take_while(|(region, _)| *region != address / REGION).count();
+        let at = self
+            .0
+            .iter()
+            .take_while(|(region, _)| *region != address / REGION)
+            .count();
         if at == self.0.len() {
             self.0.try_push((address / REGION, empty(REGION / PAGE)?))?;
         }

@@ -3,6 +3,7 @@
 //! A [`scan`] gives each plain object a lasting number, and a signature to each block of numbers. Only blocks with a new signature go
 //! through [`encode`]. A [`fingerprint`] covers objects of any class, and only says whether something has changed.
 
+mod arrays;
 mod atoms;
 mod calls;
 mod encode;

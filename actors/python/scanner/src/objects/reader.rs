@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
+use super::arrays::Array;
 use super::atoms::Atoms;
 use super::memory::{Map, Push, mix};
-use super::sys::{Object, Owned};
+use super::sys::{Object, Owned, prefetch};
 use super::{Result, Stop};
 
 /// The shim may end a scan after so many items, which take about a millisecond.
@@ -33,6 +34,8 @@ pub(super) enum Sort {
     Tuple,
     Frozenset,
     OrderedDict,
+    /// Its slots are `base` and `dtype`.
+    Array,
 }
 
 /// A layout fits one register.
@@ -74,17 +77,32 @@ pub(super) struct Reader {
 }
 
 impl Sort {
-    const ALL: [Self; 15] = [
-        Self::Other, Self::Value, Self::None, Self::Bool, Self::Int, Self::Float, Self::Str, Self::Bytes, Self::Instance, Self::List,
-        Self::Dict, Self::Set, Self::Tuple, Self::Frozenset, Self::OrderedDict,
+    const ALL: [Self; 16] = [
+        Self::Other,
+        Self::Value,
+        Self::None,
+        Self::Bool,
+        Self::Int,
+        Self::Float,
+        Self::Str,
+        Self::Bytes,
+        Self::Instance,
+        Self::List,
+        Self::Dict,
+        Self::Set,
+        Self::Tuple,
+        Self::Frozenset,
+        Self::OrderedDict,
+        Self::Array,
     ];
 
     pub(super) fn has_content(self) -> bool {
         self as u8 >= Self::Instance as u8
     }
 
+    /// Whether a loader needs the content in order to make the object.
     pub(super) fn is_frozen(self) -> bool {
-        matches!(self, Self::Tuple | Self::Frozenset)
+        matches!(self, Self::Tuple | Self::Frozenset | Self::Array)
     }
 
     /// The signature of a number, a text or a constant, and about its size. It comes from the value, since addresses are used again.
@@ -123,11 +141,12 @@ impl Content {
 }
 
 impl Reader {
-    /// Takes a list of two functions and the addresses of the named objects.
+    /// Takes a list of two functions, the addresses of the named objects, and `None`.
     pub(super) fn new(rules: Object) -> Result<Self> {
         let mut reader = Self {
             read: Vec::new(),
-            atoms: Atoms::default(), held: Vec::new(),
+            atoms: Atoms::default(),
+            held: Vec::new(),
             safe: 0,
             describe: rules.list_item(0)?.hold(),
             check: rules.list_item(1)?.hold(),
@@ -137,6 +156,7 @@ impl Reader {
             named: Map::default(),
         };
         reader.name(rules.list_item(2)?)?;
+        reader.layout(rules.list_item(3)?)?;
         Ok(reader)
     }
 
@@ -159,7 +179,9 @@ impl Reader {
     #[inline(always)]
     pub(super) fn items(&mut self, it: Object, sort: Sort) -> Result {
         match sort {
-            Sort::List => self.extend(it, 0..it.list_len(), Object::list_item),
+            Sort::List => self.extend(it, 0..it.list_len(), |it, at| {
+                it.list_item(at).inspect(|item| prefetch(item.address()))
+            }),
             Sort::Tuple => self.extend(it, 0..it.tuple_len(), Object::tuple_item),
             Sort::Dict => self.pairs(it),
             Sort::Set | Sort::Frozenset => it.referents(&mut self.read),
@@ -175,7 +197,11 @@ impl Reader {
         let items = start..self.read.len();
         let mut attributes = items.end..items.end;
         if !layout.is_derived {
-            return Ok(Content { slots: attributes.clone(), items, attributes });
+            return Ok(Content {
+                slots: attributes.clone(),
+                items,
+                attributes,
+            });
         }
         let names = self.held[layout.names as usize].get();
         if layout.has_attributes {
@@ -194,7 +220,26 @@ impl Reader {
             }
         }
         let slots = attributes.end..self.read.len();
-        Ok(Content { items, attributes, slots })
+        Ok(Content {
+            items,
+            attributes,
+            slots,
+        })
+    }
+
+    /// None for an array that only the shim can copy.
+    #[inline(never)]
+    pub(super) fn array(&self, it: Object, layout: Layout) -> Option<Array> {
+        let base = it
+            .slot(self.held[layout.names as usize].get().list_item(2).ok()?)
+            .ok()??;
+        if base.class() == it.class() {
+            return Array::of(it, Some(base));
+        }
+        self.layouts
+            .get(&base.class().address())
+            .filter(|it| it.sort == Sort::None)
+            .and_then(|_| Array::of(it, None))
     }
 
     /// Drops the end of `read`. This may call the shim.
@@ -205,7 +250,7 @@ impl Reader {
         self.safe = self.safe.min(start);
         if self.steps >= STRIDE {
             self.steps = 0;
-self.atoms.grow()?;
+            self.atoms.grow()?;
             self.call(self.check.get(), self.check.get())?;
         }
         Ok(())
@@ -213,7 +258,9 @@ self.atoms.grow()?;
 
     /// Other threads may run meanwhile, and change any container.
     pub(super) fn call(&mut self, function: Object, argument: Object) -> Result<Owned> {
-        self.read[self.safe..].iter().try_for_each(|it| self.held.try_push(it.hold()))?;
+        self.read[self.safe..]
+            .iter()
+            .try_for_each(|it| self.held.try_push(it.hold()))?;
         self.safe = self.read.len();
         function.call(argument)
     }
@@ -264,7 +311,11 @@ self.atoms.grow()?;
     #[inline(always)]
     fn pairs(&mut self, it: Object) -> Result {
         let mut at = 0;
-        self.room(it, 2 * it.dict_len())?.as_chunks_mut().0.iter_mut().try_for_each(|pair| it.next_pair(&mut at, pair))
+        self.room(it, 2 * it.dict_len())?
+            .as_chunks_mut()
+            .0
+            .iter_mut()
+            .try_for_each(|pair| it.next_pair(&mut at, pair))
     }
 
     #[cold]
@@ -282,11 +333,11 @@ self.atoms.grow()?;
             };
             self.name(answer.get().tuple_item(5)?)?;
             self.held.try_push(answer.get().tuple_item(4)?.hold())?;
-self.atoms.learn(class, layout.sort)?;
+            self.atoms.learn(class, layout.sort)?;
             self.layouts.try_push((class.address(), layout))?;
         }
         self.recent[at] = (class.address(), self.layouts[&class.address()]);
-Ok(())
+        Ok(())
     }
 
     fn name(&mut self, addresses: Object) -> Result {

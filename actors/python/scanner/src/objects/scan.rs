@@ -117,8 +117,19 @@ impl Block {
 impl Scan {
     pub(super) fn new(numbers: Numbers, reader: Reader) -> Self {
         Self {
-            numbers, reader, blocks: Vec::new(), pieces: Vec::new(), long: Map::default(), found: Found::default(), is_closed: false,
-            entries: 0, deep: Vec::new(), far: Vec::new(), last: 0, depth: 0, tuples: 0,
+            numbers,
+            reader,
+            blocks: Vec::new(),
+            pieces: Vec::new(),
+            long: Map::default(),
+            found: Found::default(),
+            is_closed: false,
+            entries: 0,
+            deep: Vec::new(),
+            far: Vec::new(),
+            last: 0,
+            depth: 0,
+            tuples: 0,
         }
     }
 
@@ -152,11 +163,15 @@ impl Scan {
         match sort.atom(it) {
             // Not-a-number is found in a container only as the very same object.
             Some(_) if sort == Sort::Float && it.float().is_nan() && self.reader.is_named(it) => self.outside(it),
-            Some((signature, size)) if size < LONG_TEXT.start => Ok(Item::new(signature, Form::Atom(sort), size as u16 + 2)),
+            Some((signature, size)) if size < LONG_TEXT.start => {
+                Ok(Item::new(signature, Form::Atom(sort), size as u16 + 2))
+            }
             Some((_, size)) if size >= LONG_TEXT.end => self.outside(it),
             None if sort == Sort::Other => self.outside(it),
             None if !sort.has_content() => Ok(Item::new(Sort::Value.sign(it.address() as u64), Form::Value, 24)),
-            None if sort == Sort::Tuple && !layout.is_derived && it.tuple_len() == 0 => Ok(Item::new(sort.sign(0), Form::Atom(sort), 1)),
+            None if sort == Sort::Tuple && !layout.is_derived && it.tuple_len() == 0 => {
+                Ok(Item::new(sort.sign(0), Form::Atom(sort), 1))
+            }
             _ => self.node(it, layout),
         }
     }
@@ -165,11 +180,17 @@ impl Scan {
     #[inline(always)]
     pub(super) fn read(&mut self, it: Object, layout: Layout, number: u32) -> Result<(Content, u64)> {
         let start = self.reader.read.len();
-        if !self.is_closed && length(it, layout.sort) < LONG || self.is_closed && !self.long.contains_key(&(number as usize)) {
+        if !self.is_closed && length(it, layout.sort) < LONG
+            || self.is_closed && !self.long.contains_key(&(number as usize))
+        {
             self.reader.items(it, layout.sort)?;
         }
         let content = self.reader.content(it, layout, start)?;
-        let text = if layout.sort.has_content() { None } else { layout.sort.atom(it) };
+        let text = if layout.sort.has_content() {
+            None
+        } else {
+            layout.sort.atom(it)
+        };
         let signature = mix(content.sign(it.class()), u64::from(number) ^ text.map_or(0, |it| it.0));
         Ok((content, signature))
     }
@@ -188,6 +209,7 @@ impl Scan {
         match known.filter(|number| self.mark(*number) != 0) {
             Some(number) => self.reference(number),
             None if self.reader.is_named(it) => self.outside(it),
+            None if layout.sort == Sort::Array && self.reader.array(it, layout).is_none() => self.outside(it),
             None => self.meet(it, layout, known).and_then(|number| self.reference(number)),
         }
     }
@@ -195,7 +217,10 @@ impl Scan {
     #[inline(always)]
     fn mark(&self, number: u32) -> u8 {
         let (block, place) = split(number);
-        self.blocks.get(block).and_then(|it| it.marks.get(place)).map_or(0, |it| *it)
+        self.blocks
+            .get(block)
+            .and_then(|it| it.marks.get(place))
+            .map_or(0, |it| *it)
     }
 
     #[inline(always)]
@@ -206,7 +231,10 @@ impl Scan {
             self.found.blocks.try_push(index)?;
             self.numbers.offer(index);
         }
-        Ok(Item { mark: block.marks[place], ..Item::new(Sort::Instance.sign(number.into()), Form::Node, 5) })
+        Ok(Item {
+            mark: block.marks[place],
+            ..Item::new(Sort::Instance.sign(number.into()), Form::Node, 5)
+        })
     }
 
     /// The mark of an item of a tuple, or of a key. Refuses a key that a loader could not hash.
@@ -216,11 +244,17 @@ impl Scan {
             self.resume(number, false)?;
             mark = self.mark(number);
         }
-        if is_key && mark & NO_KEY != 0 { Err(Stop::Refused) } else { Ok(mark & !WAITS) }
+        if is_key && mark & NO_KEY != 0 {
+            Err(Stop::Refused)
+        } else {
+            Ok(mark & !WAITS)
+        }
     }
 
     fn visit_deep(&mut self) -> Result {
-        while self.depth < DEPTH && let Some(number) = self.deep.pop() {
+        while self.depth < DEPTH
+            && let Some(number) = self.deep.pop()
+        {
             self.resume(number, true)?;
         }
         Ok(())
@@ -229,7 +263,11 @@ impl Scan {
     fn resume(&mut self, number: u32, is_new: bool) -> Result {
         let (index, place) = split(number);
         let block = &mut self.blocks[index];
-        let Some(node) = block.nodes[place].as_ref().filter(|_| block.marks[place] & WAITS != 0).map(Owned::get) else {
+        let Some(node) = block.nodes[place]
+            .as_ref()
+            .filter(|_| block.marks[place] & WAITS != 0)
+            .map(Owned::get)
+        else {
             return Ok(());
         };
         block.marks[place] &= !WAITS;
@@ -239,7 +277,7 @@ impl Scan {
             return Err(Stop::Refused);
         }
         self.last = number;
-prefetch(node.address() + atoms::AHEAD);
+        prefetch(node.address() + atoms::AHEAD);
         self.visit(node, layout, number, is_new)
     }
 
@@ -295,12 +333,22 @@ prefetch(node.address() + atoms::AHEAD);
             weight += usize::from(item.weight);
             if item.mark > 1 {
                 let of_pairs = at.checked_sub(content.items.end);
-                let is_key = of_pairs.map_or_else(|| is_key(sort, at - content.items.start), |at| is_key(Sort::Dict, at));
+                let is_key =
+                    of_pairs.map_or_else(|| is_key(sort, at - content.items.start), |at| is_key(Sort::Dict, at));
                 if is_key || sort.is_frozen() {
                     let mark = self.final_mark(self.reader.read[at], item.mark, is_key)?;
                     (rank, marks) = (rank.max(mark & !NO_KEY), marks | mark);
                 }
             }
+        }
+        if sort == Sort::Array {
+            let array = self.reader.array(it, layout).ok_or(Stop::Refused)?;
+            (signature, weight) = (
+                mix(signature, array.sign(array.content())),
+                weight + array.content().len() + 32,
+            );
+            // Its bytes take about the time and the memory of so many items.
+            self.found.items += 16 + array.content().len() / 32;
         }
         self.found.items += content.all().len();
         self.reader.done(content.items.start)?;
@@ -327,10 +375,22 @@ prefetch(node.address() + atoms::AHEAD);
     #[inline(never)]
     fn cut(&mut self, source: Owned, sort: Sort) -> Result<Range<usize>> {
         let (it, width) = (source.get(), if sort == Sort::Dict { 2 } else { 1 });
-        let count = || if sort == Sort::Dict { it.dict_len() } else { it.list_len() };
+        let count = || {
+            if sort == Sort::Dict {
+                it.dict_len()
+            } else {
+                it.list_len()
+            }
+        };
         let total = count();
         let mean = PIECE << ((total >> 17).max(1).ilog2() & !1).min(4);
-        let begin = |start| Piece { source: it.hold(), sort, start, length: 0, signature: 0 };
+        let begin = |start| Piece {
+            source: it.hold(),
+            sort,
+            start,
+            length: 0,
+            signature: 0,
+        };
         let (mut pieces, mut piece, mut at, mut weight, mut rolling) = (Vec::new(), begin(0), 0, 0, 0_u64);
         let (mut has_nodes, mut signature) = (false, sort.sign(0));
         for first in (0..total).step_by(BATCH) {
@@ -348,7 +408,9 @@ prefetch(node.address() + atoms::AHEAD);
                 }
             }
             for (met, it) in met.iter_mut().zip(batch) {
-                if let Some((block, place)) = met.take_if(|number| self.mark(*number) == 0).map(split) && let Some(block) = self.blocks.get(block) {
+                if let Some((block, place)) = met.take_if(|number| self.mark(*number) == 0).map(split)
+                    && let Some(block) = self.blocks.get(block)
+                {
                     prefetch(block.nodes.as_ptr().wrapping_add(place).addr());
                 }
                 if met.is_none() {
@@ -357,13 +419,19 @@ prefetch(node.address() + atoms::AHEAD);
             }
             for (index, end) in ends.iter().enumerate() {
                 let before = weight;
-                for place in index * width..(index + 1) * width {
+                for (place, met) in (index * width..).zip(&met[index * width..][..width]) {
                     let it = self.reader.read[start + place];
-                    if met[place].is_none() && let Some((atom, size)) = self.reader.atoms.sign(it) {
-                        (signature, weight, rolling) = (mix(signature, atom), weight + size + 2, (rolling << 2).wrapping_add(atom));
+                    if met.is_none()
+                        && let Some((atom, size)) = self.reader.atoms.sign(it)
+                    {
+                        (signature, weight, rolling) = (
+                            mix(signature, atom),
+                            weight + size + 2,
+                            (rolling << 2).wrapping_add(atom),
+                        );
                         continue;
                     }
-                    let item = match met[place] {
+                    let item = match *met {
                         Some(number) => self.reference(number)?,
                         None => self.item(it)?,
                     };
@@ -379,8 +447,9 @@ prefetch(node.address() + atoms::AHEAD);
                     }
                 }
                 piece.length += 1;
-                if weight >= 4 * mean || weight >= mean / 2 && (mix(0, rolling) as usize & (mean - 1)) < weight - before {
-piece.signature = std::mem::replace(&mut signature, sort.sign(0));
+                if weight >= 4 * mean || weight >= mean / 2 && (mix(0, rolling) as usize & (mean - 1)) < weight - before
+                {
+                    piece.signature = std::mem::replace(&mut signature, sort.sign(0));
                     pieces.try_push(std::mem::replace(&mut piece, begin(*end)))?;
                     weight = 0;
                 }
@@ -403,7 +472,12 @@ piece.signature = std::mem::replace(&mut signature, sort.sign(0));
 
 impl Item {
     fn new(signature: u64, form: Form, weight: u16) -> Self {
-        Self { signature, form, mark: 0, weight }
+        Self {
+            signature,
+            form,
+            mark: 0,
+            weight,
+        }
     }
 }
 

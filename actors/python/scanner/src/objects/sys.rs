@@ -5,7 +5,8 @@
 //! [`Object::call`] and the drop of an [`Owned`] can run Python code, because the garbage collector is paused.
 #![allow(unsafe_code)]
 
-use std::ffi::{c_char, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_void};
+use std::mem::MaybeUninit;
 use std::num::NonZeroUsize;
 use std::{ptr, slice};
 
@@ -14,6 +15,9 @@ use super::{Result, Stop, calls};
 
 /// The number of the slot `tp_traverse`.
 const TRAVERSE: c_int = 71;
+
+/// `PyBUF_RECORDS_RO`: a buffer with its format, shape and strides.
+const RECORDS: c_int = 0x1c;
 
 /// A borrowed `PyObject *`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,10 +34,26 @@ struct Head {
     class: Object,
 }
 
+/// `Py_buffer`, of an array of numpy. Other objects may give pointers into the structure itself, which moves.
+#[repr(C)]
+pub(super) struct Buffer {
+    start: *const u8,
+    owner: usize,
+    length: usize,
+    item_size: isize,
+    read_only: c_int,
+    axes: c_int,
+    format: *const c_char,
+    shape: *const isize,
+    strides: *const isize,
+    unused: [usize; 2],
+}
+
 type Visit = extern "C" fn(Object, &mut Vec<Object>) -> c_int;
 type Traverse = extern "C" fn(Object, Visit, &mut Vec<Object>) -> c_int;
 
 // The safe ones check the classes of their arguments.
+#[allow(clashing_extern_declarations)]
 unsafe extern "C" {
     safe fn Py_IncRef(it: Object);
     safe fn Py_DecRef(it: Object);
@@ -60,6 +80,9 @@ unsafe extern "C" {
     safe fn PySet_Size(it: Object) -> isize;
     safe fn PyDict_Size(it: Object) -> isize;
     safe fn PyDict_Next(it: Object, at: &mut isize, key: &mut Object, value: &mut Object) -> c_int;
+    safe fn PyBuffer_IsContiguous(buffer: &Buffer, order: c_char) -> c_int;
+    fn PyObject_GetBuffer(it: Object, buffer: *mut Buffer, flags: c_int) -> c_int;
+    fn PyBuffer_Release(buffer: &mut Buffer);
     fn PyType_GetSlot(class: Object, slot: c_int) -> Option<Traverse>;
     fn PyBytes_FromStringAndSize(bytes: *const u8, length: isize) -> Option<Owned>;
     fn PyUnicode_AsEncodedString(it: Object, encoding: *const c_char, errors: *const c_char) -> Option<Owned>;
@@ -184,7 +207,9 @@ impl Object {
 
     /// The next key and value of a dictionary. A position of before a change is safe, too.
     pub(super) fn next_pair(self, at: &mut isize, [key, value]: &mut [Self; 2]) -> Result {
-        (PyDict_Next(self, at, key, value) != 0).then_some(()).ok_or(Stop::Refused)
+        (PyDict_Next(self, at, key, value) != 0)
+            .then_some(())
+            .ok_or(Stop::Refused)
     }
 
     /// Appends the objects that the garbage collector sees in a container.
@@ -197,9 +222,20 @@ impl Object {
         (traverse(self, visit, into) == 0).then_some(()).ok_or(Stop::NoMemory)
     }
 
+    /// The memory of an array of numpy.
+    pub(super) fn buffer(self) -> Option<Buffer> {
+        let mut buffer = MaybeUninit::zeroed();
+        // SAFETY: Python fills the structure unless it fails.
+        let filled =
+            unsafe { (PyObject_GetBuffer(self, buffer.as_mut_ptr(), RECORDS) == 0).then(|| buffer.assume_init()) };
+        filled.ok_or_else(refused).ok()
+    }
+
     /// The `__dict__` of an instance, which holds it.
     pub(super) fn attributes(self) -> Result<Self> {
-        PyObject_GenericGetDict(self, ptr::null_mut()).ok_or(Stop::Raised)?.lent()
+        PyObject_GenericGetDict(self, ptr::null_mut())
+            .ok_or(Stop::Raised)?
+            .lent()
     }
 
     /// The value of one of an instance's `__slots__`, if it is set.
@@ -246,6 +282,50 @@ impl Owned {
     /// Gives up our reference, where there is another one.
     fn lent(self) -> Result<Object> {
         (self.0.references() > 1).then_some(self.0).ok_or(Stop::Refused)
+    }
+}
+
+// SAFETY, for all of these: the pointers hold until the buffer is released.
+impl Buffer {
+    pub(super) fn address(&self) -> usize {
+        self.start.addr()
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.read_only != 0
+    }
+
+    pub(super) fn format(&self) -> &[u8] {
+        unsafe { CStr::from_ptr(self.format) }.to_bytes()
+    }
+
+    pub(super) fn shape(&self) -> &[isize] {
+        if self.axes == 0 {
+            &[]
+        } else {
+            unsafe { slice::from_raw_parts(self.shape, self.axes as usize) }
+        }
+    }
+
+    pub(super) fn strides(&self) -> &[isize] {
+        if self.axes == 0 {
+            &[]
+        } else {
+            unsafe { slice::from_raw_parts(self.strides, self.axes as usize) }
+        }
+    }
+
+    /// The bytes, if they lie in the order of C.
+    pub(super) fn content(&self) -> Option<&[u8]> {
+        let is_dense = !self.start.is_null() && PyBuffer_IsContiguous(self, b'C' as c_char) != 0;
+        is_dense.then(|| unsafe { slice::from_raw_parts(self.start, self.length) })
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        // SAFETY: Python has filled it, and it is released once.
+        unsafe { PyBuffer_Release(self) }
     }
 }
 

@@ -60,6 +60,7 @@ class Capture:
         self._plan = Plan()
         self._before: set[str] = set()
         self._before_reads: set[str] = set()
+        self._of_callbacks: set[str] = set()
         # Set when something ran that no plan covers: the next capture looks at everything.
         self.look_at_everything = False
         # What the session has on GPUs cannot be read: only what a cell can have changed is looked at, and no cell runs that can reach
@@ -89,7 +90,7 @@ class Capture:
 
     def begin(self) -> Plan:
         """A new cell; its statements are added to the plan as IPython runs them."""
-        self._plan, self._before, self._before_reads = Plan(), set(), set()
+        self._plan, self._before, self._before_reads, self._of_callbacks = Plan(), set(), set(), set()
         self._plain.begin()
         self._began, self._session.may_scan = time.perf_counter(), self._session.stale.is_understood
         self._session.deferred.begin()
@@ -139,6 +140,7 @@ class Capture:
             _warn(text)
         if self._everything() or not self._plain.so_far:
             session.places.before(self._scope())
+            self._of_callbacks |= unnamed.in_callbacks(session.groups, session.namespace)  # a library may drop one after its call
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)
@@ -417,7 +419,7 @@ class Capture:
             named = {it.key: it for it in filter(None, map(groups.by_member.get, reasons))}.values()
             texts = [*self._plan.codes, *(it for group in named for it in (group.held, *group.facts.codes))]
             add(groups.closure(unnamed.in_texts(texts), reads), "code in a text may name it")
-            add(groups.closure(unnamed.in_callbacks(groups, session.namespace), reads), "a library holds a function that leads to it")
+            add(groups.closure(self._of_callbacks, reads), "a library holds a function that leads to it")
         if self._everything() or not reads.isdisjoint(DYNAMIC):
             add((*current, *groups.by_member), "a thread runs" if self._beside_cells else "code has run that can reach any variable")
         add(self._before, "the cell's code leads to it")

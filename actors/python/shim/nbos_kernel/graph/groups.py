@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from nbos_kernel.graph.walk import Facts, Walker
-from nbos_kernel.internal.objects.heap import Unit
+from nbos_kernel.internal.objects.heap import Column, Unit
 from nbos_kernel.objects.filling import Untouched
 from nbos_kernel.objects.pins import Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
@@ -90,7 +90,7 @@ class Group:
     looked: int = -1
     # See ``seals`` and ``heap``.
     seal: int | None = None
-    units: list[Unit] = field(default_factory=list)
+    units: list[Unit | Column] = field(default_factory=list)
     # Of a group that was loaded: segments that the next version need not load again.
     untouched: Untouched | None = None
     # The number of the first cell whose change the stored version may lack (``stale``); 0 if it lacks none.

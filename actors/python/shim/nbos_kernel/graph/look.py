@@ -152,7 +152,9 @@ class Look:
             elif group.key not in done:
                 done.add(group.key)
                 with self._session.costs.of(group.members):
-                    if not group.stale_since and (self._is_sealed(group) or (not group.facts.entries and self._same_shape(group))):
+                    # A large group is walked only once, so not before it is grouped anew.
+                    is_large = group.facts.entries or (seals.is_worth(group) and not _has_foreign_pins(group))
+                    if not group.stale_since and (self._is_sealed(group) or (not is_large and self._same_shape(group))):
                         group.looked = self._session.groups.doubts
                     else:
                         rest += group.members
@@ -169,7 +171,7 @@ class Look:
             facts = self._walk(walker, values)
             known = group.facts
             # An object that lives on another host may be what holds them together: the walk does not see what it refers to.
-            apart = len(walker.groups()) > 1 and all(BOOK.owned(pin.id) is not None for pin in group.pins)
+            apart = len(walker.groups()) > 1 and not _has_foreign_pins(group)
             if apart or facts.tokens != known.tokens and set(facts.tokens) != set(known.tokens):
                 return False
             facts.classes.update({m[len(CLASS_PREFIX) :]: values[m] for m in values if is_class(m)})
@@ -208,9 +210,11 @@ class Look:
     def _is_sealed(self, group: Group) -> bool:
         """Whether the group's seal holds."""
         session = self._session
+        if (group.seal is None or session.chunks.distrusts) and not (session.chunks.copies and seals.is_worth(group)):
+            return False
         if session.codec.distrusted or not self._current.issuperset(group.names):
             return False
-        if (group.seal is None or session.chunks.distrusts) and not (session.chunks.copies and seals.is_worth(group)):
+        if any(session.bindings.ids.get(name) != id(session.namespace[name]) for name in group.names):
             return False
         now = self._seals[group.key] = self._seal_of(group)
         if now != group.seal or session.chunks.distrusts:
@@ -510,6 +514,10 @@ class Look:
             gone = Group(group.key, tuple(there), Facts())
             self._stand_ins(gone, {member: namespace[member] for member in there}, why)
             self.again.update(there)
+
+
+def _has_foreign_pins(group: Group) -> bool:
+    return any(BOOK.owned(pin.id) is None for pin in group.pins)
 
 
 def _guess(group: Group, payload: Payload) -> float:

@@ -100,6 +100,7 @@ class StatePickler(cloudpickle_package.Pickler):
         self._singletons = singletons
         self._facts = facts
         self._plain: set[type] = set()
+        self._of_libraries: set[type] = set()
         self._shapes: dict[type, instances.Shape] = {}
         self._reducers: dict[type, Any] = {}
         self._walked: frozenset[int] | None = None
@@ -138,7 +139,10 @@ class StatePickler(cloudpickle_package.Pickler):
         shape = pickle_hooks.container_shape(cls)
         if shape is not None:
             return self._instance(obj, shape)
-        if not is_notebook_class(cls) or pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
+        if cls in self._of_libraries or not is_notebook_class(cls):
+            self._of_libraries.add(cls)
+            return self.whole(obj)
+        if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
             return self.whole(obj)
         shape = instances.Shape(cls)
         if pickle_hooks.of(cls) is not None:  # another instance may own something

@@ -193,15 +193,18 @@ class Walker:
         """The member at hand may share an object that one walk has taken for a token, and another one for a node."""
         facts, scan = self.found, self.scan
         assert scan is not None
-        blocks = set(map(scanner.token_at, facts.tokens))
+        own = [*facts.tokens, *facts.arrays]
+        blocks = set(map(scanner.token_at, own))
         self.met += filter(None, map(self._owner.get, blocks))
-        for token in scan.met(facts.tokens):
+        for token in scan.met(own):
             self.share(scanner.token_at(token))
             self._nodes.add(token)
-        for token in scan.met([*self._seen, *self._owner]) if facts.nodes else ():
+        for token in scan.met([*self._seen, *self._owner, *self._copies]) if facts.nodes else ():
             if token not in self._nodes:
                 self._nodes.add(token)
                 self.share(token)
+                for other in self._copies.get(token, ()):
+                    self._join(other)
 
     def place(self, member: str, value: Any) -> Facts:
         """As a variable whose value is made anew each time: its own identity means nothing."""
@@ -231,7 +234,7 @@ class Walker:
         atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
         classes: set[type] = set()
-        steps = run = 0
+        steps = run = attributes = 0
         while stack:
             steps += 1
             if self._check is not None and steps % _STRIDE == 0:
@@ -250,7 +253,8 @@ class Walker:
                 # A graph of small objects has no large container. It shows by a long run of plain ones.
                 sort = likely_sort(cls)
                 run = run + 1 if sort else 0
-                if sort >= _INSTANCE and (run >= MANY or (container or cls in TABLES) and len(obj) >= MANY) and self._enters(obj):
+                is_due = run >= MANY and id(obj) != attributes
+                if sort >= _INSTANCE and (is_due or (container or cls in TABLES) and len(obj) >= MANY) and self._enters(obj):
                     continue
             if id(obj) in by_name:
                 facts.by_name = True
@@ -296,8 +300,17 @@ class Walker:
                     self._below(kind, obj)
                 elif cls in TABLES and len(obj) >= MANY and not getattr(obj, "__dict__", None) and self.cuts(obj):
                     stack.append(getattr(obj, "default_factory", None))
+                elif self._may_enter and cls.__dictoffset__ and likely_sort(cls) is _INSTANCE:
+                    attributes = self._instance(obj)
                 else:
                     stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not cls]
+
+    def _instance(self, obj: Any) -> int:
+        """Gives the identity of its dictionary, which comes next. A scan would take one on the stack for shared."""
+        own = object.__getattribute__(obj, "__dict__")
+        self._stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not type(obj) and it is not own]
+        self._stack.append(own)
+        return id(own)
 
     def _enters(self, obj: Any) -> bool:
         """False for an object that the scanner does not take for a node."""

@@ -44,9 +44,7 @@ def of(session: Session, group: Group, nans: frozenset[int]) -> int | None:
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     try:
-        values = session.values(group)
-        roots = values, [id(values[name]) for name in group.names]
-        return int(scanner.call(b"fingerprint", how, roots, _Describer(session, group), facts.tokens, counts))
+        return int(scanner.call(b"fingerprint", how, session.values(group), _Describer(session, group), facts.tokens, counts))
     except Interrupted:
         raise
     except (Exception, scanner.Refused):  # noqa: BLE001 - the look that follows deals with errors of libraries

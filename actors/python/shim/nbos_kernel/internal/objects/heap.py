@@ -6,7 +6,9 @@ that is known by its signature. Its outside objects are loaded before it, so non
 
 from __future__ import annotations
 
+import ctypes
 import io
+import os
 import pickle
 import weakref
 from collections.abc import Callable, Iterable
@@ -16,13 +18,17 @@ from typing import Any, NamedTuple
 
 from nbos_kernel.internal.objects import layouts, loading, scanner
 from nbos_kernel.internal.objects.scanner import Refused
+from nbos_kernel.internal.wire import pages
 from nbos_kernel.objects.classify import is_a, is_notebook_class
+from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.segments import Store, Stored
 from nbos_kernel.objects.singletons import Singletons
-from nbos_kernel.wire.chunks import Layout
+from nbos_kernel.wire.chunks import CHUNK, Layout
 
 # A smaller unit stays in the group's stream (bytes).
 _INLINE = 8 << 10
+# So many elements of an array fill a page.
+_EDGE = os.sysconf("SC_PAGE_SIZE") // 8
 
 
 class Found(NamedTuple):
@@ -44,6 +50,18 @@ class Unit:
     values: list[Any]
 
 
+@dataclass(eq=False)
+class Column:
+    """The scan of an array of objects. If none of them can change, it holds until the array's memory is written."""
+
+    found: Found
+    # The first and the last page are compared by their bytes, so the addresses there must not be used again.
+    edges: list[Any]
+
+    def is_constant(self) -> bool:
+        return not self.found.blocks and all(type(it) is float for it in self.found.outside)
+
+
 class Call(NamedTuple):
     """The pickler writes this as its reduce value."""
 
@@ -53,11 +71,14 @@ class Call(NamedTuple):
 
 # By signature. Groups keep their units alive.
 _UNITS: weakref.WeakValueDictionary[int, Unit] = weakref.WeakValueDictionary()
+# The same by the version of an array's memory.
+_COLUMNS: weakref.WeakValueDictionary[bytes, Column] = weakref.WeakValueDictionary()
 
 
 def rules(layout_of: Callable[[Any], layouts.Layout], singletons: Singletons, named: Iterable[int], check: Callable[[], None]) -> list[Any]:
     """The argument of `Reader::new` in the scanner."""
-    return [lambda cls: layout_of(cls).for_scanner(singletons.of_class(cls)), lambda _: check(), [*named, *singletons.of_any_class()]]
+    addresses = [*named, *singletons.of_any_class()]
+    return [lambda cls: layout_of(cls).for_scanner(singletons.of_class(cls)), lambda _: check(), addresses, None]
 
 
 class Scan:
@@ -67,10 +88,12 @@ class Scan:
         self._store, self._singletons, self._named = store, singletons, named
         self.has_begun = False
         self._member = ""
+        # A unit that was found once has to be found again.
+        self._units: list[Unit] = []
         self._failure: BaseException | None = None
         self.outside: dict[int, Any] = {}
         # The large arrays of objects, by their identities.
-        self.arrays: dict[int, tuple[Any, Found]] = {}
+        self.arrays: dict[int, tuple[Any, Column]] = {}
 
     def enter(self, member: str, entries: list[Any]) -> Found:
         if not self.has_begun:
@@ -87,8 +110,17 @@ class Scan:
 
     def enter_array(self, member: str, array: Any, elements: Callable[[], list[Any]]) -> Found:
         if id(array) not in self.arrays:
-            self.arrays[id(array)] = array, self.enter(member, elements())
-        return self.arrays[id(array)][1]
+            chunks = self._store.chunks
+            version = None if chunks.copies or chunks.distrusts else _version(array)
+            column = _COLUMNS.get(version or b"")
+            if column is None or not all(self._is_sent(signature) for _, signature in column.found.pieces):
+                values = elements()
+                column = Column(self.enter(member, values), values[:_EDGE] + values[-_EDGE:])
+                if version is not None and column.is_constant():
+                    _COLUMNS[version] = column
+            self.outside.update((id(it), it) for it in column.found.outside)
+            self.arrays[id(array)] = array, column
+        return self.arrays[id(array)][1].found
 
     def met(self, addresses: list[int]) -> list[int]:
         return self._call(b"met", addresses) if self.has_begun else []
@@ -104,12 +136,18 @@ class Scan:
     def unit(self, command: bytes, index: int, signature: int) -> Unit:
         """Encodes and sends a block or a piece, unless other hosts have it."""
         unit = _UNITS.get(signature)
-        if unit is None or not (isinstance(unit.content, bytes) or self._store.has(unit.content)):
+        if unit is None or not self._is_sent(signature):
             data, outside, values = self._call(command, index)
             if values:
                 data += _section_of(values)
             unit = _UNITS[signature] = Unit(data if len(data) < _INLINE else self._store.chunks.put(data), list(map(id, outside)), values)
         return unit
+
+    def _is_sent(self, signature: int) -> bool:
+        unit = _UNITS.get(signature)
+        if unit is not None:
+            self._units.append(unit)
+        return unit is not None and (isinstance(unit.content, bytes) or self._store.has(unit.content))
 
     def _call(self, command: bytes, argument: Any) -> Any:
         """A scan that has failed is incomplete, so it fails for all that follows."""
@@ -128,27 +166,31 @@ class Heap:
     def __init__(self, scan: Scan, tokens: Iterable[int], entries: set[int]) -> None:
         self._scan, self._entries = scan, entries
         self._blocks = {~token for token in tokens if token < 0}
-        self.units: list[Unit] = []
+        columns = {key: column for key, (_, column) in scan.arrays.items() if key in entries}
+        self.units: list[Unit | Column] = [it for it in columns.values() if it.is_constant()]
         blocks, units = sorted(self._blocks), []
         for block in blocks:
             signature, containers = scan.sweep(block)
             units.append(self._unit(b"block", block, signature, None))
             units += [self._unit(b"piece", index, sign, number) for number, pieces in sorted(containers) for index, sign in pieces]
         self.call = Call(loading.Loaded, (blocks, units))
-        self._has_outside = any(not is_a(it, type, float, str, bytes) for _, outside, _ in units for it in outside)
+        classes: set[Any] = {type(it) for _, outside, _ in units for it in outside}
+        self._has_outside = any(not issubclass(cls, (type, float, str, bytes)) and not known(cls).is_value for cls in classes)
         # All is sent before the pickler begins, which would take an interrupt for the failure of an array.
         self._arrays = {
-            key: Call(loading.items, (self.call, [self._unit(b"piece", index, sign, None) for index, sign in found.pieces]))
-            for key, (_, found) in scan.arrays.items()
-            if key in entries
+            key: Call(loading.items, (self.call, [self._unit(b"piece", index, sign, None) for index, sign in column.found.pieces]))
+            for key, column in columns.items()
         }
         self.is_written = False
         self._used: dict[int, Call] = {}
 
     def reference(self, obj: Any) -> Call | None:
         """For a node of this heap."""
+        # Code and classes share tuples with the data. A copy does no harm: a node inside it is found in its turn.
+        if not self._blocks or (not self.is_written and type(obj) in (tuple, frozenset)):
+            return None
         number = scanner.met(id(obj))
-        if number is None or number // scanner.BLOCK not in self._blocks or (not self.is_written and _is_constant(obj)):
+        if number is None or number // scanner.BLOCK not in self._blocks:
             return None
         return self._use(id(obj), Call(loading.node, (self.call, number)))
 
@@ -172,9 +214,17 @@ class Heap:
         return data, list(map(self._scan.outside.__getitem__, unit.outside)), container
 
 
-def _is_constant(obj: Any) -> bool:
-    """Code and classes share such objects with the data. A copy does no harm: a node inside it is found in its turn."""
-    return type(obj) is tuple or type(obj) is frozenset
+def _version(array: Any) -> bytes | None:
+    """Changes with each write to an array of objects, also of the same address: it may be another object's by now."""
+    view = memoryview((ctypes.c_char * array.nbytes).from_address(array.__array_interface__["data"][0])).cast("B")
+    looked = pages.look(view, -(-len(view) // CHUNK))
+    if looked is None:
+        return None
+    versions, note = looked
+    for number in [number for number, it in enumerate(versions) if it == pages.UNKNOWN]:
+        versions[number] = os.urandom(len(pages.UNKNOWN))
+        note(number, view[number * CHUNK :][:CHUNK], versions[number])
+    return b"".join(versions)
 
 
 class _ValuePickler(pickle.Pickler):

@@ -8,6 +8,7 @@ import copyreg
 import enum
 import functools
 import struct
+import sys
 from types import GetSetDescriptorType, MemberDescriptorType
 from typing import Any, NamedTuple
 
@@ -17,7 +18,7 @@ from nbos_kernel.objects.kind import Sharing, known
 from nbos_kernel.objects.survey import is_value
 
 # As in `reader.rs`.
-Sort = enum.IntEnum("Sort", "OTHER VALUE NONE BOOL INT FLOAT STR BYTES INSTANCE LIST DICT SET TUPLE FROZENSET ORDERED", start=0)
+Sort = enum.IntEnum("Sort", "OTHER VALUE NONE BOOL INT FLOAT STR BYTES INSTANCE LIST DICT SET TUPLE FROZENSET ORDERED ARRAY", start=0)
 
 _BUILTINS = (type(None), bool, int, float, str, bytes, object, list, dict, set, tuple, frozenset, collections.OrderedDict)
 _SORTS: dict[type, Sort] = {**dict(zip(_BUILTINS, list(Sort)[2:])), collections.defaultdict: Sort.DICT}
@@ -70,6 +71,8 @@ def to_copy(cls: Any) -> Layout:
     """For a scan. The scanner writes an object if, moreover, a loader can make it without code of its class."""
     if is_value(cls) or _is_value_of_a_library(cls):
         return Layout(_SORTS.get(cls, Sort.VALUE))
+    if cls is getattr(sys.modules.get("numpy"), "ndarray", None):
+        return Layout(Sort.ARRAY, True, slots=("base", "dtype"))
     layout = to_compare(cls)
     if not layout.is_derived or cls is collections.defaultdict or cls is collections.Counter:
         return _OTHER if layout.sort in (Sort.VALUE, Sort.ORDERED) else layout
@@ -84,8 +87,8 @@ def to_copy(cls: Any) -> Layout:
 
 @functools.lru_cache(maxsize=4096)
 def likely_sort(cls: type) -> Sort:
-    """As `to_copy` said once. The class may have changed since."""
-    return Sort.VALUE if issubclass(cls, type) else to_copy(cls).sort
+    """For the walk, as `to_copy` said once. Classes and arrays are no entries, but may lie among plain objects."""
+    return Sort.VALUE if issubclass(cls, type) or (sort := to_copy(cls).sort) is Sort.ARRAY else sort
 
 
 def _is_value_of_a_library(cls: Any) -> bool:

@@ -40,6 +40,7 @@ class Loaded:
         self.unpickler = Unpickler(self._file)
         self._put(1, object.__setattr__)
         self._put(2, tuple.__new__)
+        self._put(3, _array)
         self._load(units)
         FILLING.heaps.append(self)
 
@@ -92,6 +93,14 @@ def items(heap: Loaded, pieces: list[Unit]) -> list[Any]:
     """The elements of an array."""
     made = heap.items(pieces)
     FILLING.filled[id(made)] = Filled(made)
+    return made
+
+
+def _array(cls: Any, slots: dict[str, Any], content: bytes, is_read_only: int, offset: int, *axes: int) -> Any:
+    shape, strides = axes[: len(axes) // 2], axes[len(axes) // 2 :]
+    made = cls(shape, slots["dtype"], content).copy() if offset < 0 else cls(shape, slots["dtype"], slots["base"], offset, strides)
+    if is_read_only:
+        made.flags.writeable = False
     return made
 
 

@@ -1,0 +1,65 @@
+//! Small arrays of numpy and views as nodes. Lists of images and of vectors have too many for the shim.
+
+use super::memory::mix;
+use super::sys::{Buffer, Object};
+
+/// The shim sends a larger array from where it lies, and asks Linux for its written pages.
+const LARGE: usize = 64 << 10;
+
+pub(super) struct Array {
+    buffer: Buffer,
+    /// The place of a view in its base.
+    offset: Option<isize>,
+}
+
+impl Array {
+    /// None for an array that only the shim can copy. `base` is None for one that owns its memory.
+    pub(super) fn of(it: Object, base: Option<Object>) -> Option<Self> {
+        let buffer = it
+            .buffer()
+            .filter(|it| !it.format().iter().any(|code| b"OT".contains(code)))?;
+        let Some(base) = base else {
+            return (buffer.content()?.len() < LARGE).then_some(Self { buffer, offset: None });
+        };
+        let whole = base
+            .buffer()
+            .filter(|whole| buffer.is_read_only() || !whole.is_read_only())?;
+        let offset = buffer.address().wrapping_sub(whole.address());
+        // numpy does not tell the true stride of an axis with one element.
+        let is_exact = offset < whole.content()?.len() && buffer.shape().iter().all(|length| *length > 1);
+        is_exact.then_some(Self {
+            buffer,
+            offset: Some(offset as isize),
+        })
+    }
+
+    /// Whether it is read-only, its offset or -1, its shape and its strides.
+    pub(super) fn layout(&self) -> impl Iterator<Item = i64> {
+        let head = [self.buffer.is_read_only().into(), self.offset.unwrap_or(-1)];
+        head.into_iter()
+            .chain(self.buffer.shape().iter().chain(self.buffer.strides()).copied())
+            .map(|it| it as i64)
+    }
+
+    /// Empty for a view.
+    pub(super) fn content(&self) -> &[u8] {
+        self.buffer
+            .content()
+            .filter(|_| self.offset.is_none())
+            .unwrap_or_default()
+    }
+
+    /// The encoder signs its own copy of the content, because numpy's threads write without the interpreter's lock.
+    pub(super) fn sign(&self, content: &[u8]) -> u64 {
+        let (rows, rest) = content.as_chunks::<64>();
+        let mut last = [0; 64];
+        last[..rest.len()].copy_from_slice(rest);
+        let mut lanes = [0; 8];
+        for row in rows.iter().chain([&last]) {
+            for (lane, word) in lanes.iter_mut().zip(row.as_chunks().0) {
+                *lane = mix(*lane, u64::from_le_bytes(*word));
+            }
+        }
+        self.layout().map(|it| it as u64).chain(lanes).fold(1, mix)
+    }
+}

@@ -1,0 +1,141 @@
+"""Graphs of many objects in real kernels: a cell costs what it changes, and a crash right after it loses nothing."""
+
+from __future__ import annotations
+
+import pytest
+from test_reading import Watched, session  # noqa: F401
+from test_segments import ROWS, Session, sent
+
+# ruff: noqa: F811 - the fixture is imported
+
+
+def fails(session: Session, checks: list[str]) -> str:
+    return session.after_a_crash(f"print([it for it in {checks!r} if not eval(it)])")
+
+
+def test_slices_shuffles_and_indexes_cost_their_references(session: Watched) -> None:
+    session.run("import random; " + ROWS)
+    session.reads("train, test = rows[:25_000], rows[25_000:]", 6 * 30_000)
+    session.reads("random.shuffle(train)", 6 * 30_000)
+    session.reads("index = {row['a']: row for row in rows}", 9 * 30_000)
+    session.reads("train[7]['x'] = 1", 250_000)
+    session.reads("del rows", 250_000)
+    assert fails(session, ["index[train[7]['a']] is train[7]", "train[7]['x'] == 1", "test[0] is index[25_000]"]) == "[]"
+    session.here = session.rebuilt()
+    assert sent(session.run("len(train)")) < 50_000
+    report = session.run("%nbos why").text
+    assert "index, test, train (the cell's code leads to it)" in report.splitlines()[1], report
+
+
+def test_a_cyclic_graph_of_a_library_without_a_large_container_is_scanned(session: Watched) -> None:
+    (session.folder / "forest.py").write_text("""
+class Node:
+    __slots__ = ('parent', 'children', '__mark', '__dict__')
+    def __init__(self, parent, depth):
+        self.parent, self.__mark, self.empty = parent, depth, EMPTY
+        self.children = [Node(self, depth - 1) for _ in range(4 if depth else 0)]
+class Empty: pass
+EMPTY = Empty()
+""")
+    assert sent(session.run("import forest; tree = forest.Node(None, 7)")) > 1_000_000
+    session.reads("tree.children[1].children[2].label = 'x'", 400_000)
+    session.run("branch = tree.children[1].children[2]")
+    checks = ["branch.parent.parent is tree", "branch.label == 'x'", "branch._Node__mark == 5", "branch.empty is forest.EMPTY"]
+    assert fails(session, checks) == "[]"
+
+
+def test_small_arrays_and_views_keep_their_memory_in_common(session: Watched) -> None:
+    session.run("""
+import numpy as np
+images = [(np.full((8, 8), i, 'f4'), i) for i in range(9000)]
+table = np.arange(40_000.).reshape(2000, 20); vectors = dict(enumerate(table))
+odd = [np.array(1), np.zeros(0), np.arange(6).reshape(2, 3).T[::-1], np.array(['ab']), np.zeros(2, 'M8[s]'), np.array([[], 1], object)]
+odd += [np.zeros(2, 'i1,f8'), np.ones((2, 3), order='F'), np.arange(3, dtype='>i2'), np.broadcast_to(np.arange(2), (3, 2)), *range(1000)]
+odd[0].flags.writeable = False
+""")
+    session.reads("first, row = images[0][0], images[5][0][1]")
+    session.reads("images[8000][0][3, 3] = -1", 250_000)
+    session.reads("images[9][0].resize(64)", 250_000)
+    show = "print([(it, it.strides, it.flags.writeable, it.flags.owndata) for it in odd[:10]])"
+    assert session.after_a_crash(show) == session.run(show).text.strip()
+    checks = ["first is images[0][0]", "row.base is images[5][0]", "images[8000][0].min() == -1", "images[9][0].shape == (64,)"]
+    assert fails(session, [*checks, "np.shares_memory(vectors[7], table[7])", "vectors[7][0] == 140"]) == "[]"
+
+
+def test_an_element_of_a_column_is_replaced_by_another_at_its_address(session: Watched) -> None:
+    session.run("import numpy as np; column = np.array([i + 0.5 for i in range(50_000)], object)")
+    for at in (0, 25_000, 49_999):
+        session.reads("len(column)")
+        session.run(f"for _ in range(2): column[{at}] += 1")
+        assert session.after_a_crash(f"print(column[{at}])") == str(at + 2.5)
+
+
+# Each has a setup, a cell, and an expression that is true only after it.
+HARD = {
+    "an equal object of another variable": ("a = [[1] for _ in range(2000)]; b = [1]", "a[5] = b", "a[5] is b"),
+    "two heaps meet": ("a = [[1] for _ in range(2000)]; b = [[1] for _ in range(2000)]", "a[5] = b[6]", "a[5] is b[6]"),
+    "an alias in a class": ("a = [[i] for i in range(2000)]\nclass K: pass", "K.row = a[3]", "K.row is a[3]"),
+    "a way back into the heap": ("import functools; a = [[i] for i in range(2000)]", "a[1] = functools.partial(len, a)", "a[1]() == 2000"),
+    "keys that hash their content": (
+        "import dataclasses\n@dataclasses.dataclass(frozen=True)\nclass K:\n    n: int\na = [K(i) for i in range(2000)]",
+        "b = {(it,): it.n for it in a}",
+        "b[K(7),] == 7 and next(iter(b))[0] is a[0]",
+    ),
+    "a time zone of the notebook": (
+        "import datetime as d\nclass Z(d.tzinfo): pass\na = [d.datetime(2020, 1, 1)] * 2000",
+        "a[9] = d.datetime(2020, 1, 1, tzinfo=Z())",
+        "type(a[9].tzinfo) is Z",
+    ),
+    "objects of the process": ("import sys, os; a = [[] for _ in range(2000)]", "a[0] += sys.path, os.environ", "a[0][0] is sys.path"),
+    "sealed: compiled state": ("import random; a = [random.Random(1) for _ in range(600)]", "a[9].random();", "a[9].random() > 0.8"),
+    "sealed: an order": (
+        "from collections import OrderedDict; a = [OrderedDict(x=1, y=1) for _ in range(600)]",
+        "a[9].move_to_end('x')",
+        "list(a[9]) == ['y', 'x']",
+    ),
+    "sealed: an equal object": ("a = [bytearray(1) for _ in range(600)]; b = bytearray(1)", "a[9] = b", "a[9] is b"),
+    "sealed: a closure": (
+        "def make(n=0):\n    def step():\n        nonlocal n; n += 1; return n\n    return step\na = [make() for _ in range(600)]",
+        "a[9]();",
+        "a[9]() == 2",
+    ),
+    "sealed: an alias of a segment's item": (
+        "import functools; a = [[i] for i in range(20_000)]; a[1] = functools.partial(len, a)",
+        "b = a[7000]",
+        "b is a[7000]",
+    ),
+}
+
+
+@pytest.mark.parametrize("case", HARD)
+def test_the_cell_is_safe_at_its_reply(session: Watched, case: str) -> None:
+    make, cell, holds = HARD[case]
+    for code in (make, "len(a);", cell):
+        session.run(code)
+    assert fails(session, [holds]) == "[]"
+
+
+def test_a_pinned_object_costs_only_its_own_place(session: Watched) -> None:
+    session.run(ROWS)
+    result = session.here.execute("import hashlib; rows[5]['sum'] = hashlib.md5()")
+    assert "NB0901: variable 'rows'" in result.stderr
+    session.manifest.take(result, "h1")
+    assert session.after_a_crash("print(rows[5]['a'], len(rows))") == "5 30000"
+
+
+@pytest.mark.heavy
+def test_hosts_with_and_without_the_scanner_take_turns(session: Watched) -> None:
+    session.run(ROWS + "; part = rows[::2]")
+    for session.scanner in ("off", "", "no-pages", "off"):
+        session.here = session.rebuilt()
+        session.run("part[2]['tags'].append(rows[9])")
+    assert fails(session, ["len(rows[4]['tags']) == 5", "rows[4]['tags'][4] is rows[9]"]) == "[]"
+
+
+def test_no_heap_is_written_beside_nodes_of_an_older_version(session: Watched) -> None:
+    client = session.here.client
+    request = client.session.msg("execute_request", {"code": ROWS, "silent": False}, metadata={"nbos": {"older_nodes": True}})
+    client.shell_channel.send(request)
+    old = session.here.result(request["header"]["msg_id"])
+    assert b"fill_segments" in old.body and b"Heap" not in old.body
+    assert b"Heap" in session.run("rows.pop();").body
