@@ -86,6 +86,11 @@ HARD = {
         "a[9] = d.datetime(2020, 1, 1, tzinfo=Z())",
         "type(a[9].tzinfo) is Z",
     ),
+    "a time zone with summer time": (
+        "import datetime as d, dateutil.tz; zone = dateutil.tz.tzstr('CET-1CEST'); b = d.datetime(2020, 1, 1, tzinfo=zone); a = []",
+        "a += [b + d.timedelta(i) for i in range(2000)]",
+        "a[180] - b == d.timedelta(180)",
+    ),
     "objects of the process": ("import sys, os; a = [[] for _ in range(2000)]", "a[0] += sys.path, os.environ", "a[0][0] is sys.path"),
     "sealed: compiled state": ("import random; a = [random.Random(1) for _ in range(600)]", "a[9].random();", "a[9].random() > 0.8"),
     "sealed: an order": (

@@ -248,6 +248,17 @@ def test_a_cell_that_looks_like_a_read_and_writes_has_the_change_in_its_own_delt
     assert session.after_a_crash(f"print([name for name, holds in {{{checks}}}.items() if not holds])") == "[]"
 
 
+def test_functions_that_no_library_holds_put_nothing_in_reach(session: Watched) -> None:
+    session.run("import json, heapq; " + ROWS)
+    session.run("def size(): return len(rows)\nclass K:\n    def size(self): return len(rows)")
+    session.run("def size(): return len(rows) + 1\nheapq.nlargest(1, [len(rows) for _ in 'a'], key=lambda _: len(rows))")
+    assert session.here.execute("json.dumps(sorted('a', key=lambda _: rows.missing))").status == "error"
+    session.run("del sys.last_value, sys.last_traceback; vars(sys).pop('last_exc', None);")
+    session.looks()
+    session.run("json.dumps('rows of a table (all)')")
+    assert "cell:rows" not in session.looks()
+
+
 def _renamed(code: str, number: int) -> str:
     return re.sub(r"\bit\b", f"it{number}", code)
 

@@ -306,6 +306,10 @@ impl Scan {
             self.visit(it, layout, number, known.is_none())?;
         } else {
             block.marks[place] |= WAITS;
+            if known.is_none() {
+                // Its block would take thousands more before its true weight is known.
+                self.numbers.weigh(number, 64 + 8 * length(it, layout.sort));
+            }
             if known.is_none() { &mut self.deep } else { &mut self.far }.try_push(number)?;
         }
         Ok(number)

@@ -61,7 +61,7 @@ def segments_cost(facts: Facts) -> float:
 
 
 def scan_cost(facts: Facts) -> float:
-    return 30e-9 * facts.nodes + 8e-9 * facts.items
+    return 60e-9 * facts.nodes + 10e-9 * facts.items
 
 
 @dataclass

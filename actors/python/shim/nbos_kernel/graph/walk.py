@@ -234,7 +234,7 @@ class Walker:
         atoms, containers, by_name, share = ATOMS, _CONTAINERS, self._by_name, self.share
         frozen: set[int] = set()
         classes: set[type] = set()
-        steps = run = attributes = 0
+        steps = run = 0
         while stack:
             steps += 1
             if self._check is not None and steps % _STRIDE == 0:
@@ -253,8 +253,7 @@ class Walker:
                 # A graph of small objects has no large container. It shows by a long run of plain ones.
                 sort = likely_sort(cls)
                 run = run + 1 if sort else 0
-                is_due = run >= MANY and id(obj) != attributes
-                if sort >= _INSTANCE and (is_due or (container or cls in TABLES) and len(obj) >= MANY) and self._enters(obj):
+                if sort >= _INSTANCE and (run >= MANY or (container or cls in TABLES) and len(obj) >= MANY) and self._enters(obj):
                     continue
             if id(obj) in by_name:
                 facts.by_name = True
@@ -300,17 +299,8 @@ class Walker:
                     self._below(kind, obj)
                 elif cls in TABLES and len(obj) >= MANY and not getattr(obj, "__dict__", None) and self.cuts(obj):
                     stack.append(getattr(obj, "default_factory", None))
-                elif self._may_enter and cls.__dictoffset__ and likely_sort(cls) is _INSTANCE:
-                    attributes = self._instance(obj)
                 else:
                     stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not cls]
-
-    def _instance(self, obj: Any) -> int:
-        """Gives the identity of its dictionary, which comes next. A scan would take one on the stack for shared."""
-        own = object.__getattribute__(obj, "__dict__")
-        self._stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not type(obj) and it is not own]
-        self._stack.append(own)
-        return id(own)
 
     def _enters(self, obj: Any) -> bool:
         """False for an object that the scanner does not take for a node."""

@@ -84,6 +84,7 @@ def _without_own(traceback: TracebackType | None) -> TracebackType | None:
     first = last = None
     while traceback is not None:
         following = traceback.tb_next
+        unnamed.forget(traceback.tb_frame.f_code)
         if not str(traceback.tb_frame.f_globals.get("__name__")).startswith("nbos_kernel."):
             if last is None:
                 first = traceback

@@ -12,13 +12,14 @@ from typing import Any
 
 from nbos_kernel.graph.groups import Groups
 from nbos_kernel.objects.bytecode import code_names
+from nbos_kernel.settings.places import is_place
 
 # Code that changes an object has a call, an index, an attribute or an augmented assignment.
 _CHANGES = re.compile(r"\w[(\[]|\w\.[^\W\d]|[-+*/|&^@%]=")
 _NAME = re.compile(r"[^\W\d]\w*")
 # A longer text is data.
 _LONGEST = 10_000
-# By identity, the code of functions that no variable has led to, and of the statement that made them. It lives while a function has it.
+# By identity, the code of functions that no variable has led to, and of the statement that made them.
 _DEFINED: dict[int, tuple[weakref.ref[CodeType], weakref.ref[CodeType]]] = {}
 
 
@@ -26,6 +27,11 @@ def note(statement: CodeType) -> None:
     for code in statement.co_consts:
         if type(code) is CodeType:
             _DEFINED[id(code)] = weakref.ref(code, functools.partial(_DEFINED.pop, id(code))), weakref.ref(statement)
+
+
+def forget(code: CodeType) -> None:
+    """IPython keeps the code of a traceback's frames for good, which says nothing about its function."""
+    _DEFINED.pop(id(code), None)
 
 
 def in_texts(values: Iterable[Any]) -> Iterator[str]:
@@ -42,13 +48,13 @@ def in_callbacks(groups: Groups, namespace: dict[str, Any]) -> set[str]:
     names = set[str]()
     for group in [it for it in groups.by_key.values() if it.facts.codes]:
         for code in group.facts.codes:
-            _DEFINED.pop(id(code), None)
+            forget(code)
         is_function = len(group.members) == 1 and type(namespace.get(group.key)) is FunctionType
-        if is_function and _holders(namespace, group.key) > _ALONE:
+        if any(map(is_place, group.members)) or (is_function and _holders(namespace, group.key) > _ALONE):
             names.add(group.key)
     for function, statement in list(_DEFINED.values()):
-        # A traceback keeps its statement alive, and with it the code.
-        if (held := function()) is not None and statement() is None:
+        # The count has the argument of this call, and the constants of a statement that some cache keeps.
+        if sys.getrefcount(function()) > 1 + (statement() is not None) and (held := function()) is not None:
             code_names(held, names)
     return names
 

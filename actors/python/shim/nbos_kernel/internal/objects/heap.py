@@ -7,6 +7,7 @@ that is known by its signature. Its outside objects are loaded before it, so non
 from __future__ import annotations
 
 import ctypes
+import datetime
 import io
 import os
 import pickle
@@ -198,8 +199,9 @@ class Heap:
         return self._use(id(array), self._arrays[id(array)]) if id(array) in self._arrays else None
 
     def check_use(self) -> None:
-        """The walk also meets objects that pickles leave out. Their outside objects may not load."""
-        if not self._used or (self._has_outside and not self._entries.issubset(self._used)):
+        """The walk also meets entries that pickles leave out, and whose outside objects may not load. An entry is not missed where the
+        pickle has used another node, which may lead to it."""
+        if not self._used or (self._has_outside and self._used.keys() < self._entries):
             raise Refused
 
     def _use(self, key: int, call: Call) -> Call:
@@ -231,6 +233,9 @@ class _ValuePickler(pickle.Pickler):
     def reducer_override(self, obj: Any) -> Any:
         """A value may hold an object of the notebook, as a date does its time zone."""
         if is_notebook_class(obj) if is_a(obj, type) else (obj if type(obj) is FunctionType else type(obj)).__module__ == "__main__":
+            raise Refused
+        # Two times are subtracted by the wall clock only if they have the very same zone, and each unit would get its own.
+        if is_a(obj, datetime.tzinfo) and type(obj) is not datetime.timezone and pickle.loads(pickle.dumps(obj)) is not obj:
             raise Refused
         return NotImplemented
 

@@ -96,7 +96,7 @@ def _is_value_of_a_library(cls: Any) -> bool:
     kind = known(cls)
     if not kind.is_value or kind.reduce or kind.children or getattr(kind.digest, "__func__", None) is Named.digest:
         return False
-    return _nearest(cls, "__hash__") is not None and not is_notebook_class(cls)
+    return _nearest(cls, "__hash__") not in (None, object.__hash__) and not is_notebook_class(cls)
 
 
 def _slots(cls: type) -> dict[str, Any]:
