@@ -97,7 +97,7 @@ A folder in ``internal/`` has the place of its namesake in that order:
 - ``project/``   ``identity``  which file a path or an object means; ``renames``  where the files of stored objects are after a rename
 - ``settings/``  ``opened``  the files that stored objects have open, so that each gets its own again
 - ``graph/``     ``stale``  the variables whose capture has failed
-- ``run/``       ``gpu_release``  frees the GPUs for another session
+- ``run/``       ``gpu_release``  frees the GPUs for another session; ``inbox``  the frames that wait for their turn
 """
 
 from nbos_kernel.forks import fork_index

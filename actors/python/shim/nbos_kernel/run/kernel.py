@@ -9,7 +9,6 @@ Cells of subshells have none either: like threads of the notebook, they leave th
 from __future__ import annotations
 
 import asyncio
-import collections
 import functools
 import os
 import threading
@@ -37,6 +36,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.graph import chores
 from nbos_kernel.internal.run.gpu_lease import GpuLease
 from nbos_kernel.internal.run.gpu_release import GpuRelease
+from nbos_kernel.internal.run.inbox import Inbox
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
@@ -71,9 +71,8 @@ class Kernel(TurnKernel):
     def __init__(self, **kwargs: Any) -> None:
         super().__init__(**kwargs)
         self._side: Side | None = None
-        # Received and not applied yet; the replica waits for each answer before it sends more.
-        self._frames: collections.deque[tuple[dict[str, Any], list[Body]]] = collections.deque()
         self._shield = Shield()
+        self._inbox = Inbox(self._shield)
         # How many GPUs the running cell has.
         self._devices = 0
         # The code of the cell that began last.
@@ -93,7 +92,6 @@ class Kernel(TurnKernel):
         self._asking = ""
         self._is_first = True
         self._capture_lock = threading.Lock()
-        self._arrived = threading.Condition()
         self._needs = 0
         self._calls = Calls()
         self._scrub = Scrub(self._capture, self._send_scrub, self.arrived, lambda: self._running > 0, self._capture_lock)
@@ -177,6 +175,7 @@ class Kernel(TurnKernel):
         """Called by the shell with the statements it is going to run."""
         on_main = threading.current_thread() is threading.main_thread()
         if on_main:
+            self._shield.raise_noted()
             self._provide()
         plan = self._main_plan
         if plan is None or not on_main:
@@ -224,20 +223,24 @@ class Kernel(TurnKernel):
         """Ask for groups that have not arrived here yet and wait for them."""
         need, end = self._ask(keys), time.monotonic() + ARRIVE_WITHIN
         while not self._state.deferred.all_arrived(keys):
-            frame = self._answer(need, end)
-            if frame is None:
+            if not self._inbox.take_answer(need, end, self._install_for_cell):
                 raise TimeoutError(f"NB0907: variables of this cell did not arrive within {ARRIVE_WITHIN:.0f} s; run it again")
-            with self._capture_lock:
-                self._install(*frame, may_ask=self._may_use_gpus())
+
+    def _install_for_cell(self, header: dict[str, Any], bodies: list[Body]) -> None:
+        with self._capture_lock:
+            self._install(header, bodies, may_ask=self._may_use_gpus())
 
     def _fetch(self, key: str, end: float) -> Body:
         """A group that the replica sends on request only. Raises OSError when it cannot be had until then."""
-        assert self._side is not None
-        frame = self._answer(self._ask([key]), end)
+
+        def confirm(header: dict[str, Any], _: list[Body]) -> None:
+            assert self._side is not None
+            self._side.send({"t": "applied", "id": header["id"], "failed": [], "took_us": 0})
+
+        frame = self._inbox.take_answer(self._ask([key]), end, confirm)
         if frame is None:
             raise OSError("its files did not arrive in time")
         header, bodies = frame
-        self._side.send({"t": "applied", "id": header["id"], "failed": [], "took_us": 0})
         if not bodies:
             raise OSError("; ".join(str(group["why"]) for group in header["failed"]))
         return bodies[0]
@@ -267,18 +270,6 @@ class Kernel(TurnKernel):
         self._needs += 1
         self._side.send({"t": "need", "id": self._needs, "keys": keys})
         return self._needs
-
-    def _answer(self, need: int, end: float) -> tuple[dict[str, Any], list[Body]] | None:
-        """The next frame that answers a request; None when there is none in time."""
-        with self._arrived:
-            while True:
-                frame = next((frame for frame in self._frames if frame[0].get("need") == need), None)
-                if frame is not None:
-                    self._frames.remove(frame)
-                    return frame
-                if time.monotonic() > end:
-                    return None
-                self._arrived.wait(max(0.0, min(1.0, end - time.monotonic())))
 
     async def execute_request(self, stream: Any, ident: Any, parent: Any) -> None:
         """ipykernel drops a request without code and never answers it: a client that waits for the answer waits for ever."""
@@ -330,15 +321,17 @@ class Kernel(TurnKernel):
         try:
             with self._gpus(request, [code, *map(str, (user_expressions or {}).values())]) as errors:
                 with self._saver.cell(code, is_numbered=self._numbered), self._courier.cell():
-                    reply = await super().do_execute(
-                        code, silent, store_history, user_expressions, allow_stdin, cell_meta=cell_meta, cell_id=cell_id
-                    )
+                    try:
+                        self._shield.arm()
+                        reply = await super().do_execute(
+                            code, silent, store_history, user_expressions, allow_stdin, cell_meta=cell_meta, cell_id=cell_id
+                        )
+                    finally:
+                        self._shield.disarm()
                 errors.append(str(reply.get("evalue", "")))
             for complaint in (*check.after_cell(), *self._extensions.news()):
                 warn(complaint)
-            self._shield.disarm()
         except BaseException as error:  # noqa: BLE001 - an interrupt between two statements of ipykernel
-            self._shield.disarm()
             self._capture.look_at_everything = True
             reply = self._error_reply(error)
         finally:
@@ -388,7 +381,6 @@ class Kernel(TurnKernel):
         self._sources = sources
         try:
             self._devices = self._lease.begin_cell(request, self.get_parent().get("metadata"), sources[0])
-            self._shield.arm()
             self._watch.before()
             if self._apply.waiting and self._may_use_gpus():
                 self._take_up()
@@ -406,7 +398,8 @@ class Kernel(TurnKernel):
         if self._devices and not (VISIBLE.is_on and lease.gap() is None and chores.are_commands(nodes)):
             lease.need()
         elif not self._devices and lease.residents.has_arrivals() and self._may_use_gpus():
-            lease.residents.free_arrivals()
+            with self._shield.held():
+                lease.residents.free_arrivals()
         else:
             lease.arrived()
 
@@ -520,20 +513,14 @@ class Kernel(TurnKernel):
         self._enqueue(header, bodies)
 
     def _enqueue(self, header: dict[str, Any], bodies: list[Body]) -> None:
-        with self._arrived:
-            if header["t"] == "changed" and (header, bodies) in self._frames:
-                return
-            self._frames.append((header, bodies))
-            self._arrived.notify_all()
-        self.take_turn()
+        if self._inbox.put(header, bodies):
+            self.take_turn()
 
     def on_turn(self) -> None:
-        with self._arrived:
-            if not self._frames:
-                return  # a cell has waited for it and took it
-            header, bodies = self._frames.popleft()
-        with self._capture_lock:
-            self._serve(header, bodies)
+        # A cell may have waited for the frame and taken it.
+        if (frame := self._inbox.take_first()) is not None:
+            with self._capture_lock:
+                self._serve(*frame)
 
     def _serve(self, header: dict[str, Any], bodies: list[Body]) -> None:
         if header["t"] == "scrub":

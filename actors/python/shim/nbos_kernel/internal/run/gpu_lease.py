@@ -158,7 +158,7 @@ class GpuLease:
     def arrived(self) -> None:
         """Tensors may have been loaded into host memory, and code other than a cell with GPUs may find them."""
         if self.residents.has_arrivals():
-            with self._lock:
+            with self._shield.held(), self._lock:
                 self.residents.guard_arrivals()
 
     # Asking.
@@ -168,19 +168,20 @@ class GpuLease:
         if os.getpid() != self._pid:
             return  # a fork cannot use CUDA
         me = threading.current_thread()
-        self._waiting.append(me)
         try:
+            self._waiting.append(me)
             while not self._join(me, with_memory):
                 if self._has_none or not self._ask(me):
                     if with_memory and CUDA.started() and VISIBLE.is_on:
                         raise Failed("NB0913: this code uses the GPU, and the notebook has none: run `%gpu 1`")
-                    self.residents.free_arrivals()
+                    with self._shield.held():
+                        self.residents.free_arrivals()
                     return
         finally:
             self._waiting.remove(me)
 
     def _join(self, me: threading.Thread, with_memory: bool) -> bool:
-        with self._lock:
+        with self._shield.held(), self._lock:
             if not devices.gpus():
                 return False
             if me in self._requests:
