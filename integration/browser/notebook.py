@@ -59,7 +59,11 @@ class Notebook:
         """Runs code in the last cell, and gives the cell."""
         cell = self.cells.last
         number = self.cells.count()
-        cell.locator(".cm-content").click()
+        if self.cells.locator("iframe").count():
+            # Chromium routes a click by its last picture, in which an app's frame may still be where the cell has scrolled to.
+            cell.locator(".cm-content").focus()
+        else:
+            cell.locator(".cm-content").click()
         # The keys go to an app's frame, which is another process, until the focus has left it.
         expect(cell.locator(".cm-editor.cm-focused")).to_be_visible()
         self.page.keyboard.insert_text(code)
