@@ -90,6 +90,10 @@ impl BridgeRef {
         });
     }
 
+    pub(crate) fn farewell(&self, client: ClientId, socket: SocketId) {
+        let _ = self.0.cast(Message::Tell(Event::Farewell { client, socket }));
+    }
+
     pub(crate) fn detach(&self, client: ClientId, socket: SocketId) {
         let _ = self.0.cast(Message::Tell(Event::Detach { client, socket }));
     }

@@ -23,6 +23,8 @@ struct Client {
     session: String,
     socket: SocketId,
     detached_at: Option<Millis>,
+    /// The client has closed `socket` itself.
+    said_farewell: bool,
     seen: Seen,
     /// The `msg_id`s of its last answered requests.
     answered: VecDeque<String>,
@@ -40,12 +42,22 @@ enum Acquaintance {
 
 impl Clients {
     /// A socket opened: it takes over the client of the same session, else a new one called `fresh` begins.
-    pub(crate) fn attach(&mut self, session: &str, fresh: ClientId, socket: SocketId) -> ClientId {
+    pub(crate) fn attach(
+        &mut self,
+        session: &str,
+        fresh: ClientId,
+        socket: SocketId,
+        awaits_cell: impl Fn(ClientId) -> bool,
+    ) -> ClientId {
         let known = self
             .map
             .iter_mut()
             .find(|(_, client)| !session.is_empty() && client.session == session);
         if let Some((id, client)) = known {
+            // Output that was written to a broken socket is gone. The executor tells a new client all that its cell has shown.
+            if !std::mem::take(&mut client.said_farewell) && awaits_cell(*id) {
+                client.acquaintance = Acquaintance::None;
+            }
             client.socket = socket;
             client.detached_at = None;
             return *id;
@@ -54,12 +66,19 @@ impl Clients {
             session: session.to_owned(),
             socket,
             detached_at: None,
+            said_farewell: false,
             seen: Seen::default(),
             answered: VecDeque::new(),
             acquaintance: Acquaintance::None,
         };
         self.map.insert(fresh, client);
         fresh
+    }
+
+    pub(crate) fn farewell(&mut self, id: ClientId, socket: SocketId) {
+        if let Some(client) = self.map.get_mut(&id).filter(|client| client.socket == socket) {
+            client.said_farewell = true;
+        }
     }
 
     /// A socket closed. Returns whether the client is gone for good; a replaced socket changes nothing.

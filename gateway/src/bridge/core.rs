@@ -133,7 +133,8 @@ impl Core {
         if self.phase == Life::New {
             self.phase = Life::Open;
         }
-        let client = self.clients.attach(session, fresh, socket);
+        let awaits_cell = |client| self.pending.has_taken_cell(client);
+        let client = self.clients.attach(session, fresh, socket, awaits_cell);
         // The executor counts connections.
         self.subscription.next = now;
         let mut actions = Vec::new();
@@ -162,6 +163,7 @@ impl Core {
                 }
             }
             Event::FromClient { client, inbound } => self.client_sent(now, client, inbound, &mut actions),
+            Event::Farewell { client, socket } => self.clients.farewell(client, socket),
             Event::Detach { client, socket } => {
                 self.subscription.next = now;
                 if self.clients.detach(now, client, socket) {

@@ -68,6 +68,11 @@ pub(crate) enum Event {
         client: ClientId,
         inbound: Inbound,
     },
+    /// The client has sent a close frame, so it knows where its connection ends.
+    Farewell {
+        client: ClientId,
+        socket: SocketId,
+    },
     Detach {
         client: ClientId,
         socket: SocketId,

@@ -305,6 +305,12 @@ impl Pending {
         self.list.iter().any(|request| request.begun)
     }
 
+    /// A replica has taken a cell of this client, and has not answered it.
+    pub(crate) fn has_taken_cell(&self, client: ClientId) -> bool {
+        let mut cells = self.list.iter().filter(|request| request.kind == Kind::Execute);
+        cells.any(|cell| cell.client == client && cell.taken)
+    }
+
     /// The header of the oldest cell without a reply.
     pub(crate) fn first_cell(&self) -> Option<&bytes::Bytes> {
         let cell = self.list.iter().find(|request| request.kind == Kind::Execute)?;

@@ -182,7 +182,10 @@ impl StreamHandler<Result<AggregatedMessage, ProtocolError>> for Connection {
                 context.spawn(pong.into_actor(self).map(|_, _, _| ()));
             }
             Ok(AggregatedMessage::Pong(_)) => {}
-            Ok(AggregatedMessage::Close(reason)) => self.close(reason, context),
+            Ok(AggregatedMessage::Close(reason)) => {
+                self.bridge.farewell(self.client, self.socket);
+                self.close(reason, context);
+            }
             Err(error) => match reason_for(&error, self.app.options.max_message_bytes) {
                 Some(reason) => self.close(Some(reason), context),
                 None => context.stop(),

@@ -2,6 +2,7 @@
 
 mod model;
 mod patience;
+mod silence;
 mod unsteady;
 
 use std::collections::BTreeMap;
