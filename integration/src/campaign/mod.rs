@@ -44,6 +44,10 @@ const SHORT_SEED: u64 = 589;
 /// The entries of a session's diary that a finding shows.
 const SHOWN: usize = 40;
 
+/// The lines of each node's log that a finding shows, and the letters of each line.
+const LOG_LINES: usize = 6;
+const LOG_LETTERS: usize = 200;
+
 /// These variables narrow a campaign to some verbs or faults, as in `Cells,Undo`, or leave some out, as in `-Upload,-Rest`.
 const VERBS: &str = "NBOS_VERBS";
 const FAULTS: &str = "NBOS_FAULTS";
@@ -117,6 +121,7 @@ impl Campaign {
                 if let Err(finding) = checked {
                     let finding = format!("round {round}, {fault:?}: {finding}");
                     println!("---- last acts\n{}\n---- finding in {finding}", diary.join("\n"));
+                    explain(&machines, &user.session.kernel).await;
                     findings.push(finding);
                     *user = start(user.burden, round + 1).await;
                 }
@@ -133,6 +138,30 @@ impl Campaign {
         faults.retain(|fault| self.has_namespaces || !fault.needs_namespaces());
         faults.retain(|fault| round >= self.spared_rounds || !fault.ends_all());
         faults
+    }
+}
+
+/// Prints what the cluster knows of a kernel with a finding, before the kernel is deleted. A log of CI may be all that is left of the run.
+async fn explain(machines: &Machines, kernel: &str) {
+    match machines
+        .client()
+        .get(&format!("/api/cluster/kernels/{kernel}"), SHORT)
+        .await
+    {
+        Ok(record) => println!("---- its record\n{record}"),
+        Err(error) => println!("---- it has no record: {error}"),
+    }
+    for name in NAMES {
+        let log = machines.log(name);
+        let is_telling = |line: &&str| [kernel, " WARN ", " ERROR "].iter().any(|word| line.contains(word));
+        let last: Vec<&str> = log.lines().rev().filter(is_telling).take(LOG_LINES).collect();
+        for line in last.into_iter().rev() {
+            let line = line
+                .split_once('T')
+                .map_or(line, |(_date, rest)| rest)
+                .replace(kernel, "*");
+            println!("{name} {line:.LOG_LETTERS$}");
+        }
     }
 }
 
