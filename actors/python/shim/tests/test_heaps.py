@@ -137,10 +137,31 @@ def test_hosts_with_and_without_the_scanner_take_turns(session: Watched) -> None
     assert fails(session, ["len(rows[4]['tags']) == 5", "rows[4]['tags'][4] is rows[9]"]) == "[]"
 
 
+def test_a_standby_loads_only_the_units_that_changed_until_a_cell_has_run_there(session: Watched) -> None:
+    standby, log = session.rebuilt(), session.folder / "loads"
+    spy = "from nbos_kernel.internal.objects.loading import Loaded; own = Loaded._run\n"
+    spy += f"Loaded._run = lambda *it: (print(len(it[1]), file=open({str(log)!r}, 'a')), own(*it))[1]"
+    assert standby.execute(f"exec({spy!r}, {{}})").status == "ok"
+
+    def loads(code: str) -> int:
+        log.write_text("")
+        session.run(code)
+        assert session.manifest.follow(standby) == []
+        return sum(map(int, log.read_text().split()))
+
+    whole = loads(ROWS)
+    assert loads("first = rows[9000]") < 100
+    assert loads("first['x'] = 1; rows.append([])") < whole / 5
+    # The session never gets this change.
+    assert standby.execute("rows[15_000].clear(); print(first is rows[9000], len(first), len(rows))").text == "True 4 30001\n"
+    assert loads("first['y'] = 2") >= whole
+    assert standby.execute("print(len(rows[15_000]))").text == "3\n"
+
+
 def test_no_heap_is_written_beside_nodes_of_an_older_version(session: Watched) -> None:
     client = session.here.client
     request = client.session.msg("execute_request", {"code": ROWS, "silent": False}, metadata={"nbos": {"older_nodes": True}})
     client.shell_channel.send(request)
     old = session.here.result(request["header"]["msg_id"])
-    assert b"fill_segments" in old.body and b"Heap" not in old.body
-    assert b"Heap" in session.run("rows.pop();").body
+    assert b"fill_segments" in old.body and b"heap_node" not in old.body
+    assert b"heap_node" in session.run("rows.pop();").body

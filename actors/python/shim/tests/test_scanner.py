@@ -21,7 +21,7 @@ import pytest
 import nbos_kernel.graph.pickler  # noqa: F401 - it loads the kinds
 from nbos_kernel.internal.objects import layouts, scanner
 from nbos_kernel.internal.objects.heap import Heap, Scan, rules
-from nbos_kernel.internal.objects.loading import Loaded
+from nbos_kernel.internal.objects.loading import load
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.segments import Store
 from nbos_kernel.objects.singletons import Singletons
@@ -112,8 +112,8 @@ def shape(root: object) -> list[object]:
 class Graph:
     """Only `root` holds its objects, so that removed ones are freed and their addresses come again."""
 
-    def __init__(self, seed: int, long: int) -> None:
-        self.chance = random.Random(seed)
+    def __init__(self, seed: int, long: int, classes: tuple[type, ...] = INSTANCES) -> None:
+        self.chance, self.classes = random.Random(seed), classes
         self.root = [[], list(range(long)), dict.fromkeys(range(long), 0), set(range(long))]
         self.root[0] += [self.new(3) for _ in range(40)]
 
@@ -130,7 +130,7 @@ class Graph:
             return self.chance.choice((set, frozenset))([self.atom(), (self.atom(), (1, self.atom()))])
         a, b = self.new(depth - 1), self.new(depth - 1)
         if sort < 9:
-            made = self.chance.choice(INSTANCES)()
+            made = self.chance.choice(self.classes)()
             object.__setattr__(made, "a", a)
             return made
         tables = ({self.atom(): a, Plain(): b}, collections.defaultdict(len, a=a), collections.Counter({1: a}))
@@ -177,10 +177,11 @@ class Graph:
 
 
 class Copier:
-    """Keeps the units of the last scan as a group does, so that a missed change gives an old copy."""
+    """Keeps the units of the last scan as a group does, and the last copy as a standby does. A missed change gives an old copy."""
 
     def __init__(self) -> None:
         self.chunks, self.stored, self.units = Chunks(), {}, []
+        self.untouched, self.loaded, self.updates = None, None, 0
         self.chunks.send = lambda name, data: self.stored.update({name: bytes(data)})
 
     def copy(self, root: object) -> object:
@@ -190,12 +191,15 @@ class Copier:
             number = scanner.met(id(root))
         finally:
             scan.end()
-        self.units, (blocks, units) = heap.units, heap.call.arguments
+        self.units, (outside, blocks, units) = heap.units, heap.call.arguments
         scanner.call(b"keep", blocks)
         self.chunks.hold([{"key": "root", "names": [], "buffers": [it.content for it in self.units if type(it.content) is dict]}], [])
         data = [it.content if type(it.content) is bytes else b"".join(map(self.stored.get, it.content["chunks"])) for it in self.units]
-        with FILLING.group(()):
-            return Loaded(blocks, [(content, *unit[1:]) for content, unit in zip(data, units)]).node(number)
+        with FILLING.group([self.untouched]) as self.untouched:
+            loaded = load(outside, blocks, [(content, *unit[1:]) for content, unit in zip(data, units)])
+            FILLING.keep_heap()
+        self.updates, self.loaded = self.updates + (loaded is self.loaded), loaded
+        return loaded.node(number)
 
 
 def fingerprint(root: object) -> int:
@@ -204,9 +208,10 @@ def fingerprint(root: object) -> int:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("long,steps", [(3, 300), (8191, 20)])
-def test_no_change_of_a_random_graph_is_missed(seed: int, long: int, steps: int) -> None:
-    graph, copier = Graph(seed, long), Copier()
+@pytest.mark.parametrize("long,steps", [(3, 200), (8191, 15)])
+@pytest.mark.parametrize("classes", [INSTANCES, (Plain, Frozen)], ids=["slots", "updated"])
+def test_no_change_of_a_random_graph_is_missed(seed: int, long: int, steps: int, classes: tuple[type, ...]) -> None:
+    graph, copier = Graph(seed, long, classes), Copier()
     before = shape(graph.root)
     for step in range(steps):
         sealed = fingerprint(graph.root)
@@ -217,6 +222,7 @@ def test_no_change_of_a_random_graph_is_missed(seed: int, long: int, steps: int)
         assert now == before or not is_sealed, step
         assert shape(copier.copy(graph.root)) == now, step
         before = now
+    assert copier.updates > 0 or Slotted in classes
     units = copier.units
     copier.copy(graph.root)
     assert copier.units == units, "nothing has changed, so nothing is encoded"

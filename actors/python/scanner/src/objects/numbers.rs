@@ -6,7 +6,7 @@
 use super::memory::{Addresses, Map, Push};
 use super::{Result, Stop};
 
-/// A block has so many numbers. Stored state has them, but any other size could load it.
+/// A block has so many numbers. Stored state depends on it.
 pub(super) const BLOCK: usize = 8192;
 
 /// Numbers have to fit pickle's memo.

@@ -26,6 +26,7 @@ from nbos_kernel.graph.replaced import let_go, quietly
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker
 from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.objects.loading import Loaded
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import generated
@@ -347,6 +348,8 @@ class Apply:
                 facts.merge(found)
         if facts is None:
             return
+        if FILLING.heaps and all(map(likely_sort, facts.types)):
+            FILLING.keep_heap()
         facts.classes.update({tid: rebuild.class_by_id(tid) for tid in made_here})
         made = Group(group["key"], members, facts)
         made.cost = made.last = guess(group["size"], sum(buffer["size"] for buffer in group["buffers"]), facts)

@@ -17,6 +17,9 @@ from xxhash import xxh3_128_digest
 from nbos_kernel.objects import survey
 from nbos_kernel.stored import stored
 
+# The key of a group's heap among the contents of its segments.
+_HEAP = b"heap"
+
 
 @dataclass
 class Filled:
@@ -82,6 +85,15 @@ class Filling:
         digest = xxh3_128_digest(data)
         content = self._new.contents[digest] = self._old.pop(digest, None) or survey.loads(data, outside)
         return content
+
+    def old_heap(self) -> Any:
+        """The untouched heap of the version that the load at hand replaces, or None."""
+        return self._old.pop(_HEAP, None)
+
+    def keep_heap(self) -> None:
+        """No code of a class has run in the load at hand, which could have changed its heap."""
+        if self.heaps and self._new is not None and self._new in self._all:
+            self._new.contents[_HEAP] = self.heaps[0]
 
     def moved(self, elements: list[Any], array: Any) -> None:
         """A list has only brought the elements of an array."""

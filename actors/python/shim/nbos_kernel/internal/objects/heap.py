@@ -174,8 +174,9 @@ class Heap:
             signature, containers = scan.sweep(block)
             units.append(self._unit(b"block", block, signature, None))
             units += [self._unit(b"piece", index, sign, number) for number, pieces in sorted(containers) for index, sign in pieces]
-        self.call = Call(loading.Loaded, (blocks, units))
-        classes: set[Any] = {type(it) for _, outside, _ in units for it in outside}
+        outside = list({id(it): it for _, objects, _ in units for it in objects}.values())
+        self.call = Call(loading.load, (outside, blocks, units))
+        classes: set[Any] = set(map(type, outside))
         self._has_outside = any(not issubclass(cls, (type, float, str, bytes)) and not known(cls).is_value for cls in classes)
         # All is sent before the pickler begins, which would take an interrupt for the failure of an array.
         self._arrays = {

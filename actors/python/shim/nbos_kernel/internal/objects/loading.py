@@ -6,17 +6,18 @@ import io
 import operator
 import pickle
 import struct
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable
+from typing import Any, NamedTuple
 
+from nbos_kernel.internal.objects.scanner import BLOCK
 from nbos_kernel.objects.filling import FILLING, Filled
 from nbos_kernel.stored import stored
 
 SECTION = struct.Struct("<BI")
 # The stage of the section that the shim adds to a unit: one pickle of its values, the last one first.
 VALUES = 255
-# The place of the first node in the memo.
-_NODES = 1 << 16
+# The stage that fills the mutable nodes, and the place of the first node in the memo.
+_FILL, _NODES = 32, 1 << 16
 _PLACE = struct.Struct("<cI")
 _FRAME = struct.Struct("<3sQ")
 
@@ -24,13 +25,49 @@ _FRAME = struct.Struct("<3sQ")
 Unit = tuple[Any, list[Any], int | None]
 
 
-@stored("rebuild.Heap")
+class _Part(NamedTuple):
+    """A unit, taken apart."""
+
+    sections: dict[int, bytes]
+    outside: list[Any]
+
+    def is_same(self, other: _Part) -> bool:
+        return self.sections == other.sections and list(map(id, self.outside)) == list(map(id, other.outside))
+
+    def only_adds_to(self, old: _Part) -> bool:
+        """Whether this block makes the nodes of an earlier version, and at most some further mutable ones."""
+        stages = (self.sections.keys() | old.sections.keys()) - {0, _FILL, VALUES}
+        if any(self.sections.get(stage) != old.sections.get(stage) for stage in (stages and {*stages, VALUES})):
+            return False
+        return self.sections.get(0, b"").startswith(old.sections.get(0, b"")) and all(map(operator.is_, self.outside, old.outside))
+
+
+@stored("rebuild.heap")
+def load(outside: list[Any], blocks: list[int], units: list[Unit]) -> Loaded:
+    """The outside objects come first, so that their bytes keep their places in the stream."""
+    made = dict(zip(blocks, (_part(unit) for unit in units if unit[2] is None)))
+    pieces: dict[int, list[_Part]] = {}
+    for unit in units:
+        if unit[2] is not None:
+            pieces.setdefault(unit[2], []).append(_part(unit))
+    heap: Loaded = FILLING.old_heap() or Loaded()
+    if not heap.update(made, pieces):
+        heap = Loaded()
+        heap.update(made, pieces)
+    heap.outside, heap.entries = outside, set()
+    FILLING.heaps.append(heap)
+    return heap
+
+
 class Loaded:
-    def __init__(self, blocks: list[int], units: list[Unit]) -> None:
-        self.blocks = blocks
+    """A standby keeps it while no code can have touched its nodes, and then loads only the units that have changed."""
+
+    def __init__(self) -> None:
+        self.blocks: dict[int, _Part] = {}
         self.outside: list[Any] = []
         # The identities of the nodes that the rest of the group refers to.
         self.entries: set[int] = set()
+        self._pieces: dict[int, list[_Part]] = {}
         self._file = io.BytesIO()
         self._given: list[Any] = []
 
@@ -41,8 +78,33 @@ class Loaded:
         self._put(1, object.__setattr__)
         self._put(2, tuple.__new__)
         self._put(3, _array)
-        self._load(units)
-        FILLING.heaps.append(self)
+
+    def update(self, blocks: dict[int, _Part], pieces: dict[int, list[_Part]]) -> bool:
+        """False, with nothing changed, if a node would have to go or to be replaced."""
+        old = self.blocks
+        changed = {block: part for block, part in blocks.items() if block not in old or not part.is_same(old[block])}
+        again = changed.keys() & old.keys()
+        if not old.keys() <= blocks.keys() or not all(blocks[block].only_adds_to(old[block]) for block in again):
+            return False
+        memo = self.unpickler.memo.copy() if again else {}
+        nodes = [memo[at] for block in again for at in range(_NODES + block * BLOCK, _NODES + (block + 1) * BLOCK) if at in memo]
+        if any(vars(base).get("__slots__") for cls in set(map(type, nodes)) for base in cls.__mro__):
+            return False
+        for it in nodes:
+            _empty(it)
+        for block in again:
+            sections, outside = blocks[block]
+            new = sections.get(0, b"")[len(old[block].sections.get(0, b"")) :]
+            changed[block] = _Part({0: new} | {stage: sections[stage] for stage in sections.keys() & {_FILL, VALUES}}, outside)
+        refilled = [it for it in {*pieces, *self._pieces} if it // BLOCK in changed or _differ(pieces.get(it), self._pieces.get(it))]
+        for number in self._pieces.keys() & refilled:
+            self.node(number).clear()
+        self._load(changed.values())
+        for number in refilled:
+            self._put(0, self.node(number))
+            self._load(pieces.get(number, ()))
+        self.blocks, self._pieces = blocks, pieces
+        return True
 
     def node(self, number: int) -> Any:
         return self._run(b"", [], _PLACE.pack(pickle.LONG_BINGET, _NODES + number))
@@ -50,25 +112,22 @@ class Loaded:
     def items(self, pieces: list[Unit]) -> list[Any]:
         made: list[Any] = []
         self._put(0, made)
-        self._load(pieces)
+        self._load(map(_part, pieces))
+        self.outside += [it for _, outside, _ in pieces for it in outside]
         return made
 
-    def _load(self, units: list[Unit]) -> None:
+    def _load(self, parts: Iterable[_Part]) -> None:
         steps = []
-        for data, outside, container in units:
-            sections = dict(_sections(memoryview(data)))
-            given = outside + pickle.loads(sections.pop(VALUES)) if VALUES in sections else outside
-            steps += [(stage, program, given, container) for stage, program in sections.items()]
-            self.outside += outside
-        for _, program, given, container in sorted(steps, key=operator.itemgetter(0)):
-            if container is not None:
-                self._put(0, self.node(container))
+        for sections, outside in parts:
+            given = outside + pickle.loads(sections[VALUES]) if VALUES in sections else outside
+            steps += [(stage, program, given) for stage, program in sections.items() if stage != VALUES]
+        for _, program, given in sorted(steps, key=operator.itemgetter(0)):
             self._run(program, given)
 
     def _put(self, place: int, it: Any) -> None:
         self._run(pickle.BININT1 + b"\0" + pickle.BINPERSID, [it], _PLACE.pack(pickle.LONG_BINPUT, place))
 
-    def _run(self, program: bytes | memoryview, given: list[Any], last: bytes = pickle.NONE) -> Any:
+    def _run(self, program: bytes, given: list[Any], last: bytes = pickle.NONE) -> Any:
         """The unpickler keeps its memo from one pickle to the next. It reads a frame at once."""
         frame = _FRAME.pack(pickle.PROTO + b"\5" + pickle.FRAME, len(program) + len(last) + 1)
         self._file.seek(0)
@@ -104,8 +163,20 @@ def _array(cls: Any, slots: dict[str, Any], content: bytes, is_read_only: int, o
     return made
 
 
-def _sections(data: memoryview) -> Iterator[tuple[int, memoryview]]:
+def _part(unit: Unit) -> _Part:
+    data, sections = memoryview(unit[0]), {}
     while data:
         stage, length = SECTION.unpack_from(data)
-        yield stage, data[SECTION.size :][:length]
-        data = data[SECTION.size + length :]
+        sections[stage], data = bytes(data[SECTION.size :][:length]), data[SECTION.size + length :]
+    return _Part(sections, unit[1])
+
+
+def _differ(new: list[_Part] | None, old: list[_Part] | None) -> bool:
+    return new is None or old is None or len(new) != len(old) or not all(map(_Part.is_same, new, old))
+
+
+def _empty(node: Any) -> None:
+    if isinstance(node, (list, dict, set)):
+        node.clear()
+    if type(node).__dictoffset__:
+        object.__setattr__(node, "__dict__", {})
