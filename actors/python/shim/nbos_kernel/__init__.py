@@ -5,8 +5,8 @@ stream socket (the side channel) to the replica that started it. After every ``e
 it sends the *delta* of the cell: the groups of variables that changed, each as one opaque pickle.
 On a standby the same process installs deltas that were captured elsewhere.
 
-Notebooks are offered ``__all__``, ``simulated`` and ``callbacks``, as ``tests/offered.txt`` lists them. No other module is offered,
-although released ones can still be imported. A new module goes into ``internal/``.
+Notebooks are offered ``__all__``, ``simulated`` and ``callbacks``, as ``tests/offered.txt`` lists them. No other module is offered.
+A new module goes into ``internal/``.
 
 Files that others name, and that therefore lie in no folder:
 

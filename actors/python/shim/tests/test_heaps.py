@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import lzma
+import pickle
+from pathlib import Path
+
 import pytest
+from replica import Store
 from test_reading import Watched, session  # noqa: F401
 from test_segments import ROWS, Session, sent
 
@@ -165,3 +170,26 @@ def test_no_heap_is_written_beside_nodes_of_an_older_version(session: Watched) -
     old = session.here.result(request["header"]["msg_id"])
     assert b"fill_segments" in old.body and b"heap_node" not in old.body
     assert b"heap_node" in session.run("rows.pop();").body
+
+
+def test_released_segments_with_an_appendix_load_and_become_a_heap(session: Watched) -> None:
+    """The shim of 867f14a wrote the file for ``first = rows[9000]; inner = first[0]; whole = rows``."""
+    group, body, chunks = pickle.loads(lzma.decompress(Path(__file__).with_name("released_appendix.xz").read_bytes()))
+    Store.chunks.update(chunks)
+    session.manifest.groups["rows"] = 0, group, body
+    session.here = session.rebuilt()
+    assert b"heap_node" in session.run("inner.append(8)").body
+    assert fails(session, ["rows[9000] == [[7, 8]]", "first is whole[9000]", "len(rows) == 20_000"]) == "[]"
+
+
+@pytest.mark.heavy
+def test_a_scan_that_is_short_of_memory_keeps_the_process_and_the_stored_value(session: Watched) -> None:
+    session.run("import resource; rows = [[0]] * 2000")
+    limit = "resource.setrlimit(resource.RLIMIT_AS, ({}, -1))"
+    tight = limit.format("int(open('/proc/self/statm').read().split()[0]) * resource.getpagesize() + (4 << 20)")
+    result = session.here.execute(f"rows += [[] for _ in range(6_000_000)]; {tight}")
+    assert result.status == "ok" and "short of memory" in result.stderr
+    session.manifest.take(result, "h1")
+    assert session.after_a_crash("print(len(rows))") == "2000"
+    session.run(limit.format(-1) + "; del rows[3000:]")
+    assert session.after_a_crash("print(len(rows))") == "3000"

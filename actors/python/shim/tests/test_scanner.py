@@ -6,6 +6,7 @@ import collections
 import dataclasses
 import datetime
 import decimal
+import gc
 import math
 import os
 import pathlib
@@ -252,9 +253,11 @@ def test_a_scan_leaves_every_reference_count_as_it_was() -> None:
     record.a, record.other = text, [OUTSIDE[3]]
     root = [record, {(text, n) for n in range(9000)}, {"r": record}]
     watched = root, *root, text, record.other, OUTSIDE[3]
+    gc.collect()
     before = list(map(sys.getrefcount, watched))
     Copier().copy(root)
     fingerprint(root)
+    gc.collect()  # the copier is in a cycle, and its copy has the outside object
     assert list(map(sys.getrefcount, watched)) == before
 
 

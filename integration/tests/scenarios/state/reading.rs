@@ -1,4 +1,4 @@
-//! Cells that only read a large object. The shim's `tests/test_reading.py` shows that they are spared a look at it; here their aliases go
+//! Cells that only read a large object. The shim's `tests/test_reading.py` shows that Python does not walk it; here their aliases go
 //! through everything that can happen to a session.
 
 use nbos::client::Framing;
@@ -28,6 +28,11 @@ async fn aliases_that_reading_cells_made_survive_a_crash_an_undo_and_a_hand_over
     assert_first_is(&mut cells, 70_000, 100_000).await;
 
     cells.ok("rows.append({})").await;
+    let why = cells.ok("%nbos why").await;
+    assert!(
+        why.contains("kB sent  first, rows, tags (the cell's code leads to it)"),
+        "{why}"
+    );
     cells.ok("first = rows[5]; tags = first['tags']").await;
     cells.ok("del rows[:2]").await;
     cells.ok("%undo").await;

@@ -419,7 +419,7 @@ class Capture:
             named = {it.key: it for it in filter(None, map(groups.by_member.get, reasons))}.values()
             texts = [*self._plan.codes, *(it for group in named for it in (group.held, *group.facts.codes))]
             add(groups.closure(unnamed.in_texts(texts), reads), "code in a text may name it")
-            add(groups.closure(self._of_callbacks, reads), "a library holds a function that leads to it")
+            add(groups.closure(self._of_callbacks, reads), "a library holds it, or a function that leads to it")
         if self._everything() or not reads.isdisjoint(DYNAMIC):
             add((*current, *groups.by_member), "a thread runs" if self._beside_cells else "code has run that can reach any variable")
         add(self._before, "the cell's code leads to it")

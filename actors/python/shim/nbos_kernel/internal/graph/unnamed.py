@@ -10,8 +10,9 @@ from collections.abc import Iterable, Iterator
 from types import CodeType, FunctionType
 from typing import Any
 
-from nbos_kernel.graph.groups import Groups
+from nbos_kernel.graph.groups import NOTHING, Groups
 from nbos_kernel.objects.bytecode import code_names
+from nbos_kernel.settings.history import OUTPUT_NAME
 from nbos_kernel.settings.places import is_place
 
 # Code that changes an object has a call, an index, an attribute or an augmented assignment.
@@ -44,14 +45,18 @@ def in_texts(values: Iterable[Any]) -> Iterator[str]:
 
 
 def in_callbacks(groups: Groups, namespace: dict[str, Any]) -> set[str]:
-    """The names that functions of the notebook lead to, if something else than its variables holds them."""
+    """The names that the notebook's functions and containers lead to, if something else than its variables holds them."""
     names = set[str]()
-    for group in [it for it in groups.by_key.values() if it.facts.codes]:
+    for group in [it for it in groups.by_key.values() if it.held is NOTHING]:
         for code in group.facts.codes:
             forget(code)
-        is_function = len(group.members) == 1 and type(namespace.get(group.key)) is FunctionType
-        if any(map(is_place, group.members)) or (is_function and _holders(namespace, group.key) > _ALONE):
-            names.add(group.key)
+        if len(group.members) == 1 and group.names:
+            # The parts of other objects often refer back to them, and IPython holds outputs.
+            is_simple = type(namespace.get(group.key)) in (FunctionType, list, dict, set) and not OUTPUT_NAME.match(group.key)
+            if is_simple and _holders(namespace, group.key) > _ALONE:
+                names.add(group.key)
+        elif group.facts.codes and any(map(is_place, group.members)):
+            names.add(group.members[0])
     for function, statement in list(_DEFINED.values()):
         # The count has the argument of this call, and the constants of a statement that some cache keeps.
         if sys.getrefcount(function()) > 1 + (statement() is not None) and (held := function()) is not None:
