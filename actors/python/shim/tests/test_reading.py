@@ -253,8 +253,9 @@ def test_functions_that_no_library_holds_put_nothing_in_reach(session: Watched) 
     session.run("import json, heapq; " + ROWS)
     session.run("def size(): return len(rows)\nclass K:\n    def size(self): return len(rows)")
     session.run("def size(): return len(rows) + 1\nheapq.nlargest(1, [len(rows) for _ in 'a'], key=lambda _: len(rows))")
-    assert session.here.execute("json.dumps(sorted('a', key=lambda _: rows.missing))").status == "error"
-    session.run("del sys.last_value, sys.last_traceback; vars(sys).pop('last_exc', None);")
+    session.run("def wrong(items): return items[0]['missing'], rows")
+    assert session.here.execute("json.dumps(sorted('a', key=lambda _: wrong(rows)))").status == "error"
+    session.run("json.dumps(1);")
     session.looks()
     session.run("json.dumps('rows of a table (all)')")
     assert "cell:rows" not in session.looks()

@@ -250,10 +250,9 @@ def test_a_thread_that_writes_during_scans_spoils_no_later_copy(seed: int) -> No
 
 def test_a_scan_leaves_every_reference_count_as_it_was() -> None:
     record, text = Both(), "x" * 300
-    record.a, record.other = text, [OUTSIDE[3]]
+    record.a, record.other = text, [bytearray(1)]
     root = [record, {(text, n) for n in range(9000)}, {"r": record}]
-    watched = root, *root, text, record.other, OUTSIDE[3]
-    gc.collect()
+    watched = root, *root, text, record.other, record.other[0]
     before = list(map(sys.getrefcount, watched))
     Copier().copy(root)
     fingerprint(root)

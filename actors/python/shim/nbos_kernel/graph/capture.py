@@ -60,6 +60,7 @@ class Capture:
         self._plan = Plan()
         self._before: set[str] = set()
         self._before_reads: set[str] = set()
+        self._callbacks = unnamed.Callbacks(session.groups, session.namespace)
         self._of_callbacks: set[str] = set()
         # Set when something ran that no plan covers: the next capture looks at everything.
         self.look_at_everything = False
@@ -140,7 +141,8 @@ class Capture:
             _warn(text)
         if self._everything() or not self._plain.so_far:
             session.places.before(self._scope())
-            self._of_callbacks |= unnamed.in_callbacks(session.groups, session.namespace)  # a library may drop one after its call
+            # A library may drop a callback after its call.
+            self._of_callbacks |= self._callbacks.names(after_error=not session.shell.last_execution_succeeded)
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)

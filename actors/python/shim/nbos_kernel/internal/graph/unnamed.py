@@ -44,24 +44,38 @@ def in_texts(values: Iterable[Any]) -> Iterator[str]:
             yield from _NAME.findall(it)
 
 
-def in_callbacks(groups: Groups, namespace: dict[str, Any]) -> set[str]:
-    """The names that the notebook's functions and containers lead to, if something else than its variables holds them."""
-    names = set[str]()
-    for group in [it for it in groups.by_key.values() if it.held is NOTHING]:
-        for code in group.facts.codes:
-            forget(code)
-        if len(group.members) == 1 and group.names:
-            # The parts of other objects often refer back to them, and IPython holds outputs.
-            is_simple = type(namespace.get(group.key)) in (FunctionType, list, dict, set) and not OUTPUT_NAME.match(group.key)
-            if is_simple and _holders(namespace, group.key) > _ALONE:
-                names.add(group.key)
-        elif group.facts.codes and any(map(is_place, group.members)):
-            names.add(group.members[0])
-    for function, statement in list(_DEFINED.values()):
-        # The count has the argument of this call, and the constants of a statement that some cache keeps.
-        if sys.getrefcount(function()) > 1 + (statement() is not None) and (held := function()) is not None:
-            code_names(held, names)
-    return names
+class Callbacks:
+    """Finds the notebook's functions and containers that something else than its variables holds."""
+
+    def __init__(self, groups: Groups, namespace: dict[str, Any]) -> None:
+        self._groups, self._namespace = groups, namespace
+        self._found: set[str] = set()
+        # The reference counts that a traceback explains.
+        self._explained: dict[str, int] = {}
+
+    def names(self, *, after_error: bool) -> set[str]:
+        """The names that they lead to."""
+        found = set[str]()
+        for group in [it for it in self._groups.by_key.values() if it.held is NOTHING]:
+            for code in group.facts.codes:
+                forget(code)
+            name = group.members[0]
+            if group.facts.codes and any(map(is_place, group.members)) or len(group.members) == 1 and self._is_held(name, after_error):
+                found.add(name)
+        self._found = set(found)
+        for function, statement in list(_DEFINED.values()):
+            # The count has the argument of this call, and the constants of a statement that some cache keeps.
+            if sys.getrefcount(function()) > 1 + (statement() is not None) and (held := function()) is not None:
+                code_names(held, found)
+        return found
+
+    def _is_held(self, name: str, after_error: bool) -> bool:
+        # The parts of other objects often refer back to them, and IPython holds outputs.
+        if type(self._namespace.get(name)) not in (FunctionType, list, dict, set) or OUTPUT_NAME.match(name):
+            return False
+        count = _holders(self._namespace, name)
+        self._explained[name] = count if after_error and name not in self._found else min(count, self._explained.get(name, _ALONE))
+        return count > self._explained[name]
 
 
 def _holders(namespace: dict[str, Any], name: str) -> int:
