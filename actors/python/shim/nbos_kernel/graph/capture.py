@@ -164,7 +164,7 @@ class Capture:
             plain = not self._everything() and self._plain.ended(self._plan.names | self._before_reads, names[1], names[2])
             delta = self._begin_look(check, plain)
             if not plain:
-                self._session.groups.doubts += 1
+                self._session.groups.doubt()
             reasons = self._variables(delta, names, plain)
             self._is_looked_at = True
             self.was_plain = plain and not self.has_stale()
@@ -252,7 +252,7 @@ class Capture:
 
     def _count_doubts(self) -> None:
         if self.look_at_everything or self._beside_cells or self.has_processes():
-            self._session.groups.doubts += 1
+            self._session.groups.doubt()
 
     def _is_trusted(self, group: Group) -> bool:
         return group.cost >= _LARGE and group.looked == self._session.groups.doubts

@@ -20,6 +20,8 @@ from nbos_kernel.wire.chunks import Layout
 
 CLASS_PREFIX = "@class:"
 NOTHING: Any = object()
+# The scanner tries refused variables again after so many runs of code.
+_RETRY = 32
 
 
 def class_member(tracker_id: str) -> str:
@@ -164,6 +166,12 @@ class Groups:
         for token in group.facts.tokens:
             if owner.get(token) is group:
                 del owner[token]
+
+    def doubt(self) -> None:
+        """Code has run that may have changed any group, and may have removed what the scanner refused."""
+        self.doubts += 1
+        if self.doubts % _RETRY == 0:
+            self.refused.clear()
 
     def measured(self, group: Group, seconds: float) -> None:
         """A look at it took so long. Other processes make single looks slow; what two of them agree on counts."""
