@@ -22,7 +22,7 @@ import cloudpickle as cloudpickle_package
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
-from nbos_kernel.internal.objects.heap import Call, Heap
+from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.kinds import (  # noqa: F401 - the same
     classes,
@@ -43,7 +43,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
 )
 from nbos_kernel.objects import codes, originals, rebuild
 from nbos_kernel.objects.classify import ATOMS, defines, is_a, is_notebook_class, real_class
-from nbos_kernel.objects.kind import Kind, known
+from nbos_kernel.objects.kind import Call, Kind, known
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, PinKind, Placeholder, Recipe, absent, pin_of, recipe_of
 from nbos_kernel.objects.segments import Cutting, Stored
@@ -115,7 +115,7 @@ class StatePickler(cloudpickle_package.Pickler):
         if cls is Cutting:
             return obj.reduced()  # it sends chunks, and an interrupt must not become a pin
         if cls is Call:
-            return tuple(obj)
+            return obj.function, obj.arguments
         if cls is Heap:  # it follows its call
             obj.is_written = True
             return tuple, ()

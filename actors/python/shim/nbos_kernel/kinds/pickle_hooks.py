@@ -56,16 +56,6 @@ class Hooks(NamedTuple):
     frees: bool
 
 
-class Call:
-    """The object loads as the result of a call, so a reduce value can be built from a library's own functions."""
-
-    def __init__(self, function: Any, *arguments: Any) -> None:
-        self._reduced = function, arguments
-
-    def __reduce__(self) -> Any:
-        return self._reduced
-
-
 @functools.lru_cache(maxsize=4096)
 def of(cls: type) -> Hooks | None:
     """None when none of the rules can apply to its instances."""

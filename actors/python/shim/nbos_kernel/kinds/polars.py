@@ -11,8 +11,7 @@ from typing import Any
 
 import polars
 
-from nbos_kernel.kinds.pickle_hooks import Call
-from nbos_kernel.objects.kind import Kind
+from nbos_kernel.objects.kind import Call, Kind
 
 # polars serialises fewer rows, and a plan of fewer bytes, in a few milliseconds.
 _MANY_ROWS, _LARGE_PLAN = 20_000, 1 << 20

@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Any
 import numpy
 
 from nbos_kernel.kinds import numpy_memory as arrays
-from nbos_kernel.kinds.pickle_hooks import Call
-from nbos_kernel.objects.kind import Found, Kind
+from nbos_kernel.objects.kind import Call, Found, Kind
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler

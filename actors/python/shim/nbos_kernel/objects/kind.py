@@ -49,6 +49,16 @@ class Sharing(enum.Enum):
     NOTHING = "Neither can change: the walk passes over it."
 
 
+class Call:
+    """This object loads as the result of a call, so that a reduce value can have calls inside."""
+
+    def __init__(self, function: Any, *arguments: Any) -> None:
+        self.function, self.arguments = function, arguments
+
+    def __reduce__(self) -> Any:
+        return self.function, self.arguments
+
+
 class Kind:
     """One kind of object. A class derived from this one says what it knows; what it leaves out is done the usual way."""
 

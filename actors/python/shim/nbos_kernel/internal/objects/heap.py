@@ -21,7 +21,7 @@ from nbos_kernel.internal.objects import layouts, loading, scanner
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.internal.wire import pages
 from nbos_kernel.objects.classify import is_a, is_notebook_class
-from nbos_kernel.objects.kind import known
+from nbos_kernel.objects.kind import Call, known
 from nbos_kernel.objects.segments import Store, Stored
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.wire.chunks import CHUNK, Layout
@@ -61,13 +61,6 @@ class Column:
 
     def is_constant(self) -> bool:
         return not self.found.blocks and all(type(it) is float for it in self.found.outside)
-
-
-class Call(NamedTuple):
-    """The pickler writes this as its reduce value."""
-
-    function: Callable[..., Any]
-    arguments: tuple[Any, ...]
 
 
 # By signature. Groups keep their units alive.
@@ -175,12 +168,12 @@ class Heap:
             units.append(self._unit(b"block", block, signature, None))
             units += [self._unit(b"piece", index, sign, number) for number, pieces in sorted(containers) for index, sign in pieces]
         outside = list({id(it): it for _, objects, _ in units for it in objects}.values())
-        self.call = Call(loading.load, (outside, blocks, units))
+        self.call = Call(loading.load, outside, blocks, units)
         classes: set[Any] = set(map(type, outside))
         self._has_outside = any(not issubclass(cls, (type, float, str, bytes)) and not known(cls).is_value for cls in classes)
         # All is sent before the pickler begins, which would take an interrupt for the failure of an array.
         self._arrays = {
-            key: Call(loading.items, (self.call, [self._unit(b"piece", index, sign, None) for index, sign in column.found.pieces]))
+            key: Call(loading.items, self.call, [self._unit(b"piece", index, sign, None) for index, sign in column.found.pieces])
             for key, column in columns.items()
         }
         self.is_written = False
@@ -194,7 +187,7 @@ class Heap:
         number = scanner.met(id(obj))
         if number is None or number // scanner.BLOCK not in self._blocks:
             return None
-        return self._use(id(obj), Call(loading.node, (self.call, number)))
+        return self._use(id(obj), Call(loading.node, self.call, number))
 
     def elements(self, array: Any) -> Call | None:
         return self._use(id(array), self._arrays[id(array)]) if id(array) in self._arrays else None
