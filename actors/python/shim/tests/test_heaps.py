@@ -67,6 +67,23 @@ odd[0].flags.writeable = False
     assert fails(session, [*checks, "np.shares_memory(vectors[7], table[7])", "vectors[7][0] == 140"]) == "[]"
 
 
+def test_queues_and_tries_are_scanned(session: Watched) -> None:
+    session.run(
+        ROWS
+        + """
+import collections
+queue, cache = collections.deque(rows, 30_000), collections.OrderedDict(enumerate(rows))
+def branch(): return collections.defaultdict(branch)
+trie = branch()
+for i in range(20_000): trie[i % 10][i % 100][i % 1000][i]
+"""
+    )
+    session.reads("queue.append(rows[5]); cache.move_to_end(7)", 600_000)
+    session.reads("trie[3]['new'];", 250_000)
+    checks = ["queue[-1] is rows[5]", "queue[0] is rows[1]", "queue.maxlen == 30_000", "cache.popitem()[1] is rows[7]", "'new' in trie[3]"]
+    assert fails(session, checks) == "[]"
+
+
 def test_an_element_of_a_column_is_replaced_by_another_at_its_address(session: Watched) -> None:
     session.run("import numpy as np; column = np.array([i + 0.5 for i in range(50_000)], object)")
     for at in (0, 25_000, 49_999):
@@ -193,3 +210,11 @@ def test_a_scan_that_is_short_of_memory_keeps_the_process_and_the_stored_value(s
     assert session.after_a_crash("print(len(rows))") == "2000"
     session.run(limit.format(-1) + "; del rows[3000:]")
     assert session.after_a_crash("print(len(rows))") == "3000"
+
+
+@pytest.mark.heavy
+def test_the_records_of_a_frame_with_timestamps_are_scanned(session: Watched) -> None:
+    session.run("import pandas as pd; times = pd.date_range('2020', periods=9000, freq='7ns', tz='Europe/Berlin')")
+    session.run("rows = pd.DataFrame({'t': times, 'gap': pd.NaT, 'none': pd.NA}).to_dict('records'); rows[1]['none'] = pd.NA")
+    session.reads("first = rows[1]")
+    assert fails(session, ["repr(first['t']) == repr(times[1])", "first['gap'] is pd.NaT", "first['none'] is pd.NA"]) == "[]"

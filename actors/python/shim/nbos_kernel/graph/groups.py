@@ -54,8 +54,9 @@ def walk_one(walker: Walker, member: str, value: Any) -> Facts:
 
 def guess(stream: int, beside: int, facts: Facts) -> float:
     """Seconds that a look at a group of so many bytes takes, until it was measured: 100 MB/s of pickles, 5 GB/s of
-    raw memory, and what a small object takes."""
-    return 60e-6 + stream / 100e6 + beside / 5e9 + segments_cost(facts) + scan_cost(facts)
+    raw memory, 10 µs for each of many mutable objects, and what a small group takes."""
+    objects = 10e-6 * max(0, len(facts.tokens) - 100)
+    return 60e-6 + objects + stream / 100e6 + beside / 5e9 + segments_cost(facts) + scan_cost(facts)
 
 
 def segments_cost(facts: Facts) -> float:

@@ -13,6 +13,7 @@ import inspect
 import operator
 import pickle
 import sys
+from collections import deque
 from collections.abc import Callable, Iterator
 from types import CodeType
 from typing import TYPE_CHECKING, Any
@@ -23,6 +24,7 @@ import nbos_kernel.extras  # noqa: F401 - its files say what is known of their k
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.objects.heap import Heap
+from nbos_kernel.internal.objects.loading import fill_queue
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.kinds import (  # noqa: F401 - the same
     classes,
@@ -136,6 +138,8 @@ class StatePickler(cloudpickle_package.Pickler):
         found = self._singletons.find(obj)
         if found is not None:
             return rebuild.singleton, found
+        if self.heap is not None and (items := self.heap.elements(obj)) is not None:
+            return cls, ((), obj.maxlen) if cls is deque else (), items, None, None, fill_queue
         shape = pickle_hooks.container_shape(cls)
         if shape is not None:
             return self._instance(obj, shape)

@@ -20,6 +20,7 @@ from nbos_kernel.compat import cloudpickle, stdlib
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Found, Scan
 from nbos_kernel.internal.objects.layouts import Sort, likely_sort
+from nbos_kernel.internal.objects.loading import items_of_queue
 from nbos_kernel.objects.classify import (
     ATOMS,
     CLASS_NOISE,
@@ -38,6 +39,8 @@ from nbos_kernel.settings.modules import PREFIX as MODULE_PREFIX
 Made = TypeVar("Made")
 
 _STRIDE = 4096
+# An object that the scanner would hand back outweighs so many plain ones.
+_ODD = 16
 _NOTHING, _PARTS, _INSTANCE = Sharing.NOTHING, Sharing.PARTS, Sort.INSTANCE
 # Most objects are in one of these: told apart here, and not by a kind, because that is faster.
 _LIST, _DICT, _TUPLE = "list", "dict", "tuple"
@@ -250,9 +253,9 @@ class Walker:
                 if kind.sharing is _NOTHING:
                     continue
             if self._may_enter:
-                # A graph of small objects has no large container. It shows by a long run of plain ones.
+                # A graph of small objects has no large container. It shows by a long run of mostly plain ones.
                 sort = likely_sort(cls)
-                run = run + 1 if sort else 0
+                run = run + 1 if sort else run if id(obj) in self._seen or id(obj) in frozen else max(0, min(run, MANY) - _ODD)
                 if sort >= _INSTANCE and (run >= MANY or (container or cls in TABLES) and len(obj) >= MANY) and self._enters(obj):
                     continue
             if id(obj) in by_name:
@@ -261,14 +264,14 @@ class Walker:
             elif id(obj) in self.ends:
                 self._ends_at(obj)
             elif container is _LIST:
-                if share(id(obj)) and obj and not (len(obj) >= MANY and cls is list and self.cuts(obj)):
+                if share(id(obj)) and obj and not (len(obj) >= MANY and self._cuts_builtin(obj)):
                     types_in = set(map(type, obj))
                     if not atoms.issuperset(types_in):
                         stack.extend(obj)
                     if float in types_in and self._has_nan(obj):
                         self._nan(obj)
             elif container is _DICT:
-                if share(id(obj)) and obj and not (len(obj) >= MANY and cls is dict and self.cuts(obj)):
+                if share(id(obj)) and obj and not (len(obj) >= MANY and self._cuts_builtin(obj)):
                     self._values(obj.values())
                     self._values(obj)
             elif container is _TUPLE:  # no token of its own, but visited once for each member
@@ -301,6 +304,13 @@ class Walker:
                     stack.append(getattr(obj, "default_factory", None))
                 else:
                     stack += [it for it in gc.get_referents(obj) if type(it) not in ATOMS and it is not cls]
+
+    def _cuts_builtin(self, obj: Any) -> bool:
+        """A large queue is no node, but its items go into the heap as those of an array do."""
+        if type(obj) is list or type(obj) is dict:
+            return self.cuts(obj)
+        is_queue = type(obj) is not set and not getattr(obj, "__dict__", None)
+        return is_queue and (self._may_enter or isinstance(self._cutter, AsLoaded)) and self.cuts(obj, lambda: items_of_queue(obj))
 
     def _enters(self, obj: Any) -> bool:
         """False for an object that the scanner does not take for a node."""

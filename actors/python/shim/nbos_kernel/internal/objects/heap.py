@@ -12,6 +12,7 @@ import io
 import os
 import pickle
 import weakref
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from types import FunctionType
@@ -86,7 +87,7 @@ class Scan:
         self._units: list[Unit] = []
         self._failure: BaseException | None = None
         self.outside: dict[int, Any] = {}
-        # The large arrays of objects, by their identities.
+        # The large queues and arrays of objects, by their identities.
         self.arrays: dict[int, tuple[Any, Column]] = {}
 
     def enter(self, member: str, entries: list[Any]) -> Found:
@@ -105,7 +106,7 @@ class Scan:
     def enter_array(self, member: str, array: Any, elements: Callable[[], list[Any]]) -> Found:
         if id(array) not in self.arrays:
             chunks = self._store.chunks
-            version = None if chunks.copies or chunks.distrusts else _version(array)
+            version = None if chunks.copies or chunks.distrusts or type(array) in (deque, OrderedDict) else _version(array)
             column = _COLUMNS.get(version or b"")
             if column is None or not all(self._is_sent(signature) for _, signature in column.found.pieces):
                 values = elements()

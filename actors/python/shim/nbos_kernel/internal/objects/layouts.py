@@ -94,7 +94,7 @@ def likely_sort(cls: type) -> Sort:
 def _is_value_of_a_library(cls: Any) -> bool:
     """As a path or a timestamp. A `Named` object is a value only to the audit."""
     kind = known(cls)
-    if not kind.is_value or kind.reduce or kind.children or getattr(kind.digest, "__func__", None) is Named.digest:
+    if not kind.is_value or kind.reduce or kind.sharing is Sharing.PARTS or getattr(kind.digest, "__func__", None) is Named.digest:
         return False
     return _nearest(cls, "__hash__") not in (None, object.__hash__) and not is_notebook_class(cls)
 

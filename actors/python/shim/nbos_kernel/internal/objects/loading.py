@@ -6,7 +6,9 @@ import io
 import operator
 import pickle
 import struct
+from collections import deque
 from collections.abc import Iterable
+from itertools import chain
 from typing import Any, NamedTuple
 
 from nbos_kernel.internal.objects.scanner import BLOCK
@@ -149,10 +151,24 @@ def node(heap: Loaded, number: int) -> Any:
 
 @stored("rebuild.heap_items")
 def items(heap: Loaded, pieces: list[Unit]) -> list[Any]:
-    """The elements of an array."""
+    """The elements of an array or a queue."""
     made = heap.items(pieces)
     FILLING.filled[id(made)] = Filled(made)
     return made
+
+
+def items_of_queue(queue: Any) -> list[Any]:
+    """Those of a `deque`, or the keys and values of an `OrderedDict` in turn."""
+    return list(queue if type(queue) is deque else chain.from_iterable(queue.items()))
+
+
+@stored("rebuild.heap_queue")
+def fill_queue(queue: Any, content: list[Any]) -> None:
+    if type(queue) is deque:
+        queue.extend(content)
+    else:
+        queue.update(zip(content[::2], content[1::2]))
+    FILLING.moved(content, queue)
 
 
 def _array(cls: Any, slots: dict[str, Any], content: bytes, is_read_only: int, offset: int, *axes: int) -> Any:
