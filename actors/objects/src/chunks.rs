@@ -221,7 +221,7 @@ impl Chunks {
         waits: impl Fn(Refusal),
     ) -> Result<(), Refusal> {
         let _hold = self.objects.node.hold(holder, ids);
-        let settling = {
+        let (settling, whole) = {
             let mut capture = self.progress.lock();
             let is_later = self.holds_back.load(Ordering::Relaxed) && !capture.is_complete;
             let captured = if is_later {
@@ -236,21 +236,22 @@ impl Chunks {
                 ..captured
             }));
             *self.settling.lock() = Arc::downgrade(&settling);
-            settling
+            // `bytes` also counts the unchanged chunks of the changed groups.
+            (settling, captured.bytes)
         };
-        let settled = self.settle_batches(ids, waits).await;
+        let settled = self.settle_batches(ids, whole, waits).await;
         drop(settling);
         settled
     }
 
-    async fn settle_batches(&self, ids: &[BlobId], waits: impl Fn(Refusal)) -> Result<(), Refusal> {
+    async fn settle_batches(&self, ids: &[BlobId], whole: u64, waits: impl Fn(Refusal)) -> Result<(), Refusal> {
         let deadline = Instant::now() + self.within;
         for batch in ids.chunks(BATCH) {
             let mut refused = None;
             loop {
                 let peers = self.peers.read().clone();
                 let left = deadline.saturating_duration_since(Instant::now());
-                let settling = self.settle_on(batch, &peers, left.max(ATTEMPT));
+                let settling = self.settle_on(batch, whole, &peers, left.max(ATTEMPT));
                 let error = match settling.await {
                     Ok(()) => break,
                     Err(error @ (Error::NoSpace { .. } | Error::NotEnough { .. })) if Instant::now() < deadline => {
@@ -264,11 +265,11 @@ impl Chunks {
         Ok(())
     }
 
-    async fn settle_on(&self, ids: &[BlobId], peers: &Peers, within: Duration) -> Result<(), Error> {
+    async fn settle_on(&self, ids: &[BlobId], whole: u64, peers: &Peers, within: Duration) -> Result<(), Error> {
         for peers in &peers.quorums {
             self.objects
                 .node
-                .settle(ids, peers, majority(peers), within, self.user)
+                .settle_part(ids, whole, peers, majority(peers), within, self.user)
                 .await?;
         }
         Ok(())

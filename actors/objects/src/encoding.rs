@@ -4,14 +4,21 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use zstd::zstd_safe::{CParameter, ParamSwitch};
 
 use crate::handle::MAX_CHUNK;
 
-/// Bytes of a chunk that are compressed as a trial.
-const SAMPLE: usize = 64 << 10;
+/// A chunk up to this size is compressed without a trial.
+const SMALL: usize = 64 << 10;
+/// Bytes of a larger chunk that are compressed as a trial.
+const SAMPLE: usize = 16 << 10;
 /// The trial must come out below this many percent. State that shrinks less is raw numbers: weights of 16 bits come out at 80. They are
 /// compressed at 0.4 GB/s, which is slower than a disk or a network moves them.
 const PAYS_BELOW_PERCENT: usize = 60;
+/// A chunk that shrinks below this many percent has few and long repeats, which are found quickly.
+const LONG_REPEATS_BELOW_PERCENT: usize = 4;
+/// Short repeats are found at 0.2 GB/s, which pays only below this many percent.
+const SHORT_REPEATS_BELOW_PERCENT: usize = 33;
 /// zstd's fastest ordinary level.
 const LEVEL: i32 = 1;
 
@@ -29,6 +36,14 @@ pub(crate) struct Encoded {
     pub(crate) bytes: Bytes,
 }
 
+/// Both methods give ordinary frames of zstd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Repeats,
+    /// Frequent bytes get short codes, and no repeats are searched. Columns of integers shrink in a third of the time.
+    Frequencies,
+}
+
 /// The bytes cannot be decoded.
 #[derive(Debug)]
 pub(crate) struct Damaged;
@@ -36,16 +51,7 @@ pub(crate) struct Damaged;
 impl Encoded {
     /// Compresses the chunk if a sample from its middle says that this pays.
     pub(crate) fn of(raw: Bytes) -> Self {
-        let start = (raw.len() / 2).saturating_sub(SAMPLE / 2);
-        let sample = &raw[start..raw.len().min(start + SAMPLE)];
-        let packed = shrinks(sample).and_then(|trial| {
-            if sample.len() == raw.len() {
-                Some(trial)
-            } else {
-                shrinks(&raw)
-            }
-        });
-        match packed {
+        match Method::of(&raw).and_then(|method| method.shrink(&raw)) {
             Some(packed) => Self {
                 encoding: Encoding::Zstd,
                 bytes: packed.into(),
@@ -76,9 +82,31 @@ pub(crate) fn decode(encoding: Encoding, bytes: &[u8]) -> Result<Cow<'_, [u8]>, 
     }
 }
 
-fn shrinks(bytes: &[u8]) -> Option<Vec<u8>> {
-    let packed = zstd::bulk::compress(bytes, LEVEL).ok()?;
-    (packed.len() * 100 < bytes.len() * PAYS_BELOW_PERCENT).then_some(packed)
+impl Method {
+    fn of(raw: &[u8]) -> Option<Self> {
+        if raw.len() <= SMALL {
+            return Some(Self::Repeats);
+        }
+        let sample = &raw[(raw.len() - SAMPLE) / 2..][..SAMPLE];
+        let percent = Self::Repeats.shrink(sample)?.len() * 100 / SAMPLE;
+        if percent >= LONG_REPEATS_BELOW_PERCENT && Self::Frequencies.shrink(sample).is_some() {
+            return Some(Self::Frequencies);
+        }
+        (percent < SHORT_REPEATS_BELOW_PERCENT).then_some(Self::Repeats)
+    }
+
+    fn shrink(self, bytes: &[u8]) -> Option<Vec<u8>> {
+        let mut compressor = zstd::bulk::Compressor::new(LEVEL).ok()?;
+        if self == Self::Frequencies {
+            // The lowest level skips a whole block in its search.
+            compressor.set_compression_level(zstd::zstd_safe::min_c_level()).ok()?;
+            compressor
+                .set_parameter(CParameter::LiteralCompressionMode(ParamSwitch::Enable))
+                .ok()?;
+        }
+        let packed = compressor.compress(bytes).ok()?;
+        (packed.len() * 100 < bytes.len() * PAYS_BELOW_PERCENT).then_some(packed)
+    }
 }
 
 #[cfg(test)]
@@ -115,6 +143,18 @@ mod tests {
         let packed = zstd::bulk::compress(&weights, LEVEL).expect("packs");
         assert!(packed.len() * 100 < weights.len() * 90);
         assert_eq!(Encoded::of(weights.into()).encoding, Encoding::Raw);
+    }
+
+    #[test]
+    fn a_column_of_integers_shrinks_without_a_search_for_repeats() {
+        let column: Bytes = noise(1 << 17)
+            .into_iter()
+            .flat_map(|it| u64::from(it).to_le_bytes())
+            .collect();
+        assert_eq!(Method::of(&column), Some(Method::Frequencies));
+        let encoded = Encoded::of(column.clone());
+        assert!(encoded.bytes.len() < column.len() / 3);
+        assert_eq!(*encoded.decode().expect("unpacks"), column[..]);
     }
 
     #[test]

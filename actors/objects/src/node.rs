@@ -24,7 +24,7 @@ use crate::holds::{Held, Hold, Holder, Holds};
 use crate::push::{EXPRESS_BYTES, Pushes};
 use crate::push_queue::Rank;
 use crate::receive::PIECE;
-use crate::settle::Settling;
+use crate::settle::{Settling, level_for};
 use crate::store::{Flusher, Level, Store};
 use crate::user::User;
 use crate::{BlobId, Durability, Error, Options, Stats};
@@ -162,11 +162,25 @@ impl Node {
         within: Duration,
         user: Option<User>,
     ) -> Result<(), Error> {
+        self.settle_part(ids, 0, peers, need, within, user).await
+    }
+
+    /// Settles some chunks of a change that has `whole` bytes. A small part of a large change waits for no disk.
+    pub(crate) async fn settle_part(
+        &self,
+        ids: &[BlobId],
+        whole: u64,
+        peers: &[NodeName],
+        need: usize,
+        within: Duration,
+        user: Option<User>,
+    ) -> Result<(), Error> {
         if ids.is_empty() {
             return Ok(());
         }
+        let level = |part: u64| level_for(self.sync, part.max(whole));
         let deadline = tokio::time::Instant::now() + within;
-        let beginning = Settling::begin(&self.pushes, ids, peers, need, self.sync, user);
+        let beginning = Settling::begin(&self.pushes, ids, peers, need, level, user);
         let settling = tokio::time::timeout_at(deadline, beginning)
             .await
             .unwrap_or(Err(Error::NotFound(ids[0])))?;

@@ -34,6 +34,14 @@ pub(crate) struct Settling {
     user: Option<User>,
 }
 
+/// How safe a change of so many bytes has to be before it is acknowledged.
+pub(crate) fn level_for(sync: Durability, bytes: u64) -> Level {
+    match sync {
+        Durability::Background if bytes > SMALL => Level::Stored,
+        Durability::Background | Durability::Always => Level::Durable,
+    }
+}
+
 impl Settling {
     /// Starts a settlement. Waits for chunks that are being stored right now.
     pub(crate) async fn begin(
@@ -41,7 +49,7 @@ impl Settling {
         ids: &[BlobId],
         peers: &[NodeName],
         need: usize,
-        sync: Durability,
+        level_for: impl FnOnce(u64) -> Level,
         user: Option<User>,
     ) -> Result<Self, Error> {
         let mut changed = pushes.changed.subscribe();
@@ -55,10 +63,7 @@ impl Settling {
             chunks.insert(*id, pushes.store.len(id).ok_or(Error::NotFound(*id))?);
         }
         let total = chunks.values().sum();
-        let level = match sync {
-            Durability::Background if total > SMALL => Level::Stored,
-            Durability::Background | Durability::Always => Level::Durable,
-        };
+        let level = level_for(total);
         let mut names = BTreeSet::new();
         let fresh = peers.iter().filter(|name| names.insert(*name));
         let mut peers: Vec<Arc<Peer>> = fresh.map(|name| pushes.peer(name)).collect();

@@ -20,6 +20,7 @@ use crate::dial::Dial;
 use crate::serve;
 
 mod once;
+mod parts;
 mod restart;
 mod users;
 
