@@ -260,3 +260,13 @@ async fn heavy_a_machine_without_gpus_is_no_failure_and_no_success() {
             .ends(3, &[("skipped", "GPUs", "no NVIDIA GPU")]);
     }
 }
+
+#[tokio::test]
+async fn heavy_the_doctor_says_how_kernels_find_changes() {
+    if Drivers::with_gpus(0, &this_test()).is_some() {
+        let mut doctor = Doctor::new(&[]);
+        doctor.command.env("NBOS_SCANNER", "no-pages");
+        let lines = [("passed", "scanner", "native"), ("slow", "written pages", "no-pages")];
+        doctor.run().await.ends(3, &lines);
+    }
+}

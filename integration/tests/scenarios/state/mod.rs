@@ -8,5 +8,6 @@ mod large;
 mod many_variables;
 mod objects;
 mod reading;
+mod scanner;
 mod variables;
 mod writing;

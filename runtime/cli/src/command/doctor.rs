@@ -9,7 +9,7 @@ use nbos_node::internal::Config;
 
 use super::start::{environment, python};
 use crate::config::{FoundPorts, Ports, Source};
-use crate::doctor::{Report, Trial, idle_gpus};
+use crate::doctor::{Report, Trial, check_changes, idle_gpus};
 use crate::state_dir::StateDir;
 
 /// Test nbos on this machine's GPUs
@@ -46,12 +46,14 @@ impl Doctor {
         let within = Duration::from_secs(self.timeout.into());
         let mut report = Report::create(&self.report)?;
         let gpus = idle_gpus(&mut report, within).await;
+        let dir = tempfile::TempDir::with_prefix("nbos-doctor-").context("cannot make a temporary directory")?;
+        let state = StateDir::open(&dir.path().join("state"))?;
+        // An error of pip may name an index with its password, so it does not go into the report.
+        let python = python(&state, self.python.as_deref(), &config);
+        check_changes(&mut report, python.as_ref().ok(), within).await;
         if !gpus.is_empty() {
-            let dir = tempfile::TempDir::with_prefix("nbos-doctor-").context("cannot make a temporary directory")?;
-            let state = StateDir::open(&dir.path().join("state"))?;
             let trial = Trial {
-                // An error of pip may name an index with its password, so it does not go into the report.
-                python: python(&state, self.python.as_deref(), &config)?,
+                python: python?,
                 work: state.root().with_file_name("work"),
                 state,
                 mib: self.size.map_or_else(|| Trial::usual_mib(&gpus), u64::from),

@@ -197,7 +197,7 @@ impl Trial {
     /// The settings of another cluster must not reach the temporary node, which would then use that cluster's stores.
     fn environment(&self) -> BTreeMap<String, String> {
         let mut variables = self.inherited.clone();
-        variables.retain(|name, _| !name.starts_with("NBOS_") || name == "NBOS_LOG");
+        variables.retain(|name, _| !name.starts_with("NBOS_") || name == "NBOS_LOG" || name == "NBOS_SCANNER");
         let uuids: Vec<&str> = self
             .gpus
             .iter()
