@@ -47,7 +47,7 @@ RECORD_CELLS = ("rows[5]['name']", "next(iter(train))['id']", "shuffled[9]['scor
 # Each loop has its preparation.
 LOOPS = {
     "a loop of pure Python": ("counts = {}", "for i in range(2_000_000):\n    counts[i % 5000] = counts.get(i % 5000, 0) + i"),
-    "a training loop": (f"import torch; N = 100\n{MAKE_MLP}", "for _ in range(80):\n" + textwrap.indent(ADAM_STEP, "    ")),
+    "a training loop": (f"import torch; N = 100\n{MAKE_MLP}", "for _ in range(40):\n" + textwrap.indent(ADAM_STEP, "    ")),
 }
 
 TABLES = {
