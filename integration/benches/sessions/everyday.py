@@ -29,11 +29,12 @@ INTRODUCTION = """# What everyday sessions cost
 
 Whole notebooks run once on jupyter_server ("plain") and once in each mode on three nbos nodes, all on one machine. So
 nbos stores every byte three times on one disk, and its standbys share the cores with the cell. The notebooks are in
-`integration/benches/sessions/everyday/`. nbos was tuned with the half `tuned`. The half `unseen` was written afterwards.
+`integration/benches/sessions/everyday/`. nbos was tuned with the half `tuned`. The half `unseen` was written later.
 
 A cell is *fast* if it takes at most 1.1 times its plain time plus 100 ms. A pause lasts until the server is idle, and
 1.5 s at most. Run All sends all cells at once. Imports are not counted, and the standbys finish theirs before the next
-cell. Outputs are compared as text, and a notice of nbos counts as a difference. [everyday.csv](everyday.csv) has all cells.
+cell. Outputs are compared as text, and a notice of nbos counts as a difference.
+[everyday.csv](everyday.csv) has all cells.
 """
 
 
