@@ -37,7 +37,7 @@ const LOOK_DEADLINE: Duration = Duration::from_millis(300);
 pub struct Gpus {
     supervisor: SupervisorHandle,
     hardware: Arc<[Arc<dyn GpuDevice>]>,
-    /// Those of `hardware` that NVML has found.
+    /// The devices of `hardware` that NVML has found.
     cards: Arc<[Arc<nvml::Gpu>]>,
     activity: Arc<BTreeMap<u32, Arc<Mutex<Activity>>>>,
     release: Release,

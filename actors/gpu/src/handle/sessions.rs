@@ -104,7 +104,7 @@ impl Gpus {
     }
 }
 
-/// Those of these devices that the holder has to leave.
+/// The devices among these that the holder has to leave.
 pub(super) fn asked_of(wanted: &Wanted, holder: &str, of: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
     let is_its = move |last: &Option<String>| last.as_deref().is_none_or(|last| last == holder);
     of.iter()

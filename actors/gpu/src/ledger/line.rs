@@ -37,7 +37,7 @@ pub(crate) struct Waiting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Standing {
     Outside,
-    /// It has memory there that cannot leave, so they may never come clear, for it or for those before it in the line.
+    /// The holder has memory there that cannot leave, so the devices may never come clear for any request in the line.
     Occupant,
 }
 

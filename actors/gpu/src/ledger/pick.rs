@@ -33,9 +33,9 @@ enum Rank {
     Clearing,
     /// Others have left copies there.
     Kept,
-    /// Its last holder takes longer than a moment to leave, which is still cheaper than the loss of another holder.
+    /// The last holder takes longer than a moment to leave, which is still cheaper than the loss of another holder.
     Late,
-    /// Its last holder loses something when it has to leave.
+    /// The last holder loses something when it has to leave.
     Costly(Loss),
     /// The ledger cannot tell when it comes free.
     Slow,

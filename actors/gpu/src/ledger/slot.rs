@@ -22,21 +22,21 @@ pub(super) struct Slot {
     pub(super) state: SlotState,
     pub(super) vacated: Vacated,
     pub(super) loss: Loss,
-    /// It is being vacated, and no request has needed it since then.
+    /// The device is being vacated, and no request has needed it since then.
     pub(super) unneeded_since: Option<Instant>,
-    /// It went to an occupant without having been seen clear, so earlier holders may have memory there too.
+    /// The device went to an occupant without having been seen clear, so earlier holders may have memory there too.
     pub(super) is_mixed: bool,
 }
 
 /// The price that a holder pays when it has to leave a device, lowest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Loss {
-    /// It has only copies there.
+    /// The holder has only copies there.
     #[default]
     Nothing,
-    /// Its process is suspended or replaced.
+    /// The holder's process is suspended or replaced.
     Process,
-    /// Its process has variables or work that no other process would have.
+    /// The holder's process has variables or work that no other process would have.
     Contents,
 }
 

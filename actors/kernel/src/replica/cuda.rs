@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nbos_gpu::internal::Loss;
-use nbos_gpu::{Device, LeaseId, Release};
+use nbos_gpu::{Device, Gpus, LeaseId, Release};
 use nbos_protocol::GpuWish;
 use nbos_python::internal::ShimOrder;
 use nbos_supervision::{ScopedTask, SpawnTask};
@@ -36,10 +36,22 @@ pub(super) struct Cuda {
     pub(super) children: Children,
     /// The time at which the process has dropped its copies, or has to have done so.
     vacates_until: Micros,
-    /// The ledger has heard this last.
-    loss: Loss,
+    risk: Option<Risk>,
     /// A lease for the cell of this `msg_id`, which does not begin before the process is on its GPUs.
     held_back: Option<(String, LeaseId)>,
+}
+
+/// A loss that the ledger has heard of. The ledger must not spare the GPUs of a process or a replica that has ended.
+struct Risk {
+    loss: Loss,
+    holder: String,
+    gpus: Gpus,
+}
+
+impl Drop for Risk {
+    fn drop(&mut self) {
+        self.gpus.note_loss(std::mem::take(&mut self.holder), Loss::Nothing);
+    }
 }
 
 struct Started {
@@ -116,7 +128,9 @@ impl Cuda {
     /// Tells the ledger when the price of clearing the process's GPUs has changed.
     pub(super) fn note_loss(&mut self, cx: &Context, core: &Core) {
         let loss = core.loss();
-        if std::mem::replace(&mut self.loss, loss) != loss {
+        if self.risk.as_ref().map_or(Loss::Nothing, |risk| risk.loss) != loss {
+            let (holder, gpus) = (cx.session(), cx.services.gpus.clone());
+            self.risk.get_or_insert_with(|| Risk { loss, holder, gpus }).loss = loss;
             cx.services.gpus.note_loss(cx.session(), loss);
         }
     }

@@ -43,9 +43,9 @@ pub(super) enum Message {
     FilesHere(ChildId, Option<String>),
     /// Another session needs GPUs that this process has used.
     GpusWanted(ChildId),
-    /// It still does, and a look at this time has found the process there with more than a context.
+    /// The other session still needs them, and a look at this time has found the process there with more than a context.
     GpusBlocked(ChildId, crate::core::Micros),
-    /// It no longer does.
+    /// No other session needs them any more.
     GpusSpared(ChildId),
     /// The processes that this one has started, at the look with this number.
     Children(ChildId, u64, super::cuda::Sightings),

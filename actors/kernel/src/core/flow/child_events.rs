@@ -411,6 +411,13 @@ impl Core {
         if self.residue.replaced() == After::Rest && self.turn.is_idle() && !self.clients.has_kept() {
             return self.process.rest(&mut self.step);
         }
+        if self.gpus.are_foreign() {
+            self.tell_busy();
+            self.tell(&format!(
+                "[{}] this cell has other GPUs than the last one, so it waits for a new Python process to load the session\n",
+                ErrorCode::SessionLoading
+            ));
+        }
         self.process.kill(&mut self.step);
         self.start_child();
     }

@@ -281,7 +281,7 @@ impl Core {
 
     /// The price of leaving the GPUs that the session has given back.
     pub(crate) fn loss(&self) -> Loss {
-        if self.gpus.are_held() || !self.residue.has_left_memory(&self.process) {
+        if self.gpus.are_held() || !self.process.is_live() || !self.residue.has_left_memory(&self.process) {
             return Loss::Nothing;
         }
         match self.stake() {

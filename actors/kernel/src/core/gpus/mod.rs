@@ -265,6 +265,11 @@ impl Gpus {
         self.work.lease().is_some_and(|lease| self.foreign != Some(lease))
     }
 
+    /// The cell at hand has other GPUs than those with which CUDA has started.
+    pub(super) fn are_foreign(&self) -> bool {
+        self.lease().is_some_and(|lease| self.foreign == Some(lease))
+    }
+
     /// The lease of the cell at hand.
     pub(super) fn lease(&self) -> Option<LeaseId> {
         match self.own {

@@ -30,7 +30,7 @@ pub(in crate::core) struct Tenure {
     prompt: Option<String>,
     /// The last cell that has given its GPUs up at a prompt.
     yielded: Option<String>,
-    /// That cell has not asked for them again. A debugger's breakpoint shows only in this way.
+    /// The cell in `yielded` has not asked for GPUs again. A debugger's breakpoint shows only in this way.
     is_paused: bool,
     /// The header of the request, such as a widget's message, that the process serves outside a cell.
     request: Option<Bytes>,

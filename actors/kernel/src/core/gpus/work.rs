@@ -40,7 +40,7 @@ pub(in crate::core) struct Work {
     process: u64,
     /// The name of the work in the process itself, and the GPUs that it needs.
     own: Option<(String, GpuWish)>,
-    /// Its questions that have no answer yet.
+    /// The process's questions that have no answer yet.
     asks: Vec<u64>,
     children: ChildUse,
     /// The shell looks for child processes. A lease goes on for that moment.

@@ -2,10 +2,11 @@
 
 mod schedules;
 
+use nbos_gpu::internal::Loss;
 use nbos_protocol::Channel;
 use nbos_protocol::internal::ErrorCode;
-use nbos_python::Released;
 use nbos_python::internal::ProcessEvent;
+use nbos_python::{LeftOnDevice, Released};
 use serde_json::json;
 
 use super::solo::Solo;
@@ -230,4 +231,30 @@ fn where_processes_end_after_cells_their_children_have_a_minute() {
     assert_eq!((kernel.said("process 9 will be ended"), kernel.lent.len()), (1, 1));
     assert!(kernel.is_ended_within(10, None));
     assert_eq!((kernel.said("process 9 was ended"), kernel.lent.len()), (1, 0));
+}
+
+#[test]
+fn a_cell_says_at_once_that_other_gpus_cost_a_new_process() {
+    let mut kernel = on_a_gpu();
+    kernel.finishes("a");
+    kernel.submit("b", 1);
+    kernel.step(Event::ForeignGpus);
+    kernel.ledger_says(Ok(()));
+    kernel.commit();
+    assert!(kernel.is_ended_within(1, None));
+    assert_eq!(kernel.said("this cell has other GPUs"), 1);
+}
+
+#[test]
+fn a_process_that_has_ended_loses_nothing_with_its_gpus() {
+    let mut kernel = with_a_thread();
+    let left = vec![LeftOnDevice {
+        index: 0,
+        bytes: 1 << 30,
+        why: "a library has it".to_owned(),
+    }];
+    kernel.child(ProcessEvent::GpuRest { left, waits: false });
+    assert_eq!(kernel.core.loss(), Loss::Process);
+    assert!(kernel.is_ended_within(10, Some(&Event::Unload)));
+    assert_eq!(kernel.core.loss(), Loss::Nothing);
 }

@@ -1,15 +1,16 @@
 //! Watches the processes that a session has started, and stops those that are on its GPUs without a lease.
 //!
-//! They may be on any GPU that the session has had, also where the kernel's own process has never called CUDA.
+//! Such a process may be on any GPU that the session has had, also where the kernel's own process has never called CUDA.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_gpu::Gpus;
 use nbos_gpu::internal::{Family, Pace};
 use nbos_supervision::{ScopedTask, SpawnTask};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 
 use super::offspring::{Offspring, Sighting, TICK_US};
@@ -39,6 +40,7 @@ pub(in crate::replica) struct Children {
     /// The number of the newest look, and its task.
     looks: u64,
     look: Option<ScopedTask>,
+    reader: Reader,
     brake: Option<(watch::Sender<BTreeSet<u32>>, ScopedTask)>,
 }
 
@@ -128,6 +130,7 @@ impl Children {
         self.looks += 1;
         let number = self.looks;
         let look = Look {
+            reader: self.reader.clone(),
             family,
             has_cuda: self.has_cuda,
             gpus: cx.services.gpus.clone(),
@@ -169,7 +172,26 @@ async fn brake(family: Family, mut orders: watch::Receiver<BTreeSet<u32>>) {
     }
 }
 
+/// Reads on one thread at a time. Each look at a process that hangs would otherwise block another thread of the node.
+#[derive(Clone, Default)]
+struct Reader(Arc<Mutex<()>>);
+
+impl Reader {
+    async fn read<T: Send + 'static>(&self, within: Duration, read: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        let in_turn = async {
+            let turn = Arc::clone(&self.0).lock_owned().await;
+            spawn_blocking(move || {
+                let _turn = turn;
+                read()
+            })
+            .await
+        };
+        tokio::time::timeout(within, in_turn).await.ok()?.ok()
+    }
+}
+
 struct Look {
+    reader: Reader,
     family: Family,
     has_cuda: bool,
     gpus: Gpus,
@@ -209,7 +231,7 @@ impl Look {
         const WITHIN: Duration = Duration::from_secs(5);
         let (family, has_cuda) = (self.family.clone(), self.has_cuda);
         let is_simulated = self.gpus.real_uuids().next().is_none();
-        let read = spawn_blocking(move || {
+        let read = self.reader.read(WITHIN, move || {
             let mut children = family.children();
             if children.is_empty() {
                 return Sightings::new();
@@ -242,10 +264,7 @@ impl Look {
             };
             children.into_iter().filter_map(sight).collect()
         });
-        match tokio::time::timeout(WITHIN, read).await {
-            Ok(Ok(seen)) => seen,
-            Ok(Err(_)) | Err(_) => self.before.clone(),
-        }
+        read.await.unwrap_or_else(|| self.before.clone())
     }
 }
 
@@ -273,4 +292,19 @@ fn shown(command: &str) -> String {
         .map(|it| if it.is_control() { ' ' } else { it })
         .take(MAX_COMMAND)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_second_thread_reads_while_the_first_one_hangs() {
+        let (reader, moment) = (Reader::default(), Duration::from_millis(50));
+        let (wake, hangs) = std::sync::mpsc::sync_channel::<()>(1);
+        assert_eq!(reader.read(moment, move || hangs.recv()).await, None);
+        assert_eq!(reader.read(moment, || 1).await, None);
+        drop(wake);
+        assert_eq!(reader.read(Duration::from_secs(60), || 2).await, Some(2));
+    }
 }

@@ -31,7 +31,7 @@ pub(in crate::replica) struct Sighting {
     pub(super) is_stopped: bool,
     /// The process cannot start CUDA: it was shown no real GPU, or it is a fork of a process that has started CUDA.
     pub(super) is_blind: bool,
-    /// Those of the session's devices on which the driver lists it.
+    /// The session's devices on which the driver lists the process.
     pub(super) devices: BTreeSet<u32>,
 }
 
