@@ -68,6 +68,31 @@ async fn a_page_whose_gateway_is_killed_shows_every_line_once() {
 }
 
 #[tokio::test]
+async fn heavy_lines_that_went_to_a_broken_connection_come_again_at_the_same_gateway() {
+    let cluster = Cluster::start().await;
+    let (kernel, client) = (kernel_on_h1(&cluster).await, cluster.client_of("h2"));
+    let cell = format!("{LINES}\ntime.sleep(600)");
+    let mut broken = kernel.open_at(&client, Framing::V1).await;
+    let session = broken.connection.session().to_owned();
+    broken.send_together(&[&cell]).await;
+    broken.until_printed("30").await;
+    drop(broken);
+
+    let mut page = client
+        .connect_as(&kernel.id, Framing::V1, &session)
+        .await
+        .expect("it opens");
+    let mut outputs = Outputs::default();
+    within("the page shows every line once", SHORT, async {
+        while outputs.list().first().is_none_or(|it| it["text"] != all_lines()) {
+            let message = page.recv().await.expect("the connection stays");
+            outputs.apply(message.msg_type(), &message.content);
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn heavy_a_page_whose_gateway_dies_with_the_executor_learns_why_its_cell_ended() {
     let cluster = Cluster::shaped(Shape::default()).await;
     let kernel = kernel_on_h1(&cluster).await;
