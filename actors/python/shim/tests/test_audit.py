@@ -206,6 +206,7 @@ def named(text: str) -> set[str]:
 
 @pytest.mark.parametrize("changes,module", [(CHANGES, "numpy"), (FRAMES, "pandas"), (TENSORS, "torch"), (FIGURES, "matplotlib")],
                          ids=["values", "frames", "tensors", "figures"])
+@pytest.mark.heavy
 def test_what_is_different_is_named(audited: Child, changes: dict[str, tuple[str, str, str]], module: str) -> None:
     if find_spec(module) is None:
         pytest.skip(f"{module} is not installed")
@@ -230,6 +231,7 @@ def test_a_variable_that_was_not_sent_is_missed(audited: Child) -> None:
     assert named(again.stderr) == {"v"} and "it is missing there" in again.stderr
 
 
+@pytest.mark.heavy
 def test_it_changes_nothing_of_the_session(audited: Child) -> None:
     cells = (
         "import itertools, random, io, sys, gc\nrandom.seed(3); c = itertools.count(); next(c); it = iter([1, 2, 3]); z = zip('ab', it); next(z)",

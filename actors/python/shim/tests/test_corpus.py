@@ -57,7 +57,12 @@ def needs_torch(case: Case) -> bool:
     return any("torch" in code for code in (case.check, *(cell.code for cell in case.cells)))
 
 
-@pytest.mark.parametrize("case,way", CASES, ids=IDS)
+def marks(case: Case) -> list[pytest.MarkDecorator]:
+    """Each process takes seconds to import torch, so one of its themes is enough for the quick tier."""
+    return [pytest.mark.heavy] if needs_torch(case) and case.theme != "kinds_torch" else []
+
+
+@pytest.mark.parametrize("case,way", [pytest.param(case, way, marks=marks(case)) for case, way in CASES], ids=IDS)
 def test_case(case: Case, way: str, outcome: Outcome, request: pytest.FixtureRequest) -> None:
     if "open" in case.marks and way != "control":
         request.applymarker(pytest.mark.xfail(reason="known not to hold yet", strict=False))

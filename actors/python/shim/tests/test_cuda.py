@@ -247,6 +247,7 @@ def install(notebook: Notebook, **modules: str) -> str:
 ASKS = "import functools, os\n@functools.cache\ndef has_gpu(): return bool(os.getenv('CUDA_VISIBLE_DEVICES'))\n"
 
 
+@pytest.mark.heavy
 def test_a_library_that_asks_when_it_is_imported_waits_for_a_lease(notebook: Notebook) -> None:
     path = install(notebook, eager=ASKS + "HAS_GPU = has_gpu()\nclass Layer: pass", above="from eager import HAS_GPU")
     standby = notebook.start()
@@ -279,6 +280,7 @@ def test_a_library_that_starts_cuda_is_not_imported_by_a_standby(notebook: Noteb
     assert notebook.show("cupy.STARTED") == "0"
 
 
+@pytest.mark.heavy
 def test_a_cell_without_a_lease_gets_what_waits_too_and_its_process_says_so(notebook: Notebook) -> None:
     path = install(notebook, eager=ASKS + "HAS_GPU = has_gpu()")
     assert "NB0913" in notebook.run(path + "import eager", lease=False).stderr and notebook.here.cuda == [[]]

@@ -48,6 +48,7 @@ def move(manifest: Manifest, source: Child, target: Child) -> None:
     assert manifest.follow(target) == []
 
 
+@pytest.mark.heavy
 def test_breakpoints_follow_the_session(pair: tuple[Child, Child]) -> None:
     (first, second), manifest = pair, Manifest()
     manifest.take(first.execute(FUNCTION), first.host)

@@ -44,6 +44,7 @@ def test_half_done_searches_of_earlier_versions_go_on() -> None:
 
 
 @pytest.mark.parametrize("gone", [None, *FILES])
+@pytest.mark.heavy
 def test_without_a_file_only_its_own_cases_change(gone: str | None, tmp_path: Path) -> None:
     shim = tmp_path / "a" / "b" / "shim"  # as deep as the runner of the corpus expects to lie
     shutil.copytree(SHIM, shim, ignore=shutil.ignore_patterns("__pycache__"))

@@ -50,6 +50,7 @@ def session(both: Moving) -> Iterator[Moving]:
     assert both.notices == []
 
 
+@pytest.mark.heavy
 def test_what_a_training_loop_leaves_is_only_a_value(session: Moving) -> None:
     session.run("outputs = model(x); loss = outputs.pow(2).mean(); loss.backward()")
     assert session.pinned() == []
@@ -98,6 +99,7 @@ def test_a_value_that_was_changed_elsewhere_is_not_the_old_one_at_home(session: 
     assert session.run("loss.tolist()") == "[0.0, 0.0]"
 
 
+@pytest.mark.heavy
 def test_a_history_that_ended_with_its_process_is_not_listed(session: Moving) -> None:
     shown = session.run("loss = model(x).sum(); loss")
     session.crash()

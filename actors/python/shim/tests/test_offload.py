@@ -205,6 +205,7 @@ def test_objects_that_the_collector_does_not_list_are_found(hiding: Child) -> No
 
 
 @needs_torch
+@pytest.mark.heavy
 def test_a_group_of_torch_with_nccl_is_found_beside_a_default_one_without(hiding: Child) -> None:
     """NCCL's own group needs a GPU, so torch's fake one stands under its name."""
     start = """import torch.distributed as dist

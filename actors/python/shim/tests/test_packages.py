@@ -141,6 +141,7 @@ def test_every_way_to_install_is_the_projects(tmp_path: Path) -> None:
         it.end()
 
 
+@pytest.mark.heavy
 def test_pip_is_the_projects_also_after_it_was_uninstalled(tmp_path: Path) -> None:
     child = start(tmp_path / "environment")
     pip = wheel(tmp_path, "pip", "9999.0", {"pip/__init__.py": "", "pip/__main__.py": "def main(): print('ours')\nmain()\n"})
@@ -152,6 +153,7 @@ def test_pip_is_the_projects_also_after_it_was_uninstalled(tmp_path: Path) -> No
     child.end()
 
 
+@pytest.mark.heavy
 def test_the_projects_version_wins_over_the_clusters(tmp_path: Path) -> None:
     child = start(tmp_path / "environment")
     tqdm = wheel(tmp_path, "tqdm", "9999.0", {"tqdm/__init__.py": "__version__ = 'ours'\ndef main(): print('ours')\n"})
@@ -207,6 +209,7 @@ def test_a_standby_has_what_another_session_installed_before_it_imports_it(hosts
     assert installed(hosts.environment("h4")) == installed(hosts.environment("h1"))
 
 
+@pytest.mark.heavy
 def test_the_later_installation_counts_for_the_whole_project(hosts: Hosts, tmp_path: Path) -> None:
     hosts.run("h1", f"{PIP} {hello(tmp_path, '1.0')}")
     hosts.run("h2", f"{PIP} {hello(tmp_path, '2.0')}", session="b")
@@ -222,6 +225,7 @@ def test_the_later_installation_counts_for_the_whole_project(hosts: Hosts, tmp_p
     assert "hello" not in hosts.run("h2", "%pip list", session="a").text
 
 
+@pytest.mark.heavy
 def test_a_package_that_is_too_large_stays(hosts: Hosts, tmp_path: Path) -> None:
     hosts.child("h2")
     large = f"import nbos_kernel.packages.baggage as it\nit.MAX_PACKAGE = 1000\n{PIP} {hello(tmp_path, '1.0')}"
@@ -236,6 +240,7 @@ def test_a_package_that_is_too_large_stays(hosts: Hosts, tmp_path: Path) -> None
     assert result.text == "1.0\n" and "NB0917" not in result.stderr
 
 
+@pytest.mark.heavy
 def test_a_broken_installation_costs_no_session(hosts: Hosts, tmp_path: Path) -> None:
     package = hello(tmp_path, "1.0")
     hosts.run("h1", f"{PIP} {package}")

@@ -174,6 +174,7 @@ def test_an_error_of_an_earlier_cell_leads_nowhere_by_itself(child: Child) -> No
         assert gpu(child, code) is not None, code
 
 
+@pytest.mark.heavy
 def test_a_large_session_is_answered_for_in_time(child: Child) -> None:
     child.execute("class Node: pass\nnodes = [Node() for _ in range(300_000)]\n"
                   "for node in nodes: node.next = [node]")

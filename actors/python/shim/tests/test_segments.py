@@ -75,6 +75,7 @@ def sent(result: Result) -> int:
     ],
     ids=["rows", "texts", "dictionary", "counter", "instances", "frame"],
 )
+@pytest.mark.heavy
 def test_a_small_change_sends_a_small_delta_also_after_a_move(session: Session, make: str, changes: list[str]) -> None:
     assert sent(session.run(make)) > 1_900_000
     for change in changes:

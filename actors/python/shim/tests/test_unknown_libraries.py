@@ -419,6 +419,7 @@ with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context({meth
         assert session.run(work) == "9"
 
 
+@pytest.mark.heavy
 def test_an_open_figure_is_not_shown_again_after_a_move() -> None:
     with moving() as session:
         session.run("%matplotlib inline\n%config InlineBackend.close_figures = False\nimport matplotlib.pyplot as plt")

@@ -188,6 +188,7 @@ def test_what_a_newer_library_cannot_read_is_kept(tmp_path: Path) -> None:
             child.end()
 
 
+@pytest.mark.heavy
 def test_packages_of_the_project_are_installed_for_the_new_python(other: str, tmp_path: Path) -> None:
     for version in ("1.0", "2.0"):
         hello(tmp_path, version, **{"hello/model.py": "class Model:\n    weight = 3\nclass Own(Model): pass\n"})
@@ -210,6 +211,7 @@ def test_packages_of_the_project_are_installed_for_the_new_python(other: str, tm
         second.end()
 
 
+@pytest.mark.heavy
 def test_hosts_that_never_had_the_packages_get_them_for_the_new_python(other: str, tmp_path: Path) -> None:
     def on(host: str, python: str = sys.executable) -> Child:
         env = {"NBOS_ENVIRONMENT": str(tmp_path / host), "NBOS_ENVIRONMENT_TRAVELS": "1", "PIP_REQUIRE_VIRTUALENV": "1", "PIP_NO_INDEX": "1"}

@@ -362,7 +362,7 @@ async fn sessions_bind_a_notebook_to_its_kernel_on_every_gateway() {
 }
 
 #[tokio::test]
-async fn ten_megabytes_of_output_arrive_whole_and_in_order() {
+async fn heavy_ten_megabytes_of_output_arrive_whole_and_in_order() {
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     let mut near = kernel.open_at(&cluster.client_of("h1"), Framing::V1).await;

@@ -44,7 +44,7 @@ async fn pids(kernel: &Kernel) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn an_interrupt_ends_what_the_cell_started_and_waits_for() {
+async fn heavy_an_interrupt_ends_what_the_cell_started_and_waits_for() {
     let cluster = Cluster::start().await;
     let (kernel, other) = (cluster.kernel().await, cluster.kernel().await);
     let (mut cells, mut others) = (kernel.open(Framing::V1).await, other.open(Framing::V1).await);
@@ -113,7 +113,7 @@ async fn an_interrupt_ends_a_callback_that_hangs_between_cells() {
 }
 
 #[tokio::test]
-async fn a_kernel_that_does_nothing_does_not_mind_an_interrupt() {
+async fn heavy_a_kernel_that_does_nothing_does_not_mind_an_interrupt() {
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     let mut cells = kernel.open(Framing::V1).await;

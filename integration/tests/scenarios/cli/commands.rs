@@ -244,7 +244,7 @@ async fn heavy_run_ends_with_the_reason_where_no_kernel_can_start() {
 }
 
 #[tokio::test]
-async fn sigterm_ends_everything_and_the_next_up_goes_on() {
+async fn heavy_sigterm_ends_everything_and_the_next_up_goes_on() {
     let mut cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     kernel.open(Framing::V1).await.ok("x = 'kept'").await;
@@ -298,7 +298,7 @@ async fn a_notebook_runs_where_it_is_and_as_its_tags_say() {
 }
 
 #[tokio::test]
-async fn a_second_cluster_finds_ports_of_its_own_and_keeps_them() {
+async fn heavy_a_second_cluster_finds_ports_of_its_own_and_keeps_them() {
     let machine = Cluster::prepared(&Shape::default());
     let (mut one, mut other) = (
         Running::start(&machine, "one", &["up"], &[]),
@@ -360,7 +360,7 @@ async fn up_says_how_to_connect_without_showing_the_token() {
 }
 
 #[tokio::test]
-async fn damaged_python_sources_are_mended_at_the_next_start() {
+async fn heavy_damaged_python_sources_are_mended_at_the_next_start() {
     let mut cluster = Cluster::start().await;
     cluster.stop().await;
     let unpacked = fs::read_dir(cluster.state_dir().join("python")).expect("unpacked sources");

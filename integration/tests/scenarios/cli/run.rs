@@ -137,7 +137,7 @@ async fn heavy_a_cell_has_its_time_and_what_it_showed_is_kept() {
 }
 
 #[tokio::test]
-async fn errors_may_be_allowed_and_old_notebooks_run() {
+async fn heavy_errors_may_be_allowed_and_old_notebooks_run() {
     let cluster = Cluster::start().await;
     let input = |source: &str| json!({"cell_type": "code", "language": "python", "metadata": {}, "input": [source], "outputs": [], "collapsed": false});
     let old = json!({"metadata": {"name": "old"}, "nbformat": 3, "nbformat_minor": 0, "worksheets": [{"metadata": {}, "cells": [

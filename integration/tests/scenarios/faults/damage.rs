@@ -90,7 +90,7 @@ fn restore(cluster: &Cluster, host: &str) {
 }
 
 #[tokio::test]
-async fn a_replica_with_a_damaged_snapshot_is_shown_and_learns_its_state_again() {
+async fn heavy_a_replica_with_a_damaged_snapshot_is_shown_and_learns_its_state_again() {
     let cluster = Cluster::start().await;
     let kernel = session(&cluster).await;
     let mut cells = kernel.visit().await;

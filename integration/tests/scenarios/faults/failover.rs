@@ -94,7 +94,7 @@ async fn a_cell_cut_in_mid_run_ends_with_executor_lost_and_leaves_the_state_befo
 }
 
 #[tokio::test]
-async fn losing_a_standby_or_a_gateway_is_not_noticed() {
+async fn heavy_losing_a_standby_or_a_gateway_is_not_noticed() {
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     kernel.open(Framing::V1).await.ok("log = []").await;
@@ -129,7 +129,7 @@ async fn losing_a_standby_or_a_gateway_is_not_noticed() {
 }
 
 #[tokio::test]
-async fn a_python_process_that_dies_costs_its_cell_and_nothing_else() {
+async fn heavy_a_python_process_that_dies_costs_its_cell_and_nothing_else() {
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     let mut notebook = kernel.notebook(cluster.client());

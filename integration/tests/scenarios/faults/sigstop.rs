@@ -20,7 +20,7 @@ pub(crate) async fn counts_as_down(cluster: &Cluster, name: &str) {
 }
 
 #[tokio::test]
-async fn a_node_that_hangs_during_a_young_cell_loses_it_and_rejoins() {
+async fn heavy_a_node_that_hangs_during_a_young_cell_loses_it_and_rejoins() {
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     kernel.open(Framing::V1).await.ok("log = ['before']").await;

@@ -83,7 +83,7 @@ pub(crate) async fn on_h1(kernel: Kernel) -> Kernel {
 }
 
 #[tokio::test]
-async fn a_cell_with_a_gpu_and_its_daemon_wait_while_their_node_hangs() {
+async fn heavy_a_cell_with_a_gpu_and_its_daemon_wait_while_their_node_hangs() {
     let cluster = Cluster::start().await;
     let kernel = on_h1(cluster.kernel().await).await;
     let cell = Counting::start(&kernel, cluster.client_of("h2"), "%%gpu 1\n", cluster.path("a")).await;

@@ -249,7 +249,7 @@ async fn with_mesh(table: &str) -> (Cluster, Kernel) {
 }
 
 #[tokio::test]
-async fn hasty_settings_of_the_mesh_let_no_two_executors_overlap() {
+async fn heavy_hasty_settings_of_the_mesh_let_no_two_executors_overlap() {
     let (cluster, kernel) = with_mesh("heartbeat_ms = 50\nsuspect_after_ms = 150\ndown_after_ms = 151").await;
     assert!(cluster.log("h1").contains("times in [mesh] are not safe"));
     let trace = Trace::new(cluster.path("trace"));

@@ -21,7 +21,7 @@ async fn shell(notebook: &mut Notebook, command: &str) -> String {
 }
 
 #[tokio::test]
-async fn deletions_archives_and_repositories_reach_the_next_host() {
+async fn heavy_deletions_archives_and_repositories_reach_the_next_host() {
     if Isolation::of(&this_test()) == Isolation::Done {
         return;
     }

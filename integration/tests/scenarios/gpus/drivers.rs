@@ -107,7 +107,7 @@ async fn a_gpu_goes_from_one_notebook_to_the_next() {
 }
 
 #[tokio::test]
-async fn a_gpu_goes_to_the_next_notebook_where_sessions_could_be_suspended() {
+async fn heavy_a_gpu_goes_to_the_next_notebook_where_sessions_could_be_suspended() {
     let Some(drivers) = Drivers::with_gpus(1, &this_test()) else {
         return;
     };
@@ -126,7 +126,7 @@ async fn a_gpu_goes_to_the_next_notebook_where_sessions_could_be_suspended() {
 }
 
 #[tokio::test]
-async fn a_gpu_goes_clean_to_the_next_notebook_where_processes_end() {
+async fn heavy_a_gpu_goes_clean_to_the_next_notebook_where_processes_end() {
     let Some(drivers) = Drivers::with_gpus(1, &this_test()) else {
         return;
     };
@@ -289,7 +289,7 @@ async fn a_node_without_a_usable_gpu_says_so() {
 }
 
 #[tokio::test]
-async fn a_gpu_that_is_lost_takes_no_other_with_it() {
+async fn heavy_a_gpu_that_is_lost_takes_no_other_with_it() {
     let Some(drivers) = Drivers::with_gpus(3, &this_test()) else {
         return;
     };

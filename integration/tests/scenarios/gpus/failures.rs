@@ -54,7 +54,7 @@ async fn becomes(cluster: &Cluster, host: &str, state: &str) {
 }
 
 #[tokio::test]
-async fn each_lease_is_an_event_once_and_a_new_listener_can_ask_for_earlier_ones() {
+async fn heavy_each_lease_is_an_event_once_and_a_new_listener_can_ask_for_earlier_ones() {
     let (cluster, kernel, mut cells) = scene().await;
     let next_lease = async |events: &mut Events| loop {
         if let Event::LeaseEnded(lease) = within("an event", LONG, events.next()).await.expect("the events go on") {
@@ -128,7 +128,7 @@ async fn heavy_leaked_memory_keeps_a_gpu_from_others_until_it_is_repaired() {
 }
 
 #[tokio::test]
-async fn a_gpu_that_falls_off_the_bus_ends_the_cell_that_uses_it_and_nothing_else() {
+async fn heavy_a_gpu_that_falls_off_the_bus_ends_the_cell_that_uses_it_and_nothing_else() {
     let (cluster, kernel, mut cells) = scene().await;
     let mut other = cluster.kernel().await.open(Framing::V1).await;
     other.ok("mine = 'kept'").await;

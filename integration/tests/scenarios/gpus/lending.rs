@@ -245,7 +245,7 @@ async fn a_cell_says_what_it_needs_and_learns_what_it_got() {
 }
 
 #[tokio::test]
-async fn more_gpus_than_any_host_has_are_refused_at_once() {
+async fn heavy_more_gpus_than_any_host_has_are_refused_at_once() {
     let cluster = three_gpus().await;
     let mut cells = cluster.kernel().await.open(Framing::V1).await;
     let error = cells

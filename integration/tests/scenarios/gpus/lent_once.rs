@@ -110,7 +110,7 @@ async fn without_a_configuration_the_gpus_of_the_machine_are_found() {
 }
 
 #[tokio::test]
-async fn idle_contexts_take_a_tenth_of_a_gpu_and_the_oldest_go() {
+async fn heavy_idle_contexts_take_a_tenth_of_a_gpu_and_the_oldest_go() {
     let Some(drivers) = Drivers::with_gpus(1, &this_test()) else {
         return;
     };
@@ -140,7 +140,7 @@ async fn idle_contexts_take_a_tenth_of_a_gpu_and_the_oldest_go() {
 }
 
 #[tokio::test]
-async fn a_gpu_in_exclusive_mode_has_one_context_at_a_time() {
+async fn heavy_a_gpu_in_exclusive_mode_has_one_context_at_a_time() {
     let Some(drivers) = Drivers::with_gpus(1, &this_test()) else {
         return;
     };

@@ -118,7 +118,7 @@ async fn what_a_session_cannot_move_goes_when_another_needs_the_gpu() {
 }
 
 #[tokio::test]
-async fn memory_of_any_library_is_put_aside_for_others_and_comes_back() {
+async fn heavy_memory_of_any_library_is_put_aside_for_others_and_comes_back() {
     let Some(drivers) = Drivers::with_gpus(1, &this_test()) else {
         return;
     };

@@ -7,7 +7,7 @@ use nbos_integration::{Cluster, LONG, eventually, within};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 #[tokio::test]
-async fn an_ordinary_client_has_a_replicated_kernel() {
+async fn heavy_an_ordinary_client_has_a_replicated_kernel() {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     let python = root.join("../target/python-tests/bin/python");
     if !python.exists() {

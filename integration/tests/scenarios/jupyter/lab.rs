@@ -78,7 +78,7 @@ async fn has_script(http: &Http) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_extensions_of_a_project_are_in_its_owners_pages_only() {
+async fn heavy_the_extensions_of_a_project_are_in_its_owners_pages_only() {
     let mut cluster = Cluster::shaped(Shape {
         pages: true,
         ..Shape::default()

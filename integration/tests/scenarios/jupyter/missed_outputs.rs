@@ -204,7 +204,7 @@ fn text_of(notebook: &Value) -> String {
 }
 
 #[tokio::test]
-async fn a_notebook_that_nobody_has_open_is_saved_with_its_outputs() {
+async fn heavy_a_notebook_that_nobody_has_open_is_saved_with_its_outputs() {
     let night = Night::falls(LINES).await;
     let before = night.hash().await;
     let file = night.cluster.path("night.ipynb");

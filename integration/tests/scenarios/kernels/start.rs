@@ -122,7 +122,7 @@ async fn a_kernel_from_the_pool_is_like_any_other() {
 }
 
 #[tokio::test]
-async fn kernels_never_share_a_process() {
+async fn heavy_kernels_never_share_a_process() {
     let shape = Shape {
         extra: "[kernel]\npool = { policy = \"minimum\", size = 2 }\n".to_owned(),
         ..Shape::default()
@@ -154,7 +154,7 @@ async fn kernels_never_share_a_process() {
 }
 
 #[tokio::test]
-async fn pooled_processes_end_with_their_node() {
+async fn heavy_pooled_processes_end_with_their_node() {
     let mut cluster = Cluster::start().await;
     let ready = warm(&cluster).await;
     let node = cluster.node("h1");
@@ -170,7 +170,7 @@ async fn pooled_processes_end_with_their_node() {
 }
 
 #[tokio::test]
-async fn a_zygote_that_dies_is_not_missed() {
+async fn heavy_a_zygote_that_dies_is_not_missed() {
     let shape = Shape {
         extra: "[kernel]\npool = { policy = \"minimum\", size = 0 }\n".to_owned(),
         ..Shape::default()

@@ -83,7 +83,7 @@ async fn heavy_a_kernel_starts_while_one_of_three_hosts_is_lost() {
 }
 
 #[tokio::test]
-async fn limits_groups_and_prices_are_set_for_all_gateways() {
+async fn heavy_limits_groups_and_prices_are_set_for_all_gateways() {
     let mut cluster = Cluster::shaped(shape(3, "[[users.limits]]\nkernels = 5\ngpus = 3\n")).await;
     let ada = Person::at(&cluster, "h3", "ada").await;
     does(&cluster, "settings group vision ada bob").await;

@@ -24,7 +24,7 @@ async fn waits(cluster: &Cluster, node: &LoneNode, name: &str) {
 }
 
 #[tokio::test]
-async fn a_replaced_control_node_is_refused_and_the_old_file_brings_all_back() {
+async fn heavy_a_replaced_control_node_is_refused_and_the_old_file_brings_all_back() {
     let mut cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     kernel.visit().await.ok("x = 5").await;

@@ -41,7 +41,7 @@ async fn nbos_in(dir: &Path, arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test]
-async fn probes_status_and_metrics_follow_the_loss_of_nodes() {
+async fn heavy_probes_status_and_metrics_follow_the_loss_of_nodes() {
     let mut fleet = Fleet::empty();
     let all = "control,host,gateway";
     fleet.configure(&[("h1", all), ("h2", all), ("h3", "control,host")], "");

@@ -29,7 +29,7 @@ async fn a_cell_ends_well_on_a_node_that_gets_sigterm() {
 }
 
 #[tokio::test]
-async fn a_drain_interrupts_a_long_cell_and_keeps_what_it_has_done() {
+async fn heavy_a_drain_interrupts_a_long_cell_and_keeps_what_it_has_done() {
     let cluster = with_grace(1).await;
     let kernel = on_h1(cluster.kernel().await).await;
     let cell = Counting::start(&kernel, cluster.client_of("h1"), "", cluster.path("a")).await;
@@ -46,7 +46,7 @@ async fn a_drain_interrupts_a_long_cell_and_keeps_what_it_has_done() {
 }
 
 #[tokio::test]
-async fn a_training_leaves_a_stopping_node_at_a_save_point_and_repeats_nothing() {
+async fn heavy_a_training_leaves_a_stopping_node_at_a_save_point_and_repeats_nothing() {
     let cluster = with_grace(0).await;
     let kernel = on_h1(cluster.kernel().await).await;
     let (begun, mut notebook) = (cluster.path("begun"), kernel.notebook(cluster.client_of("h2")));

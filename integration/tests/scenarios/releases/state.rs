@@ -81,7 +81,7 @@ async fn has_no_history(kernel: &Kernel) {
 }
 
 #[tokio::test]
-async fn sessions_of_a_released_version_go_on() {
+async fn heavy_sessions_of_a_released_version_go_on() {
     let Some(cluster) = restarted("0b50b90", "").await else {
         return;
     };
@@ -131,7 +131,7 @@ async fn kernel_of(client: &Client, notebook: &str) -> Kernel {
 }
 
 #[tokio::test]
-async fn sleepers_people_accounts_and_packages_of_a_released_version_go_on() {
+async fn heavy_sleepers_people_accounts_and_packages_of_a_released_version_go_on() {
     let Some(cluster) = restarted("74f5774", "[kernel]\ntake_files = true").await else {
         return;
     };

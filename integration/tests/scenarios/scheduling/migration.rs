@@ -192,7 +192,7 @@ async fn heavy_a_large_session_is_usable_while_it_moves() {
 }
 
 #[tokio::test]
-async fn the_executor_does_not_leave_before_its_cell_has_ended() {
+async fn heavy_the_executor_does_not_leave_before_its_cell_has_ended() {
     let cluster = four_hosts().await;
     let kernel = cluster.kernel().await;
     let mut notebook = kernel.notebook(cluster.client());

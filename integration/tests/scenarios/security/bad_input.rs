@@ -99,7 +99,7 @@ fn pids(cluster: &Cluster) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn bad_requests_are_told_what_is_wrong() {
+async fn heavy_bad_requests_are_told_what_is_wrong() {
     let cluster = Cluster::start().await;
     let mut other = Undisturbed::new(&cluster).await;
     let address = cluster.node("h2").gateway_address();

@@ -158,7 +158,7 @@ async fn each_user_has_an_account_a_home_and_temporary_files() {
 }
 
 #[tokio::test]
-async fn a_sandbox_also_hides_the_machine() {
+async fn heavy_a_sandbox_also_hides_the_machine() {
     let Some(walled) = Walled::start(1, "sandbox", "visible = ['/var/cache']").await else {
         return;
     };

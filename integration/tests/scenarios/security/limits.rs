@@ -35,7 +35,7 @@ async fn rows(client: &Client, by: &str) -> Vec<UsageRow> {
 }
 
 #[tokio::test]
-async fn limits_on_kernels_and_gpus_hold_over_all_gateways_and_the_accounts_outlive_the_cluster() {
+async fn heavy_limits_on_kernels_and_gpus_hold_over_all_gateways_and_the_accounts_outlive_the_cluster() {
     let limits = "[{ kernels = 1 }, { group = 'vision', gpus = 2 }, { user = 'carl', gpu_hours = 0.0003 }]";
     let mut cluster = cluster(&format!(
         "[users]\ngroups.vision = ['ada', 'bob']\nlimits = {limits}\n[prices]\ngpu_hour = 3600\n"

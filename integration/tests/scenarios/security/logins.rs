@@ -114,7 +114,7 @@ async fn heavy_names_and_blocks_outlast_a_crash_and_a_restore() {
 }
 
 #[tokio::test]
-async fn a_blocked_person_loses_logins_tickets_and_sockets_at_all_gateways() {
+async fn heavy_a_blocked_person_loses_logins_tickets_and_sockets_at_all_gateways() {
     let (mut cluster, provider, mut ada) = stage(2, "issuer = 'URL'").await;
     let (mut bob, by_token) = (ada.clone(), Person::at(&cluster, "h2", "ada").await);
     provider.log_in(&mut ada, account("1", "ada")).await;

@@ -157,7 +157,7 @@ async fn other_accounts_can_use_no_part_of_the_state_directory() {
 }
 
 #[tokio::test]
-async fn no_process_below_up_is_shown_the_token() {
+async fn heavy_no_process_below_up_is_shown_the_token() {
     let machine = Cluster::prepared(&Shape::default());
     let mut up = Running::start(&machine, "one", &["up"], &[("NBOS_TOKEN", TOKEN)]);
     let url = up.ready().await;

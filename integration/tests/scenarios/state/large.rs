@@ -249,7 +249,7 @@ async fn heavy_a_new_replica_is_of_use_before_the_large_variables_have_arrived()
 }
 
 #[tokio::test]
-async fn where_links_are_encrypted_large_variables_are_too() {
+async fn heavy_where_links_are_encrypted_large_variables_are_too() {
     let files = tempfile::tempdir().expect("a directory");
     // The first shows that what is looked for would be found.
     for (extra, is_encrypted) in [(String::new(), false), (encrypted(files.path()), true)] {

@@ -84,7 +84,7 @@ async fn a_cell_goes_to_what_is_pinned_and_says_what_to_do_when_that_is_gone() {
 }
 
 #[tokio::test]
-async fn a_hand_over_takes_along_what_no_cell_has_seen() {
+async fn heavy_a_hand_over_takes_along_what_no_cell_has_seen() {
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     let mut cells = kernel.open(Framing::V1).await;

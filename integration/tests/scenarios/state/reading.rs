@@ -15,7 +15,7 @@ async fn assert_first_is(cells: &mut Cells, index: u32, length: u32) {
 }
 
 #[tokio::test]
-async fn aliases_that_reading_cells_made_survive_a_crash_an_undo_and_a_hand_over() {
+async fn heavy_aliases_that_reading_cells_made_survive_a_crash_an_undo_and_a_hand_over() {
     let mut cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     let mut cells = kernel.open(Framing::V1).await;

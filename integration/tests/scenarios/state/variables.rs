@@ -119,7 +119,7 @@ async fn heavy_large_state_follows_every_hand_over() {
 }
 
 #[tokio::test]
-async fn what_a_cell_did_before_its_error_stays() {
+async fn heavy_what_a_cell_did_before_its_error_stays() {
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     let mut cells = kernel.open(Framing::V1).await;
@@ -141,7 +141,7 @@ async fn what_a_cell_did_before_its_error_stays() {
 
 /// Standbys apply the changes of a burst together, and hear of its last commit a moment later.
 #[tokio::test]
-async fn a_burst_of_small_cells_is_whole_on_the_host_that_takes_over_in_its_middle() {
+async fn heavy_a_burst_of_small_cells_is_whole_on_the_host_that_takes_over_in_its_middle() {
     let cluster = Cluster::start().await;
     let kernel = cluster.kernel().await;
     kernel.handover(Some("h1")).await;

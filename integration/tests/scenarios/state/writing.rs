@@ -53,7 +53,7 @@ async fn steps(cluster: &Cluster, cells: &mut Cells, hosts: &[&str], count: u32)
 }
 
 #[tokio::test]
-async fn rewrites_of_an_array_go_on_without_a_wait_on_disks_that_hold_few_of_them() {
+async fn heavy_rewrites_of_an_array_go_on_without_a_wait_on_disks_that_hold_few_of_them() {
     if !small_disks_work() {
         return;
     }

@@ -28,7 +28,7 @@ time.sleep(3); P('later').write_text('')";
 const FOUND: &str = "{str(it): it.read_text() for it in P().glob('**/[!.]*') if it.is_file() and it.name != 'later'}";
 
 #[tokio::test]
-async fn finished_files_outlive_the_host_and_half_a_checkpoint_does_not() {
+async fn heavy_finished_files_outlive_the_host_and_half_a_checkpoint_does_not() {
     if Isolation::of(&this_test()) == Isolation::Done {
         return;
     }

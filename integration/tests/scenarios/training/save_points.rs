@@ -72,7 +72,7 @@ async fn a_cut_cell_is_at_its_save_point_and_goes_on_with_resume() {
 }
 
 #[tokio::test]
-async fn a_cell_goes_on_by_itself_with_its_gpus_and_gets_one_reply() {
+async fn heavy_a_cell_goes_on_by_itself_with_its_gpus_and_gets_one_reply() {
     let cluster = Cluster::start().await;
     let kernel = session(&cluster).await;
     // The page loses its gateway with the executor, and does not send the cell again.
@@ -103,7 +103,7 @@ async fn heavy_a_cell_goes_on_without_any_client() {
 }
 
 #[tokio::test]
-async fn a_cell_that_fails_again_and_again_goes_on_three_times() {
+async fn heavy_a_cell_that_fails_again_and_again_goes_on_three_times() {
     let cluster = Cluster::start().await;
     let mut cells = session(&cluster).await.open(Framing::V1).await;
     let code = "for i in nbos_kernel.steps(range(3), resume=True):\n    nbos_kernel.save()\n    if i == 1: os._exit(1)";

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{Gateway, is_done, project};
 
 #[tokio::test]
-async fn a_file_that_arrives_during_the_cell_that_deletes_it_stays_deleted() {
+async fn heavy_a_file_that_arrives_during_the_cell_that_deletes_it_stays_deleted() {
     if is_done() {
         return;
     }

@@ -24,7 +24,7 @@ print(len(open('log.txt').read()), len(open('handler.txt').read()), *sqlite3.con
 const FORGETS: &str = "del log, db, packed, handler";
 
 #[tokio::test]
-async fn open_files_follow_renames_into_checkouts_and_forks() {
+async fn heavy_open_files_follow_renames_into_checkouts_and_forks() {
     let (cluster, root, _) = serving(3, "").await;
     write(&root.join("p/n.ipynb"), &notebook(5, &[""]));
     let client = cluster.client();
@@ -88,7 +88,7 @@ async fn heavy_open_files_follow_a_rename_on_other_disks() {
 }
 
 #[tokio::test]
-async fn a_renamed_folder_brings_no_outdated_copy_back() {
+async fn heavy_a_renamed_folder_brings_no_outdated_copy_back() {
     if is_done() {
         return;
     }

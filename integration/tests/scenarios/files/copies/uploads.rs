@@ -84,7 +84,7 @@ async fn try_all(gateways: &[Gateway; 3]) {
 }
 
 #[tokio::test]
-async fn a_file_has_all_pieces_of_one_upload_through_any_mix_of_gateways() {
+async fn heavy_a_file_has_all_pieces_of_one_upload_through_any_mix_of_gateways() {
     if is_done() {
         return;
     }
