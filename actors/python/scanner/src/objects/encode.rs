@@ -23,6 +23,10 @@ const NEW_ARRAY: u32 = 3;
 const TEXTS: u32 = 8;
 pub(super) const NODES: u32 = 1 << 16;
 
+/// A section remembers so many texts, and more only if one in [`RARE`] has come again. A table of unique texts costs more than they do.
+const TRIAL: usize = 4096;
+const RARE: usize = 64;
+
 const FILL: u8 = RANKS;
 
 /// Pickle's opcodes, by its names.
@@ -251,6 +255,7 @@ impl Section {
             return self.bytes.atom(it, sort);
         }
         let next = TEXTS + self.repeated.len() as u32;
+        let are_unique = self.texts.len() > TRIAL.max(RARE * self.repeated.len());
         match self.texts.get_mut(&(signature as usize)) {
             Some((_, Some(memo))) => self.bytes.sized(op::BINGET, memo.get()),
             Some((end, memo)) if next < NODES => {
@@ -258,6 +263,7 @@ impl Section {
                 self.repeated.try_push((*end, next))?;
                 self.bytes.sized(op::BINGET, next)
             }
+            _ if are_unique => self.bytes.atom(it, sort),
             _ => {
                 self.bytes.atom(it, sort)?;
                 self.texts
