@@ -184,7 +184,7 @@ def test_a_standby_loads_only_the_segments_that_changed_until_a_cell_has_run_the
     whole = loads("rows = [[0] * 20 for _ in range(50_000)]")  # most segments have the same bytes
     assert whole > 10
     assert loads("rows = [[i, f'{i:080}'] for i in range(20_000)]") > 10
-    assert loads("first = rows[9000]") == 0
+    assert loads("first = rows[9000]") == 1  # the row is not private any more
     assert loads("first.append(1); rows.append([])") <= 2
     # The session never gets this change.
     assert standby.execute("rows[15_000].clear(); print(first is rows[9000], len(first))").text == "True 3\n"
