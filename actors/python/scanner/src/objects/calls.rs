@@ -13,7 +13,7 @@ use super::scan::Scan;
 use super::sys::{Object, Owned};
 use super::{Result, Stop};
 
-/// Nobody waits for this lock: its holder may be waiting for the interpreter's.
+/// Callers only try this lock, because its holder may be waiting for the interpreter's.
 static STATE: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
 
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! The numbers of objects, which last from one scan to the next.
 //!
 //! A number belongs to an address, and no object is kept alive for it. A new object at the address of a dead one inherits its number.
-//! That is harmless, because signatures come from content alone.
+//! An inherited number is harmless, because signatures come from content alone.
 
 use super::memory::{Addresses, Map, Push};
 use super::{Result, Stop};

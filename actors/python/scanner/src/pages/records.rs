@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 use super::{CHUNK, Print, Span, common};
 
-/// Nobody says when a buffer is freed. At this number of records, about 50 MB, the half that was not seen for longest goes.
+/// Records outlive their buffers. At this number of records, about 50 MB, the half that was not seen for longest goes.
 const MOST: usize = 1 << 18;
 
 #[derive(Default)]

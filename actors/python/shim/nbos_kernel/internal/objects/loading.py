@@ -158,7 +158,7 @@ def items(heap: Loaded, pieces: list[Unit]) -> list[Any]:
 
 
 def items_of_queue(queue: Any) -> list[Any]:
-    """Those of a `deque`, or the keys and values of an `OrderedDict` in turn."""
+    """The items of a `deque`, or the keys and values of an `OrderedDict` in turn."""
     return list(queue if type(queue) is deque else chain.from_iterable(queue.items()))
 
 
