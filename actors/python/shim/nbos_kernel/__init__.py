@@ -95,6 +95,7 @@ The folders. Each imports from those above it only; a test compares the imports 
 A folder in ``internal/`` has the place of its namesake in that order:
 
 - ``project/``   ``identity``  which file a path or an object means; ``renames``  where the files of stored objects are after a rename
+- ``objects/``   ``plugins``  the entry points by which kinds are found
 - ``settings/``  ``opened``  the files that stored objects have open, so that each gets its own again
 - ``graph/``     ``stale``  the variables whose capture has failed
 - ``run/``       ``gpu_release``  frees the GPUs for another session; ``inbox``  the frames that wait for their turn
@@ -102,7 +103,8 @@ A folder in ``internal/`` has the place of its namesake in that order:
 
 from nbos_kernel.forks import fork_index
 from nbos_kernel.gpu.devices import Device, gpus
+from nbos_kernel.objects.kind import Kind
 from nbos_kernel.saves.loops import save, steps
 
-__all__ = ["Device", "fork_index", "gpus", "save", "steps"]
+__all__ = ["Device", "Kind", "fork_index", "gpus", "save", "steps"]
 __version__ = "0.1.0"

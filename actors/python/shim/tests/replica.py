@@ -210,7 +210,7 @@ class Child:
         argv = ["-f", self.connection_file, "--side", side, *arguments, *os.environ.get("NBOS_TEST_ARGUMENTS", "").split()]
         env = {"IPYTHONDIR": os.path.join(self.dir, "ip"), **(more_env or {})}
         self.process, self.reaped = None, False
-        if fork and python == sys.executable:
+        if fork and python == sys.executable and "NBOS_WITHOUT_KINDS" not in env:  # the zygote has read that variable already
             self.pid = _Forks.start({"argv": argv, "env": env, "cwd": self.cwd, "log": self.log_path})
         else:
             self.process = subprocess.Popen(

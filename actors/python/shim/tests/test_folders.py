@@ -39,5 +39,5 @@ def test_folders_import_in_one_direction() -> None:
 
 
 def test_every_folder_has_its_place() -> None:
-    found = {path.name.removesuffix(".py") for path in PACKAGE.iterdir() if path.name not in ("__init__.py", "__pycache__")}
+    found = {path.name.removesuffix(".py") for path in PACKAGE.iterdir() if path.name not in ("__init__.py", "__pycache__", "py.typed")}
     assert found == {*ORDER, "internal"}

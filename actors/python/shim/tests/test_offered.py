@@ -11,6 +11,8 @@ TESTS = Path(__file__).resolve().parent
 PACKAGE = TESTS.parent / "nbos_kernel"
 # The package itself offers its `__all__`.
 MODULES = {"simulated": ["Buffer", "train"], "callbacks.lightning": ["SavePoints"], "callbacks.transformers": ["SavePoints"]}
+# These members of `Kind` serve only the kinds of the package.
+WITHHELD = re.compile(r"Kind\.(is_value|of_libraries|distrusts|sharing|walk|state|reach|__init_subclass__)\b")
 
 
 def test_the_offered_names_and_signatures_are_those_of_the_snapshot() -> None:
@@ -42,7 +44,7 @@ def offered() -> Iterator[str]:
     for path, module, name in items:
         for node in statements(module):
             if getattr(node, "name", None) == name:
-                yield from signatures(path, node)
+                yield from (line for line in signatures(path, node) if not WITHHELD.search(line))
 
 
 def statements(module: str) -> list[ast.stmt]:

@@ -34,6 +34,7 @@ from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.codes import SOURCES, Unmarked
 from nbos_kernel.objects.filling import FILLING
+from nbos_kernel.objects.kind import Kind, register
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder, absent, is_absent
 from nbos_kernel.objects.segments import AsLoaded
@@ -299,6 +300,9 @@ class Apply:
         variables = {sys.intern(name) if type(value) is ModuleType else name: value for name, value in variables.items()}
         variables = {name: CodeType if value is Unmarked else value for name, value in variables.items()}
         pins = list(BOOK.loaded)
+        for cls in map(rebuild.class_by_id, made):
+            if issubclass(cls, Kind):
+                register(cls)  # a kind of the notebook was still empty when it was derived
         with quietly(session, group["names"], finalizers):
             for name, value in variables.items():
                 if is_place(name):

@@ -28,9 +28,11 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
 from nbos_kernel.internal.graph import unnamed
+from nbos_kernel.internal.objects.plugins import PLUGINS
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.pins import BOOK, is_absent
+from nbos_kernel.packages import environment
 from nbos_kernel.settings import collector, history
 from nbos_kernel.settings.places import CALLBACKS, Scope
 from nbos_kernel.settings.visible import VISIBLE
@@ -165,6 +167,7 @@ class Capture:
             delta = self._begin_look(check, plain)
             if not plain:
                 self._session.groups.doubt()
+                PLUGINS.refresh(environment.changed())
             reasons = self._variables(delta, names, plain)
             self._is_looked_at = True
             self.was_plain = plain and not self.has_stale()
@@ -177,6 +180,8 @@ class Capture:
             for text in self._session.libraries.news(self._named):
                 _warn(text)
         self.look_at_everything = False
+        while PLUGINS.notices:
+            _warn(PLUGINS.notices.pop(0))
         while self._session.lost:
             _warn(self._session.lost.popitem()[1])
         for text in self._session.stale.news.values():

@@ -14,7 +14,7 @@ the audit compares. The walk, the pickler and the audit ask the same object. Def
     def make_table(rows): ...
 
 A library has one file in ``kinds/``, named as the package that is imported: ``fastdb.py``. It is loaded when an object of that
-library is met for the first time, never before the library itself.
+library is met for the first time, never before the library itself. Other packages name such a file in an entry point (``plugins``).
 
 A class has the kinds of all its bases. Each question goes to the nearest kind that answers it.
 """
@@ -23,12 +23,11 @@ from __future__ import annotations
 
 import enum
 import functools
-import os
-import sys
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from nbos_kernel.stored import load
+from nbos_kernel.internal.objects.plugins import PLUGINS
+from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
@@ -59,6 +58,7 @@ class Call:
         return self.function, self.arguments
 
 
+@stored("rebuild.Kind")
 class Kind:
     """One kind of object. A class derived from this one says what it knows; what it leaves out is done the usual way."""
 
@@ -108,14 +108,43 @@ class Kind:
 
     def __init_subclass__(cls) -> None:
         if cls.types:
-            kind = cls()
-            for question, methods in _QUESTIONS.items():
-                if any(_answers(kind, method) for method in methods):
-                    teach(kind, question, cls.types, exact=cls.exact and question in ("reduce", "digest"))
+            register(cls)
 
     def _travel(self, pickler: StatePickler, x: Any) -> Any:
         why = self.stays(x)
         return self.reduce(pickler, x) if why is None else pickler.stay(x, why)
+
+
+class _Guard(Kind):
+    """Stands before a kind that others have written, so that its mistakes pin the object and name the kind."""
+
+    def __init__(self, kind: Kind) -> None:
+        self._kind = kind
+
+    def stays(self, x: Any) -> str | None:
+        try:
+            why = self._kind.stays(x) if _answers(self._kind, "stays") else None
+            if not why and _answers(self._kind, "children"):
+                tuple(self._kind.children(x))  # the walk passes over an error, and would miss an alias
+        except Exception as error:  # noqa: BLE001 - code of others
+            return self._blame(error)
+        return str(why) if why else None
+
+    def reduce(self, pickler: StatePickler, x: Any) -> Any:
+        try:
+            match self._kind.reduce(pickler, x) if _answers(self._kind, "reduce") else pickler.whole(x):
+                case str(name):
+                    return name
+                case (make, tuple(arguments), *rest) if callable(make) and len(rest) <= 4:
+                    return make, arguments, *rest
+            raise TypeError("reduce must return a callable and a tuple of arguments")
+        except Exception as error:  # noqa: BLE001 - code of others
+            return pickler.pin(x, self._blame(error))
+
+    def _blame(self, error: Exception) -> str:
+        if isinstance(error, (RecursionError, MemoryError)):
+            raise error
+        return f"the kind {full_name(type(self._kind))} failed with {type(error).__name__}: {error}"
 
 
 class Known:
@@ -124,7 +153,9 @@ class Known:
     __slots__ = ("children", "digest", "is_value", "reach", "reduce", "sharing", "state", "stays", "walk")
 
     def __init__(self, cls: type) -> None:
-        _load_files(cls)
+        for base in cls.__mro__:
+            if isinstance(base.__module__, str):
+                PLUGINS.meet(base.__module__.partition(".")[0])
         shared, below, stays, travel, digest, reach, state = (_nearest(cls, question) for question in _QUESTIONS)
         self.sharing = Sharing.OBJECT if shared is None else shared.sharing(cls)
         self.children: Callable[[Any], Iterable[Any]] | None = None if below is None else below.children
@@ -161,6 +192,21 @@ _EXACT: dict[str, dict[Type, Kind]] = {name: {} for name in _QUESTIONS}
 _DERIVED: dict[str, dict[Type, Kind]] = {name: {} for name in _QUESTIONS}
 
 
+def register(cls: type[Kind]) -> None:
+    """From now on this kind gets the questions that it answers."""
+    if not isinstance(cls.types, (tuple, list)) or not all(isinstance(it, (type, str)) for it in cls.types):
+        raise TypeError(f"{cls.__name__}.types must be a tuple of classes or of their full names")
+    kind = cls()
+    asked = {question: kind for question, methods in _QUESTIONS.items() if any(_answers(kind, it) for it in methods)}
+    if not cls.__module__.startswith("nbos_kernel.") and asked.keys() & {"reduce", "children"}:
+        asked["reduce"] = guard = _Guard(kind)
+        # The scanner takes the attributes for the whole state, unless `children` or `stays` has an answer.
+        if "stays" in asked or "children" not in asked:
+            asked["stays"] = guard
+    for question, it in asked.items():
+        teach(it, question, cls.types, exact=cls.exact and question in ("reduce", "digest"))
+
+
 def teach(kind: Kind, question: str, types: Iterable[Type], *, exact: bool) -> None:
     """From now on this question about objects of these classes goes to this kind."""
     (_EXACT if exact else _DERIVED)[question].update(dict.fromkeys(types, kind))
@@ -188,22 +234,3 @@ def _nearest(cls: type, question: str) -> Kind | None:
     if found is None:
         found = next((kind for base in cls.__mro__ if (kind := derived.get(base) or derived.get(full_name(base))) is not None), None)
     return found
-
-
-# The files of libraries.
-
-_FOLDER = os.path.join(os.path.dirname(os.path.dirname(__file__)), "kinds")
-
-
-def _load_files(cls: type) -> None:
-    for base in cls.__mro__:
-        if isinstance(base.__module__, str):
-            library = base.__module__.partition(".")[0]
-            if library in sys.modules:
-                _load_file(library)
-
-
-@functools.lru_cache(maxsize=1024)
-def _load_file(library: str) -> None:
-    if os.path.isfile(os.path.join(_FOLDER, library + ".py")):
-        load("kinds." + library)
