@@ -49,11 +49,16 @@ class Moving:
 
     def move(self) -> None:
         """A planned hand-over."""
+        assert (failed := self.hand_over()) == [], failed
+
+    def hand_over(self) -> list[dict]:
+        """A planned hand-over that goes on if groups do not load. Gives those groups."""
         self.manifest.barrier(self.here)
-        assert self.manifest.follow(self.there) == []
+        failed = self.manifest.follow(self.there)
         self.manifest.follow(self.here)
         self.here.send({"t": "standby", "again": []})
         self.here, self.there = self.there, self.here
+        return failed
 
     def crash(self) -> None:
         """The process ends without a last word, and a new one is built from the log."""

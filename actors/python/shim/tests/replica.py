@@ -33,6 +33,8 @@ from nbos_kernel.wire.delta import INLINE_DELTA, INLINE_GROUP
 
 PACKAGE = Path(__file__).resolve().parents[1]
 DEADLINE = 30.0
+# Python starts the zygote with these arguments. The survey changes them to import a library first.
+ZYGOTE = ["-m", "nbos_kernel.zygote"]
 # The number of an apply that answers a request for a package's files.
 FOR_NEED = 1 << 20
 # A module with rules for objects, where a pickle names what it calls.
@@ -473,7 +475,7 @@ class _Forks:
             listener.listen(1)
             listener.settimeout(DEADLINE)
             subprocess.Popen(
-                [sys.executable, "-m", "nbos_kernel.zygote", os.path.join(place, "zygote")], env=environment(), stdin=subprocess.DEVNULL)
+                [sys.executable, *ZYGOTE, os.path.join(place, "zygote")], env=environment(), stdin=subprocess.DEVNULL)
             cls.control, _ = listener.accept()
         cls.control.settimeout(DEADLINE)
         cls.answers = cls.control.makefile("rb")
