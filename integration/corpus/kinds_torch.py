@@ -190,7 +190,7 @@ tsc_o.append(2)
 # %% check
 assert tsc_o == [1, 2]
 assert tsc(torch.ones(1, 2)).shape == (1, 2)
-# %% case: compiled_modules [pinned]
+# %% case: compiled_modules
 import torch
 tco_m = torch.nn.Linear(2, 2); tco = torch.compile(tco_m, backend='eager'); tco_f = torch.compile(lambda x: x + 1, backend='eager')
 # %%

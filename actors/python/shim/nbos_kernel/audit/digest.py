@@ -23,7 +23,7 @@ from typing import Any
 from nbos_kernel.compat import stdlib
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects.digests import ADDRESS, Memory
-from nbos_kernel.objects.kind import Child, known
+from nbos_kernel.objects.kind import Child, known, of_closure
 from nbos_kernel.objects.kind import full_name as _name
 from nbos_kernel.objects.pins import Placeholder, pin_of
 
@@ -254,6 +254,8 @@ class Digest:
     def _function(self, func: types.FunctionType) -> tuple[str, list[Child]]:
         if func.__globals__ is not self._namespace and _found(func):
             return f"function {func.__module__}.{func.__qualname__}", []
+        if (kind := of_closure(func)) is not None:
+            return kind.digest(func)
         home = "the notebook" if func.__globals__ is self._namespace else func.__globals__.get("__name__")
         below: list[Child] = [
             (".__defaults__", func.__defaults__),

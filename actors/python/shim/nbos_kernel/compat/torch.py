@@ -17,16 +17,18 @@ LIBRARY = Library(
             _C.DisableTorchFunction _tensor_str.PRINT_OPTS Tensor._indices Tensor._values
             UntypedStorage._new_with_weak_ptr _C._DisableTorchDispatch _C._DisableFuncTorch _C._to_dlpack _C._get_tracing_state
             _C._set_tracing_state""",
+        "torch._dynamo": "optimize eval_frame.innermost_fn external_utils.wrap_inline",
         "torch.cuda": "_initialized _lazy_seed_tracker _queued_calls",
         "torch.distributed.distributed_c10d": "_world",
         "torch.nn.utils.parametrize": "_inject_new_class _inject_property",
     },
     unchecked="""_backward_cls _cuda_clearCublasWorkspaces _get_fp32_precision_getter _get_sequence_nr _modules _opt_called
         _post_accumulate_grad_hooks _set_fp32_precision_setter _storage_Use_Count _untyped_storage _wrapped_by_lr_sched _wrapped_node
-        _clear_storage_data_ptr_access_error_msg _set_storage_data_ptr_access_error_msg _construct_storage_from_data_pointer""",
+        _clear_storage_data_ptr_access_error_msg _set_storage_data_ptr_access_error_msg _construct_storage_from_data_pointer
+        _cleanup_owners _dynamic _one_graph _orig_mod _recompile_limit""",
     files="""gpu/cuda.py gpu/sums.py gpu/torch_state.py kinds/tensor_device.py kinds/torch.py kinds/torch_history.py
         kinds/torch_memory.py settings/torch_options.py internal/gpu/arrivals.py internal/gpu/census.py internal/gpu/gate.py
-        internal/kinds/twins.py""",
+        internal/kinds/twins.py kinds/torch_compile.py""",
 )
 
 
@@ -34,6 +36,20 @@ def backends_of_groups() -> list[Any]:
     """Of each group of ``torch.distributed``."""
     groups = sys.modules.get("torch.distributed.distributed_c10d")
     return [] if groups is None else list(groups._world.pg_backend_config.values())
+
+
+def is_of_compiler(names: dict[str, Any], name: Any) -> bool:
+    """Whether ``torch.compile`` has put this name among the globals of a function. Only this process's compiled code reads it."""
+    utils = sys.modules.get("torch._dynamo.utils")
+    if utils is None or type(name) is not str:
+        return False
+    # Its register has no imports, and older versions have no register.
+    is_listed = (id(names), name) in getattr(utils, "_cleanup_owners", ())
+    return is_listed or name.startswith(("__compiled_fn_", "__resume_at_", "__builtins_dict__")) or _is_import(name, names.get(name))
+
+
+def _is_import(name: str, value: Any) -> bool:
+    return name.startswith("__import_") and isinstance(value, type(sys))
 
 
 def without_overrides() -> Any:

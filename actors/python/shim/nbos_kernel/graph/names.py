@@ -12,6 +12,7 @@ from itertools import compress, filterfalse
 from operator import ne
 from typing import Any
 
+from nbos_kernel.compat.torch import is_of_compiler
 from nbos_kernel.objects.pins import is_absent
 from nbos_kernel.settings.history import OUTPUT_NAME, History
 
@@ -90,7 +91,7 @@ class Bindings:
                 self._passed[name] = self._namespace[name]
 
     def _is_variable(self, name: Any, value: Any) -> bool:
-        if not isinstance(name, str) or is_absent(value):
+        if not isinstance(name, str) or is_absent(value) or is_of_compiler(self._namespace, name):
             return False
         # Each process gets `__session__` from its replica, which knows the notebook's present path.
         if name[:1] == "_" and (name == "__session__" or _INPUT_NAME.match(name) or self._history.managed(name, value)):

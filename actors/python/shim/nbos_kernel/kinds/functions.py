@@ -17,7 +17,7 @@ from nbos_kernel.compat import cloudpickle
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names
 from nbos_kernel.objects.classify import is_a, is_loose
-from nbos_kernel.objects.kind import Found, Kind, Sharing, Type
+from nbos_kernel.objects.kind import Found, Kind, Sharing, Type, of_closure
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.settings import modules
 from nbos_kernel.settings.modules import TRACKED
@@ -49,6 +49,9 @@ class Function(Kind):
         if not walker.meet(func):
             return
         if names is not walker.namespace:
+            if (kind := of_closure(func)) is not None:
+                walker.push(*walker.keep(kind.children(func)))
+                return
             home = TRACKED.of_globals(names)
             walker.uses(home)
             if module_of(names) is None or home is None and is_loose(names):
@@ -63,6 +66,8 @@ class Function(Kind):
         shown = shown_as(func) if outside else None
         if shown is not None:
             return rebuild.singleton, shown
+        if outside and (kind := of_closure(func)) is not None:
+            return kind.reduce(pickler, func)
         cells = func.__closure__
         rebuild.same_code(func.__code__)
         pickler.filled_cells.update(map(id, cells or ()))
@@ -137,7 +142,10 @@ class Method(Kind):
         """``random.random`` is a method that its module holds: it is that very object everywhere."""
         owner = method.__self__
         if owner is not None and not isinstance(owner, types.ModuleType):
-            home, name = sys.modules.get(type(owner).__module__), getattr(method, "__name__", "")
+            name = getattr(method, "__name__", "")
+            # A function of pybind11 is a method of a record, and names its module itself.
+            module = type(method) is types.BuiltinFunctionType and method.__module__ or type(owner).__module__
+            home = sys.modules.get(module)
             if home is not None and home.__name__ != "__main__" and vars(home).get(name) is method:
                 return rebuild.singleton, (home.__name__, name)
         return pickler.ordinary(method)

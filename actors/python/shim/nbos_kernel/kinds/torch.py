@@ -16,6 +16,7 @@ import torch
 from nbos_kernel.compat.torch import without_overrides
 from nbos_kernel.internal.kinds.twins import TWINS, on_host
 from nbos_kernel.kinds import numpy_memory as arrays
+from nbos_kernel.kinds import torch_compile  # noqa: F401 - it defines kinds
 from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds import torch_memory as tensors
 from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
@@ -187,7 +188,11 @@ class Module(Kind):
     def reduce(self, pickler: StatePickler, module: Any) -> Any:
         cls = type(module)
         if cls.__module__ != "torch.nn.utils.parametrize" or "parametrizations" not in module._modules:
-            return pickler.whole(module)
+            reduced = pickler.whole(module)
+            compiled = vars(module).get("_compiled_call_impl")  # the hook leaves out the result of `module.compile()`
+            if compiled is not None and len(reduced) > 2 and type(reduced[2]) is dict:
+                return *reduced[:2], {**reduced[2], "_compiled_call_impl": compiled}, *reduced[3:]
+            return reduced
         # Its class was made for this module, and refuses to be pickled.
         made = cls.__bases__[0], list(module.parametrizations)
         return tensors.parametrized, made, dict(module.__dict__), None, None, tensors.set_parametrized
@@ -249,7 +254,7 @@ class Handle(Kind):
         return "handle of a hook", [(".hooks_dict_ref()", handle.hooks_dict_ref() or None), *own]
 
 
-# Optimizers, scalers of gradients and compiled modules: their pickle protocol forgets hooks, caches and what was added to them.
+# Optimizers and scalers of gradients: their pickle protocol forgets hooks, caches and what was added to them.
 
 
 class Optimizer(Kind):
@@ -270,36 +275,6 @@ class Optimizer(Kind):
 
 # What torch puts there again.
 _MADE_AGAIN = frozenset({"_zero_grad_profile_name", "_patch_step_function", "_warned_capturable_if_run_uncaptured"})
-
-
-class Compiled(Module):
-    types = ("torch._dynamo.eval_frame.OptimizedModule",)
-
-    def reduce(self, pickler: StatePickler, module: Any) -> Any:
-        """What its protocol gives makes one without what ``torch.compile`` puts on it."""
-        reduced = pickler.ordinary(module)
-        if not isinstance(reduced, tuple) or len(reduced) != 2 or "get_compiler_config" not in vars(module):
-            return reduced
-        return tensors.compile_again, reduced[1]
-
-    def digest(self, module: Any) -> Found:
-        """Its ``forward`` is made from the module and the context, and has a copy of what the module was then."""
-        return "compiled module", attributes(module, frozenset({"forward", "_forward", "_torchdynamo_wrapper_id"}))
-
-
-class CompileContext(Kind):
-    types = ("torch._dynamo.eval_frame.OptimizeContext",)
-
-    def reduce(self, pickler: StatePickler, context: Any) -> Any:
-        """Its protocol forgets most of what ``torch.compile`` was told (``fullgraph``)."""
-        reduced = pickler.ordinary(context)
-        if not isinstance(reduced, tuple) or len(reduced) != 3 or type(reduced[2]) is not dict:
-            return reduced
-        return *reduced[:2], {name: value for name, value in vars(context).items() if name not in _OF_CONTEXTS}
-
-
-# A context is made with these, or enters them.
-_OF_CONTEXTS = frozenset({"callback", "_backend_ctx_ctor", "prior", "first_ctx", "enter_exit_hooks", "cleanup_fns", "_package"})
 
 
 class Scaler(Kind):

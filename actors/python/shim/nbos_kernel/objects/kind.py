@@ -63,6 +63,7 @@ class Kind:
     """One kind of object. A class derived from this one says what it knows; what it leaves out is done the usual way."""
 
     # Classes, or full names of classes of libraries (``numpy.ndarray``), or ``*.NAME`` for classes of any module.
+    # ``MODULE.NAME()`` stands for the closures that a library makes with this ``def``; see `of_closure`.
     types: tuple[Type, ...] = ()
     # Whether `reduce` and `digest` are for objects of exactly these classes. What is derived from them may hold more.
     exact = False
@@ -211,6 +212,15 @@ def teach(kind: Kind, question: str, types: Iterable[Type], *, exact: bool) -> N
     """From now on this question about objects of these classes goes to this kind."""
     (_EXACT if exact else _DERIVED)[question].update(dict.fromkeys(types, kind))
     known.cache_clear()
+
+
+def of_closure(function: Any) -> Kind | None:
+    """The kind of a function that a library's decorator has made. Such a kind has `children`, `reduce` and `digest`."""
+    module = function.__globals__.get("__name__")
+    if function.__closure__ is None or type(module) is not str:
+        return None
+    PLUGINS.meet(module.partition(".")[0])
+    return _DERIVED["children"].get(f"{module}.{function.__code__.co_name}()")
 
 
 def stays(x: Any) -> bool:

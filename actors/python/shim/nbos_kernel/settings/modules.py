@@ -22,6 +22,7 @@ from typing import Any
 
 import nbos_kernel
 from nbos_kernel.compat import cloudpickle
+from nbos_kernel.compat.torch import is_of_compiler
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.pins import Placeholder
@@ -190,7 +191,7 @@ class Modules(Setting):
             module.__class__ = cls
         names = vars(module)
         wanted = dict(items)
-        for gone in [key for key in names if key not in wanted and key not in _MACHINERY]:
+        for gone in [key for key in names if key not in wanted and key not in _MACHINERY and not is_of_compiler(names, key)]:
             del names[gone]
         names.update(wanted)
         names.setdefault("__builtins__", __builtins__)
@@ -231,7 +232,7 @@ def _bound_names() -> dict[int, tuple[str, ...]]:
 def _state(module: ModuleType, bound: tuple[str, ...]) -> tuple[Any, ...]:
     spec = _spec(module)
     hidden = _MACHINERY | {"__path__"} if spec and spec[0] == "namespace" else _MACHINERY
-    items = tuple((key, value) for key, value in list(vars(module).items()) if key not in hidden)
+    items = tuple((key, value) for key, value in list(vars(module).items()) if key not in hidden and not is_of_compiler(vars(module), key))
     return _name(module), bound, spec, items, type(module)
 
 

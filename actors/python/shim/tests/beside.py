@@ -1,0 +1,36 @@
+"""Runs a notebook beside a plain kernel, with changes of process between its cells."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Sequence
+
+from moving import DEADLINE, Moving, moving
+from stock import StockKernel
+
+MOVE, CRASH = Moving.move, Moving.crash
+
+
+def check_beside_plain(steps: Sequence[str | Callable[[Moving], object]], **env: str) -> None:
+    """Each cell prints what it prints in a plain kernel, and nbos has nothing to say. The plain kernel skips the other steps."""
+    expected = iter(_plainly([it for it in steps if isinstance(it, str)], env))
+    with moving(**env) as session:
+        for number, step in enumerate(steps):
+            if isinstance(step, str):
+                shown, wanted = session.run(step), next(expected)
+                assert shown == wanted, f"step {number}: {step}\n{shown}\n-- in place of --\n{wanted}"
+            else:
+                step(session)
+            assert session.notices == session.pinned() == [], (number, session.notices, session.manifest.pinned)
+
+
+def _plainly(cells: list[str], env: dict[str, str]) -> list[str]:
+    with tempfile.TemporaryDirectory() as folder:
+        kernel = StockKernel(folder, DEADLINE, env)
+        try:
+            results = [kernel.execute(it) for it in cells]
+        finally:
+            kernel.end()
+    for result in results:
+        assert result.status == "ok", "\n".join(result.reply["traceback"])
+    return [it.text.strip() for it in results]
