@@ -210,7 +210,7 @@ class Child:
         self.log_path = os.path.join(self.dir, "log")
         self.cwd = cwd or self.dir
         argv = ["-f", self.connection_file, "--side", side, *arguments, *os.environ.get("NBOS_TEST_ARGUMENTS", "").split()]
-        env = {"IPYTHONDIR": os.path.join(self.dir, "ip"), **(more_env or {})}
+        env = {"IPYTHONDIR": os.path.join(self.dir, "ip"), "NBOS_CHECK": os.environ.get("NBOS_CHECK", "off"), **(more_env or {})}
         self.process, self.reaped = None, False
         if fork and python == sys.executable and "NBOS_WITHOUT_KINDS" not in env:  # the zygote has read that variable already
             self.pid = _Forks.start({"argv": argv, "env": env, "cwd": self.cwd, "log": self.log_path})

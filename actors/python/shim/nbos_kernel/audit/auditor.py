@@ -65,11 +65,7 @@ class Audit:
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             start_new_session=True,  # an interrupt of the kernel's process group is not meant for it
-            env={
-                **os.environ,
-                **environment.variables(),
-                "PYTHONPATH": os.pathsep.join([_package_path(), *filter(None, [os.environ.get("PYTHONPATH")])]),
-            },
+            env=environment_of_scratch(dict(os.environ)),
         )
         theirs.close()
         self._socket: socket.socket | None = ours
@@ -192,15 +188,9 @@ class Audit:
         return found
 
     def _without(self, delta: Delta, wrong: list[Difference]) -> Delta:
-        session = self._session
         for name, where in wrong:
             self.found += 1
-            why = f"NB0905: another host would have it wrong: {where}"
-            value = session.namespace[name]
-            session.codec.distrusted[name] = (value, why)
-            if type(value) is not Placeholder:
-                session.announced.add(f"{name}\0{BOOK.pin(value, name, why).id}")
-            _warn(f"NB0905: variable '{name}' would be wrong on another host, and stays on this one: {where}")
+            _warn(distrust(self._session, name, where))
         return _replaced(delta, self._captured(wrong))
 
     def _captured(self, wrong: list[Difference]) -> Delta:
@@ -255,6 +245,22 @@ class Audit:
         _warn(f"NB0905: the audit of this session ended: {why}")
 
 
+def distrust(session: Session, name: str, where: str) -> str:
+    """The next capture of the variable pins it. Returns the notice for the user."""
+    why, value = f"NB0905: another host would have it wrong: {where}", session.namespace[name]
+    session.codec.distrusted[name] = (id(value), type(value), why)
+    if name in session.groups.by_member:
+        session.groups.by_member[name].unsent()
+    if type(value) is not Placeholder:
+        session.announced.add(f"{name}\0{BOOK.pin(value, name, why).id}")
+    return f"NB0905: variable '{name}' would be wrong on another host, and stays on {BOOK.host or 'this one'}: {where}"
+
+
+def environment_of_scratch(of_kernel: dict[str, str]) -> dict[str, str]:
+    paths = os.path.dirname(os.path.abspath(nbos_kernel.__path__[0])), of_kernel.get("PYTHONPATH")
+    return {**of_kernel, **environment.variables(), "PYTHONPATH": os.pathsep.join(filter(None, paths))}
+
+
 def _replaced(delta: Delta, again: Delta) -> Delta:
     """A delta and one made after it, as one."""
     keys = {group["key"] for group in again.groups} | set(again.deleted)
@@ -299,7 +305,3 @@ def _until(seconds: float) -> Callable[[], None]:
             raise TooSlow(f"comparing the variables takes longer than {seconds:.0f} s")
 
     return check
-
-
-def _package_path() -> str:
-    return os.path.dirname(os.path.abspath(nbos_kernel.__path__[0]))

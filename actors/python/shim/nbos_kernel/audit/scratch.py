@@ -28,8 +28,15 @@ WALK_WITHIN = 40.0
 class Named(dict[str, Any]):
     """What travels by name. A scratch has no kernel: for what only a kernel has, an object that knows its name."""
 
+    def __init__(self, earlier: dict[str, Any], tags: dict[str, Any]) -> None:
+        super().__init__(earlier | tags)
+        self._tags = tags
+
     def __missing__(self, tag: str) -> Any:
-        self[tag] = KernelPart()
+        try:
+            self[tag] = self._tags[tag]  # an object of a library is found when it is first named
+        except KeyError:
+            self[tag] = KernelPart()
         return self[tag]
 
 
@@ -50,7 +57,7 @@ class Scratch:
         self._shell = InteractiveShell.instance(config=config)
         self._shell.extension_manager.load_extension("storemagic")  # as every kernel does
         self._session = Session(self._shell)
-        self._parts, self._own = Named(), Own(self._shell)
+        self._parts, self._own = Named({}, {}), Own(self._shell)
         self._session.ready()
         self._session.places.ready()
         self._tags = self._session.codec.tags
@@ -62,7 +69,7 @@ class Scratch:
     def _named(self) -> dict[str, Any]:
         tags = self._tags()
         if tags is not self._last:
-            self._last, self._parts = tags, Named({**self._parts, **tags})
+            self._last, self._parts = tags, Named(self._parts, tags)
         return self._parts
 
     def serve(self) -> None:
@@ -113,9 +120,11 @@ class Scratch:
         walk.variables(header["of"], _deadline())
         self._answer({"t": "detail", "failed": []}, walk.seen_of)
 
+    def _names(self) -> dict[int, str]:
+        return {**{id(it): tag for tag, it in self._named().items()}, **self._own.names}
+
     def _walk(self, detail: Any) -> Digest:
-        named = {**{id(it): tag for tag, it in self._named().items()}, **self._own.names}
-        return Digest(self._session.namespace, {key: pin.id for key, pin in BOOK.owned_ids().items()}, named, detail)
+        return Digest(self._session.namespace, {key: pin.id for key, pin in BOOK.owned_ids().items()}, self._names(), detail)
 
     def _answer(self, header: dict[str, Any], body: dict[str, Any]) -> None:
         frames.write_frame(self._socket, header, [json.dumps(body).encode("utf-8", "replace")])

@@ -61,8 +61,8 @@ class Codec:
         self.singletons = Singletons()
         self.by_name: dict[int, str] = {}
         self._tagged: dict[str, Any] | None = None
-        # Variables that an audit found wrong elsewhere, with their value then and why: they stay here.
-        self.distrusted: dict[str, tuple[Any, str]] = {}
+        # Variables whose copies were found wrong, with the identity and the class of their value then, and why: they stay here.
+        self.distrusted: dict[str, tuple[int, type, str]] = {}
         # Asked for every 64 KiB or so of a stream; it may raise to give up.
         self.check: Callable[[], None] | None = None
         self.refresh()
@@ -73,6 +73,10 @@ class Codec:
         tags = self.tags()
         if tags is not self._tagged:
             self._tagged, self.by_name = tags, {id(obj): tag for tag, obj in tags.items()}
+
+    def why_distrusted(self, name: str, value: Any) -> str | None:
+        found = self.distrusted.get(name)
+        return found[2] if found is not None and found[0] == id(value) and found[1] is type(value) else None
 
     def pickle(
         self, obj: Any, facts: Facts, name: str = "", *, of: Collection[Any] = (), skeletons: bool = False, context: Context | None = None
@@ -118,9 +122,8 @@ class Codec:
                 made.append(value)
                 states += [ClassPart(value.__name__, part) for part in classes.state(value)]
             else:
-                distrusted = self.distrusted.get(member)
-                if distrusted is not None and distrusted[0] is value:
-                    value = stand_in(value, member, distrusted[1])
+                if why := self.why_distrusted(member, value):
+                    value = stand_in(value, member, why)
                 # Alone, a variable needs no mark: the pickler knows its name from the start.
                 variables[member] = Variable(member, value) if len(values) > 1 else value
         pins: dict[tuple[str, str], Pin] = {}
@@ -141,7 +144,7 @@ class Codec:
         length = sum(memoryview(part).nbytes for part in skeletons)
         return Payload([SKELETON_LENGTH.pack(length), *skeletons, *sink.parts], sink.buffers, pins | pickler.pins)
 
-    def dump_isolated(self, values: dict[str, Any], facts: Facts, context: Context) -> Payload:
+    def dump_isolated(self, values: dict[str, Any], facts: Facts, context: Context | None) -> Payload:
         """As `dump`, but a member that cannot be pickled even with its leaves replaced becomes a
         placeholder as a whole: the others must not go down with it."""
         try:

@@ -212,7 +212,7 @@ class Look:
         session = self._session
         if (group.seal is None or session.chunks.distrusts) and not (session.chunks.copies and seals.is_worth(group)):
             return False
-        if session.codec.distrusted or not self._current.issuperset(group.names):
+        if not self._current.issuperset(group.names):
             return False
         if any(session.bindings.ids.get(name) != id(session.namespace[name]) for name in group.names):
             return False
@@ -241,7 +241,7 @@ class Look:
 
     def _still_flat(self, group: Group, value: Any) -> bool:
         """The quick way for a container of values that cannot change: the same one with the same content?"""
-        if id(value) != group.facts.tokens[0] or self._session.codec.distrusted:
+        if id(value) != group.facts.tokens[0]:
             return False
         return _is_still(value, group.flat)
 

@@ -154,7 +154,7 @@ class Session:
             walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
             walker.ends = group.facts.entries.difference(group.facts.arrays)  # no pin lies below the nodes of a heap
             facts = walker.variable(name, self.namespace[name])
-            below = [owned[token] for token in facts.tokens if token in owned]
+            below = [owned[token] for token in (*facts.tokens, id(self.namespace[name])) if token in owned]
             below += [pin_of(it) for it in facts.stand_ins if pin_of(it).id in wanted]
             if below:
                 found.append((name, min(below, key=lambda pin: pin.kind == "autograd")))

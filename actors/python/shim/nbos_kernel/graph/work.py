@@ -180,7 +180,7 @@ def _children() -> Iterator[tuple[str, Item, bool]]:
             if _text(f"/proc/{pid}/stat").rpartition(")")[2].split()[0] == "Z":
                 continue
             command = _text(f"/proc/{pid}/cmdline").replace("\0", " ").strip()
-            if "debugpy" in command or "nbos_kernel.audit" in command:
+            if "debugpy" in command or "nbos_kernel.audit" in command or "nbos_kernel.internal.audit" in command:
                 continue
             waits = any(part in command for part in _POOLS)
             if pid in known:  # it was forked, and has the command of this one

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 import re
 from typing import Any, ClassVar
+
+from xxhash import xxh3_128_hexdigest
 
 from nbos_kernel.objects.kind import Child, Found, Kind, full_name
 
@@ -36,7 +37,7 @@ def attributes(x: Any, without: frozenset[str] = frozenset()) -> list[Child]:
 
 
 def hash_of(data: Any) -> str:
-    return hashlib.blake2b(data, digest_size=16).hexdigest()
+    return xxh3_128_hexdigest(data)
 
 
 class Memory:

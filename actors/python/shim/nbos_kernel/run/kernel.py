@@ -33,6 +33,7 @@ from nbos_kernel.graph.background import SUBSHELLS
 from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.scrub import OF_READER, Scrub
 from nbos_kernel.graph.session import Session
+from nbos_kernel.internal.audit.check import Check
 from nbos_kernel.internal.graph import chores
 from nbos_kernel.internal.run.gpu_lease import GpuLease
 from nbos_kernel.internal.run.gpu_release import GpuRelease
@@ -96,6 +97,7 @@ class Kernel(TurnKernel):
         self._needs = 0
         self._calls = Calls()
         self._scrub = Scrub(self._capture, self._send_scrub, self.arrived, lambda: self._running > 0, self._capture_lock)
+        self._check = Check(self._state, self._capture, self._send_scrub, self.arrived, lambda: self._running > 0, self._capture_lock)
         self._lease = GpuLease(self._calls, self._shield, self._capture_lock, self._changed_beside)
         self._capture.is_gated = lambda: self._lease.gap() is None
         for kind in ("comm_open", "comm_msg", "comm_close"):
@@ -113,6 +115,7 @@ class Kernel(TurnKernel):
         self._side = side
         self._watch = CudaWatch(side)
         self._saver = Saver(self._state, self._capture, self._capture_lock, self._shield, self._calls, side, self._header)
+        self._saver.note = self._check.ledger.note
         self._courier = Courier(self._state.project, self._capture_lock, self._send_written, warn)
         self._state.ready()
         self._state.chunks.send = side.send_chunk
@@ -121,6 +124,7 @@ class Kernel(TurnKernel):
         self._state.project.ask = self._state.packages.shelf.ask = self._inquire
         self._lease.serve(side, self._watch)
         self._capture.ready()
+        self._check.begin()
         side.listen(self._on_frame)
 
     # Interrupts.
@@ -317,6 +321,7 @@ class Kernel(TurnKernel):
         self._extensions.news()  # earlier installations are not this cell's
         self._capture.hear(*(told.texts(self.get_parent().get("metadata"), key) for key in ("files", "repeated")))
         self._numbered = store_history and not silent
+        self._check.cell_begins(warn if self._numbered else None)
         for expression in (user_expressions or {}).values():
             static.add_source(str(expression), self.shell.transform_cell, self._main_plan)
         try:
@@ -343,6 +348,7 @@ class Kernel(TurnKernel):
                 self._send_delta(request)
             else:
                 self._state.bindings.pass_over_new()
+            self._check.cell_ended()
             self._release.tidy()
         return reply
 
@@ -447,15 +453,17 @@ class Kernel(TurnKernel):
 
     def _send_scrub(self, delta: Delta, start: float) -> None:
         """What a part of a full pass found, if anything."""
-        if delta.empty:
+        if delta.empty and not self._check.ledger.has_news_for_log():
             self._state.chunks.hold([], [])
         else:
             if self._audit is not None:
                 delta = self._audit.checked_part(delta)
             self._side_send({"kind": "scrub", "msg_id": None, "scrub": None}, delta, start)
+            self._check.changed()
 
     def _side_send(self, what: dict[str, Any], delta: Delta, start: float) -> None:
         if self._side is not None:
+            self._check.ledger.report(delta)
             self._side.send(self._header(what, delta, start), delta.body)
             self._state.chunks.hold(delta.groups, delta.deleted)
 
@@ -525,14 +533,7 @@ class Kernel(TurnKernel):
 
     def _serve(self, header: dict[str, Any], bodies: list[Body]) -> None:
         if header["t"] == "scrub":
-            start = time.perf_counter()
-            trusts = bool((header.get("id") or 0) & checkout.IF_NEEDED)
-            is_needless = trusts and self._scrub.has_nothing_to_find()
-            # No cell has run since a class or a place began to wait, and a pass would take it for gone.
-            delta = self._capture.nothing() if is_needless or self._apply.waiting.acts_unnamed() else self._capture.full_pass(trusts=trusts)
-            if self._audit is not None:
-                delta = self._audit.checked(delta)
-            self._side_send({"kind": "scrub", "msg_id": None, "scrub": header.get("id")}, delta, start)
+            self._full_pass(header.get("id"))
         elif header["t"] == "read":
             what = {"kind": "scrub", "msg_id": None, "scrub": header["id"]}
             self._scrub.after_pass(lambda: self._side_send(what, self._capture.nothing(), time.perf_counter()))
@@ -542,9 +543,25 @@ class Kernel(TurnKernel):
             self._scrub.again()
         elif header["t"] == "standby":
             self._scrub.stand_by()
+            self._check.ledger.is_ours = False
             self._capture.stand_by(header.get("again") or [])
         else:
             self._install(header, bodies, may_ask=False)
+
+    def _full_pass(self, order: int | None, checked_since: int | None = None) -> None:
+        """The answer waits for the check of copies. `checked_since` is the count of arrivals at the pass before that check."""
+        start, capture = time.perf_counter(), self._capture
+        trusts = bool((order or 0) & checkout.IF_NEEDED)
+        is_needless = self._scrub.has_nothing_to_find() if trusts else checked_since == self.arrived() and not capture.watched()
+        # No cell has run since a class or a place began to wait, and a pass would take it for gone.
+        delta = capture.nothing() if is_needless or self._apply.waiting.acts_unnamed() else capture.full_pass(trusts=trusts)
+        if self._audit is not None:
+            delta = self._audit.checked(delta)
+        if order and not trusts and checked_since is None and self._check.ledger.delays_move(delta):
+            self._send_scrub(delta, start)
+            self._check.before_move(functools.partial(self._full_pass, order, self.arrived()))
+        else:
+            self._side_send({"kind": "scrub", "msg_id": None, "scrub": order}, delta, start)
 
     def _begin(self, header: dict[str, Any]) -> None:
         """A kernel that was started ahead is taken: now it is known for whom."""
@@ -556,6 +573,7 @@ class Kernel(TurnKernel):
         VISIBLE.watch()
         self._lease.install_gate()
         self._state.moved()
+        self._check.begin()
         if self._audit is not None:
             self._audit.begin(header["env"], header["cwd"])
         self._side.send({"t": "begun"})
@@ -568,6 +586,7 @@ class Kernel(TurnKernel):
             if self._audit is not None:
                 self._audit.follow(header, bodies)
             failed = self._apply.run(header, bodies, may_ask=may_ask)
+            self._check.ledger.learn(header, bodies)
         except (KeyError, TypeError, ValueError) as error:
             self._side.die(EXIT_PROTOCOL, f"NB0903: an apply frame that cannot be read: {type(error).__name__}: {error}")
             return

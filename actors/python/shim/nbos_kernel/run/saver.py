@@ -45,6 +45,8 @@ class Saver:
     # Gives the header of a delta's frame.
     header: Callable[[dict[str, Any], Delta, float], dict[str, Any]]
     audit: Audit | None = None
+    # Tells the check of copies which groups were saved.
+    note: Callable[[Delta], None] = lambda _: None
     # The number of the cell after the running one. Versions of IPython differ in when they count a cell.
     _next_number = 0
 
@@ -80,6 +82,7 @@ class Saver:
                 warn_of_failure(error)
             if outcome is Outcome.SAVED:
                 self.session.chunks.hold(delta.groups, delta.deleted)
+                self.note(delta)
             else:
                 take_back(self.session, delta)
         pages.code_runs()

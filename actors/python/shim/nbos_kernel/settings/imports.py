@@ -48,6 +48,10 @@ class Imports:
         """The record no longer has this package. Python cannot unload it, and a cell may use it without importing it again."""
         self._undone += self._packages.pop(key.removeprefix(KEY_PREFIX), ())
 
+    def recorded(self) -> dict[str, list[str]]:
+        """All that `changed` has given or `learn` has taken."""
+        return {KEY_PREFIX + package: names for package, names in self._packages.items()}
+
     def packages(self) -> set[str]:
         """Those of which the notebook has loaded something."""
         return set(self._packages)

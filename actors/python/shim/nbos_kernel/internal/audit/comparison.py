@@ -1,0 +1,95 @@
+"""Compares the copies in this process with the description of their originals."""
+
+from __future__ import annotations
+
+from types import FunctionType, MemberDescriptorType
+from typing import Any
+
+from nbos_kernel.internal.audit.description import STAYS, Describer, Description, Node
+from nbos_kernel.internal.audit.trust import package_of
+from nbos_kernel.objects import libraries
+from nbos_kernel.objects.kind import full_name
+from nbos_kernel.objects.pins import Placeholder, pin_of
+
+# A value that is computed at its first use looks like one of these before.
+_UNFILLED = frozenset({"None", "'<unset>'", "list 0", "dict 0", "set 0", "tuple 0"})
+# Linux gives a process its memory here.
+_ADDRESSES = range(1 << 46, 1 << 48)
+_SHOWN = 80
+
+# The path, the original, the copy, and whether they may be a cache.
+Pair = tuple[str, str | int, Any, bool]
+
+
+class Comparison:
+    def __init__(self, description: Description, describer: Describer, namespace: dict[str, Any]) -> None:
+        self._nodes, self._variables = description.nodes, description.variables
+        self._describer = describer
+        self._namespace = namespace
+        self._names = {number: name for name, number in reversed(self._variables.items()) if type(number) is int}
+        # The copies are kept, so that no other object gets their identities.
+        self._equal: dict[tuple[str | int, int], Any] = {}
+
+    def differences(self) -> dict[str, str]:
+        """The first one of each variable that has any."""
+        found = {name: self._variable(name) if name in self._namespace else "it is missing there" for name in self._variables}
+        return {name: where for name, where in found.items() if where is not None}
+
+    def _variable(self, name: str) -> str | None:
+        met: dict[tuple[str | int, int], Any] = {}
+        work: list[Pair] = [(name, self._variables[name], self._namespace[name], False)]
+        for pair in work:
+            key = pair[1], id(pair[2])
+            if key not in met and key not in self._equal:
+                met[key] = pair[2]
+                if (where := self._compare(pair, work)) is not None:
+                    return where
+        self._equal |= met
+        return None
+
+    def _compare(self, pair: Pair, work: list[Pair]) -> str | None:
+        path, original, copy, is_cache = pair
+        if isinstance(original, int) and original >= len(self._nodes):
+            return None
+        node = self._nodes[original] if isinstance(original, int) else Node("", original, {})
+        if node.text == STAYS:
+            return None
+        cls = type(copy)
+        if cls is Placeholder and not pin_of(copy).id:
+            return f"{path} cannot be made there: {pin_of(copy).why}"
+        text, children = self._describer.look(copy)
+        if text == STAYS or (text.startswith("named ") != node.text.startswith("named ") and node.cls == full_name(cls)):
+            return None
+        if text != node.text and not (is_cache and isinstance(copy, dict)):
+            is_excused = (is_cache and not _UNFILLED.isdisjoint((text, node.text))) or (_is_address(text) and _is_address(node.text))
+            return None if is_excused else f"{path} is here {node.text[:_SHOWN]} and there {text[:_SHOWN]}"
+        name = self._names.get(original) if isinstance(original, int) else None
+        if name is not None and copy is not self._namespace.get(name, copy) and not _is_value(cls) and "<" not in path:
+            return f"{path} is here the same object as {name}, and there it is not"
+        below, has_caches = dict(children), _is_value(cls) or (package_of(cls) in libraries.KNOWN and package_of(cls) != "__main__")
+        for step in {**node.below, **below}:
+            may_differ = is_cache or (has_caches and step.startswith("._"))
+            if step in below and step in node.below:
+                work.append((_shorten(path + step), node.below[step], below[step], may_differ))
+            elif not (may_differ or (step[0] == "." and (step in below or _is_computed(cls, step[1:])))):
+                return f"{path}{step[:_SHOWN]} is {'only' if step in below else 'missing'} there"
+        return None
+
+
+def _is_value(cls: type) -> bool:
+    """Python's rule is that an object which is hashed by its content does not change. So whatever it fills in later is a cache."""
+    return cls.__hash__ is not None and cls.__eq__ is not object.__eq__
+
+
+def _is_computed(cls: type, name: str) -> bool:
+    """Whether the class has something like a ``cached_property`` of this name."""
+    found = type(next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), None))
+    return hasattr(found, "__get__") and found not in (FunctionType, MemberDescriptorType)
+
+
+def _is_address(text: str) -> bool:
+    return text.isdecimal() and int(text) in _ADDRESSES
+
+
+def _shorten(path: str) -> str:
+    return path if len(path) <= 2 * _SHOWN else f"{path[:_SHOWN]}…{path[1 - _SHOWN :]}"

@@ -1,0 +1,149 @@
+"""A group's variables as plain data, with which another process can compare its copies.
+
+The description has the attributes, slots and items of each object, whatever its pickle hooks say. An object of compiled code shows
+itself only through its hooks and its ``repr``. The audit's digest asks for exact equality, whereas ``comparison`` has to allow for the
+caches of libraries that it has never met. So it gets the graph itself.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import itertools
+import math
+import re
+import sys
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
+
+from nbos_kernel.audit.digest import Digest
+from nbos_kernel.objects.classify import ATOMS
+from nbos_kernel.objects.digests import ADDRESS, Memory, hash_of
+from nbos_kernel.objects.kind import Child, Found, full_name, known
+from nbos_kernel.objects.pins import BOOK, Placeholder
+
+# A description of so many references takes about a second. Those nearest to the variables come first.
+_MOST = 300_000
+# So many items of one container are described.
+_ITEMS = 20_000
+# A longer text is described by its hash.
+_TEXT = 200
+# A private attribute of such a name is filled or made anew by each process.
+_CACHE = re.compile(r"\.(_.*(cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex).*|(.*_)?cache)", re.IGNORECASE)
+
+# The object is pinned, or every process has its own.
+STAYS = "an object that does not travel"
+
+
+class Node(NamedTuple):
+    cls: str
+    text: str
+    # Each step leads to the text of a value, or to the number of a node. Nodes beyond the limit are missing.
+    below: dict[str, str | int]
+
+
+class Description(NamedTuple):
+    variables: dict[str, str | int]
+    nodes: list[Node]
+    # The content of arrays, tables and compiled objects is left out.
+    is_outline: bool
+
+
+class Describer(Digest):
+    def __init__(self, namespace: dict[str, Any], named: dict[int, str], *, is_outline: bool) -> None:
+        super().__init__(namespace, {}, named)
+        self._is_outline = is_outline
+
+    def describe(self, names: Iterable[str], check: Callable[[], None]) -> Description:
+        """`check` is called often and may raise."""
+        objects: list[Any] = []
+        numbers: dict[int, int] = {}
+
+        def refer(obj: Any) -> str | int:
+            if type(obj) in ATOMS:
+                return text_of(obj)
+            if numbers.setdefault(id(obj), len(objects)) == len(objects):
+                objects.append(obj)
+            return numbers[id(obj)]
+
+        found = Description({name: refer(self._namespace[name]) for name in names}, [], self._is_outline)
+        pinned = {key for key, pin in BOOK.owned_ids().items() if pin.kind != "autograd"} - numbers.keys()
+        left = _MOST
+        try:
+            for obj in objects:
+                check()
+                text, below = (STAYS, []) if id(obj) in pinned else self.look(obj)
+                found.nodes.append(Node(full_name(type(obj)), text, {step: refer(it) for step, it in below}))
+                if (left := left - len(below)) < 0:
+                    break
+        finally:
+            Memory.forget()
+        return found
+
+    def look(self, obj: Any) -> Found:
+        """The text of one object, and the objects below it."""
+        cls: Any = type(obj)
+        if cls in ATOMS:
+            return text_of(obj), []
+        if cls is Placeholder or id(obj) in self._named or issubclass(cls, (ctypes.c_void_p, ctypes._Pointer)):
+            return STAYS, []
+        try:
+            text, below = self._container(obj, cls) or self._data(obj, cls) or self._look(obj, cls)
+        except Exception as error:  # noqa: BLE001 - code of libraries
+            return f"unreadable {full_name(cls)} {type(error).__name__}", []
+        return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]
+
+    def _container(self, obj: Any, cls: type) -> Found | None:
+        """The beginning of a long one."""
+        if cls not in (list, tuple, dict, set, frozenset) or len(obj) <= _ITEMS:
+            return None
+        first = () if cls in (set, frozenset) else itertools.islice(obj.items() if cls is dict else obj, _ITEMS)
+        return f"{cls.__name__} {len(obj)}", self._look(cls(first), cls)[1]
+
+    def _data(self, obj: Any, cls: Any) -> Found | None:
+        """An array or a table. Its place in memory is left out, because a library may copy it when it loads the object that has it."""
+        if known(cls).digest is None or not hasattr(cls, "shape") or not (shape := tuple(obj.shape)):
+            return None
+        text = f"{full_name(cls)} {shape} {obj.dtype if hasattr(cls, 'dtype') else ''}"
+        numpy = sys.modules.get("numpy")
+        if self._is_outline:
+            return text, []
+        if numpy is None or not issubclass(cls, numpy.ndarray) or issubclass(cls, numpy.ma.MaskedArray):
+            return (text, []) if math.prod(shape) > _MOST else None
+        plain = numpy.ndarray.view(obj, numpy.ndarray)
+        below: list[Child] = [(f".{name}", it) for name, it in getattr(obj, "__dict__", {}).items()]
+        if plain.dtype.names:
+            return text, below + [(f"[{name!r}]", plain[name]) for name in plain.dtype.names]
+        if plain.dtype.hasobject:
+            return text, [*below, (".flat", list(itertools.islice(plain.flat, _ITEMS)))]
+        return f"{text} {hash_of(plain.tobytes())}", below
+
+    def _opaque(self, obj: Any, kind: Any) -> Found:
+        if self._is_outline:
+            return f"opaque {full_name(kind)}", []
+        text, below = super()._opaque(obj, kind)
+        if kind.__repr__ is not object.__repr__ and kind.__module__.partition(".")[0] not in sys.stdlib_module_names:
+            below.append(("<repr>", ADDRESS.sub("", repr(obj))))
+        return text, below
+
+    def _hides(self, kind: type) -> bool:
+        """The hooks of a class of Python say no more than its attributes do."""
+        hooks = (getattr(kind, name, None) for name in ("__reduce_ex__", "__reduce__", "__getstate__"))
+        return super()._hides(kind) and not any(type(it) is type(text_of) for it in hooks)
+
+    def _class(self, cls: type) -> Found:
+        return f"class {full_name(cls)}", []
+
+    def _shared_attributes(self, obj: Any) -> str:
+        return ""
+
+
+def text_of(value: Any) -> str:
+    cls = type(value)
+    if cls in (str, bytes) and len(value) > _TEXT:
+        return f"{cls.__name__} {len(value)} {hash_of(value if cls is bytes else value.encode('utf-8', 'surrogatepass'))}"
+    return hex(value) if cls is int and value.bit_length() > _TEXT else repr(value)
+
+
+def _is_named_key(step: str, key: Any) -> bool:
+    """The step to its value has such a key already."""
+    return step.startswith("<key ") and type(key) in (str, int, float, bool)

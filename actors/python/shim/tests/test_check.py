@@ -1,0 +1,206 @@
+"""A copy is tried in another process before the session moves, and while the kernel rests. One that is wrong is pinned, with a notice."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from moving import moving
+
+LIBRARY = """
+import copy, ctypes, functools, os, time
+
+class Rounds:
+    def __init__(self, value): self._value = value
+    def get(self): return self._value
+    def add(self, more): self._value += more
+    def __reduce__(self): return Rounds, (float(round(self._value)),)
+
+class Detaches:
+    def __init__(self, rows): self.rows = rows
+    def __reduce__(self): return Detaches, (list(self.rows),)
+
+class Turns:
+    def __reduce__(self): return Rounds, (0,)
+
+class OnlyHere:
+    def __init__(self, data=None): self.pid, self.data = os.getpid(), data
+    def __setstate__(self, state):
+        if state["pid"] != os.getpid(): raise LookupError("no such handle")
+
+class Crashes:
+    def __reduce__(self): return ctypes.string_at, (8,)
+
+class Plain:
+    def __init__(self, value): self.value = value
+
+class Honest:
+    def __init__(self, data): self.data, self._memo, self.address = data, {}, id(self)
+    @functools.cached_property
+    def _total(self): return float(self.data.sum())
+    def use(self): self._memo[1] = self._total
+    def __reduce__(self): return make_honest, (self.data, float(self.data[-1]))
+
+def make_honest(data, last):
+    if data[-1] != last: raise ValueError("damaged")
+    return Honest(data)
+
+class Waits:
+    def __reduce__(self): return wait, ()
+
+def wait():
+    with open("gate") as gate: gate.read()
+    return Waits()
+"""
+
+
+@contextmanager
+def checked(tmp_path, **env):
+    site = tmp_path / "site-packages"
+    site.mkdir()
+    (site / "shady.py").write_text(LIBRARY)
+    with moving(NBOS_CHECK="on", **env) as session:
+        session.run(f"import sys; sys.path.append({str(site)!r})", "import shady")
+        yield session
+
+
+def unchecked(session):
+    record = session.manifest.groups.get("@check.waiting")
+    return json.loads(record[2]).get("variables", []) if record else []
+
+
+def rest(session):
+    """Takes what the idle kernel sends, until all is checked."""
+    while unchecked(session):
+        session.here.frame("delta")
+        session.manifest._take(session.here.found, session.here.host)
+        session.here.found = []
+
+
+def examiners(child):
+    return [int(it) for it in Path(f"/proc/{child.pid}/task/{child.pid}/children").read_text().split()]
+
+
+def test_a_move_pins_each_wrong_copy_and_the_next_cell_says_why(tmp_path):
+    with checked(tmp_path) as session:
+        session.run(
+            "rounded = shady.Rounds(1.5); alias = rounded; nested = {'k': [shady.Plain(shady.Rounds(0.5))]}; turned = shady.Turns()",
+            "rows = [1]; table = shady.Detaches(rows); handle = shady.OnlyHere(); crash = shady.Crashes()",
+            "whole = shady.Rounds(2.0); plain = shady.Plain([3])",
+        )
+        session.manifest.barrier(session.here)
+        assert session.pinned() == ["alias", "crash", "handle", "nested", "rounded", "table", "turned"] and not unchecked(session)
+        assert session.manifest.restore(session.there) == []
+        home, session.here = session.here, session.there
+        assert session.run("whole.get(), plain.value, rows") == "(2.0, [3], [1])"
+        told = "\n".join(session.notices)
+        for words in (
+            "'rounded' would be wrong on another host, and stays on h1: rounded._value is here 1.5 and there 2.0",
+            "nested['k'][0].value._value is here 0.5",
+            "table.rows is here the same object as rows",
+            "handle cannot be made there: LookupError: no such handle",
+            "its copy crashes Python with SIGSEGV",
+            "turned is here object shady.Turns and there object shady.Rounds",
+        ):
+            assert told.count(words) == 1, told
+        assert session.touches("rounded.get()") == ["alias", "rounded"] and session.attempt("rounded.get()").ename == "PinnedError"
+        assert len(session.notices) == 7 and home.execute("rounded.get()").text == "1.5"
+
+
+def test_a_change_that_the_hook_hides_is_found_and_a_mended_value_moves_again(tmp_path):
+    with checked(tmp_path) as session:
+        session.run("total = shady.Rounds(2.0)")
+        session.move()
+        session.run("total.add(0.25)")
+        session.manifest.barrier(session.here)
+        assert session.pinned() == ["total"]
+        session.run("total.add(0.75)")
+        session.move()
+        assert session.pinned() == [] and session.run("total.get()") == "3.0"
+
+
+def test_the_resting_kernel_tells_early_and_a_crash_then_gives_no_wrong_value(tmp_path):
+    with checked(tmp_path) as session:
+        session.run("bad = shady.Rounds(1.5); good = shady.Plain(1); numbers = [1]")
+        assert unchecked(session) == ["bad", "good"]
+        rest(session)
+        assert session.pinned() == ["bad"]
+        session.crash()
+        assert session.run("good.value") == "1" and "variable 'bad'" in session.notices[0]
+        assert "NB0905" in session.attempt("bad.get()").evalue
+
+
+def test_plain_data_and_what_has_passed_need_no_trial_in_any_process(tmp_path):
+    with checked(tmp_path) as session:
+        session.run("import collections\nclass Own: pass\nown = [Own(), collections.deque([1]), lambda: 1]")
+        session.manifest.barrier(session.here)
+        assert examiners(session.here) == []
+        session.run("first = shady.Plain(1); hooked = shady.Rounds(2.0)")
+        session.move()
+        assert len(examiners(session.there)) == 1
+        session.run("second = shady.Plain(hooked.get())")
+        assert "second" not in unchecked(session)
+        session.move()
+        assert examiners(session.there) == [] and session.notices == []
+
+
+@pytest.mark.heavy
+def test_large_memory_is_left_out_unless_the_copy_needs_it(tmp_path):
+    with checked(tmp_path) as session:
+        session.run("import numpy as np; honest = shady.Honest(np.ones(9 << 20)); honest.use(); lost = shady.OnlyHere(np.ones(9 << 20))")
+        session.move()
+        assert session.pinned() == ["lost"] and session.run("int(honest._total) >> 20") == "9"
+
+
+def test_cells_and_interrupts_go_on_beside_a_trial_and_a_lost_examiner_is_told(tmp_path):
+    with checked(tmp_path) as session:
+        gate = Path(session.directory, "gate")
+        os.mkfifo(gate)
+        session.run("slow = shady.Waits()")
+        session.here.send({"t": "scrub", "id": 9})
+        with gate.open("w"):
+            result = session.attempt("import os, time; os.killpg(0, 2); time.sleep(600)")
+            assert result.ename == "KeyboardInterrupt" and unchecked(session) == ["slow"] and "@work" not in session.manifest.groups
+            (examiner,) = examiners(session.here)
+            os.killpg(examiner, signal.SIGKILL)
+            assert session.here.frame()[0]["scrub"] == 9
+        session.run("pass")
+        assert session.notices == [
+            "nbos: NB0905: the copies of 'slow' could not be checked before the session moved: the process for the check has ended"
+        ]
+
+
+WITHOUT_RULES = {
+    "sklearn": (
+        "from sklearn import datasets, ensemble, neighbors, svm, utils; X, y = datasets.load_iris(return_X_y=True)\n"
+        "forest = ensemble.RandomForestClassifier(3).fit(X, y); near = neighbors.KDTree(X); svc = svm.SVC().fit(X, y)\n"
+        "bunch = utils.Bunch(a=[1])",
+        ["forest.predict_proba(X).round(3).tolist()", "near.query(X[:3])", "svc.decision_function(X[:3])", "bunch.a"],
+    ),
+    "scipy": (
+        "from scipy import interpolate, sparse, spatial, stats; tree = spatial.KDTree(X); matrix = sparse.csr_array(X)\n"
+        "spline = interpolate.CubicSpline([0, 1, 2], [0, 1, 8]); law = stats.norm(1, 2)",
+        ["tree.query(X[5])", "matrix.sum(0)", "spline(1.5)", "law.cdf(2)"],
+    ),
+    "plotly": (
+        "import plotly.graph_objects as go; figure = go.Figure(go.Bar(y=[1, 2])); bar = figure.data[0]; alone = go.Scatter(x=[1])",
+        ["figure.data[0] is bar", "figure.data[0].y", "alone.x"],
+    ),
+}
+
+
+@pytest.mark.heavy
+def test_without_our_rules_for_three_libraries_a_move_gives_right_values_or_a_notice(tmp_path):
+    with checked(tmp_path, NBOS_WITHOUT_KINDS=",".join(WITHOUT_RULES)) as session:
+        session.run(*(cell for cell, _ in WITHOUT_RULES.values()))
+        right = {probe: session.run(f"print({probe})") for _, probes in WITHOUT_RULES.values() for probe in probes}
+        session.move()
+        staying = {probe: session.touches(probe) for probe in right}
+        moved = {probe: session.run(f"print({probe})") for probe in right if not staying[probe]}
+        print(*session.notices, sep="\n")
+        assert moved.items() <= right.items() and len(moved) >= 7
+        assert all(f"'{name}'" in "".join(session.notices) for names in staying.values() for name in names)
