@@ -95,7 +95,12 @@ async fn ask(cluster: &Cluster, question: &str) -> String {
                 _ => cluster.nbos(words).await,
             };
             eprint!("{question}\n{}", ended.stderr);
-            (ended.code.expect("an exit code").to_string(), ended.stdout)
+            let mut code = ended.code.expect("an exit code");
+            if words[0] == "status" && warns_only_of_disk(&ended.stdout) {
+                assert_eq!(code, 3, "{}", ended.stdout);
+                code = 0;
+            }
+            (code.to_string(), ended.stdout)
         }
         _ => panic!("`{question}` is no question"),
     };
@@ -105,6 +110,15 @@ async fn ask(cluster: &Cluster, question: &str) -> String {
         Err(_) => BTreeSet::new(),
     };
     names.iter().fold(status, |all, name| all + " " + name)
+}
+
+/// The nodes share the disk of the machine that runs the test. Where that is nearly full, the right answer is a warning with its own exit
+/// code. Any other problem fails the test by its name.
+fn warns_only_of_disk(status: &str) -> bool {
+    let summary: Value = serde_json::from_str(status).expect("a status in JSON");
+    let problems = summary["problems"].as_array().expect("a list of problems");
+    assert!(problems.iter().all(|it| it["kind"] == "disk_full"), "{status}");
+    !problems.is_empty()
 }
 
 /// The paths of all keys, such as `[].gpus[].index`.
