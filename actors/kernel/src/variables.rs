@@ -68,7 +68,7 @@ impl<'a> Variables<'a> {
 
 /// Names with an underscore in front are left out, as `%who` does; outputs such as `_7` are among them. Pinned files and the pinned parts of
 /// libraries are no variables.
-fn is_listed(name: &str) -> bool {
+pub(crate) fn is_listed(name: &str) -> bool {
     !name.starts_with(['_', '@']) && !name.contains(['.', '/', ' '])
 }
 

@@ -50,21 +50,24 @@ const choice_of = notebook => {
   };
 
   // `safe_cell` comes with a reply that has not waited for the other hosts.
-  const safety = ({ replicas, replicating, pinned }, safe_cell) => {
+  const safety = ({ replicas, replicating, pinned, unchecked }, safe_cell) => {
+    const doubts = [pinned.length && `${pinned.length} pinned`, unchecked.length && `${unchecked.length} not yet checked`];
+    const with_doubts = text => [[text, ...doubts].filter(Boolean).join(', '), ...(pinned.length ? ['nbos-warning'] : [])];
     const whole = replicas.filter(({ role, lacks }) => role !== 'joining' && !lacks).length;
-    if (replicas.length < 2) return ['not replicated'];
+    if (replicas.length < 2) return with_doubts('not replicated');
     if (replicating) return [`saving ${Math.floor((100 * replicating.done) / (replicating.total || 1))}%`];
     if (whole < 2) return [`${whole} of ${replicas.length} replicas ready`, 'nbos-warning'];
     const where = `on ${whole < replicas.length ? `${whole} of ` : ''}${replicas.length} hosts`;
     const text = safe_cell === undefined ? `safe ${where}` : `safe up to [${safe_cell}] ${where}`;
-    return pinned.length ? [`${text}, ${pinned.length} pinned`, 'nbos-warning'] : [text];
+    return with_doubts(text);
   };
 
-  const details = ({ replicas, resources, pinned }) =>
+  const details = ({ replicas, resources, pinned, unchecked }) =>
     [
       ...replicas.map(({ host, role }) => `${host}: ${role === 'joining' ? 'not ready' : role}`),
       resources.awaited?.reason,
       pinned.length && `On one host only: ${pinned.map(({ name }) => name).join(', ')}`,
+      unchecked.length && `Copied, but not yet checked: ${unchecked.join(', ')}`,
       'Click to choose GPUs and to see their use.'
     ].filter(Boolean);
 
@@ -138,11 +141,16 @@ const choice_of = notebook => {
       if (is_asking) return ask_in(SOON);
       is_asking = true;
       const record = await request(`api/cluster/kernels/${kernel.id}`).catch(() => null);
+      // Only an executor knows the gaps, and the item must not wait for a new one.
+      const is_known = record?.state === 'idle' && record.executor && !record.asleep;
+      const late = new Promise(resolve => setTimeout(resolve, WHILE_BUSY));
+      const gaps = is_known && (await Promise.race([request(`api/cluster/kernels/${kernel.id}/gaps`).catch(() => null), late]));
+      const unchecked = gaps?.unchecked ?? records.get(kernel)?.unchecked ?? [];
       is_asking = false;
-      records.set(kernel, record);
+      records.set(kernel, record && { ...record, unchecked });
       draw();
       const changes = !record || ['busy', 'starting'].includes(record.state) || record.resources.awaited || record.replicating;
-      const is_whole = record?.replicas.every(({ role, lacks }) => role !== 'joining' && !lacks);
+      const is_whole = !unchecked.length && record?.replicas.every(({ role, lacks }) => role !== 'joining' && !lacks);
       ask_in(changes || kernel.status === 'busy' || record.resources.leased ? WHILE_BUSY : is_whole ? WHILE_IDLE : 2 * WHILE_BUSY);
     };
     const refresh = () => {

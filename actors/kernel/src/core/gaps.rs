@@ -10,8 +10,10 @@ use nbos_python::internal::Capture;
 use super::turn::Cell;
 use super::{Facts, HistoryCells, Log, Micros, Process, Turn};
 use crate::state::{
-    Asker, Behind, CellAborted, Command, GapsTold, Losses, Notice, Record, SavePoint, Stale, Unkept, is_beyond_outputs,
+    Asker, Behind, CellAborted, Command, GapsTold, Losses, Notice, Record, SavePoint, Stale, Unchecked, Unkept,
+    is_beyond_outputs,
 };
+use crate::variables::is_listed;
 
 /// Forks and backups name a gap for this long after the session has gone on, unless the client that lost work has been told. A reloaded
 /// page is a new client, so the old one may never return.
@@ -136,6 +138,16 @@ pub(super) fn at(at: Option<&str>, facts: Facts<'_>) -> Result<Gaps, CodedError>
     gaps.stale.extend(Stale::of(state).unwrap_or_default().variables);
     gaps.unfinished = contents.unfinished.or(gaps.unfinished);
     gaps.is_pending = facts.process.holds_stale(facts.log);
+    Ok(gaps)
+}
+
+/// The same for people, with the variables that are not yet checked.
+pub(super) fn shown(point: Option<&str>, facts: Facts<'_>) -> Result<Gaps, CodedError> {
+    let mut gaps = at(point, facts)?;
+    if let Some(unchecked) = Unchecked::of(facts.log.state()).filter(|_| point.is_none()) {
+        gaps.unchecked = unchecked.variables;
+        gaps.unchecked.retain(|name| is_listed(name));
+    }
     Ok(gaps)
 }
 

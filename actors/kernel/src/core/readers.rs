@@ -8,7 +8,7 @@ use super::role::Acting;
 use super::seeding::origin_missing;
 use super::{Action, Arrival, ChildCommand, Facts, Micros, Seeding, Step, Ticket, gaps};
 use crate::packing;
-use crate::state::{Behind, Record, SavePoint, Stale, Unkept, Untold, Written};
+use crate::state::{Behind, Record, SavePoint, Stale, Unchecked, Unkept, Untold, Written};
 
 /// An order with this bit in its number makes no pass of its own. The process answers it when its idle pass is complete, and that pass
 /// gives way to cells (`OF_READER` in `nbos_kernel/graph/scrub.py`).
@@ -22,8 +22,9 @@ const GIVE_UP_US: Micros = 120_000_000;
 
 /// These groups describe a process or a cell of the source, which the new kernel does not have. One record of its gaps takes their
 /// place.
-const OF_SOURCE: [&str; 7] = [
+const OF_SOURCE: [&str; 8] = [
     "@work",
+    Unchecked::KEY,
     Behind::KEY,
     Written::KEY,
     Unkept::KEY,

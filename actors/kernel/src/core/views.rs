@@ -49,12 +49,15 @@ pub(super) fn listing(request: &JupyterMessage, facts: Facts<'_>) -> Option<Resu
     let state = facts.log.state();
     Some(query_of(state, &words).and_then(|query| {
         let variables = variables(state, &query)?;
-        let table = match (variables.is_empty(), words[0].as_str()) {
+        let mut table = match (variables.is_empty(), words[0].as_str()) {
             (true, "%vars") => "There are no variables.\n".to_owned(),
             (true, _) => "No variable has changed.\n".to_owned(),
             (false, _) => Variable::table(&variables),
         };
-        let mut gaps = gaps::at(query.at.as_deref(), facts)?;
+        let mut gaps = gaps::shown(query.at.as_deref(), facts)?;
+        if let Some(line) = gaps.unchecked_line().filter(|_| words[0] == "%vars") {
+            table += &line;
+        }
         // A cell that still runs needs no `%resume`.
         gaps.unfinished
             .take_if(|_| query.at.is_none() && state.running().is_some());

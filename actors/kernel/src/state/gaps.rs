@@ -33,6 +33,13 @@ pub(crate) struct Stale {
     pub authors: Vec<Asker>,
 }
 
+/// The variables whose copies have yet to be tried in another process. `nbos_kernel/internal/audit/ledger.py` writes the record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Unchecked {
+    pub variables: Vec<String>,
+}
+
 /// The executor owes this notice to the clients whose work is missing, and to the first client that sends a numbered cell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -77,6 +84,10 @@ impl Record for Gaps {
 
 impl Record for Stale {
     const KEY: &'static str = "@stale";
+}
+
+impl Record for Unchecked {
+    const KEY: &'static str = "@check.waiting";
 }
 
 impl Record for Untold {

@@ -33,7 +33,7 @@ pub(crate) use cell_started::CellStarted;
 pub(crate) use cell_suspended::CellSuspended;
 pub(crate) use delta::Delta;
 pub(crate) use executor_changed::ExecutorChanged;
-pub(crate) use gaps::{Asker, GapsTold, Losses, Notice, Stale, Untold};
+pub(crate) use gaps::{Asker, GapsTold, Losses, Notice, Stale, Unchecked, Untold};
 pub(crate) use history::{
     CHECKOUT, Cause, CellNote, History, HistoryAct, HistoryTrimmed, NewPoint, NoTarget, Point, Report, Room, Size,
     checkout_marker, is_beyond_outputs,

@@ -20,6 +20,8 @@ pub struct Gaps {
     /// A living process has the newest values of stale variables, so a later copy can be complete.
     pub is_pending: bool,
     pub unfinished: Option<Unfinished>,
+    /// The state has these variables, but no process has compared their copies with the originals yet. They count as no gap.
+    pub unchecked: Vec<String>,
 }
 
 /// The cells after `safe`, up to `newest`, by the numbers that their user sees.
@@ -45,6 +47,12 @@ impl Gaps {
 
     pub fn is_empty(&self) -> bool {
         self.cells.is_empty() && self.stale.is_empty() && self.unfinished.is_none()
+    }
+
+    /// The line below a listing of the session.
+    pub fn unchecked_line(&self) -> Option<String> {
+        let names = self.unchecked.join(", ");
+        (!names.is_empty()).then(|| format!("Copied, but not yet checked: {}\n", names.escape_debug()))
     }
 
     /// Adds gaps that have come later.

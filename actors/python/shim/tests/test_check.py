@@ -177,12 +177,12 @@ def test_cells_and_interrupts_go_on_beside_a_trial_and_a_lost_examiner_is_told(t
 WITHOUT_RULES = {
     "sklearn": (
         "from sklearn import datasets, ensemble, neighbors, svm, utils; X, y = datasets.load_iris(return_X_y=True)\n"
-        "forest = ensemble.RandomForestClassifier(3).fit(X, y); near = neighbors.KDTree(X); svc = svm.SVC().fit(X, y)\n"
+        "forest = ensemble.RandomForestClassifier(3).fit(X, y); near = neighbors.KDTree(X.copy()); svc = svm.SVC().fit(X, y)\n"
         "bunch = utils.Bunch(a=[1])",
         ["forest.predict_proba(X).round(3).tolist()", "near.query(X[:3])", "svc.decision_function(X[:3])", "bunch.a"],
     ),
     "scipy": (
-        "from scipy import interpolate, sparse, spatial, stats; tree = spatial.KDTree(X); matrix = sparse.csr_array(X)\n"
+        "from scipy import interpolate, sparse, spatial, stats; tree = spatial.KDTree(X.copy()); matrix = sparse.csr_array(X)\n"
         "spline = interpolate.CubicSpline([0, 1, 2], [0, 1, 8]); law = stats.norm(1, 2)",
         ["tree.query(X[5])", "matrix.sum(0)", "spline(1.5)", "law.cdf(2)"],
     ),
@@ -201,6 +201,5 @@ def test_without_our_rules_for_three_libraries_a_move_gives_right_values_or_a_no
         session.move()
         staying = {probe: session.touches(probe) for probe in right}
         moved = {probe: session.run(f"print({probe})") for probe in right if not staying[probe]}
-        print(*session.notices, sep="\n")
         assert moved.items() <= right.items() and len(moved) >= 7
         assert all(f"'{name}'" in "".join(session.notices) for names in staying.values() for name in names)

@@ -1,5 +1,6 @@
 //! The variables of a session and their copies.
 
+mod checks;
 mod cold_copies;
 mod durable;
 mod full_disks;

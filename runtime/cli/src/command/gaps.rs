@@ -11,13 +11,15 @@ use crate::client::Client;
 const WITHIN: Duration = Duration::from_secs(3);
 
 /// Writes the gaps to standard error. Without an answer the command goes on, because the next cell of that state names them too.
-pub(super) async fn tell(client: &Client, kernel: &str, at: Option<&str>) {
+pub(super) async fn tell(client: &Client, kernel: &str, at: Option<&str>) -> Gaps {
     let query = at.map(|at| format!("?at={}", utf8_percent_encode(at, NON_ALPHANUMERIC)));
     let route = format!("kernels/{kernel}/gaps{}", query.unwrap_or_default());
-    if let Ok(Ok(answer)) = tokio::time::timeout(WITHIN, client.admin(&route)).await
-        && let Ok(gaps) = serde_json::from_value::<Gaps>(answer)
-        && !gaps.is_empty()
-    {
+    let gaps: Gaps = match tokio::time::timeout(WITHIN, client.admin(&route)).await {
+        Ok(Ok(answer)) => serde_json::from_value(answer).unwrap_or_default(),
+        _ => Gaps::default(),
+    };
+    if !gaps.is_empty() {
         eprintln!("{}: in the stored state, {gaps}", ErrorCode::StateHasGaps);
     }
+    gaps
 }

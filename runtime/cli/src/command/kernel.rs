@@ -22,7 +22,9 @@ impl Kernel {
         let client = self.target.client()?;
         let id = kernel_id::resolve(&client, &self.id).await?;
         let answer = client.admin(&format!("kernels/{id}")).await?;
-        super::gaps::tell(&client, &id, None).await;
-        self.output.print(answer, show::kernel)
+        let unchecked = super::gaps::tell(&client, &id, None).await.unchecked_line();
+        self.output.print(answer, |kernel| {
+            show::kernel(kernel) + unchecked.as_deref().unwrap_or_default()
+        })
     }
 }

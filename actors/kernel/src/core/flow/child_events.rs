@@ -7,7 +7,7 @@ use nbos_protocol::internal::{CodedError, ErrorCode, KernelReply};
 use nbos_python::internal::{Capture, ProcessEvent};
 use nbos_python::{Captured, Group};
 
-use crate::core::process::{After, Found, Pressure, Process, Wanted, delta_of, keys_of, pass_takes_us};
+use crate::core::process::{After, Found, Pressure, Process, Wanted, check_takes_us, delta_of, keys_of, pass_takes_us};
 use crate::core::role::YIELD_US;
 use crate::core::saves::Saved;
 use crate::core::turn::{Cell, Phase};
@@ -395,7 +395,10 @@ impl Core {
             self.turn.yield_at_least_until(deadline);
             self.pass_early();
             let has_passed = self.passes.have_passed_early(None);
-            if !has_passed && !self.step.reached(deadline) {
+            // A process that only makes room is better kept for a cell, and others must not wait for its GPUs for ever.
+            let is_urgent = self.residue.goes_at_any_price() || self.residue.may_stay() && !self.turn.is_idle();
+            let for_check = if is_urgent { 0 } else { check_takes_us(&self.log) };
+            if !has_passed && !self.step.reached(deadline + for_check) {
                 return;
             }
             self.turn.stop_yielding();

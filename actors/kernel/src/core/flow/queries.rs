@@ -176,7 +176,7 @@ impl Core {
         let state = self.log.state();
         let reply = match request {
             KernelRequest::Variables(query) => views::variables(state, query).map(KernelReply::Variables),
-            KernelRequest::Gaps { at } => gaps::at(at.as_deref(), self.facts()).map(KernelReply::Gaps),
+            KernelRequest::Gaps { at } => gaps::shown(at.as_deref(), self.facts()).map(KernelReply::Gaps),
             _ => Ok(KernelReply::History(views::points(state))),
         };
         reply.unwrap_or_else(KernelReply::Refused)

@@ -24,7 +24,7 @@ use batch::Pace;
 use child::{Applying, Child, Held, Live};
 use recent::Recent;
 
-pub(super) use passes::{Found, Passes, keys_of, pass_takes_us};
+pub(super) use passes::{Found, Passes, check_takes_us, keys_of, pass_takes_us};
 pub(super) use pinned::complete_pinned;
 pub(super) use recent::delta_of;
 pub(super) use residue::{After, Pressure, Residue, Stake, Wanted};

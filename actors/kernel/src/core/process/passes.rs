@@ -15,13 +15,17 @@ use nbos_python::internal::Capture;
 use super::{Process, complete_pinned};
 use crate::core::event::Arrival;
 use crate::core::{Action, ChildCommand, Log, Micros, Step, Ticket};
-use crate::state::{Applied, Command, Delta, Record, StateScrubbed, Written};
+use crate::state::{Applied, Command, Delta, Record, StateScrubbed, Unchecked, Written};
 
 /// A pass takes this long at most when the session is small.
 const PASS_US: Micros = 2_000_000;
 
 /// How much of the session a pass reads, stores and sends in a microsecond: 256 MiB/s, half of what a loaded machine does.
 const PASS_BYTES_PER_US: u64 = 268;
+
+/// A pass waits at most this long for the check of copies, which imports the session's libraries. `PATIENCE` in
+/// `nbos_kernel/internal/audit/check.py` is shorter.
+const CHECK_US: Micros = 120_000_000;
 
 /// An early pass is made again when it is older than this many times what it may take. Threads of the session go on meanwhile.
 const EARLY_LASTS: Micros = 5;
@@ -508,4 +512,10 @@ pub(in crate::core) fn keys_of(delta: &Capture) -> impl Iterator<Item = String> 
 /// What a full pass may take: two seconds and what the session's size adds.
 pub(in crate::core) fn pass_takes_us(log: &Log) -> Micros {
     PASS_US + log.state().manifest().bytes() / PASS_BYTES_PER_US
+}
+
+/// The time that the check of copies may add to a pass.
+pub(in crate::core) fn check_takes_us(log: &Log) -> Micros {
+    let is_due = Unchecked::of(log.state()).is_some_and(|it| !it.variables.is_empty());
+    if is_due { CHECK_US } else { 0 }
 }

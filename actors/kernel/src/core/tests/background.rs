@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::solo::Solo;
 use crate::core::{ChildCommand, Event, Liveness};
-use crate::state::{CellFinished, CellStarted, Command, Delta, Executor, ExecutorChanged};
+use crate::state::{CellFinished, CellStarted, Command, Delta, Executor, ExecutorChanged, Record, Unchecked};
 
 fn record(host: &str, pid: u32) -> Group {
     let items = json!([{"kind": "thread", "name": "counter", "what": "count"}]);
@@ -77,6 +77,31 @@ fn a_process_with_work_does_not_end_to_save_memory() {
     assert!(!lacks_memory(&mut kernel));
     has_run(&mut kernel, "b", Vec::new(), &["@work"]);
     assert!(lacks_memory(&mut kernel), "the work is done");
+}
+
+/// The session is to sleep, and its last pass waits for the check of a copy.
+fn checks_before_sleep() -> Solo {
+    let mut kernel = Solo::new();
+    let variables = vec!["model".to_owned()];
+    has_run(&mut kernel, "a", vec![Unchecked { variables }.group()], &[]);
+    kernel.step(Event::Unload);
+    kernel.wait(30);
+    assert!(!ends(&kernel));
+    kernel
+}
+
+#[test]
+fn a_process_ends_after_the_check_of_its_copies() {
+    let mut kernel = checks_before_sleep();
+    kernel.passes();
+    assert!(ends(&kernel));
+}
+
+#[test]
+fn a_cell_does_not_wait_for_the_check_before_a_sleep() {
+    let mut kernel = checks_before_sleep();
+    kernel.runs("b");
+    assert!(kernel.core.turn.is_running() && !ends(&kernel));
 }
 
 #[test]

@@ -13,7 +13,8 @@ use crate::state::{Behind, KernelState, Record, SavePoint, Stale};
 const OF_ERA: [&str; 5] = ["@in:", "@ipython.db", "@sources", "@python", "@gpu.askers"];
 
 /// How the keys begin of files, packages, breakpoints, and the records of what processes do now.
-const CARRIED: [&str; 8] = [
+const CARRIED: [&str; 9] = [
+    "@check.",
     "@file",
     "@package:",
     "@packed:",

@@ -120,12 +120,12 @@ class Check:
             self._give_way()
             with self._lock:
                 is_done = self._advance()
-                if self.ledger.has_news_for_log():
-                    self._send(self._capture.nothing(), time.perf_counter())
                 if is_done and self._then is not None:
                     then, self._then = self._then, None
                     self.ledger.tell_undecided()
                     then()
+                elif self.ledger.has_news_for_log():
+                    self._send(self._capture.nothing(), time.perf_counter())
         except Interrupted:
             return self._later(REST)
         if not is_done:

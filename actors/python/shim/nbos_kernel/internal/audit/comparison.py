@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pickle
+from contextlib import suppress
 from types import FunctionType, MemberDescriptorType
 from typing import Any
 
@@ -29,6 +31,7 @@ class Comparison:
         self._names = {number: name for name, number in reversed(self._variables.items()) if type(number) is int}
         # The copies are kept, so that no other object gets their identities.
         self._equal: dict[tuple[str | int, int], Any] = {}
+        self._steady: dict[type, bool] = {}
 
     def differences(self) -> dict[str, str]:
         """The first one of each variable that has any."""
@@ -68,6 +71,8 @@ class Comparison:
             return f"{path} is here the same object as {name}, and there it is not"
         below, has_caches = dict(children), _is_value(cls) or (package_of(cls) in libraries.KNOWN and package_of(cls) != "__main__")
         for step in {**node.below, **below}:
+            if step.startswith("<state ") and not self._is_steady(copy):
+                continue
             may_differ = is_cache or (has_caches and step.startswith("._"))
             if step in below and step in node.below:
                 work.append((_shorten(path + step), node.below[step], below[step], may_differ))
@@ -75,8 +80,19 @@ class Comparison:
                 return f"{path}{step[:_SHOWN]} is {'only' if step in below else 'missing'} there"
         return None
 
+    def _is_steady(self, copy: Any) -> bool:
+        """Whether the hooks of a compiled class say the same of equal objects. Some write addresses, or a table in any order."""
+        cls = type(copy)
+        if cls not in self._steady:
+            self._steady[cls] = True
+            with suppress(Exception):
+                both = copy, pickle.loads(pickle.dumps(copy))
+                one, other = (Describer({"": it}, {}, is_outline=False).describe([""], lambda: None) for it in both)
+                self._steady[cls] = one == other
+        return self._steady[cls]
 
-def _is_value(cls: type) -> bool:
+
+def _is_value(cls: Any) -> bool:
     """Python's rule is that an object which is hashed by its content does not change. So whatever it fills in later is a cache."""
     return cls.__hash__ is not None and cls.__eq__ is not object.__eq__
 

@@ -24,7 +24,6 @@ from nbos_kernel.settings.visible import VISIBLE
 from nbos_kernel.wire import streams
 
 
-
 class Examiner(Scratch):
     def examine(self, file: BinaryIO, parts: list[Part]) -> None:
         self._load(parts)
