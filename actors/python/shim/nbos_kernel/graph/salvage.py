@@ -13,7 +13,7 @@ from typing import Any
 
 from nbos_kernel.compat import stdlib
 from nbos_kernel.objects import codes, rebuild
-from nbos_kernel.objects.pins import PinnedError, Placeholder, Recipe, absent, pin_of, recipe_of
+from nbos_kernel.objects.pins import Pin, PinnedError, Placeholder, Recipe, absent, pin_of, recipe_of
 from nbos_kernel.objects.rebuild import ClassNotReady
 
 _Base: Any = stdlib.Unpickler
@@ -30,6 +30,8 @@ class Salvager(_Base):
         super().__init__(file, buffers=buffers)
         self.persistent_load = persistent
         self._name = name
+        # The pins of the placeholders that were made since the last variable was complete.
+        self._unnamed: list[Pin] = []
         # How each object was made, with the object, so that no other one gets its identity.
         self.recipes: dict[int, tuple[Any, Recipe]] = {}
 
@@ -47,8 +49,18 @@ class Salvager(_Base):
         """What stands for an object that could not be made. It is not the pinned object that it needs: its home must not
         put that one in its place."""
         if isinstance(error, PinnedError):
-            return absent(self._name, "object", str(error), recipe, is_lost=error.pin is not None and error.pin.is_lost)
-        return absent(self._name, "object", f"{type(error).__name__}: {error}", recipe)
+            return self.absent(str(error), recipe, is_lost=error.pin is not None and error.pin.is_lost)
+        return self.absent(f"{type(error).__name__}: {error}", recipe)
+
+    def absent(self, why: str, recipe: Recipe, *, is_lost: bool = False) -> Placeholder:
+        made = absent(self._name, "object", why, recipe, is_lost=is_lost)
+        self._unnamed.append(pin_of(made))
+        return made
+
+    def name_placeholders(self, variable: str) -> None:
+        for pin in self._unnamed if variable.isidentifier() else ():
+            pin.name = variable
+        self._unnamed.clear()
 
     def recipe(self, made: Any) -> Recipe:
         """How to write an object that has its content so far."""
@@ -67,9 +79,11 @@ def _making(opcode: bytes, arguments: int) -> None:
         maker, given = parts[:2]
         recipe = Recipe(maker, given) if opcode == pickle.REDUCE else Recipe(rebuild.new, (maker, given, *parts[2:]))
         depth = len(self.stack) - arguments
+        if maker is rebuild.value and depth and type(self.stack[depth - 1]) is str:
+            self.name_placeholders(self.stack[depth - 1])  # the key of a variable lies below its mark
         if isinstance(maker, Placeholder) or opcode == pickle.REDUCE and _fills_unread(maker, given):
             cause = pin_of(maker if isinstance(maker, Placeholder) else given[0])
-            self.stack[depth:] = [absent(self._name, "object", cause.why, recipe, is_lost=cause.is_lost)]
+            self.stack[depth:] = [self.absent(cause.why, recipe, is_lost=cause.is_lost)]
             return
         try:
             original(self)

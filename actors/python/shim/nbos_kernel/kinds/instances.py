@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import collections
 import copyreg
+import functools
 import sys
 import types
 from collections.abc import Callable
@@ -87,6 +88,27 @@ def attributes_of(obj: Any) -> dict[str, Any] | None:
     except AttributeError:
         return None
     return found if isinstance(found, dict) else None
+
+
+def all_attributes(obj: Any) -> dict[str, Any]:
+    """The content of its ``__dict__`` and of the slots that are set."""
+    found = {name: value for name, value in (attributes_of(obj) or {}).items() if type(name) is str}
+    for name, slot in slots_of(obj).items():
+        with suppress(AttributeError):
+            found[name] = slot.__get__(obj)
+    return found
+
+
+def slots_of(obj: Any) -> dict[str, Any]:
+    cls: Any = type(obj)
+    return _slots(cls)
+
+
+@functools.lru_cache(maxsize=4096)
+def _slots(cls: type) -> dict[str, Any]:
+    bases = [base for base in reversed(cls.__mro__) if "__slots__" in vars(base)]
+    found = ((base, name, it) for base in bases for name, it in vars(base).items() if type(it) is types.MemberDescriptorType)
+    return {name: it for base, name, it in found if it.__objclass__ is base and it.__name__ == name}
 
 
 def _holders(obj: Any) -> int:

@@ -4,6 +4,7 @@ Libraries write their hooks for files and for workers, not for a session that go
 object's attributes:
 
 - An attribute that the hook leaves out travels too, unless the library computes it again when it loads the object.
+- The answer of a constructor is checked before anything is written into it (``constructors``).
 - An object that owns native memory is pinned as a whole, unless its hook describes that memory and leaves nothing out. A copy
   with the same pointer would free the memory a second time.
 - An object that is made again from a file is pinned if only this host has the file.
@@ -22,6 +23,7 @@ from collections.abc import Iterator
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from nbos_kernel.internal.kinds import constructors
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, defines, is_a, is_notebook_class
@@ -35,7 +37,7 @@ if TYPE_CHECKING:
 
 OWNS_NATIVE = "it owns something in compiled code, which only this process has"
 
-_HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__")
+_HOOKS = ("__reduce_ex__", "__reduce__", "__getstate__", "__getnewargs__", "__getnewargs_ex__")
 _BARE = (copyreg.__newobj__, copyreg.__newobj_ex__, copyreg._reconstructor, instances.instance)  # type: ignore[attr-defined]
 # Attributes of these names can be computed again, and may be wrong in another process.
 _DERIVED = re.compile(r"cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex", re.IGNORECASE)
@@ -82,11 +84,11 @@ def applies(obj: Any) -> bool:
     if hooks is None or hooks.pickles:
         return hooks is not None
     has_own_hooks = any(name in vars(base) for base in cls.__mro__[:-1] for name in _HOOKS)
-    return not has_own_hooks and any(_is_native(name, value, hooks) for name, value in _attributes(obj).items())
+    return not has_own_hooks and any(_is_native(name, value, hooks) for name, value in instances.all_attributes(obj).items())
 
 
 def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
-    attributes = _attributes(obj)
+    attributes = instances.all_attributes(obj)
     native = {name for name, value in attributes.items() if _is_native(name, value, hooks)}
     if native and not hooks.pickles:
         return pickler.pin(obj, OWNS_NATIVE)
@@ -110,7 +112,14 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     if make not in _BARE and make is not type(obj):
         # A function of the library makes the object, and may compute anything that is private.
         left_out = {name: value for name, value in left_out.items() if name[:1] != "_"}
-    return (make, arguments, (fill, state, left_out), items, pairs, set_whole) if left_out else reduced
+    cls, whole = type(obj), (make, arguments, (fill, state, left_out), items, pairs, set_whole)
+    is_constructed = constructors.is_constructed(cls, make) and bool(missing or (attributes and arguments[1:]))
+    if rebuild.Context.has_older_nodes or not (is_constructed or (left_out and make not in (*_BARE, cls) and not is_notebook_class(cls))):
+        return whole if left_out else reduced
+    derived, spare = set(filter(_DERIVED.search, missing)), None
+    if not (native or items or pairs or fill or (state is not None and defines(cls, "__setstate__") and not is_constructed)):
+        spare = constructors.spare_of(cls, attributes, {*given, *map(id, left_out.values())}, derived)
+    return constructors.reduce(pickler, obj, whole, spare, derived)
 
 
 def shared_with_class(obj: Any, *others: Any) -> Any:
@@ -121,16 +130,6 @@ def shared_with_class(obj: Any, *others: Any) -> Any:
     if own is None or name is None or is_a(obj, dict):
         return None
     return instances.instance, (cls, object), (name, own, *others), None, None, share_with_class
-
-
-def _attributes(obj: Any) -> dict[str, Any]:
-    found = {name: value for name, value in (instances.attributes_of(obj) or {}).items() if type(name) is str}
-    for name in copyreg._slotnames(type(obj)):  # type: ignore[attr-defined]
-        try:
-            found[name] = object.__getattribute__(obj, name)
-        except AttributeError:
-            pass  # a slot that is not set
-    return found
 
 
 def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
@@ -247,12 +246,7 @@ def set_whole(obj: Any, whole: tuple[Any, Any, dict[str, Any]]) -> None:
         obj.__setstate__(state)
     elif state is not None:
         rebuild.set_state(obj, state)
-    own, slots = instances.attributes_of(obj), copyreg._slotnames(type(obj))  # type: ignore[attr-defined]
-    for name, value in left_out.items():
-        if own is None or name in slots:
-            object.__setattr__(obj, name, value)
-        else:
-            own[name] = value
+    constructors.assign(obj, left_out)
 
 
 @stored("rebuild.share_with_class")

@@ -32,6 +32,7 @@ _ELSEWHERE = (
     ("matplotlib", "rcParams"),
     ("matplotlib", "rcParamsDefault"),
     ("logging", "root"),
+    ("sympy.core.assumptions", "_assume_rules"),
 )
 # What a module holds for a while: another process holds none, or another one.
 _NOT_ONE = frozenset({("fileinput", "_state")})

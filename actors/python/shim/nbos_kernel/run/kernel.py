@@ -39,6 +39,7 @@ from nbos_kernel.internal.run.gpu_lease import GpuLease
 from nbos_kernel.internal.run.gpu_release import GpuRelease
 from nbos_kernel.internal.run.inbox import Inbox
 from nbos_kernel.internal.settings.opened import OPENED
+from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.pins import BOOK
 from nbos_kernel.packages import renewal, script
 from nbos_kernel.packages.extensions import Extensions
@@ -317,6 +318,7 @@ class Kernel(TurnKernel):
         self._state.packages.shelved = told.value(self.get_parent().get("metadata"), "packages")
         self._renames.follow(told.value(self.get_parent().get("metadata"), "renamed"))
         self._state.stale.is_understood = OPENED.is_understood = not told.value(self.get_parent().get("metadata"), "older_nodes")
+        rebuild.Context.has_older_nodes = not OPENED.is_understood
         self._main_plan = self._capture.begin()
         self._extensions.news()  # earlier installations are not this cell's
         self._capture.hear(*(told.texts(self.get_parent().get("metadata"), key) for key in ("files", "repeated")))

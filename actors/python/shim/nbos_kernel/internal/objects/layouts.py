@@ -91,6 +91,13 @@ def likely_sort(cls: type) -> Sort:
     return Sort.VALUE if issubclass(cls, type) or (sort := to_copy(cls).sort) is Sort.ARRAY else sort
 
 
+@functools.lru_cache(maxsize=4096)
+def is_only_attributes(cls: Any) -> bool:
+    """Whether `object.__new__` makes the instances, and compiled code keeps nothing in them."""
+    slots = sum(len(_slots(base)) for base in cls.__mro__ if "__slots__" in vars(base))
+    return _hidden_bytes(cls) == object.__basicsize__ + _POINTER * slots and not cls.__itemsize__ and not defines(cls, "__del__")
+
+
 def _is_value_of_a_library(cls: Any) -> bool:
     """As a path or a timestamp. A `Named` object is a value only to the audit."""
     kind = known(cls)

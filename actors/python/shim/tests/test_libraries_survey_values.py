@@ -1,0 +1,44 @@
+"""Expressions of sympy and parts of onnx's models are the same after a crash and after a hand-over."""
+
+import pytest
+from moving import moving
+
+pytestmark = pytest.mark.heavy
+
+EXPRESSIONS = """
+sp.factor(2*x + 2)
+sp.Add(x, x, evaluate=False)
+sp.Pow(2, 3, evaluate=False)
+sp.sin(0, evaluate=False)
+sp.Eq(x, x, evaluate=False)
+sp.Derivative(sp.Function('f')(x), x, 2)
+sp.Integral(sp.exp(-x**2), (x, -sp.oo, sp.oo))
+sp.Matrix([[sp.factor(2*x + 2), sp.Rational(1, 2)]])
+sp.ImmutableMatrix([[x, 1]])
+sp.Poly(x**2 - 1, x, modulus=5)
+sp.Float('0.1', 40) * sp.pi * sp.I
+sp.Union(sp.Interval(0, 2), sp.Interval(1, 3), evaluate=False)
+sp.Piecewise((x, x > 0), (0, True))
+sp.FiniteSet(1, x)
+sp.CRootOf(x**5 + x + 3, 0)
+sp.Point(1, 2)
+sp.MatrixSymbol('A', 2, 2).T
+sp.Q.positive(x)
+ast.String('foo')
+ast.Variable(x, type=ast.float32)
+""".strip().splitlines()
+
+
+def test_expressions_of_sympy_keep_their_classes_and_values():
+    with moving() as session:
+        session.run("import sympy as sp; from sympy.codegen import ast; x = sp.Symbol('x')")
+        session.run("\n".join(f"e{number} = {it}" for number, it in enumerate(EXPRESSIONS)))
+        session.run("base = sp.IndexedBase('B', positive=True); ones = sp.S.One, sp.S.Reals; p = sp.Dummy(positive=True); up = p + 1")
+        for change in (session.crash, session.move):
+            change()
+            for number, it in enumerate(EXPRESSIONS):
+                assert session.run(f"e{number} == {it} and sp.srepr(e{number}) == sp.srepr({it})") == "True", it
+            assert session.run("print(e0.subs(x, 3), (2*x).subs(x, 5), {e0: 1}[sp.factor(2*x + 2)], up - p)") == "8 10 1 1"
+            assert session.run("base.is_positive, up.is_positive, e1.is_positive") == "(True, True, None)"
+            assert session.run("ones[0] is sp.S.One and ones[1] is sp.S.Reals and x is sp.Symbol('x')") == "True"
+        assert session.notices == []
