@@ -353,6 +353,7 @@ error_codes! {
     LibraryLacksName = "NB0937" of PythonLacksPackages,
     CellHasOlderFile = "NB0938" of FileExists,
     OpenFileChanged = "NB0939" of FileExists,
+    SetReordered = "NB0948" of AuditDiffers,
     PluginNotLoaded = "NB0949" of PythonLacksPackages,
 }
 

@@ -85,7 +85,7 @@ TWINS = (
 
 
 def shape(root: object) -> list[object]:
-    """All that a notebook could tell of a graph, but for the order of sets and the identities of values."""
+    """All that a notebook could tell of a graph, but for the identities of values."""
     found, seen, work = [], {}, [root]
     while work:
         it = work.pop()
@@ -105,7 +105,7 @@ def shape(root: object) -> list[object]:
             elif kind in INSTANCES:
                 work += [getattr(it, "__dict__", None), *(getattr(it, name, "unset") for name in Slotted.__slots__)]
             else:
-                work += sorted(it, key=repr) if kind in (set, frozenset) else it
+                work += it
             found.append((kind, len(work) - before))
     return found
 

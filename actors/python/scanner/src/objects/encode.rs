@@ -14,12 +14,15 @@ use super::scan::{Form, RANKS, Scan};
 use super::sys::{Object, Owned};
 use super::{Result, Stop};
 
-/// The places in the memo: a piece's container, `object.__setattr__`, `tuple.__new__`, the maker of arrays, the repeated
-/// texts of a section, and the nodes.
+/// The places in the memo: a piece's container, `object.__setattr__`, `tuple.__new__`, the makers of arrays and sets, the list
+/// for the pieces of a set, the repeated texts of a section, and the nodes.
 const CONTAINER: u32 = 0;
 const SET_ATTRIBUTE: u32 = 1;
 const NEW_TUPLE: u32 = 2;
 const NEW_ARRAY: u32 = 3;
+const FILL_SET: u32 = 4;
+const NEW_FROZENSET: u32 = 5;
+const LISTED: u32 = 6;
 const TEXTS: u32 = 8;
 pub(super) const NODES: u32 = 1 << 16;
 
@@ -117,7 +120,12 @@ impl<'a> Encoder<'a> {
         let (source, sort, mut at, expected) = (piece.source.get(), piece.sort, [piece.start], piece.signature);
         (0..piece.length).try_for_each(|_| self.scan.reader.batch(source, sort, at[0], &mut at))?;
         self.signature = sort.sign(0);
-        self.fill(CONTAINER, sort, 0..self.scan.reader.read.len())?;
+        let (memo, sort) = if sort == Sort::Set {
+            (LISTED, Sort::List)
+        } else {
+            (CONTAINER, sort)
+        };
+        self.fill(memo, sort, 0..self.scan.reader.read.len())?;
         self.scan.reader.done(0)?;
         self.finish(expected)
     }
@@ -126,6 +134,7 @@ impl<'a> Encoder<'a> {
         let (layout, memo) = (self.scan.reader.layout(it)?, NODES + number);
         let mut content;
         (content, self.signature) = self.scan.read(it, layout, number)?;
+        let has_order = matches!(layout.sort, Sort::Set | Sort::Frozenset) && content.items.len() > 1;
         self.stage = rank.into();
         match layout.sort {
             Sort::Array => self.array(it, layout, std::mem::take(&mut content.slots)),
@@ -139,6 +148,10 @@ impl<'a> Encoder<'a> {
                 self.out().put(&[op::EMPTY_TUPLE, op::NEWOBJ])
             }
             Sort::Tuple => self.items(&[op::MARK], content.items.clone(), &[op::TUPLE]),
+            Sort::Frozenset if has_order => {
+                self.out().sized(op::BINGET, NEW_FROZENSET)?;
+                self.ordered(it, content.items.clone(), &[op::TUPLE2, op::REDUCE])
+            }
             Sort::Frozenset => self.items(&[op::MARK], content.items.clone(), &[op::FROZENSET]),
             Sort::List => self.out().put(&[op::EMPTY_LIST]),
             Sort::Dict => self.out().put(&[op::EMPTY_DICT]),
@@ -149,7 +162,11 @@ impl<'a> Encoder<'a> {
         self.out().put(&[op::POP])?;
 
         self.stage = FILL.into();
-        if !layout.sort.is_frozen() {
+        if has_order && layout.sort == Sort::Set {
+            self.out().sized(op::BINGET, FILL_SET)?;
+            self.out().sized(op::BINGET, memo)?;
+            self.ordered(it, content.items.clone(), &[op::TUPLE3, op::REDUCE, op::POP])?;
+        } else if !layout.sort.is_frozen() {
             self.fill(memo, layout.sort, content.items.clone())?;
         }
         self.fill(memo, Sort::Instance, content.attributes)?;
@@ -159,6 +176,14 @@ impl<'a> Encoder<'a> {
             self.items(&[], at..at + 2, &[op::TUPLE3, op::REDUCE, op::POP])?;
         }
         self.scan.reader.done(content.items.start)
+    }
+
+    /// The plan is not signed: an earlier plan for the same items in the same order gives that order too.
+    fn ordered(&mut self, set: Object, items: Range<usize>, after: &[u8]) -> Result {
+        let plan = set.plan()?;
+        self.items(&[op::MARK], items, &[op::TUPLE])?;
+        self.out().text(op::BINBYTES, &plan)?;
+        self.out().put(after)
     }
 
     fn array(&mut self, it: Object, layout: Layout, slots: Range<usize>) -> Result {

@@ -499,12 +499,16 @@ fn length(it: Object, sort: Sort) -> usize {
     }
 }
 
-/// A set has no positions in the stable ABI, so its items are copied into a list.
+/// A set has no positions in the stable ABI, so its items are copied into a list. The plan of its table follows in short parts,
+/// so that a change of the set changes few pieces, and then the number of items.
 fn listed(it: Object, sort: Sort) -> Result<Owned> {
     if sort != Sort::Set {
         return Ok(it.hold());
     }
     let mut items = Vec::new();
     it.referents(&mut items)?;
-    Owned::list(items.iter().map(|item| Ok(item.hold())))
+    let plan = it.plan()?;
+    let parts = plan.chunks(LONG_TEXT.start - 1).map(Owned::bytes);
+    let count = Owned::integer(items.len() as i64);
+    Owned::list(items.iter().map(|item| Ok(item.hold())).chain(parts).chain([count]))
 }

@@ -34,6 +34,17 @@ struct Head {
     class: Object,
 }
 
+/// The start of `PySetObject`, which is no part of the stable ABI. A slot has an item's address and its hash.
+#[repr(C)]
+struct Set {
+    head: Head,
+    counts: [usize; 2],
+    mask: usize,
+    table: *const [isize; 2],
+    hash: isize,
+    finger: usize,
+}
+
 /// `Py_buffer`, of an array of numpy. Other objects may give pointers into the structure itself, which moves.
 #[repr(C)]
 pub(super) struct Buffer {
@@ -220,6 +231,25 @@ impl Object {
         // SAFETY: this slot has that signature.
         let traverse = unsafe { PyType_GetSlot(self.class(), TRAVERSE) }.ok_or_else(refused)?;
         (traverse(self, visit, into) == 0).then_some(()).ok_or(Stop::NoMemory)
+    }
+
+    /// The plan of a set's table, as the shim's `compat/sets.py` describes it.
+    pub(super) fn plan(self) -> Result<Vec<u8>> {
+        // SAFETY: the shim lets a scan take an object for a set only after it has checked this layout.
+        let (set, slots) = unsafe {
+            let set = ptr::with_exposed_provenance::<Set>(self.address()).read();
+            let slots = slice::from_raw_parts(set.table, set.mask + 1);
+            (set, slots)
+        };
+        let mut plan = Vec::new();
+        plan.try_reserve(slots.len() + size_of::<usize>())?;
+        plan.extend(
+            slots
+                .iter()
+                .map(|&[item, hash]| u8::from(item != 0) + u8::from(hash == -1)),
+        );
+        plan.extend((set.finger & set.mask).to_le_bytes());
+        Ok(plan)
     }
 
     /// The memory of an array of numpy.

@@ -25,7 +25,7 @@ from nbos_kernel.graph.postponed import WAITING, Received, Waiting, must_wait, s
 from nbos_kernel.graph.replaced import let_go, quietly
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker
-from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects import orders, scanner
 from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.objects.loading import Loaded
 from nbos_kernel.internal.settings.opened import OPENED
@@ -53,6 +53,8 @@ _LAST_AMBIENT_RANK = 4
 
 # A group that could not be loaded is kept for another try up to this size (bytes). Restarting the process brings larger ones.
 _KEPT = 64 << 20
+# The key of a notice about a variable's sets begins so.
+_ORDER = "order of "
 
 
 class Failure(dict[str, Any]):
@@ -197,6 +199,7 @@ class Apply:
                 rebuild.Context.classes.pop(item[len(CLASS_PREFIX) :], None)
             elif not item.startswith("@"):
                 session.bindings.forget(item)
+                session.lost.pop(_ORDER + item, None)
                 if history.OUTPUT_NAME.match(item):
                     session.history.drop_output(item)
 
@@ -293,8 +296,15 @@ class Apply:
         let_go(session, group["names"])
         finalizers = stdlib.finalizers()
         BOOK.loaded.clear()
-        with checkout.loading(group, self._not_restored):
+        with checkout.loading(group, self._not_restored), orders.watched() as misfits:
             variables, made = session.codec.load(payload, salvage)
+        # A heap that is loaded in part does not report its other sets again.
+        for name in () if FILLING.heaps else group["names"]:
+            session.lost.pop(_ORDER + name, None)
+        if misfits:
+            own = {name: it for name, it in variables.items() if not is_place(name) and not history.OUTPUT_NAME.match(name)}
+            for name in orders.settle(misfits, own | {cls.__name__: cls for cls in map(rebuild.class_by_id, made)}):
+                session.lost[_ORDER + name] = f"NB0948: a set in '{name}' has the same items as before, but in another order"
         # A pickle refers back to a string that it has written. So the name of a variable and that of its module have to be one object here,
         # as they are where a cell imported it; else this host's next look takes the module for changed.
         variables = {sys.intern(name) if type(value) is ModuleType else name: value for name, value in variables.items()}

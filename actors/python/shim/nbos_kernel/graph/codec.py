@@ -16,6 +16,7 @@ from nbos_kernel.graph.groups import is_class
 from nbos_kernel.graph.pickler import (
     ByNamePickler,
     ClassPart,
+    Orders,
     Persistent,
     StatePickler,
     StateUnpickler,
@@ -24,9 +25,12 @@ from nbos_kernel.graph.pickler import (
 from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.internal.graph.stale import passes
+from nbos_kernel.internal.objects import orders
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.kinds import classes
+from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.filling import FILLING
+from nbos_kernel.objects.kind import Call
 from nbos_kernel.objects.pins import BOOK, Pin, Placeholder
 from nbos_kernel.objects.segments import Cutter
 from nbos_kernel.objects.singletons import Singletons
@@ -108,7 +112,7 @@ class Codec:
             heap.is_written = False
         pickler.cuttings, pickler.heap = cuttings, heap
         pickler.name, pickler.classes, pickler.skeletons = name, set(of), skeletons
-        pickler.dump(obj)
+        pickler.dump(Call(orders.restore, obj, Orders()) if facts.has_sets and not rebuild.Context.has_older_nodes else obj)
         return sink, pickler
 
     def dump(self, values: dict[str, Any], facts: Facts, context: Context | None = None) -> Payload:

@@ -23,6 +23,7 @@ import cloudpickle as cloudpickle_package
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.internal.objects import orders
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.loading import fill_queue
 from nbos_kernel.internal.objects.scanner import Refused
@@ -80,6 +81,10 @@ class ClassPart:
         self.part = part
 
 
+class Orders:
+    """Stands for the orders of all sets that come before it in the pickle."""
+
+
 class StatePickler(cloudpickle_package.Pickler):
     """cloudpickle with the notebook's rules."""
 
@@ -118,6 +123,8 @@ class StatePickler(cloudpickle_package.Pickler):
             return obj.reduced()  # it sends chunks, and an interrupt must not become a pin
         if cls is Call:
             return obj.function, obj.arguments
+        if cls is Orders:
+            return list, (orders.of_pickled(self, self._is_copied_set),)
         if cls is Heap:  # it follows its call
             obj.is_written = True
             return tuple, ()
@@ -156,6 +163,12 @@ class StatePickler(cloudpickle_package.Pickler):
             return self._instance(obj, shape)
         self._plain.add(cls)  # none of the above can hold for another instance
         return self.ordinary(obj)
+
+    def _is_copied_set(self, members: Any) -> bool:
+        cls: Any = type(members)
+        if cls is set or cls is frozenset:
+            return True
+        return (cls in self._shapes or cls.__reduce__ in (set.__reduce__, frozenset.__reduce__)) and self.singleton(members) is None
 
     def _instance(self, obj: Any, shape: instances.Shape) -> Any:
         reduced = instances.reduce(obj, shape, shared=instances.shares_attributes(obj))

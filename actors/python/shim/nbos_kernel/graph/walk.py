@@ -69,6 +69,7 @@ class Facts:
         self.arrays: Counter[int] = Counter()  # arrays below, by the identity of the array that owns their memory
         self.stand_ins: list[Placeholder] = []
         self.uses: set[str] = set()  # places whose content the objects below depend on: modules that travel by value
+        self.has_sets = False  # a set below has an order
         self.speaks = False  # an object below has a `__del__`
         self.by_name = False  # reaches an object of builtin type that travels by name (the namespace, sys.path)
         self.types: set[type] = set()  # of the objects below, but for atoms and builtin containers; `object` stands for any
@@ -88,6 +89,7 @@ class Facts:
         self.uses |= other.uses
         self.by_name |= other.by_name
         self.speaks |= other.speaks
+        self.has_sets |= other.has_sets
         self.types |= other.types
         self.cuts |= other.cuts
         self.addresses |= other.addresses
@@ -265,6 +267,8 @@ class Walker:
                 self._ends_at(obj)
             elif container is _LIST:
                 if share(id(obj)) and obj and not (len(obj) >= MANY and self._cuts_builtin(obj)):
+                    if cls is set and len(obj) > 1:
+                        facts.has_sets = True
                     types_in = set(map(type, obj))
                     if not atoms.issuperset(types_in):
                         stack.extend(obj)
@@ -277,6 +281,8 @@ class Walker:
             elif container is _TUPLE:  # no token of its own, but visited once for each member
                 if id(obj) not in frozen:
                     frozen.add(id(obj))
+                    if cls is frozenset and len(obj) > 1:
+                        facts.has_sets = True
                     stack.extend(obj)
                     if self._has_nan(obj):
                         self._nan(obj)
@@ -296,6 +302,7 @@ class Walker:
                     classes.add(cls)
                     self.has_class(cls)
                     facts.speaks |= speaks_at_its_end(cls)
+                    facts.has_sets |= issubclass(cls, (set, frozenset))
                 if kind.walk is not None:
                     kind.walk(self, obj)
                 elif kind.children is not None:

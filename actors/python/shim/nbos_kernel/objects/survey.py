@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, compress
 from typing import Any
 
+from nbos_kernel.internal.objects import orders
 from nbos_kernel.objects.classify import SHARED_BYTES, is_notebook_class
 
 # A container of so many items is cut into segments.
@@ -46,6 +47,8 @@ _SPECIAL = frozenset(
     "__reduce__ __reduce_ex__ __getstate__ __setstate__ __getnewargs__ __getnewargs_ex__ __new__ __getattr__ __getattribute__ "
     "__del__ __slots__ __class__".split()
 )
+# A pickle with a set has one of these.
+_SETS = (pickle.EMPTY_SET + pickle.MEMOIZE, pickle.FROZENSET + pickle.MEMOIZE)
 # The reference count in `map` of an object that only the mapped list holds.
 _ALONE = max(map(sys.getrefcount, [object()]))
 
@@ -200,13 +203,19 @@ def dumps(content: Any, outside: dict[int, Any], records: set[type]) -> bytes:
     pickler.records, pickler.memo = records, numbered
     try:
         pickler.dump(content)
+        # Older nodes do not read the second pickle.
+        if any(map(file.getvalue().__contains__, _SETS)) and (found := orders.of_pickled(pickler, lambda it: id(it) not in outside)):
+            pickler.dump(found)
     except (RuntimeError, pickle.PicklingError) as error:  # too deep, or changed by a thread meanwhile
         raise Irregular from error
     return file.getvalue()
 
 
 def loads(data: Any, outside: list[Any]) -> Any:
-    return _Unpickler(data, outside).load()
+    file = io.BytesIO(data)
+    unpickler = _Unpickler(file, outside)
+    content = unpickler.load()
+    return orders.restore(content, unpickler.load()) if file.tell() < len(data) else content
 
 
 class _Pickler(pickle.Pickler):
@@ -239,8 +248,8 @@ class _Referring(_Pickler):
 
 
 class _Unpickler(pickle.Unpickler):
-    def __init__(self, data: Any, outside: list[Any]) -> None:
-        super().__init__(io.BytesIO(data))
+    def __init__(self, file: io.BytesIO, outside: list[Any]) -> None:
+        super().__init__(file)
         self._outside = outside
 
     def persistent_load(self, number: int) -> Any:

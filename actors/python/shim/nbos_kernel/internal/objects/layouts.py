@@ -12,6 +12,7 @@ import sys
 from types import GetSetDescriptorType, MemberDescriptorType
 from typing import Any, NamedTuple
 
+from nbos_kernel.compat import sets
 from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.kind import Sharing, known
@@ -73,6 +74,8 @@ def to_copy(cls: Any) -> Layout:
         return Layout(_SORTS.get(cls, Sort.VALUE))
     if cls is getattr(sys.modules.get("numpy"), "ndarray", None):
         return Layout(Sort.ARRAY, True, slots=("base", "dtype"))
+    if issubclass(cls, (set, frozenset)) and not sets.IS_KNOWN:
+        return _OTHER
     layout = to_compare(cls)
     if not layout.is_derived or cls is collections.defaultdict or cls is collections.Counter:
         return _OTHER if layout.sort in (Sort.VALUE, Sort.ORDERED) else layout

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from itertools import chain
 from typing import Any, NamedTuple
 
+from nbos_kernel.internal.objects import orders
 from nbos_kernel.internal.objects.scanner import BLOCK
 from nbos_kernel.objects.filling import FILLING, Filled
 from nbos_kernel.stored import stored
@@ -80,6 +81,8 @@ class Loaded:
         self._put(1, object.__setattr__)
         self._put(2, tuple.__new__)
         self._put(3, _array)
+        self._put(4, orders.fill)
+        self._put(5, orders.freeze)
 
     def update(self, blocks: dict[int, _Part], pieces: dict[int, list[_Part]]) -> bool:
         """False, with nothing changed, if a node would have to go or to be replaced."""
@@ -103,8 +106,8 @@ class Loaded:
             self.node(number).clear()
         self._load(changed.values())
         for number in refilled:
-            self._put(0, self.node(number))
-            self._load(pieces.get(number, ()))
+            if number in pieces:
+                self._fill(self.node(number), pieces[number])
         self.blocks, self._pieces = blocks, pieces
         return True
 
@@ -117,6 +120,16 @@ class Loaded:
         self._load(map(_part, pieces))
         self.outside += [it for _, outside, _ in pieces for it in outside]
         return made
+
+    def _fill(self, container: Any, pieces: list[_Part]) -> None:
+        """The pieces of a set have its items, then the plan of its table in parts, and then the number of its items."""
+        listed: list[Any] = []
+        self._put(0, container)
+        self._put(6, listed)
+        self._load(pieces)
+        if listed:
+            orders.fill(container, listed[: listed[-1]], b"".join(listed[listed[-1] : -1]))
+            listed.clear()
 
     def _load(self, parts: Iterable[_Part]) -> None:
         steps = []
