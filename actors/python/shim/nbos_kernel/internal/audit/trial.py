@@ -121,18 +121,8 @@ class Examiner:
         self._socket, theirs = socket.socketpair()
         self._answer, self._is_in_background = b"", not is_awaited
         self.asked_at = time.monotonic()
-        # A descriptor that compiled code has opened would be inherited with its lock.
-        others = [(os.POSIX_SPAWN_CLOSE, it) for it in map(int, os.listdir("/proc/self/fd")) if it > 2]
-        quiet = [(os.POSIX_SPAWN_OPEN, it, os.devnull, os.O_WRONLY, 0) for it in (1, 2)]
         with theirs:
-            # A file of the notebook's directory must not stand in for a module of Python. An interrupt is for the kernel's group only.
-            self._pid = os.posix_spawn(
-                sys.executable,
-                [sys.executable, "-c", "import os; os.chdir('/'); import nbos_kernel.internal.audit.examiner as it; it.main()"],
-                {**environment_of_scratch(environment), VISIBLE_GPUS: ""},
-                file_actions=[(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0), *quiet, *others],
-                setpgroup=0,
-            )
+            self._pid = spawn(environment, theirs)
         self._socket.setblocking(False)
         with suppress(OSError):
             if self._is_in_background:
@@ -175,6 +165,21 @@ class Examiner:
             os.waitid(os.P_PID, self._pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
             os.killpg(self._pid, signal.SIGKILL)
             threading.Thread(target=_collect, args=(self._pid,), name="nbos-examiner", daemon=True).start()
+
+
+def spawn(environment: dict[str, str], theirs: socket.socket) -> int:
+    """Starts an examiner on this socket, and gives its process id."""
+    # A descriptor that compiled code has opened would be inherited with its lock.
+    others = [(os.POSIX_SPAWN_CLOSE, it) for it in map(int, os.listdir("/proc/self/fd")) if it > 2]
+    quiet = [(os.POSIX_SPAWN_OPEN, it, os.devnull, os.O_WRONLY, 0) for it in (1, 2)]
+    # A file of the notebook's directory must not stand in for a module of Python. An interrupt is for the kernel's group only.
+    return os.posix_spawn(
+        sys.executable,
+        [sys.executable, "-c", "import os; os.chdir('/'); import nbos_kernel.internal.audit.examiner as it; it.main()"],
+        {**environment_of_scratch(environment), VISIBLE_GPUS: ""},
+        file_actions=[(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0), *quiet, *others],
+        setpgroup=0,
+    )
 
 
 def size_of(group: Group) -> int:
