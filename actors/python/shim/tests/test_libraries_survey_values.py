@@ -42,3 +42,11 @@ def test_expressions_of_sympy_keep_their_classes_and_values():
             assert session.run("base.is_positive, up.is_positive, e1.is_positive") == "(True, True, None)"
             assert session.run("ones[0] is sp.S.One and ones[1] is sp.S.Reals and x is sp.Symbol('x')") == "True"
         assert session.notices == []
+
+
+def test_a_file_of_h5py_is_closed_by_del():
+    with moving() as session:
+        session.run("import h5py; h5py.File('a.h5', 'w').close()")
+        for change in (session.move, session.crash):
+            change()
+            session.run("f = h5py.File('a.h5')", "del f\nh5py.File('a.h5', 'w').close()")

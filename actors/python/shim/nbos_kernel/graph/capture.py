@@ -148,6 +148,7 @@ class Capture:
         if session.groups.unknown:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)
+        session.groups.loosen(self._before, self._plan.codes)
         self._is_looked_at = False
 
     # After a cell.
@@ -231,6 +232,7 @@ class Capture:
                 # The notes from before the cell are used up.
                 self.look_at_everything = True
                 session.places.before(self._scope())
+                session.groups.loosen(self._before, plan.codes)
 
     def idle_start(self, give_way: Callable[[], None]) -> tuple[Delta, list[str] | None]:
         """The first part of a full pass that gives way to requests: everything but the variables as they are.

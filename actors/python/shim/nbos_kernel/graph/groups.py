@@ -6,22 +6,26 @@ mutable objects, with the fingerprint of the bytes that were last sent or receiv
 
 from __future__ import annotations
 
+import dis
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from types import CodeType
 from typing import Any
 
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.objects.heap import Column, Unit
 from nbos_kernel.objects.filling import Untouched
-from nbos_kernel.objects.pins import Pin
+from nbos_kernel.objects.pins import BOOK, Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
 from nbos_kernel.settings.places import PLACE_PREFIX, is_place
 from nbos_kernel.wire.chunks import Layout
+from nbos_kernel.wire.streams import PART_MIN
 
 CLASS_PREFIX = "@class:"
 NOTHING: Any = object()
 # The scanner tries refused variables again after so many runs of code.
 _RETRY = 32
+_UNBINDS = frozenset({"STORE_NAME", "STORE_GLOBAL", "DELETE_NAME", "DELETE_GLOBAL"})
 
 
 def class_member(tracker_id: str) -> str:
@@ -83,6 +87,8 @@ class Group:
     held: Any = NOTHING
     # What a container of values that cannot change consists of, where the value is one: quick to compare.
     flat: Any = None
+    # The bytes of its stream at the last look.
+    size: int = 0
     # Seconds that a look at it takes; a guess until there were two.
     cost: float = 0.0
     last: float = 0.0
@@ -204,6 +210,16 @@ class Groups:
                 if other not in reached and other in self.by_member:
                     work.append(other)
         return reached
+
+    def loosen(self, members: Iterable[str], codes: Iterable[CodeType]) -> None:
+        """This code is about to run and can reach these members. An object that it lets go has to end at once, as in any Python."""
+        for group in {it.key: it for it in map(self.by_member.get, members) if it is not None}.values():
+            if group.pins and group.names and not group.stale_since:
+                BOOK.loosen(group.pins)
+            elif (group.layouts or group.size >= PART_MIN) and (group.flat is not None or group.held is not NOTHING):
+                steps = (step for code in codes for step in dis.get_instructions(code))
+                if any(step.opname in _UNBINDS and step.argval == group.key for step in steps):
+                    group.held, group.flat = NOTHING, None
 
     def reachable_classes(self) -> set[str]:
         """Class members that some variable still needs."""

@@ -201,7 +201,7 @@ class Look:
             group.received = None  # others have this content now
             self._dirty.add(group.key)
             self._changed.append((group, _rank(values), packed))
-        _quick(group, values)
+        _quick(group, values, payload)
         self._pickled.append(group)
         took = time.perf_counter() - start
         session.groups.measured(group, 0.0 if group.held is not NOTHING else took if group.flat is None else _cost(group.flat))
@@ -416,7 +416,7 @@ class Look:
             why = f"NB0904: it could not be captured: {str(error) or type(error).__name__}"
             self._failed_classes.update({member: why for member in group.members if is_class(member)})
             return self._stand_ins(group, values, why)
-        _quick(group, values)
+        _quick(group, values, payload)
         if group.held is NOTHING:
             group.cost = group.last = _guess(group, payload) if group.flat is None else _cost(group.flat)
         self._pickled.append(group)
@@ -517,16 +517,16 @@ class Look:
 
 
 def _has_foreign_pins(group: Group) -> bool:
-    return any(BOOK.owned(pin.id) is None for pin in group.pins)
+    return not all(map(BOOK.is_own, group.pins))
 
 
 def _guess(group: Group, payload: Payload) -> float:
     return guess(payload.size, sum(map(len, payload.buffers)), group.facts)
 
 
-def _quick(group: Group, values: dict[str, Any]) -> None:
+def _quick(group: Group, values: dict[str, Any], payload: Payload) -> None:
     """Note what the next look at a lone variable can do without a pickle."""
-    group.held, group.flat = NOTHING, None
+    group.held, group.flat, group.size = NOTHING, None, payload.size
     if len(values) == 1 and is_variable(group.members[0]):
         (value,) = values.values()
         facts = group.facts

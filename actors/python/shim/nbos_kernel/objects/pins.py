@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import types
 import uuid
+import weakref
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -56,11 +57,25 @@ ENDED = ""
 HISTORY = "its history, through which gradients flow, exists only in the process that computed it"
 
 
+class _Loose:
+    """Takes the place of a pinned object in the book while a cell may let that object go."""
+
+    def __init__(self, obj: Any) -> None:
+        self.cls = type(obj)
+        # An object that allows no weak reference is known by its address and class, until the look after the cell pins it again.
+        self.reference = weakref.ref(obj) if self.cls.__weakrefoffset__ else None
+
+
+def _firm(held: Any) -> Any:
+    """The object of an entry of the book, or None if it is gone. The entry itself if only a look can tell."""
+    return held.reference() if type(held) is _Loose and held.reference is not None else held
+
+
 class PinBook:
     """The pins known here: real objects we own, and where the others live."""
 
     def __init__(self) -> None:
-        self._owned: dict[int, tuple[Any, Pin]] = {}
+        self._owned: dict[int, Pin] = {}
         self._owned_by_id: dict[str, Any] = {}
         self._left_behind: set[str] = set()
         # Kept: with the last reference the rest of their code would run, and undo what the session still relies on.
@@ -80,29 +95,38 @@ class PinBook:
 
     def pin(self, obj: Any, name: str, why: str, kind: PinKind = "object") -> Pin:
         """The pin of an object; the same object keeps its pin, so that fingerprints are stable."""
-        known = self._owned.get(id(obj))
-        if known is not None and known[0] is obj:
-            known[1].name = name  # the variable may have been renamed since
-            return known[1]
-        pin = Pin(uuid.uuid4().hex, name, type(obj).__qualname__, why, kind=kind)
-        self._owned[id(obj)] = (obj, pin)
+        pin = self._owned.get(id(obj))
+        if pin is None or not ((held := self.owned(pin.id)) is obj or (type(held) is _Loose and held.cls is type(obj))):
+            pin = self._owned[id(obj)] = Pin(uuid.uuid4().hex, name, type(obj).__qualname__, why, kind=kind)
+        pin.name = name  # the variable may have been renamed since
         self._owned_by_id[pin.id] = obj
         return pin
 
+    def loosen(self, pins: Iterable[Pin]) -> None:
+        """The book does not keep these objects alive until the next look, which has to take in their groups."""
+        for pin in pins:
+            held = self._owned_by_id.get(pin.id)
+            if held is not None and type(held) is not _Loose:
+                self._owned_by_id[pin.id] = _Loose(held)
+
     def owned_ids(self) -> dict[int, Pin]:
         """Pins by the identity of their objects."""
-        return {key: pin for key, (_, pin) in self._owned.items()}
+        return dict(self._owned)
+
+    def is_own(self, pin: Pin) -> bool:
+        """Also true if the cell has just let the object go."""
+        return pin.id in self._owned_by_id
 
     def owned(self, pin_id: str) -> Any:
         """The real object of a pin, if it is here."""
-        return self._owned_by_id.get(pin_id)
+        return _firm(self._owned_by_id.get(pin_id))
 
     def let_go(self, pin_id: str) -> None:
         """The object is here but has lost touch with what it worked with: it is no better than elsewhere."""
-        obj = self._owned_by_id.pop(pin_id)
+        obj = _firm(self._owned_by_id.pop(pin_id))
         if isinstance(obj, (types.GeneratorType, types.CoroutineType, types.AsyncGeneratorType)):
             self._suspended.append(obj)
-        self._owned = {key: it for key, it in self._owned.items() if it[0] is not obj}
+        self._owned = {key: pin for key, pin in self._owned.items() if pin.id != pin_id}
         self._left_behind.add(pin_id)
 
     def left_behind(self, pin: Pin) -> bool:
@@ -113,14 +137,14 @@ class PinBook:
 
     def keep_only(self, ids: set[str]) -> None:
         """Forget the objects nothing refers to any more, so that they can be freed."""
-        self._owned = {key: (obj, pin) for key, (obj, pin) in self._owned.items() if pin.id in ids}
-        self._owned_by_id = {pin.id: obj for obj, pin in self._owned.values()}
+        self._owned_by_id = {pin_id: obj for pin_id in ids if (obj := self.owned(pin_id)) is not None}
+        self._owned = {key: pin for key, pin in self._owned.items() if pin.id in self._owned_by_id}
 
     def resolve(self, pin: Pin) -> Any:
         """What a placeholder becomes here: the real object where it lives, else a stand-in."""
         self.loaded.append(pin)
-        if pin.id in self._owned_by_id:
-            return self._owned_by_id[pin.id]
+        if (obj := self.owned(pin.id)) is not None and type(obj) is not _Loose:
+            return obj
         pin.home, pin.cell = self._homes.get(pin.name, (pin.home, pin.cell))  # known by this name now; the variable may be renamed
         return Placeholder(pin)
 
