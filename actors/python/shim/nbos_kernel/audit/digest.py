@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from nbos_kernel.compat import stdlib
+from nbos_kernel.internal.objects import exports
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects.digests import ADDRESS, Memory
 from nbos_kernel.objects.kind import Child, known, of_closure
@@ -156,6 +157,8 @@ class Digest:
                 self._singletons[home] = _singletons(home)
             if id(obj) in self._singletons[home]:
                 return f"named {self._singletons[home][id(obj)]}", []
+            if (exported := exports.instance(obj)) is not None:
+                return f"named {'.'.join(exported)}", []
         below: list[Child] = []
         token = f"object {_name(kind)}"
         if self._is_notebooks(kind):

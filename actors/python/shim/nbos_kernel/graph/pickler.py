@@ -23,7 +23,7 @@ import cloudpickle as cloudpickle_package
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
-from nbos_kernel.internal.objects import orders
+from nbos_kernel.internal.objects import exports, orders
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.loading import fill_queue
 from nbos_kernel.internal.objects.scanner import Refused
@@ -302,7 +302,8 @@ class StatePickler(cloudpickle_package.Pickler):
         if home is None or getattr(home, cls.__name__, None) is cls or cloudpickle.should_pickle_by_reference(cls):
             return None
         name = next((name for name, value in list(vars(home).items()) if value is cls), None)
-        return (rebuild.singleton, (cls.__module__, name)) if name is not None else None
+        found = (cls.__module__, name) if name is not None else exports.find(cls, cls.__module__)
+        return found and (rebuild.singleton, found)
 
 
 def _take(sink: Any, buffer: pickle.PickleBuffer) -> bool:

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import cloudpickle
+from nbos_kernel.internal.objects import exports
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names
 from nbos_kernel.objects.classify import is_a, is_loose
@@ -100,8 +101,10 @@ def shown_as(func: types.FunctionType) -> tuple[str, str] | None:
     if name is None or name in cloudpickle.PICKLE_BY_VALUE_MODULES or name == "__main__":
         return None
     path = _decorated(name, len(func.__globals__)).get(id(func))
+    if path is None:
+        return exports.find(func, name)
     try:
-        return (name, path) if path is not None and ORIGINALS.get(name, path) is func else None
+        return (name, path) if ORIGINALS.get(name, path) is func else None
     except (AttributeError, ImportError):
         return None  # it was there once
 
@@ -136,7 +139,11 @@ class Method(Kind):
     def children(self, method: Any) -> Iterable[Any]:
         """What it belongs to can change."""
         owner = method.__self__
-        return () if is_a(owner, types.ModuleType) else (owner, getattr(method, "__func__", None))
+        return (
+            ()
+            if is_a(owner, types.ModuleType) or exports.find(method, type(owner).__module__)
+            else (owner, getattr(method, "__func__", None))
+        )
 
     def reduce(self, pickler: StatePickler, method: Any) -> Any:
         """``random.random`` is a method that its module holds: it is that very object everywhere."""
@@ -148,6 +155,8 @@ class Method(Kind):
             home = sys.modules.get(module)
             if home is not None and home.__name__ != "__main__" and vars(home).get(name) is method:
                 return rebuild.singleton, (home.__name__, name)
+            if (exported := exports.find(method, module)) is not None:
+                return rebuild.singleton, exported
         return pickler.ordinary(method)
 
     def digest(self, method: Any) -> Found:

@@ -13,6 +13,7 @@ import zoneinfo
 from typing import Any
 
 from nbos_kernel.compat import cloudpickle
+from nbos_kernel.internal.objects import exports
 from nbos_kernel.objects.originals import ORIGINALS
 
 # Immutable and without children: never a reason to join two variables.
@@ -105,6 +106,8 @@ def is_notebook_class(cls: type) -> bool:
         return True
     if cls.__module__ in cloudpickle.PICKLE_BY_VALUE_MODULES:
         return True
+    if exports.find(cls, cls.__module__) is not None:
+        return False
     # A library may show it under another name than its own.
     return cls.__module__ == "__main__" or not any(value is cls for value in list(getattr(home, "__dict__", {}).values()))
 

@@ -1,0 +1,18 @@
+"""sympy: rings and fields of polynomials. Their hooks fail, or give generated functions and the hashes of this process."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from nbos_kernel.objects.kind import Found, Kind
+
+
+class Ring(Kind):
+    types = tuple(f"sympy.polys.{it}" for it in ("rings.PolyRing", "rings.PolyElement", "fields.FracField", "fields.FracElement"))
+    exact = True
+
+    def reduce(self, pickler: Any, x: Any) -> Any:
+        return type(x), x.__getnewargs__()
+
+    def digest(self, x: Any) -> Found:
+        return type(x).__name__, [(".arguments", x.__getnewargs__())]

@@ -1,0 +1,42 @@
+"""Objects that the survey has shown to be wrong or pinned. Each is compared with a plain kernel, after a move and after a crash."""
+
+from __future__ import annotations
+
+import pytest
+from moving import DEADLINE, moving
+from stock import StockKernel
+
+# Each case has a cell, and an expression that changes nothing.
+CASES = {
+    "mpmath": (
+        "import mpmath\nfrom mpmath import mp, iv, pi, sqrt, quad\ntable, span = mp.matrix([[1, 5], [2, 3]]), iv.mpf([1, 3])",
+        "mp is mpmath.mp, pi is mp.pi, sqrt is mpmath.sqrt, quad(sqrt, [1, pi]), mp.eye(2) * table, type(span) is iv.mpf, span / 7",
+    ),
+    "sympy": (
+        "import sympy as sp\nring, a, b = sp.ring('a b', sp.QQ, 'grlex')\nfield, c = sp.field('c', sp.ZZ)\n"
+        "names = {a * b / 3: 'product', 1 / (c + 2): 'fraction'}",
+        "names[b * a / 3], names[2 / (2 * c + 4)], (a**2 - b**2).factor_list(), a.ring is ring, ring.order",
+    ),
+    "polars": (
+        "import polars as pl\ncolumn = pl.Series('n', [1, 2]).append(pl.Series([7])).set_sorted()\n"
+        "frame = pl.DataFrame({'t': ['x', None], 'l': [[1], []], 'c': pl.Series(['u', 'v'], dtype=pl.Categorical)})\n"
+        "frame = frame.vstack(frame)",
+        "column.get_chunks(), column.flags, frame.n_chunks('all'), frame",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_it_is_right_and_not_pinned(name, tmp_path):
+    cell, expression = CASES[name]
+    asked, plain = f"print({expression})", StockKernel(str(tmp_path), DEADLINE)
+    try:
+        right = plain.execute(f"{cell}\n{asked}")
+    finally:
+        plain.end()
+    assert right.status == "ok", right.evalue
+    with moving(NBOS_CHECK="on") as session:
+        session.run(cell)
+        for change in (session.crash, session.move):
+            change()
+            assert (session.run(asked), session.pinned(), session.notices) == (right.text.strip(), [], [])
