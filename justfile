@@ -166,6 +166,13 @@ corpus filter="":
     cargo build -p nbos
     NBOS_CORPUS_ALL=1 NBOS_CORPUS={{filter}} cargo test -p nbos-integration --test scenarios corpus::moves:: -- --nocapture --test-threads=1
 
+# docstring examples and workflows of libraries, with a move after every statement; writes docs/internals/results/survey.md
+[positional-arguments]
+survey *arguments:
+    .ci/python --environments survey
+    -target/python-survey/bin/python -m compileall -qq -j 0 -x '/tests?/' target/python-survey/lib actors/python/shim/nbos_kernel
+    PYTHONPATH=integration target/python-survey/bin/python -m survey "$@"
+
 # `nbos doctor` with these options, and the test notebooks, on this machine's NVIDIA GPUs; if no check fails, writes docs/internals/results/gpu.md
 gpu *options:
     .ci/python --environments libraries

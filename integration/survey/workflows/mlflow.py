@@ -1,0 +1,11 @@
+import mlflow
+mlflow.set_tracking_uri("sqlite:///runs.db")
+print(mlflow.get_tracking_uri())
+experiment = mlflow.set_experiment("rates")
+run = mlflow.start_run(run_name="first")
+print(mlflow.active_run().info.run_name)
+mlflow.log_param("rate", 0.1)
+mlflow.log_metric("loss", 0.75, step=0)
+mlflow.log_metric("loss", 0.5, step=1)
+mlflow.end_run()
+print([(it.info.status, it.data.metrics, it.data.params) for it in mlflow.search_runs(output_format="list")])

@@ -1,0 +1,11 @@
+import more_itertools as more
+tokens = more.peekable("let a = 4 ; let b = 5".split())
+print(next(tokens), tokens.peek())
+tokens.prepend("#")
+tape = more.seekable(tokens)
+print(more.take(2, tape))
+tape.seek(1)
+batches = more.chunked(tape, 3)
+print(next(batches))
+by_rest = more.bucket(range(12), key=lambda it: it % 3)
+print(next(by_rest[2]), next(by_rest[0]))
