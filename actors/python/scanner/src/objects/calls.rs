@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::{LazyLock, Mutex};
 
 use super::encode::{Encoder, NODES};
-use super::fingerprint::Fingerprint;
+use super::fingerprint::{Fingerprint, addresses};
 use super::memory::{Map, Push};
 use super::numbers::{Numbers, join, split};
 use super::reader::{Reader, integers};
@@ -42,6 +42,7 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             state.numbers.keep(&blocks);
         }
         (b"adopt", None) => return adopt(&mut state.numbers, argument),
+        (b"addresses", _) => return addresses(argument, request.list_item(2)?.class()),
         (b"fingerprint", None) => {
             let mut fingerprint = Fingerprint::new(&state.numbers, Reader::new(argument)?)?;
             fingerprint.counts = index(request.list_item(5)?)? != 0;

@@ -111,3 +111,25 @@ impl<'a> Fingerprint<'a> {
         Ok(Sort::List.sign(u64::from(count) << 32 | u64::from(self.numbers.near(address).unwrap_or(u32::MAX))))
     }
 }
+
+/// Eight bytes for each object of a list, which sign the addresses that it holds. A `tuple` stands for the cells of a closure.
+///
+/// The held objects are not read, so this is fast enough for all tables of a large library.
+pub(super) fn addresses(holders: Object, tuple: Object) -> Result<Owned> {
+    let (mut signatures, mut held) = (Vec::new(), Vec::new());
+    for index in 0..holders.list_len() {
+        let it = holders.list_item(index)?;
+        let (mut at, mut pair, mut signature) = (0, [it; 2], 0);
+        while it.next_pair(&mut at, &mut pair).is_ok() {
+            signature = mix(signature, pair[0].address().rotate_left(32) as u64 ^ pair[1].address() as u64);
+        }
+        if it.class() == tuple {
+            (0..it.tuple_len()).try_for_each(|cell| it.tuple_item(cell)?.referents(&mut held))?;
+        } else if at == 0 {
+            it.referents(&mut held)?;
+        }
+        let signature = held.drain(..).fold(signature, |all, it| mix(all, it.address() as u64));
+        signatures.try_push(signature.to_le_bytes())?;
+    }
+    Owned::bytes(signatures.as_flattened())
+}

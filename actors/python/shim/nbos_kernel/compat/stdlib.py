@@ -10,6 +10,7 @@ import pickle
 import sys
 import threading
 import weakref
+from collections.abc import Callable
 from typing import Any
 
 from nbos_kernel.compat.library import PYTHON, Library
@@ -22,6 +23,7 @@ LIBRARY = Library(
         "copyreg": "_reconstructor _slotnames",
         "ctypes": "_Pointer",
         "dataclasses": "_FIELD_CLASSVAR Field._field_type",
+        "importlib": "_bootstrap._ModuleLockManager",
         "inspect": "_ParameterKind",
         "logging": "_addHandlerRef _handlerList _handlers _levelToName _nameToLevel _startTime _warnings_showwarning Manager._clear_cache",
         "multiprocessing.process": "_children",
@@ -80,3 +82,19 @@ def count_log_times_from(start: float) -> None:
     """`start` is in seconds. Python 3.13 keeps it in nanoseconds."""
     records: Any = logging
     records._startTime = type(records._startTime)(start if isinstance(records._startTime, float) else start * 1e9)
+
+
+def around_imports(before: Callable[[str], None], after: Callable[[str], None]) -> None:
+    """Tells the name of each module that is imported. A wrapper of the import itself would show in tracebacks and warnings."""
+    machinery: Any = importlib.import_module("importlib._bootstrap")
+
+    class Lock(machinery._ModuleLockManager):  # type: ignore[misc]
+        def __init__(self, name: str) -> None:
+            super().__init__(name)
+            before(name)
+
+        def __exit__(self, *error: object) -> None:
+            super().__exit__(*error)
+            after(self._name)
+
+    machinery._ModuleLockManager = Lock

@@ -127,6 +127,7 @@ class Apply:
     def _run(self, header: dict[str, Any], bodies: list[Body]) -> list[Failure]:
         session = self._session
         parts = {group["key"]: (group, body) for group, body in zip(header["groups"], bodies)}
+        session.libraries.before_load()
         failures = self._files(header, parts)
         session.codec.refresh()
         BOOK.learn_homes(header["pinned"])

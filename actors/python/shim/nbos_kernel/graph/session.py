@@ -60,7 +60,7 @@ class Session:
         self.imports = Imports()
         self.ambient: list[Setting] = [*providers(shell), JaxConfig(), Torch(), CudaRandom(CUDA)]
         patches = Patches(self.namespace)
-        self.libraries = LibraryState(shell, self.why_it_stays)
+        self.libraries = LibraryState(shell, self.why_it_stays, lambda: self.groups.owner, self._with_pins, lambda: self.chunks.check())
         self.libraries.listen()
         of_libraries = [*libraries(), JaxTrees(self.libraries), self.libraries]
         self.places = Places([Modules(), patches, Tables(patches), Logging(), *registries(), *of_libraries, Pyplot()])
@@ -192,7 +192,17 @@ class Session:
         self.codec.by_name[id(found)] = tag  # the walk that follows the load must know it
         return found
 
+    def _with_pins(self) -> list[str]:
+        groups = self.groups.with_pins.values()
+        return [
+            member
+            for it in groups
+            if any(pin.kind != "autograd" and BOOK.owned(pin.id) is not None for pin in it.pins)
+            for member in it.members
+        ]
+
     def why_it_stays(self, value: Any) -> str | None:
+        self.codec.refresh()
         try:
             return next((f"{pin.type}: {pin.why}" for pin in self.codec.dump_value(value).pins.values()), None)
         except Exception as error:  # noqa: BLE001 - code of libraries

@@ -1,7 +1,7 @@
 """Options and registries that a library keeps in objects of its own, for libraries that have no rules of their own here.
 
-Each statement of a cell is looked at before it runs. ``statements`` says what the statement does with its names, ``watches`` what
-that can change in a library, and ``holders`` where. Each place that has changed is a member from then on, with the value that it has now.
+The ``observer`` finds the places that have changed, and ``verdicts`` says which of them are the notebook's doing. Each of those is a
+member from then on, with the value that it has now.
 
 A change that cannot travel makes the library's state *stay*: it is listed as pinned under the name ``LIBRARY.*``, so that cells which
 use the library run in this process. A cell that uses the library in another process is told what is missing there.
@@ -9,29 +9,32 @@ use the library run in this process. A cell that uses the library in another pro
 
 from __future__ import annotations
 
-import ast
-import functools
+import collections
+import contextvars
+import os
 import pickle
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from types import CodeType, FunctionType, ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
+from nbos_kernel.internal.settings import verdicts
+from nbos_kernel.internal.settings.census import Change
+from nbos_kernel.internal.settings.observer import Observer
+from nbos_kernel.internal.settings.verdicts import Verdict
 from nbos_kernel.objects.classify import ATOMS, is_a
-from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import BOOK, ENDED, Placeholder
 from nbos_kernel.objects.singletons import REPLACED
-from nbos_kernel.settings import holders, statements, watches
-from nbos_kernel.settings.holders import ATTRIBUTE, Change, Path, Survey
-from nbos_kernel.settings.modules import is_made_here
+from nbos_kernel.settings import holders, watches
+from nbos_kernel.settings.holders import ATTRIBUTE, CONTENT, ITEM, Path
 from nbos_kernel.settings.places import PLACE_PREFIX, Scope
 from nbos_kernel.settings.setting import Setting
-from nbos_kernel.settings.statements import Chain, Use
-from nbos_kernel.settings.watches import PROPERTY, SETTER, Outcome, Watch
+from nbos_kernel.settings.watches import PROPERTY, SETTER
+from nbos_kernel.wire.chunks import Interrupted
 
 # The name of the library and a colon follow.
 PREFIX = PLACE_PREFIX + "state:"
@@ -40,13 +43,14 @@ HELD = "held:"
 # Ends the name under which the state of a library is listed as pinned.
 STAYS = ".*"
 
-# A statement that changes more places has done more than set options.
-_MOST_CHANGES = 500
-# So many functions of the notebook are followed from one statement, and so many holders below an object that a variable holds.
-_MOST_FUNCTIONS, _MOST_HELD = 200, 200
+# A table with more new entries is no table of options: if the cell has meant to change it, and if not.
+_MOST_MEANT, _MOST_OTHER = 500, 50
+# A value that the cell has not meant to set travels up to this size.
+_MOST_BYTES = 1 << 18
 # How a member has its value: as it is, as a pickle of plain data, as the name of an attribute of a module, or not at all.
 _VALUE, _PICKLED, _NAMED, _NONE = "value", "pickled", "named", "none"
-_METHODS = (FunctionType, classmethod, staticmethod)
+# The value is a tuple with the id of the process, whose position follows.
+_STAMPED = "stamped:"
 
 
 @dataclass
@@ -57,16 +61,30 @@ class _Place:
     key: Any
     # What it held before the notebook changed it.
     original: Any
+    verdict: Verdict = Verdict.MEANT
 
 
 class LibraryState(Setting):
-    """`why_not`: tells why a value cannot travel, or None."""
+    """`why_not` tells why a value cannot travel, or None. `apart` gives the identities of the objects in the session's groups, `with_pins`
+    the members whose groups have pins, and `check` raises when the idle kernel is to give way."""
 
     # Only code of the library runs what is in there, and a plain cell calls none.
     unasked = False
 
-    def __init__(self, shell: Any, why_not: Callable[[Any], str | None]) -> None:
-        self._shell, self._namespace, self._why_not = shell, shell.user_ns, why_not
+    def __init__(
+        self,
+        shell: Any,
+        why_not: Callable[[Any], str | None],
+        apart: Callable[[], Container[int]],
+        with_pins: Callable[[], Iterable[str]],
+        check: Callable[[], None],
+    ) -> None:
+        self._shell, self._namespace = shell, shell.user_ns
+        self._why_not, self._apart, self._with_pins, self._check = why_not, apart, with_pins, check
+        self._observer = Observer(self._namespace, apart)
+        self._census = self._observer.census
+        # The idle kernel does not run in the context of cells.
+        self._context = contextvars.copy_context()
         self._places: dict[str, _Place] = {}
         self._members: dict[str, Any] = {}
         # Members that came from elsewhere and are not in place, with the reason.
@@ -74,64 +92,50 @@ class LibraryState(Setting):
         # Objects of libraries that variables hold, by the name that pickles have for them, and their paths by identity.
         self.held: dict[str, Any] = {}
         self._paths: dict[int, Path] = {}
-        self._held_before: list[tuple[str, Survey]] = []
         # The entries of libraries whose state is in this process only, and in another one only, by name.
         self._own: dict[str, dict[str, Any]] = {}
         self._elsewhere: dict[str, dict[str, Any]] = {}
         self._news: list[str] = []
-        # The cell may call libraries. The statement that runs, how many modules there were before it, and what is known of it.
-        self._is_armed = False
-        self._code: CodeType | None = None
-        self._modules = self._modules_at_look = len(sys.modules)
-        self._watches: dict[Chain, Watch] | None = None
+        # The changes that wait while their library is pinned, by library and place.
+        self._kept: dict[str, dict[Any, tuple[Change, Verdict]]] = {}
 
-    # Around a cell and its statements.
+    # Around a cell.
 
     def listen(self) -> None:
-        """IPython has no event between two statements, and a cell often imports a library and sets its options."""
-        run = self._shell.run_code
-
-        @functools.wraps(run)
-        def run_code(code_obj: Any, *args: Any, **kwargs: Any) -> Any:
-            if type(code_obj) is CodeType:
-                self._statement(code_obj)
-            return run(code_obj, *args, **kwargs)
-
-        self._shell.run_code = run_code
+        self._observer.listen(self._shell)
 
     def before(self, scope: Scope) -> None:
-        if not self._is_armed:
-            self._is_armed = True
-            self._held_before = [(self._paths[id(it)][0], self._survey(self._paths[id(it)], it)) for it in self.held.values()]
+        self._observer.arm(scope)
+
+    def before_load(self) -> None:
+        self._observer.guarded(self._observer.before_load)
 
     @contextmanager
     def inside_statement(self) -> Iterator[None]:
         """A look takes the running statement for ended. It is watched anew afterwards."""
-        code = self._code
+        code = self._observer.code
         try:
             yield
         finally:
             if code is not None:
-                self._statement(code)
-
-    def _statement(self, code: CodeType) -> None:
-        """This statement of a cell is about to run. Never raises."""
-        if threading.current_thread() is not threading.main_thread():
-            return
-        self._ended(has_shown=False)
-        self._code, self._modules = code, len(sys.modules)
-        if self._is_armed or self._modules != self._modules_at_look:
-            try:
-                self._watches = dict(self._watch(self._chains(self._codes(code))))
-            except Exception as error:  # noqa: BLE001 - objects of libraries are asked in there
-                self._failed(error)
+                self._observer.guarded(self._observer.statement, code)
 
     def look(self, scope: Scope) -> None:
-        result = self._shell.last_execution_result
-        self._ended(has_shown=result is None or not result.success or result.result is not None)
-        surveys, self._held_before, self._is_armed, self._modules_at_look = self._held_before, [], False, len(sys.modules)
-        for module, survey in surveys:
-            self._take(module.partition(".")[0], Outcome(list(survey.changes()), True))
+        if threading.current_thread() is threading.main_thread() and (scope.whole or not scope.deep):
+            self._context = contextvars.copy_context()
+        self._observer.guarded(self._context.run, self._look, scope)
+
+    def _look(self, scope: Scope) -> None:
+        observer, result = self._observer, self._shell.last_execution_result
+        changes = observer.look(scope, self._check, has_shown=result is None or not result.success or result.result is not None)
+        while observer.unread:
+            self.stay(*observer.unread.popitem())
+        judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
+        for change, verdict in (*self._judge(changes), *self._bound(scope.names)):
+            if verdict > judged[change.library].get(change.place, (change, Verdict.OWN))[1]:
+                judged[change.library][change.place] = change, verdict
+        for library in judged.keys() | (self._kept.keys() & {it.library for it in changes}):
+            self._take(library, judged[library])
         for member, place in list(self._places.items()):
             self._read(member, place)
         for name, it in list(self.held.items()):
@@ -140,145 +144,162 @@ class LibraryState(Setting):
                     continue
             del self.held[name], self._paths[id(it)]  # the library has another one there now: this one travels by value
 
-    def _ended(self, *, has_shown: bool) -> None:
-        code, known, self._code, self._watches = self._code, self._watches or {}, None, None
-        if code is None or not known and not self._is_armed and len(sys.modules) == self._modules_at_look:
-            return
-        try:
-            codes = self._codes(code)
-            chains = self._chains(codes)
-            if len(sys.modules) != self._modules:
-                known.update(self._watch([it for it in chains if it not in known], is_late=True))
-            for chain in chains:
-                if chain.bound is not None:
-                    self._bound(chain, self._namespace.get(chain.bound))
-            if known:
-                given = [it for part in codes for it in (*statements.constants(part), *map(self._namespace.get, part.co_names))]
-                has_holders = any(holders.is_holder(self._namespace.get(name)) for name in code.co_names)
-                values = [self._namespace.get(name) for name in statements.bound(code)] if has_holders else []
-                for watch in known.values():
-                    self._take(watch.library, watch.outcome(given, self._namespace, has_shown))
-                    self._returned(watch, values)
-        except Exception as error:  # noqa: BLE001 - objects of libraries are asked in there
-            self._failed(error)
-
-    def _failed(self, error: Exception) -> None:
-        self._news.append(f"NB0904: what this cell set in a library may stay on this host: {type(error).__name__}: {error}")
-
-    def _codes(self, code: CodeType) -> list[CodeType]:
-        """The code of a statement, of the magics in it, and of the notebook's functions and methods that it names."""
-        found = list(statements.parts(code))
-        if not {"run_cell_magic", "run_line_magic"}.isdisjoint(code.co_names):
-            for text in [it for it in code.co_consts if type(it) is str]:
-                with suppress(SyntaxError, ValueError):
-                    found += statements.parts(compile(text, "<nbos>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True))
-        for part in found:
-            for value in self._functions(part.co_names):
-                if type(value) is FunctionType and value.__globals__ is self._namespace and len(found) < _MOST_FUNCTIONS:
-                    found += [] if any(value.__code__ is it for it in found) else statements.parts(value.__code__)
-        return found
-
-    def _functions(self, names: tuple[str, ...]) -> Iterator[Any]:
-        """The values of these variables, and the methods of the notebook's classes that code with these names may call on them."""
-        for value in map(self._namespace.get, names):
-            cls = value if is_a(value, type) else type(value)
-            if cls is FunctionType:
-                yield value
-            elif cls not in ATOMS and type.__getattribute__(cls, "__module__") == "__main__":
-                for methods in map(vars, cls.__mro__):
-                    for name in methods.keys() & {*names, "__init__" if cls is value else "__call__", "__enter__"}:
-                        yield from holders.functions_of(methods[name]) if type(methods[name]) in _METHODS else ()
-
-    def _chains(self, codes: list[CodeType]) -> list[Chain]:
-        """Those that may lead into a library. Most code names none, and is not read."""
-        return [chain for code in codes if any(map(self._is_of_library, code.co_names)) for chain in statements.chains(code)]
-
-    def _is_of_library(self, name: str) -> bool:
-        value = self._namespace.get(name)
-        if type(value) not in ATOMS and (id(value) in self._paths or library_of(value) is not None):
-            return True
-        return name in sys.modules and name.partition(".")[0] not in KNOWN
-
-    def _watch(self, chains: Iterable[Chain], *, is_late: bool = False) -> Iterator[tuple[Chain, Watch]]:
-        for chain in chains:
-            target = None if chain.bound else watches.target_of(chain, self._namespace, self._path_of)
-            if target is not None and (not is_late or chain.module is not None):
-                yield chain, Watch(chain, target, self._is_apart, is_late=is_late)
+    # Objects of libraries that variables and members hold.
 
     def _path_of(self, value: Any) -> Path | None:
-        return self._paths.get(id(value))
+        """The place in which every process has this object."""
+        row = self._census.rows.get(id(value))
+        if row is None or row.anchor is not None or is_a(value, type, ModuleType, tuple) or not row.is_attached():
+            return None
+        return None if row.parent is None or holders.is_patched(row.parent.holder, row.parent.how, row.key) else row.path()
 
-    def _is_apart(self, value: Any) -> bool:
-        """Whether a value that a library holds travels by itself: it is the notebook's, or the value of a member."""
-        if is_made_here(type(value)) or any(value is member[-1] for member in self._members.values()):
-            return True
-        return id(value) not in self._paths and id(value) in map(id, list(self._namespace.values())) and holders.path_of(value) is None
+    def _is_old(self, value: Any) -> bool:
+        row = self._census.rows.get(id(value))
+        return row is not None and row.anchor is None and type(value) is not tuple
 
-    # Objects of libraries that variables hold.
+    def _bound(self, names: Iterable[str]) -> Iterator[tuple[Change, Verdict]]:
+        """A table or an options object in a variable is the library's own in every process, unless changes of it could be missed."""
+        rows, apart = self._census.rows, self._apart()
+        for value in map(self._namespace.get, names):
+            row = rows.get(id(value))
+            if row is None or id(value) in self._paths or id(value) in apart or holders.is_value(type(value)):
+                continue
+            if row.anchor is not None:
+                if row.anchor[0].how not in (ITEM, CONTENT) and holders.is_holder(value):
+                    yield row.anchor[0].change(row.anchor[1], None), Verdict.GIVEN
+            elif holders.is_holder(value) and holders.path_of(value) is None:
+                parts = verdicts.inside(value, lambda it: holders.is_fixed(it) or id(it) in apart)
+                if all(holders.is_fixed(it) or holders.is_holder(it) or type(it) is tuple or id(it) in apart for it in parts):
+                    self._share(value)
 
-    def _bound(self, chain: Chain, value: Any) -> None:
-        """A variable has got what this chain leads to. An object that the module of its class holds travels by name in any case."""
-        if id(value) not in self._paths and holders.is_holder(value) and holders.path_of(value) is None:
-            target = watches.target_of(chain._replace(use=Use.CHANGED), self._namespace, self._path_of)
-            if target is not None and target.it is value and target.path is not None and target.path[1]:
-                if not holders.is_patched(target.owner, *target.path[1][-1]):
-                    self._share(target.path, value)
-
-    def _returned(self, watch: Watch, values: list[Any]) -> None:
-        """A variable may have got what a function has returned: ``config = library.get_config()``."""
-        for value in values:
-            if id(value) not in self._paths and holders.is_holder(value) and (path := watch.survey.path_to(value)) is not None:
-                self._share(path, value)
-
-    def _share(self, path: Path, value: Any) -> None:
-        """A table or an options object of a library is that very object in every process, unless changes of it could be missed."""
-        survey = self._survey(path, value)
-        if survey.is_complete and not any(value is it[-1] for it in self._members.values()):
-            self.hold(HELD + ":".join([path[0], *(name for _, name in path[1])]))
-            self._held_before.append((path[0], survey))
+    def _share(self, value: Any) -> None:
+        path = self._path_of(value)
+        if path is not None and all(how in (ATTRIBUTE, ITEM) and type(key) is str and ":" not in key for how, key in path[1]):
+            self.hold(HELD + ":".join([path[0], *("[" * (how == ITEM) + key for how, key in path[1])]))
 
     def hold(self, name: str) -> Any:
         """The object that pickles call by this name."""
         module, *names = name.removeprefix(HELD).split(":")
-        path = module, tuple((ATTRIBUTE, it) for it in names)
+        path = module, tuple((ITEM, it[1:]) if it[:1] == "[" else (ATTRIBUTE, it) for it in names)
         found = holders.find(path)
         self._paths.pop(id(self.held.get(name)), None)
         self.held = {other: it for other, it in self.held.items() if it is not found} | {name: found}
         self._paths[id(found)] = path
         return found
 
-    def _survey(self, path: Path, it: Any) -> Survey:
-        survey = Survey(_MOST_HELD, self._is_apart)
-        survey.holder(path, it)
-        return survey
-
     # What has changed.
 
-    def _take(self, library: str, outcome: Outcome) -> None:
-        """The changes of one chain travel together, or not at all."""
-        changes = [it for it in outcome.changes if not holders.is_patched(it.holder, it.how, it.key)]
-        why = outcome.unread or ("too much has changed" if len(changes) > _MOST_CHANGES else None)
-        replaced = {(it.path[0], it.key) for it in changes if is_a(it.holder, ModuleType) and it.how == ATTRIBUTE} - REPLACED
-        REPLACED.update(replaced)
-        why = why or next(filter(None, map(self._why_it_stays, changes)), None)
-        if why is None:
-            for change in changes:
-                self._add(library, change)
-            return
-        REPLACED.difference_update(replaced)
-        if outcome.is_meant:
-            self.stay(library, why)
+    def _judge(self, changes: list[Change]) -> Iterator[tuple[Change, Verdict]]:
+        cell, census = self._observer.evidence, self._census
+        known = {(id(it.holder), it.how, it.key) for it in self._places.values()}
+        counts = collections.Counter(id(it.holder) for it in (*changes, *self._places.values()) if it.how == ITEM)
+        for change in changes:
+            row = change.row
+            if row is None:
+                yield change, Verdict.MEANT
+                continue
+            if row.live is None or holders.is_patched(change.holder, change.how, change.key):
+                continue
+            verdict = verdicts.judge(change, cell, self._is_old)
+            if change.library not in self._observer.used and verdict >= Verdict.LIKELY:
+                verdict = Verdict(verdict - 1) if verdict is not Verdict.GIVEN else verdict
+            if change.place in known:
+                yield change, max(verdict, Verdict.GIVEN)
+            elif verdict is Verdict.CACHE:
+                census.mute(row)
+            elif counts[id(change.holder)] > (_MOST_OTHER if verdict < Verdict.GIVEN else _MOST_MEANT):
+                if verdict is Verdict.MEANT:
+                    self.stay(change.library, f"too much has changed in {holders.text_of(change.path)}")
+            elif verdict > Verdict.OWN and (row.anchor is None or verdict >= Verdict.GIVEN):
+                yield _anchored(change), verdict
+            elif change.how not in (ITEM, CONTENT) or type(change.key) is str and change.key in cell.constants:
+                yield from self._made(change)
 
-    def _why_it_stays(self, change: Change) -> str | None:
+    def _made(self, change: Change) -> Iterator[tuple[Change, Verdict]]:
+        """The library has made an object on demand, and the same cell may have set something in it."""
+        cell = self._observer.evidence
+        rows = self._census.follow(change)
+        has_maker = rows and holders.maker_of(change.holder, change.key) is not None
+        for row in rows:
+            for it in map(row.change, list(row.copy)[:_MOST_OTHER]):
+                if row.holder is change.now or cell.has(it.now) or type(it.key) is str and it.key.lstrip("_") in cell.stores:
+                    verdict = verdicts.judge(it, cell, self._is_old, is_fresh=True)
+                    if verdict is Verdict.MEANT or verdict is Verdict.GIVEN and change.how != ITEM:
+                        yield _anchored(it), verdict
+                    elif has_maker and verdict is Verdict.LIKELY and row.holder is change.now:
+                        yield it, verdict
+
+    def _take(self, library: str, judged: dict[Any, tuple[Change, Verdict]]) -> None:
+        """Half of a change could damage the library, so nothing travels beside a place that pins it."""
+        kept = self._kept.pop(library, {})
+        for place, (change, verdict) in kept.items():
+            now = (
+                change._replace(now=holders.get(change.holder, change.how, change.key)) if change.how not in (PROPERTY, SETTER) else change
+            )
+            judged[place] = now, max(verdict, judged.get(place, (now, verdict))[1])
+        led = {_root(change) for change, verdict in judged.values() if verdict >= Verdict.GIVEN}
+        wanted = [(change, verdict) for change, verdict in judged.values() if verdict > Verdict.ALONG or _root(change) in led]
+        taken, spoiled = [], set()
+        for change, verdict in sorted(wanted, key=lambda it: -it[1]):
+            why = self._why_it_stays(change, verdict)
+            if why is None:
+                taken.append(change.place)
+            elif verdict is Verdict.MEANT:
+                if kept or library + STAYS not in self._own:
+                    self.stay(library, why)
+                    self._kept[library] = {it[0].place: it for it in wanted}
+                self._forget(change)
+                return
+            else:
+                spoiled.add(_root(change))
+                self._forget(change)
+        if kept:
+            self._own.pop(library + STAYS, None)
+        for place, (change, verdict) in judged.items():
+            if place in taken and (verdict is Verdict.MEANT or _root(change) not in spoiled):
+                self._census.leave(place)
+                self._add(library, change, verdict)
+            elif change.how not in (ITEM, CONTENT):
+                self._census.follow(change)
+
+    def _why_it_stays(self, change: Change, verdict: Verdict) -> str | None:
         if not holders.is_key(change.key):
             return f"{holders.text_of(change.path)} has a key that means nothing in another process"
-        if change.now is MISSING or watches.is_plain(change.now) or _name_of(change.now, change.path, change.key) is not None:
+        if change.now is MISSING or self._name_of(change.now, change.path, change.key) is not None:
             return None
+        apart, objects = self._apart(), self._observer.evidence.objects
+        parts = verdicts.inside(change.now, lambda it: self._is_old(it) or id(it) in apart or id(it) in objects)
+        if verdict < Verdict.MEANT and (len(parts) >= verdicts.MOST_INSIDE or sum(map(_bytes_of, parts)) > _MOST_BYTES):
+            return "it is large"
+        # A copy of one of the library's objects would not be the one that its code compares with.
+        for it in parts[1:]:
+            if id(it) not in self._paths and id(it) not in apart and not holders.is_value(type(it)):
+                self._share(it)
+        if holders.is_plain(change.now):
+            return None
+        replaced = {(change.path[0], change.key)} - REPLACED
+        REPLACED.update(replaced)
         why = self._why_not(change.now)
+        REPLACED.difference_update(replaced)
         return None if why is None else f"{holders.text_of(holders.below(change.path, change.how, change.key))}: {why}"
 
-    def _add(self, library: str, change: Change) -> None:
-        path, holder, how, key, before, _ = change
+    def _name_of(self, value: Any, path: Path, key: Any) -> Path | None:
+        """Where else the library has an object that it has put into a place: a copy would not be the same as ``library.FAST``."""
+        if type(value) in ATOMS or type(value) is tuple or is_a(value, type, FunctionType, ModuleType) or value is MISSING:
+            return None
+        for home in (path[0], path[0].partition(".")[0]):
+            for name, it in list(getattr(sys.modules.get(home), "__dict__", {}).items()):
+                if it is value and name != key and name.lstrip("_").isupper() and (home, name) not in REPLACED:
+                    return home, ((ATTRIBUTE, name),)
+        found = self._path_of(value)
+        return None if found is None or (found[0], found[1][:-1]) == path and found[1][-1][1] == key else found
+
+    def _forget(self, change: Change) -> None:
+        for member in [member for member, it in self._places.items() if (id(it.holder), it.how, it.key) == change.place]:
+            self._drop(member)
+
+    def _add(self, library: str, change: Change, verdict: Verdict) -> None:
+        path, holder, how, key, before, *_ = change
         if any(it.holder is holder and it.how == how and it.key == key for it in self._places.values()):
             return
         whole = holders.below(path, how, key)
@@ -287,7 +308,9 @@ class LibraryState(Setting):
                 self._drop(member)
         member = f"{PREFIX}{library}:{holders.text_of(whole)}"
         self._waiting.pop(member, None)
-        self._places[member] = _Place(path, holder, how, key, before)
+        self._places[member] = _Place(path, holder, how, key, before, verdict)
+        if is_a(holder, ModuleType):
+            REPLACED.add((path[0], key))
 
     def _drop(self, member: str) -> _Place | None:
         self._members.pop(member, None)
@@ -299,17 +322,20 @@ class LibraryState(Setting):
         form: tuple[str, Any]
         if how in (PROPERTY, SETTER):
             value = watches.ask(holder, how, key)
-            if not watches.is_plain(value):
+            if not holders.is_plain(value):
                 self._drop(member)  # the statement that gave it another value has made that a member
                 return
             form = _PICKLED, pickle.dumps(value, 5)
         else:
             value = holders.get(holder, how, key)
-            if holders.is_patched(holder, how, key):
+            is_cache = place.verdict < Verdict.GIVEN and len(verdicts.inside(value, self._is_old)) >= verdicts.MOST_INSIDE
+            if is_cache or holders.is_patched(holder, how, key):
                 self._drop(member)
                 return
-            named = _name_of(value, path, key)
+            named = self._name_of(value, path, key)
             form = (_NONE, None) if value is MISSING else (_VALUE, value) if named is None else (_NAMED, named)
+            if (at := verdicts.stamp_in(value, path)) is not None:
+                form = f"{_STAMPED}{at}", value
         self._members[member] = (path, how, key, *form)
 
     # As members.
@@ -331,8 +357,12 @@ class LibraryState(Setting):
             self._waiting[member] = f"{type(error).__name__}: {error}"
 
     def _write(self, member: str, path: Path, how: str, key: Any, form: str, value: Any) -> None:
-        if type(value) is Placeholder:
-            raise LookupError(repr(value))
+        for it in verdicts.inside(value, self._is_old):
+            if type(it) is Placeholder:
+                raise LookupError(repr(it))
+        if form.startswith(_STAMPED):
+            at = int(form.removeprefix(_STAMPED))
+            value = (*value[:at], os.getpid(), *value[at + 1 :])
         holder = holders.find(path)
         if how in (PROPERTY, SETTER):
             original, value = MISSING, pickle.loads(value)
@@ -352,12 +382,12 @@ class LibraryState(Setting):
             holders.put(place.holder, place.how, place.key, place.original)
 
     def applied(self) -> None:
-        self._code = self._watches = None
         left = len(self._waiting) + 1
         while 0 < len(self._waiting) < left:
             left = len(self._waiting)
             for member in list(self._waiting):
                 self.install(member, self._members[member])
+        self._context = contextvars.copy_context()
         listed = {name: entry for name, entry in BOOK.received() if entry["kind"] == "library"}
         # An entry of this host is said to have ended when its object is not here; `_own` knows better.
         self._own = {name: entry for name, entry in self._own.items() if name not in listed or listed[name]["home"] == ENDED}
@@ -367,6 +397,7 @@ class LibraryState(Setting):
 
     def stay(self, library: str, why: str) -> None:
         name = library + STAYS
+        self._kept.pop(library, None)
         if name not in self._own:
             self._own[name] = {"name": name, "type": "module", "why": why, "home": None, "cell": None, "kind": "library"}
             self._news.append(f"NB0901: the state of {library} stays on this host, and cells that use {library} run here ({why})")
@@ -376,12 +407,19 @@ class LibraryState(Setting):
 
     def used_by(self, names: Iterable[str]) -> set[str]:
         """The names under which the libraries would be listed that code with these names uses."""
-        found = {library_of(self._namespace[name], frozenset()) if name in self._namespace else name.partition(".")[0] for name in names}
-        return {library + STAYS for library in found if library is not None}
+        names = list(names)
+        found = self._observer.libraries(names) | {name.partition(".")[0] for name in names if name not in self._namespace}
+        return {library + STAYS for library in found}
 
     def news(self, names: Callable[[], Iterable[str]]) -> list[str]:
         """What the cell that ran is to be told, each once. `names`: those of its code."""
+        # The value of a member may have got a part that cannot travel.
+        for place in filter(None, map(self._places.get, list(self._with_pins()))):
+            change = Change(place.path, place.holder, place.how, place.key, place.original, holders.get(place.holder, place.how, place.key))
+            self._take(change.library, {change.place: (change, Verdict.MEANT)})
+        errors, self._observer.errors = [it for it in self._observer.errors if not isinstance(it, Interrupted)], []
         news, self._news = self._news, []
+        news += [f"NB0904: what this cell set in a library may stay on this host: {type(it).__name__}: {it}" for it in errors[:1]]
         if self._elsewhere or self._waiting:
             used = self.used_by(names())
             for name in sorted(used.intersection(self._elsewhere)):
@@ -397,12 +435,22 @@ class LibraryState(Setting):
         return news
 
 
-def _name_of(value: Any, path: Path, key: Any) -> Path | None:
-    """Where the library shows an object that it has put into a place: a copy would not be the same as ``library.FAST``."""
-    if type(value) in ATOMS or type(value) is tuple or is_a(value, type, FunctionType, ModuleType) or value is MISSING:
-        return None
-    for home in (path[0], path[0].partition(".")[0]):
-        for name, it in list(getattr(sys.modules.get(home), "__dict__", {}).items()):
-            if it is value and name != key and name.lstrip("_").isupper():
-                return home, ((ATTRIBUTE, name),)
-    return None
+def _anchored(change: Change) -> Change:
+    """The change of the nearest place that every process finds."""
+    if change.row is None or change.row.anchor is None:
+        return change
+    row, key = change.row.anchor
+    if holders.maker_of(row.holder, key) is not None and all(how != CONTENT for how, _ in change.path[1]):
+        return change
+    return row.change(key, row.copy.get(key, MISSING))
+
+
+def _root(change: Change) -> Any:
+    """Changes below one global belong together, and so do those of a module's own globals and tables."""
+    module, steps = change.path
+    return module if len(steps) < 1 + (change.how in (ITEM, CONTENT)) else (module, steps[0])
+
+
+def _bytes_of(it: Any) -> int:
+    is_array = is_a(it, *(getattr(sys.modules.get(home), name, memoryview) for home, name in (("numpy", "ndarray"), ("torch", "Tensor"))))
+    return len(it) if type(it) in (str, bytes, bytearray) else it.nbytes if is_array else 0

@@ -8,6 +8,7 @@ from __future__ import annotations
 import dis
 import enum
 import functools
+import re
 from collections.abc import Iterator
 from types import CodeType
 from typing import Any, NamedTuple
@@ -18,7 +19,6 @@ from nbos_kernel.objects.bytecode import code_names
 class Use(enum.Enum):
     READ = "The code reads or calls it."
     SET = "The code sets or deletes the last attribute."
-    CHANGED = "The code sets or deletes something below it, behind an index or a call."
     DROPPED = "The code calls it with constants and variables, and does not use the result."
     SHOWN = "The same in the last statement of a cell, which shows the result."
 
@@ -28,8 +28,6 @@ class Chain(NamedTuple):
     module: str | None
     names: tuple[str, ...]
     use: Use
-    # The variable that gets its value.
-    bound: str | None = None
     # The variables that a call with an unused result is given.
     arguments: tuple[str, ...] = ()
 
@@ -40,8 +38,8 @@ _CONSTANTS = frozenset({"LOAD_CONST", "LOAD_SMALL_INT"})
 _BINDS = frozenset({"STORE_NAME", "STORE_GLOBAL"})
 _ATTRIBUTES = frozenset({"LOAD_ATTR", "LOAD_METHOD"})
 _SETS = frozenset({"STORE_ATTR", "DELETE_ATTR"})
-_CHANGES = _SETS | {"STORE_SUBSCR", "DELETE_SUBSCR", "STORE_SLICE", "DUP_TOP_TWO"}
 _CALLS = frozenset("CALL CALL_KW CALL_METHOD CALL_FUNCTION CALL_FUNCTION_KW".split())
+_IMPORT = dis.opmap["IMPORT_NAME"]
 _NEW_LOCALS = 2  # CO_NEWLOCALS: the code of a function, and not that of a class
 
 Steps = list[dis.Instruction]
@@ -56,18 +54,27 @@ def parts(code: CodeType) -> Iterator[CodeType]:
             yield from parts(inner)
 
 
+def steps_of(code: CodeType) -> Steps:
+    """The instructions that matter. Python 3.13 joins two with local variables into one, which is taken apart."""
+    steps: Steps = []
+    for it in dis.get_instructions(code):
+        if type(it.argval) is tuple and "_FAST" in it.opname:
+            steps += [it._replace(opname=op, argval=name) for op, name in zip(re.findall("[A-Z]+_FAST", it.opname), it.argval)]
+        elif it.opname not in _NOISE:
+            steps.append(it)
+    return steps + [_END] * 3
+
+
 @functools.lru_cache(maxsize=1024)
 def chains(code: CodeType) -> tuple[Chain, ...]:
     """Those of this code alone, each once."""
-    steps = [it for it in dis.get_instructions(code) if it.opname not in _NOISE] + [_END] * 3
+    steps = steps_of(code)
     found: list[Chain] = []
     imported: dict[str, Chain] = {}
     for at, step in enumerate(steps):
-        name = step.argval[-1] if type(step.argval) is tuple and "LOAD_FAST" in step.opname else step.argval
+        name = step.argval
         if step.opname == "IMPORT_NAME":
-            for alias, chain in _imports(steps, at):
-                imported[alias] = chain
-                found += [chain] if chain.bound and chain.names else []
+            imported.update(_imports(steps, at))
         elif step.opname in _GLOBALS or step.opname == "LOAD_DEREF" or "LOAD_FAST" in step.opname:
             if name in imported:
                 found.append(_chain(imported[name].module, imported[name].names, steps, at + 1))
@@ -87,7 +94,7 @@ def _imports(steps: Steps, at: int) -> Iterator[tuple[str, Chain]]:
             if not wanted:
                 yield step.argval, Chain(module if names else module.partition(".")[0], (), Use.READ)
                 return
-            yield step.argval, Chain(module, names, Use.READ, step.argval if step.opname in _BINDS else None)
+            yield step.argval, Chain(module, names, Use.READ)
         elif wanted or step.opname not in ("SWAP", "ROT_TWO", "POP_TOP"):
             return
 
@@ -100,10 +107,6 @@ def _chain(module: str | None, names: tuple[str, ...], steps: Steps, at: int) ->
         return Chain(module, (*names, step.argval), Use.SET)
     if _copies(step) and steps[at + 1].opname == "LOAD_ATTR":  # a.b += 1
         return Chain(module, (*names, steps[at + 1].argval), Use.SET)
-    if step.opname in _BINDS:
-        return Chain(module, names, Use.READ, step.argval)
-    if _is_changed(steps, at):
-        return Chain(module, names, Use.CHANGED)
     end = at
     while steps[end].opname in _CONSTANTS or steps[end].opname in _GLOBALS:
         end += 1
@@ -111,26 +114,10 @@ def _chain(module: str | None, names: tuple[str, ...], steps: Steps, at: int) ->
         arguments = tuple(it.argval for it in steps[at:end] if it.opname in _GLOBALS)
         after = steps[end + 1]
         if after.opname == "PRINT_EXPR" or after.argrepr == "INTRINSIC_PRINT":
-            return Chain(module, names, Use.SHOWN, None, arguments)
+            return Chain(module, names, Use.SHOWN, arguments)
         if after.opname == "POP_TOP":
-            return Chain(module, names, Use.DROPPED, None, arguments)
+            return Chain(module, names, Use.DROPPED, arguments)
     return Chain(module, names, Use.READ)
-
-
-def _is_changed(steps: Steps, at: int) -> bool:
-    """Whether attributes, simple indices and calls without arguments lead from here to something that is set."""
-    while True:
-        step, after = steps[at], steps[at + 1]
-        if step.opname in _CHANGES or _copies(step) and after.opname == "LOAD_ATTR":
-            return True
-        if step.opname in _ATTRIBUTES or step.opname in _CALLS and not step.arg:
-            at += 1
-        elif not step.opname.startswith("LOAD_"):
-            return False
-        elif after.opname == "BINARY_SUBSCR" or after.argrepr == "[]":
-            at += 2
-        else:
-            return after.opname in _CHANGES - _SETS or after.opname == "COPY" and after.arg == 2
 
 
 def _copies(step: dis.Instruction) -> bool:
@@ -145,10 +132,13 @@ def returns_nothing(code: CodeType) -> bool:
     return all(it.opname in ("LOAD_CONST", "RETURN_CONST") and it.argval is None for it in ends)
 
 
-@functools.lru_cache(maxsize=4096)
-def stores(code: CodeType) -> bool:
-    """Whether it sets a global, an attribute or an item."""
-    return any(it.opname in _CHANGES or it.opname == "STORE_GLOBAL" for it in dis.get_instructions(code))
+def only_imports(code: CodeType) -> set[str]:
+    """The packages that a statement imports, if it does nothing else."""
+    if _IMPORT not in code.co_code[::2]:
+        return set()
+    steps = steps_of(code)
+    is_more = any(it.opname in _GLOBALS or it.opname in _CALLS for it in steps)
+    return set() if is_more else {it.argval.partition(".")[0] for it in steps if it.opname == "IMPORT_NAME"}
 
 
 @functools.lru_cache(maxsize=4096)

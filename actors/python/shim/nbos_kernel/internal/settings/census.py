@@ -1,0 +1,248 @@
+"""Notes what the modules of libraries hold, with their classes, tables and objects, and tells later what has changed.
+
+Each holder has a `Row` with a shallow copy. The scanner signs the addresses in all holders, so only a holder with a new signature is
+compared with its copy. No code of a library runs.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextvars
+import gc
+import itertools
+import operator
+import sys
+from collections.abc import Callable, Container, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from types import FunctionType, ModuleType
+from typing import Any, NamedTuple
+
+from nbos_kernel.internal.objects import scanner
+from nbos_kernel.objects.classify import is_a
+from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.objects.originals import MISSING
+from nbos_kernel.settings import holders
+from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM, Path
+from nbos_kernel.settings.modules import is_own_module
+
+# A longer table is data. The objects in it are not observed, and beyond the second length the table itself is not.
+_LONG, _TOO_LONG = 2000, 50_000
+# An object that a library has made after its import gets so many rows at most.
+_MOST_LATE = 300
+_OF_PYTHON = frozenset("__builtins__ __annotations__ __all__ __path__ __spec__ __loader__ __slots__ __dataclass_fields__".split())
+
+
+@dataclass(slots=True, eq=False)
+class Row:
+    parent: Row | None
+    # Its key in the parent, or the name of the module.
+    key: Any
+    holder: Any
+    how: str
+    # The dictionary or other object that has the values, and its copy.
+    live: Any
+    copy: dict[Any, Any]
+    # The place that travels for this holder, if another process cannot find the holder itself.
+    anchor: tuple[Row, Any] | None
+
+    def path(self) -> Path:
+        row, steps = self, []
+        while row.parent is not None:
+            steps.append((row.parent.how, row.key))
+            row = row.parent
+        return row.key, tuple(reversed(steps))
+
+    def change(self, key: Any, before: Any = MISSING) -> Change:
+        return Change(self.path(), self.holder, self.how, key, before, holders.get(self.holder, self.how, key), self)
+
+    def is_attached(self) -> bool:
+        parent = self.parent
+        if parent is None:
+            return sys.modules.get(self.key) is self.holder
+        there = parent.copy.get(self.key, ())
+        return (id(self.holder) in map(id, there) if parent.how == CONTENT else there is self.holder) and parent.is_attached()
+
+
+class Change(NamedTuple):
+    path: Path  # of the holder
+    holder: Any
+    how: str
+    key: Any
+    before: Any
+    now: Any
+    row: Row | None = None
+
+    @property
+    def library(self) -> str:
+        return library_of(sys.modules.get(self.path[0])) or self.path[0]
+
+    @property
+    def place(self) -> tuple[int, str, Any]:
+        return id(self.holder), self.how, self.key
+
+
+@dataclass
+class _Block:
+    rows: list[Row] = field(default_factory=list)
+    lives: list[Any] = field(default_factory=list)
+    signatures: bytes = b""
+    # The scanner cannot read context variables.
+    polled: list[Row] = field(default_factory=list)
+
+
+class Census:
+    """`apart` has the identities of the objects that travel with variables or members."""
+
+    def __init__(self, apart: Callable[[], Container[int]]) -> None:
+        self._apart = apart
+        # The first row of each holder, by its identity.
+        self.rows: dict[int, Row] = {}
+        self._imported: dict[str, _Block] = collections.defaultdict(_Block)
+        # The rows of objects that libraries have made since their import, by their place.
+        self._late: dict[Any, _Block] = {}
+        self._modules: set[str] = set()
+        self._is_holder = _Sorts()
+
+    def extend(self, check: Callable[[], None] = lambda: None) -> None:
+        """Notes the modules that are new. If `check` raises, the next call goes on."""
+        if len(self._modules) == len(sys.modules) and next(reversed(sys.modules)) in self._modules:
+            return
+        self._modules.intersection_update(sys.modules)
+        for name in [it for it in list(sys.modules) if it not in self._modules]:
+            module = sys.modules.get(name)
+            if is_a(module, ModuleType) and type(module).__module__ != "importlib.util" and (library := library_of(module)):
+                check()
+                if vars(module).get("__name__") == name and not is_own_module(name, module):
+                    self._walk(self._imported[library], None, name, module, None)
+            self._modules.add(name)
+
+    def follow(self, change: Change, *, is_imported: bool = False) -> list[Row]:
+        """Observes the new value of a place. Every process has a value that `is_imported`."""
+        row, value = change.row, change.now
+        if row is None or not self._is_holder[type(value)] or change.key in _OF_PYTHON or len(row.copy) > _LONG:
+            return []
+        anchor = row.anchor or (None if is_imported and row.how != CONTENT else (row, change.key))
+        block = self._imported[change.library] if is_imported else self._late.setdefault(change.place, _Block())
+        for it in value[-_LONG:] if row.how == CONTENT else (value,):
+            if self._is_holder[type(it)]:
+                self._walk(block, row, change.key, it, anchor, sys.maxsize if is_imported else _MOST_LATE)
+        if not block.rows and not block.polled:
+            self._late.pop(change.place, None)
+        return block.rows
+
+    def leave(self, place: Any) -> None:
+        """The objects that `follow` has found in this place are let go."""
+        block = self._late.pop(place, None)
+        for row in () if block is None else (*block.rows, *block.polled):
+            self.rows.pop(id(row.holder), None)
+            for key in row.copy:
+                self.leave((id(row.holder), row.how, key))
+
+    def mute(self, row: Row) -> None:
+        """The holder is a cache. A copy would keep its objects alive."""
+        for key in row.copy:
+            self.leave((id(row.holder), row.how, key))
+        row.live, row.copy = None, {}
+
+    def changes(self, libraries: Container[str] | None = None) -> list[Change]:
+        """The changes since the last call, at least those of these libraries."""
+        found: list[Change] = []
+        blocks = [block for name, block in self._imported.items() if libraries is None or name in libraries]
+        for block in (*blocks, *self._late.values()):
+            now = _sign(block.lives)
+            if now != block.signatures:
+                before = itertools.chain(memoryview(block.signatures).cast("q"), itertools.repeat(None))
+                for at in itertools.compress(itertools.count(), map(operator.ne, memoryview(now).cast("q"), before)):
+                    found += _differences(block.rows[at])
+                    block.lives[at] = () if block.rows[at].live is None else block.lives[at]
+                block.signatures = now
+            for row in block.polled:
+                found += _differences(row)
+        for change in found:
+            self.leave(change.place)
+        return [it for it in found if it.row is not None and it.row.is_attached()]
+
+    def _walk(self, block: _Block, parent: Row | None, key: Any, it: Any, anchor: Any, most: int = sys.maxsize) -> None:
+        known, apart, is_holder, rows = self.rows, self._apart(), self._is_holder, block.rows
+        work = [(parent, key, it, anchor)]
+        for parent, key, it, anchor in work:
+            if id(it) in known or id(it) in apart or len(rows) >= most:
+                continue
+            for how, live in _parts(it):
+                row = Row(parent, key, it, how, live, _copy(it, how, live), anchor)
+                known.setdefault(id(it), row)
+                if live is not None:
+                    (block.polled if how == CONTEXT else rows).append(row)
+                if how == CONTENT:
+                    if len(items := row.copy[None]) <= _LONG:
+                        whole = anchor or ((parent, key) if live is None else (row, None))
+                        work += [(row, None, item, whole) for item in items if is_holder[type(item)] and not is_a(item, type)]
+                elif parent is None or len(row.copy) <= _LONG:
+                    has_closures = parent is None or how == CELL
+                    for name, value in row.copy.items():
+                        cls = type(value)
+                        if is_holder[cls] or cls is FunctionType and has_closures and value.__closure__:
+                            if id(value) not in known and (name not in _OF_PYTHON if type(name) is str else holders.is_key(name)):
+                                work.append((row, name, value, anchor))
+        block.lives += [row.live for row in rows[len(block.lives) :]]
+        block.signatures += _sign(block.lives[len(block.signatures) // 8 :])
+        if most == _MOST_LATE:
+            is_holder.clear()  # it may have classes of the notebook
+
+
+class _Sorts(dict[type, bool]):
+    def __missing__(self, cls: type) -> bool:
+        self[cls] = found = cls is tuple or issubclass(cls, type) or holders.holds(cls)
+        return found
+
+
+def _parts(it: Any) -> list[tuple[str, Any]]:
+    """The ways in which an object holds values, each with the object that the scanner signs."""
+    cls = type(it)
+    if cls is tuple:
+        return [(CONTENT, None)] if gc.is_tracked(it) else []
+    if cls is dict or cls is list:
+        return [(ITEM if cls is dict else CONTENT, it)] if len(it) <= _TOO_LONG else []
+    if cls is FunctionType:
+        return [(CELL, it.__closure__)]
+    if cls is contextvars.ContextVar:
+        return [(CONTEXT, it)]
+    if issubclass(cls, type):
+        return [(ATTRIBUTE, gc.get_referents(type.__getattribute__(it, "__dict__"))[0])] if library_of(it) else []
+    base = holders.container_of(cls)
+    found = [(ITEM if base is dict else CONTENT, it)] if base and base.__len__(it) <= _TOO_LONG else []
+    if type(own := holders.attributes(it)) is dict:
+        found.append((ATTRIBUTE, own))
+    return [*found, (ATTRIBUTE, it)] if holders.slots(cls) else found
+
+
+def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:
+    if type(live) is dict:
+        return live.copy()
+    if how == ITEM:
+        return dict(dict.items(live))
+    keys = range(len(live)) if how == CELL else holders.slots(type(holder)) if how == ATTRIBUTE else (None,)
+    return {key: holders.get(holder, how, key) for key in keys}
+
+
+def _differences(row: Row) -> Iterator[Change]:
+    # The comparison of two keys may be code of the library, and a thread may change the holder.
+    with suppress(Exception):
+        if row.live is not None:
+            before, now, path = row.copy, _copy(row.holder, row.how, row.live), row.path()
+            row.copy = now
+            for key in before | now:
+                old, new = before.get(key, MISSING), now.get(key, MISSING)
+                if old is not new and not holders.is_same(row.how, old, new):
+                    yield Change(path, row.holder, row.how, key, old, new, row)
+
+
+def _sign(lives: list[Any]) -> bytes:
+    """Eight bytes for each. The copies keep the signed addresses from being used again."""
+    if scanner.IS_LOADED:
+        with suppress(scanner.Refused):
+            return bytes(scanner.call(b"addresses", lives, ()))
+    inside = (gc.get_referents(*it) if type(it) is tuple else gc.get_referents(it) for it in lives)
+    keys = (dict.keys(it) if is_a(it, dict) else () for it in lives)
+    return b"".join(hash((*map(id, a), *map(id, b))).to_bytes(8, "little", signed=True) for a, b in zip(inside, keys))

@@ -1,0 +1,263 @@
+"""Collects the changes in libraries that cells cause, without those of imports: every process runs these by itself.
+
+A session pays nothing until its code uses an observed library. The census of a new library is left to the idle kernel, unless a
+statement comes first.
+"""
+
+from __future__ import annotations
+
+import ast
+import functools
+import importlib.machinery
+import sys
+import threading
+from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import suppress
+from types import CodeType, FunctionType, ModuleType
+from typing import Any
+
+from nbos_kernel.compat import stdlib
+from nbos_kernel.internal.settings.census import Census, Change
+from nbos_kernel.internal.settings.verdicts import Evidence
+from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.libraries import KNOWN, library_of
+from nbos_kernel.settings import holders, statements, watches
+from nbos_kernel.settings.modules import TRACKED, below_installation, is_made_here, is_own_module
+from nbos_kernel.settings.places import Scope
+
+# So many functions of the notebook are followed from one statement.
+_MOST_FUNCTIONS = 200
+_METHODS = (FunctionType, classmethod, staticmethod)
+
+
+class Observer:
+    def __init__(self, namespace: dict[str, Any], apart: Callable[[], Container[int]]) -> None:
+        self._namespace = namespace
+        self.census = Census(apart)
+        # The libraries that code of the notebook has named in this process, and those of the cell.
+        self.used: set[str] = set()
+        self._named: set[str] = set()
+        self.evidence = Evidence()
+        self._is_judged = False
+        self._found: dict[Any, Change] = {}
+        # The libraries whose compiled code a statement has changed, with the reason, and errors of this class.
+        self.unread: dict[str, str] = {}
+        self.errors: list[Exception] = []
+        # The cell may call libraries. Code other than imports has run since the last comparison.
+        self._is_armed = self._has_run = False
+        # The census lacks the effects of imports, or of a change from another process.
+        self._has_imported = self._has_loaded = False
+        # The statement that runs, and its uses of compiled code.
+        self.code: CodeType | None = None
+        self._watches: list[watches.Watch] = []
+        self._is_import = False
+        # The module that the running statement imports, and whether the notebook's own code has asked for it.
+        self._importing: tuple[str, bool] | None = None
+        self._modules = len(sys.modules)
+
+    def listen(self, shell: Any) -> None:
+        """IPython has no event between two statements, and a cell often imports a library and sets its options."""
+        run = shell.run_code
+
+        @functools.wraps(run)
+        def run_code(code_obj: Any, *args: Any, **kwargs: Any) -> Any:
+            if type(code_obj) is CodeType:
+                self.guarded(self.statement, code_obj)
+            return run(code_obj, *args, **kwargs)
+
+        shell.run_code = run_code
+        stdlib.around_imports(self._before_import, self._after_import)
+
+    def guarded(self, step: Callable[..., None], *arguments: Any) -> None:
+        try:
+            if threading.current_thread() is threading.main_thread():
+                step(*arguments)
+        except Exception as error:  # noqa: BLE001 - objects of libraries are asked in there
+            self.errors.append(error)
+
+    def arm(self, scope: Scope) -> None:
+        self._is_armed = True
+        self._use(list(self._namespace) if scope.everything else scope.names)
+
+    def statement(self, code: CodeType) -> None:
+        """This statement of a cell is about to run."""
+        self._ended(has_shown=False)
+        if self._is_judged and not self._has_run:
+            self.evidence, self._is_judged = Evidence(), False
+        self.code, self._importing, self._is_import = code, None, False
+        if len(sys.modules) != self._modules:
+            self._is_armed, self._modules = True, len(sys.modules)
+        if (imported := statements.only_imports(code)) and all(map(_is_installed, imported)):
+            self._is_import = True
+            self.used.update(imported - KNOWN)
+        elif self._is_armed:
+            codes = [it for it in self._codes(code) if self._use(it.co_names)]
+            if self.used:
+                self.settle()
+                self._watches = watches.of(codes, self._namespace, self._path_of)
+                if self._watches and self._has_run:
+                    self._collect({it.library for it in self._watches})
+                self._has_run = True
+
+    def _ended(self, *, has_shown: bool) -> None:
+        code, known, self.code, self._watches = self.code, self._watches, None, []
+        if code is None or self._is_import or not (self.used and self._is_armed):
+            return
+        codes = self._codes(code)
+        for part in codes:
+            self.evidence.names.update(part.co_names)
+            self.evidence.constants.update(it for it in statements.constants(part) if type(it) in (str, int, float) and it != "")
+        if len(sys.modules) != self._modules:
+            known = watches.of([it for it in codes if self._use(it.co_names)], self._namespace, self._path_of)
+        seen = self._collect({it.library for it in known}) if known else []
+        for watch in known:
+            own = [it for it in seen if it.library == watch.library]
+            outcome = watch.outcome(self._namespace, has_shown=has_shown, has_changes=any(not is_a(it.now, ModuleType) for it in own))
+            if isinstance(outcome, str):
+                self.unread[watch.library] = outcome
+            elif outcome is not None:
+                # The other process runs the property's code, which makes the same changes there.
+                for change in own if len(statements.chains(code)) == len(codes) == 1 else ():
+                    self._found.pop(change.place, None)
+                self._found[outcome.place] = outcome
+
+    def look(self, scope: Scope, check: Callable[[], None], *, has_shown: bool) -> list[Change]:
+        """The changes since the last look. The idle kernel finds those of a cell that names no library."""
+        self._ended(has_shown=has_shown)
+        self._is_armed, self._modules = False, len(sys.modules)
+        if not self.used:
+            return []
+        cell = self.evidence
+        cell.names |= scope.names
+        cell.stores |= scope.stores
+        values = [self._namespace[name] for name in cell.names if name in self._namespace]
+        cell.constants.update(it for it in values if type(it) is str and it)
+        cell.objects = {id(it) for it in values if not is_a(it, ModuleType)}
+        # A variable may have got a table of a library by an import.
+        if scope.deep or any(holders.is_holder(self._namespace.get(name)) for name in scope.names):
+            self.settle(check if scope.deep else lambda: None)
+        if (scope.deep or self._has_run and self._named) and not self._has_imported and not self._has_loaded:
+            self._collect()
+        found, self._found, self._named, self._is_judged = self._found, {}, set(), True
+        return [it for it in found.values() if it.row is None or not holders.is_same(it.how, it.before, it.now)]
+
+    def before_load(self) -> None:
+        """A change from another process is about to be applied, whose effects on libraries are not the notebook's."""
+        if self._has_run:
+            self._collect()
+        self.code, self._watches, self._has_loaded = None, [], True
+
+    def settle(self, check: Callable[[], None] = lambda: None) -> None:
+        """Takes the effects of imports and loads as given."""
+        if self._has_imported or self._has_loaded:
+            for change in self.census.changes():
+                self.census.follow(change, is_imported=not self._has_loaded)
+            self._has_imported = self._has_loaded = False
+        self.census.extend(check)
+
+    def _collect(self, libraries: Container[str] | None = None) -> list[Change]:
+        changes = self.census.changes(libraries)
+        for change in changes:
+            self._found[change.place] = self._found.get(change.place, change)._replace(now=change.now)
+        self._has_run &= libraries is not None
+        return changes
+
+    # Imports.
+
+    def _before_import(self, name: str) -> None:
+        if self.code is not None and self._importing is None and name not in sys.modules:
+            self.guarded(self._begin_import, name)
+
+    def _begin_import(self, name: str) -> None:
+        frame: Any = sys._getframe()
+        while frame.f_back and str(frame.f_globals.get("__name__")).startswith(("nbos_kernel.", "importlib", "_frozen_importlib")):
+            frame = frame.f_back
+        home, package = frame.f_globals.get("__name__"), name.partition(".")[0]
+        is_asked = frame.f_globals is self._namespace or is_own_module(home, sys.modules.get(home))
+        if is_asked and not _is_installed(package):
+            # A module of the notebook does not run again elsewhere, so its code counts as the cell's.
+            self._is_armed = self._has_run = True
+            self._named |= self.used
+            if self.used:
+                self.settle()
+            return
+        self._importing = name, is_asked
+        if is_asked and self._has_run:
+            self._collect()
+
+    def _after_import(self, name: str) -> None:
+        if self._importing is not None and self._importing[0] == name:
+            self.guarded(self._end_import, *self._importing)
+
+    def _end_import(self, name: str, is_asked: bool) -> None:
+        """A library may import hundreds of modules on demand, so the older ones are not compared each time."""
+        self._importing = None
+        self._has_imported |= is_asked
+        if not self._is_import:
+            if is_asked:
+                self._use([name])
+            if self.used:
+                self._is_armed = self._has_run = True
+                self.settle()
+
+    # The code of the notebook.
+
+    def _use(self, names: Iterable[str]) -> bool:
+        found = self.libraries(names) - KNOWN
+        self.used |= found
+        self._named |= found
+        return bool(found)
+
+    def libraries(self, names: Iterable[str]) -> set[str]:
+        """The libraries that code with these names uses, also as base classes and through modules of the notebook."""
+        values = [self._namespace.get(name, sys.modules.get(name)) for name in names]
+        found: set[str | None] = set()
+        own: set[int] = set()
+        for it in values:
+            if type(it) in ATOMS:
+                continue
+            space = holders.attributes(it) if is_a(it, ModuleType) else it.__globals__ if type(it) is FunctionType else None
+            if space is not None and TRACKED.of_globals(space) is not None and id(space) not in own:
+                own.add(id(space))
+                values += space.values()
+            cls = it if is_a(it, type) else type(it)
+            values += cls.__bases__ if is_made_here(cls) else ()
+            row = self.census.rows.get(id(it))
+            with suppress(AttributeError):
+                found.add(library_of(it if row is None else sys.modules.get(row.path()[0]), frozenset()))
+        return {it for it in found if it is not None}
+
+    def _path_of(self, value: Any) -> holders.Path | None:
+        row = self.census.rows.get(id(value))
+        return None if row is None or row.anchor is not None else row.path()
+
+    def _codes(self, code: CodeType) -> list[CodeType]:
+        """The code of a statement, of the magics in it, and of the notebook's functions and methods that it names."""
+        found = list(statements.parts(code))
+        if not {"run_cell_magic", "run_line_magic"}.isdisjoint(code.co_names):
+            for text in [it for it in code.co_consts if type(it) is str]:
+                with suppress(SyntaxError, ValueError):
+                    found += statements.parts(compile(text, "<nbos>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True))
+        for part in found:
+            for value in self._functions(part.co_names):
+                if type(value) is FunctionType and value.__globals__ is self._namespace and len(found) < _MOST_FUNCTIONS:
+                    found += [] if any(value.__code__ is it for it in found) else statements.parts(value.__code__)
+        return found
+
+    def _functions(self, names: tuple[str, ...]) -> Iterator[Any]:
+        """The values of these variables, and the methods of the notebook's classes that code with these names may call on them."""
+        for value in map(self._namespace.get, names):
+            cls = value if is_a(value, type) else type(value)
+            if cls is FunctionType:
+                yield value
+            elif cls not in ATOMS and type.__getattribute__(cls, "__module__") == "__main__":
+                for methods in map(vars, cls.__mro__):
+                    for name in methods.keys() & {*names, "__init__" if cls is value else "__call__", "__enter__"}:
+                        yield from holders.functions_of(methods[name]) if type(methods[name]) in _METHODS else ()
+
+
+def _is_installed(package: str) -> bool:
+    if package in sys.modules:
+        return not is_own_module(package, sys.modules[package])
+    spec = importlib.machinery.PathFinder.find_spec(package)
+    return spec is None or below_installation(spec.origin or next(iter(spec.submodule_search_locations or ()), ""))

@@ -1,0 +1,171 @@
+"""Tells the notebook's changes of a library from the library's own: its caches, counters and notes about its process."""
+
+from __future__ import annotations
+
+import enum
+import gc
+import os
+import re
+import sys
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from types import FunctionType, ModuleType
+from typing import Any
+
+from nbos_kernel.internal.settings import writers
+from nbos_kernel.internal.settings.census import Change, Row
+from nbos_kernel.objects.classify import ATOMS, defines, is_a
+from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.objects.originals import MISSING
+from nbos_kernel.settings import holders
+from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM
+from nbos_kernel.settings.modules import is_made_here
+
+# Byte code does not show a cache that is filled through an alias, or that a flag stands for work in compiled code.
+_CACHE = re.compile(r"cache|memo(?!ry)|warned|seen", re.IGNORECASE)
+_OF_PROCESS = re.compile(r"initiali[sz]ed|inited|loaded|imported|started|(^|_)pid$", re.IGNORECASE)
+# Larger numbers are times, addresses or threads.
+_LARGEST = 1e9
+# So many objects of a value are looked at.
+MOST_INSIDE = 2000
+
+
+class Verdict(enum.IntEnum):
+    # The change stays in its process, and a cache is not observed any further.
+    CACHE = enum.auto()
+    OWN = enum.auto()
+    # The change travels only together with another one.
+    ALONG = enum.auto()
+    # The change travels while its value is small, unless a neighbour cannot.
+    LIKELY = enum.auto()
+    # The change travels if it can.
+    GIVEN = enum.auto()
+    # The change travels, or its library is pinned.
+    MEANT = enum.auto()
+
+
+@dataclass
+class Evidence:
+    """The things that the code of a cell has."""
+
+    names: set[str] = field(default_factory=set)
+    stores: set[str] = field(default_factory=set)
+    constants: set[Any] = field(default_factory=set)
+    # The identities of the values of its variables.
+    objects: set[int] = field(default_factory=set)
+
+    def has(self, it: Any) -> bool:
+        return it in self.constants if type(it) is str else type(it) not in ATOMS and (id(it) in self.objects or _is_of_notebook(it))
+
+
+def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fresh: bool = False) -> Verdict:
+    """`ends` tells the objects that the library had before. A place `is_fresh` if the cell has made its holder, too."""
+    _, holder, how, key, before, now, _ = change
+    rows = list(_upwards(change.row))
+    is_table = how in (ITEM, CONTENT)
+    above = [it.key for it in rows if it.parent is not None and it.parent.how == ATTRIBUTE and not is_a(it.holder, type)]
+    name, code = _writers(change, rows)
+    if how == ATTRIBUTE and (type(key) is not str or key[:2] == "__" == key[-2:] and before is MISSING or is_a(now, ModuleType)):
+        return Verdict.OWN
+    if how == ATTRIBUTE and not cell.stores.isdisjoint((key, key.lstrip("_"))):
+        return Verdict.MEANT
+    is_held = not is_fresh and any(id(it.holder) in cell.objects and not is_a(it.holder, type, ModuleType) for it in rows)
+    if how != ATTRIBUTE and not is_fresh and (name in cell.names and not code.fillers or id(holder) in cell.objects):
+        return Verdict.MEANT
+    if any(_CACHE.search(str(it)) and it not in cell.names for it in above) or name == "__warningregistry__":
+        return Verdict.CACHE
+    is_literal = now in cell.constants if type(now) in (str, int, float) else _is_of_notebook(now) and callable(now)
+    if not is_table and not is_literal and (_OF_PROCESS.search(name) or holders.is_holder(now) and _CACHE.search(name)):
+        return Verdict.OWN
+    if _is_of_process(key) or _is_of_process(now) and not is_literal and not code.takers:
+        return Verdict.OWN
+    is_called = not cell.names.isdisjoint(code.setters)
+    is_new = before is MISSING or before is None or before is False or how == CONTENT
+    if code.fillers and not is_called and not (is_literal and type(now) is not int):
+        if not cell.names.isdisjoint(code.starters):
+            return Verdict.ALONG if type(now) in (bool, int) and is_new else Verdict.MEANT
+        is_count = type(now) in (int, float) and not code.takers
+        if is_count or is_new and not (code.takers and (is_literal or id(now) in cell.objects)):
+            return Verdict.OWN
+    added = tuple(_added(before, now)) if how == CONTENT else now
+    parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it))
+    is_given = any(map(cell.has, parts))
+    if how == ATTRIBUTE and before is MISSING and not is_called and not is_fresh:
+        # Modules load their parts on demand, and so do cached properties.
+        if is_a(holder, ModuleType) and not code.setters or not is_a(holder, type) and defines(type(holder), key) and not code.takers:
+            return Verdict.OWN
+    if is_fresh:
+        if code.setters and (is_given or is_called and not is_table) or is_table and is_literal:
+            return Verdict.GIVEN
+        return Verdict.LIKELY if code.setters and type(now) in ATOMS else Verdict.OWN
+    top = rows[-2].key if len(rows) > 1 else key
+    is_near = not cell.names.isdisjoint(writers.of((change.path[0],), top, is_table=False).users | code.users)
+    is_public = how == ATTRIBUTE and before is not MISSING and "._" not in holders.text_of(holders.below(change.path, how, key))
+    is_named = is_held or not cell.names.isdisjoint(above)
+    is_of_thread = how == CONTEXT or holders.is_local(holder)
+    if is_called or is_given and is_near or is_public and (is_named or len(rows) == 1) or is_of_thread and is_near:
+        return Verdict.MEANT
+    if code.takers and (is_given or len(rows) == 1):
+        return Verdict.MEANT
+    if is_given or is_named or is_literal and not is_new or code.takers and not is_table:
+        return Verdict.GIVEN
+    if how == ITEM and is_new and (type(key) is not str or callable(now)) or is_a(holder, set):
+        return Verdict.ALONG
+    is_small = now is MISSING or holders.is_plain(added) or ends(now)
+    return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def inside(value: Any, ends: Callable[[Any], bool]) -> list[Any]:
+    """The value and the first objects below it, without what lies below code and `ends`."""
+    found, seen = [value], {id(value)}
+    for it in found:
+        if len(found) >= MOST_INSIDE:
+            break
+        if type(it) not in ATOMS and not is_a(it, type, ModuleType) and not ends(it):
+            below = [*(it.__closure__ or ())] if type(it) is FunctionType else gc.get_referents(it)
+            below += it if type(it) is dict else ()
+            new = {id(part): part for part in below[:MOST_INSIDE] if id(part) not in seen and part is not type(it)}
+            seen.update(new)
+            found += new.values()
+    return found
+
+
+def _upwards(row: Row | None) -> Iterator[Row]:
+    while row is not None:
+        yield row
+        row = row.parent
+
+
+def _writers(change: Change, rows: list[Row]) -> tuple[str, writers.Writers]:
+    """The name that code has for the place, or for its table, and the functions that write there."""
+    keys = [change.key, *(it.key for it in rows)]
+    row, key = next((row, key) for row, key in zip(rows, keys) if row.how in (ATTRIBUTE, CELL))
+    owner = row.holder
+    if row.how == CELL:
+        name, homes = owner.__code__.co_freevars[key], [owner.__globals__.get("__name__")]
+    else:
+        classes = (*(owner.__mro__ if is_a(owner, type) else ()), *type(owner).__mro__)
+        name, homes = str(key), [it.__module__ for it in classes if library_of(it)]
+    return name, writers.of(tuple(dict.fromkeys([change.path[0], *homes])), name, is_table=row is not rows[0])
+
+
+def _added(before: Any, now: Any) -> Iterator[Any]:
+    known = set() if before is MISSING else set(map(id, before))
+    return (it for it in now if id(it) not in known)
+
+
+def _is_of_notebook(it: Any) -> bool:
+    return is_made_here(it) or is_made_here(type(it))
+
+
+def _is_of_process(it: Any) -> bool:
+    return type(it) in (int, float) and _LARGEST < it < sys.maxsize
+
+
+def stamp_in(value: Any, path: holders.Path) -> int | None:
+    """The position of this process's id in a tuple, with which a library hides a value from forked children."""
+    if type(value) is tuple and (found := [at for at, it in enumerate(value) if type(it) is int and it == os.getpid()]):
+        homes = [path[0], *(type(holders.find((path[0], path[1][: at + 1]))).__module__ for at in range(len(path[1])))]
+        if any("getpid" in code.co_names for home in homes for code in writers.codes_of(home)):
+            return found[-1]
+    return None

@@ -1,0 +1,118 @@
+"""Reads from a module's byte code how its functions write a place that was seen to change.
+
+A cache and an option look alike from outside. But the code of a cache looks into it, fills it if need be, and goes on with the value.
+"""
+
+from __future__ import annotations
+
+import dis
+import functools
+import inspect
+import sys
+from dataclasses import dataclass, field
+from types import CodeType
+
+from nbos_kernel.objects.classify import is_a
+from nbos_kernel.settings import holders, statements
+from nbos_kernel.settings.statements import Steps
+
+_STORES = frozenset({"STORE_GLOBAL", "STORE_ATTR", "STORE_DEREF"})
+# These are methods of Python's own containers.
+_ADDS = frozenset("add append appendleft extend insert setdefault update".split())
+# The key between a table and its use has so many instructions at most.
+_NEAR = 6
+
+
+@dataclass
+class Writers:
+    """The names of the functions that use a place."""
+
+    users: set[str] = field(default_factory=set)
+    # They write it on demand, or count in it.
+    fillers: set[str] = field(default_factory=set)
+    # They write it in any other way, and the second ones write an argument.
+    setters: set[str] = field(default_factory=set)
+    takers: set[str] = field(default_factory=set)
+    # They are fillers without a result, which are called for their effect.
+    starters: set[str] = field(default_factory=set)
+
+
+@functools.lru_cache(maxsize=4096)
+def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
+    """The writers of a global or an attribute, or of the content of the table that has this name."""
+    found, guarded = Writers(), set[str]()
+    for code in [code for module in modules for code in codes_of(module) if name in code.co_names or name in code.co_freevars]:
+        found.users.add(code.co_name)
+        steps = statements.steps_of(code)
+        uses = [at for at, it in enumerate(steps) if type(it.argval) is str and it.argval == name and "FAST" not in it.opname]
+        loads = [at for at in uses if steps[at].opname.startswith("LOAD_")]
+        tests = [at for at in loads if _is_tested(steps, at)]
+        has_result = not statements.returns_nothing(code)
+        guarded.update(it.argval for at in tests for it in steps[at + 1 : at + _NEAR] if it.opcode in dis.hasname)
+        for at in uses if is_table or code.co_name != "__init__" else ():
+            if is_table and _use_of_table(steps, at) == "write":
+                is_read = steps[at + 1].argval == "setdefault" or any(_use_of_table(steps, it) == "read" for it in loads)
+                fills = is_read and has_result
+            elif not is_table and steps[at].opname in _STORES:
+                is_returned = any(it > at and steps[it + 1].opname == "RETURN_VALUE" for it in loads)
+                is_guarded = any(it < at for it in tests) and any("CALL" in it.opname for it in steps)
+                fills = is_returned or is_guarded or any(_is_counted(steps, it) for it in loads)
+            else:
+                continue
+            takes = _takes_argument(code, steps, at)
+            if takes or not fills:
+                found.setters.add(code.co_name)
+                found.takers.update([code.co_name] if takes else ())
+            else:
+                found.fillers.add(code.co_name)
+                found.starters.update(() if has_result else [code.co_name])
+    # A function fills the place, too, if another one calls it after a test of the place.
+    found.fillers |= (found.setters - found.takers) & guarded
+    found.setters -= found.fillers - found.takers
+    return found
+
+
+@functools.lru_cache(maxsize=256)
+def codes_of(module: str) -> list[CodeType]:
+    names = getattr(sys.modules.get(module), "__dict__", {})
+    values = list(names.values())
+    values += [it for cls in values if is_a(cls, type) and vars(cls).get("__module__") == module for it in list(vars(cls).values())]
+    found = [it.__code__ for value in values for it in holders.functions_of(value) if it.__globals__ is names]
+    for code in found:
+        found += [it for it in code.co_consts if type(it) is CodeType]
+    return found
+
+
+def _is_tested(steps: Steps, at: int) -> bool:
+    for step in steps[at + 1 : at + 5]:
+        if "JUMP" in step.opname or step.opname.startswith("STORE_") or step.opname == "RETURN_VALUE":
+            return "_IF_" in step.opname or step.opname == "RETURN_VALUE"
+    return False
+
+
+def _is_counted(steps: Steps, at: int) -> bool:
+    amount, step = steps[at + 1 : at + 3]
+    return step.argrepr in ("+=", "-=") or step.opname.startswith("INPLACE_") or amount.argrepr == "1" and "BINARY" in step.opname
+
+
+def _use_of_table(steps: Steps, at: int) -> str | None:
+    if steps[at + 1].opname in ("LOAD_ATTR", "LOAD_METHOD"):
+        return "write" if steps[at + 1].argval in _ADDS else "read" if steps[at + 1].argval == "get" else None
+    for step in steps[at + 1 : at + _NEAR]:
+        if step.opname == "BINARY_SUBSCR" or step.argrepr == "[]":
+            return "read"
+        if step.opname.startswith(("STORE_", "POP_", "RETURN_")):
+            return "write" if step.opname == "STORE_SUBSCR" else None
+    return None
+
+
+def _takes_argument(code: CodeType, steps: Steps, at: int) -> bool:
+    """Whether the value that is written at this step is an argument of the function."""
+    if steps[at].opname not in _STORES and steps[at + 1].opname in ("LOAD_ATTR", "LOAD_METHOD"):
+        value = next((before for before, it in zip(steps[at:], steps[at + 1 :]) if "CALL" in it.opname), steps[at])
+    else:
+        while steps[at].opname.endswith("_ATTR"):
+            at -= 1
+        value = steps[at - 1]
+    count = code.co_argcount + code.co_kwonlyargcount + (code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS)).bit_count()
+    return value.opname.startswith(("LOAD_FAST", "LOAD_DEREF")) and value.argval in code.co_varnames[:count]
