@@ -138,6 +138,7 @@ class Apply:
             rebuild.Context.lost.clear()
             SOURCES.begin()
             failures += self._ambient(parts, early=True)
+            session.libraries.imported()
             with neutral():
                 failures += self._groups([it for key, it in parts.items() if not key.startswith("@") or is_class(key) or is_place(key)])
             self._leave_places()

@@ -189,7 +189,7 @@ def holds(cls: type) -> bool:
         return True
     if issubclass(cls, (type, ModuleType, enum.Enum, tuple)) or type(home := getattr(cls, "__module__", None)) is not str:
         return False
-    if library_of(cls) is None and home.partition(".")[0] not in _BAGS:
+    if library_of(cls) is None and home.partition(".")[0] not in _BAGS or home.startswith("_cython_"):
         return False
     # A proxy computes its attributes. An object with slots and a hash of its own is a value.
     if any(type(vars(base).get("__dict__")) is property for base in cls.__mro__):

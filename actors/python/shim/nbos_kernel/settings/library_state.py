@@ -25,7 +25,7 @@ from nbos_kernel.internal.settings import verdicts
 from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.observer import Observer
 from nbos_kernel.internal.settings.verdicts import Verdict
-from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.classify import ATOMS, defines, is_a
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import BOOK, ENDED, Placeholder
 from nbos_kernel.objects.singletons import REPLACED
@@ -51,6 +51,8 @@ _MOST_BYTES = 1 << 18
 _VALUE, _PICKLED, _NAMED, _NONE = "value", "pickled", "named", "none"
 # The value is a tuple with the id of the process, whose position follows.
 _STAMPED = "stamped:"
+# The value is a new entry of a table, whose rank among those follows.
+_RANKED = "ranked:"
 
 
 @dataclass
@@ -62,6 +64,7 @@ class _Place:
     # What it held before the notebook changed it.
     original: Any
     verdict: Verdict = Verdict.MEANT
+    rank: int = 0
 
 
 class LibraryState(Setting):
@@ -109,6 +112,10 @@ class LibraryState(Setting):
 
     def before_load(self) -> None:
         self._observer.guarded(self._observer.before_load)
+
+    def imported(self) -> None:
+        """A standby takes its census before objects are loaded, and spares the first cell after a move that work."""
+        self._observer.guarded(self._census.extend)
 
     @contextmanager
     def inside_statement(self) -> Iterator[None]:
@@ -271,6 +278,8 @@ class LibraryState(Setting):
         parts = verdicts.inside(change.now, lambda it: self._is_old(it) or id(it) in apart or id(it) in objects)
         if verdict < Verdict.MEANT and (len(parts) >= verdicts.MOST_INSIDE or sum(map(_bytes_of, parts)) > _MOST_BYTES):
             return "it is large"
+        if verdict < Verdict.MEANT and any(defines(type(it), "__del__") and id(it) not in apart for it in parts):
+            return "the end of a copy could free what the original needs"
         # A copy of one of the library's objects would not be the one that its code compares with.
         for it in parts[1:]:
             if id(it) not in self._paths and id(it) not in apart and not holders.is_value(type(it)):
@@ -308,7 +317,8 @@ class LibraryState(Setting):
                 self._drop(member)
         member = f"{PREFIX}{library}:{holders.text_of(whole)}"
         self._waiting.pop(member, None)
-        self._places[member] = _Place(path, holder, how, key, before, verdict)
+        rank = 1 + max((it.rank for it in self._places.values() if it.holder is holder), default=0)
+        self._places[member] = _Place(path, holder, how, key, before, verdict, rank if how == ITEM and before is MISSING else 0)
         if is_a(holder, ModuleType):
             REPLACED.add((path[0], key))
 
@@ -336,6 +346,8 @@ class LibraryState(Setting):
             form = (_NONE, None) if value is MISSING else (_VALUE, value) if named is None else (_NAMED, named)
             if (at := verdicts.stamp_in(value, path)) is not None:
                 form = f"{_STAMPED}{at}", value
+            elif place.rank and form[0] == _VALUE:
+                form = f"{_RANKED}{place.rank}", value
         self._members[member] = (path, how, key, *form)
 
     # As members.
@@ -374,7 +386,11 @@ class LibraryState(Setting):
             if is_a(holder, ModuleType):
                 REPLACED.add((path[0], key))
             holders.put(holder, how, key, MISSING if form == _NONE else holders.find(value) if form == _NAMED else value)
-        self._places[member] = _Place(path, holder, how, key, original)
+        rank = int(form.removeprefix(_RANKED)) if form.startswith(_RANKED) else 0
+        self._places[member] = _Place(path, holder, how, key, original, rank=rank)
+        for later in sorted((it for it in self._places.values() if it.holder is holder and 0 < rank < it.rank), key=lambda it: it.rank):
+            for it in (MISSING, holders.get(holder, ITEM, later.key)):
+                holders.put(holder, ITEM, later.key, it)
 
     def remove(self, member: str) -> None:
         place = self._drop(member)

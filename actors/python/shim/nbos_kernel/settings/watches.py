@@ -10,7 +10,9 @@ import ctypes
 import functools
 import re
 import sys
+import warnings
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
@@ -44,7 +46,7 @@ class Watch(NamedTuple):
         if self.chain.use is Use.SET:
             return bool(self.rest) or type(self.it) is FunctionType or holders.get(self.it, ATTRIBUTE, self._name()) is MISSING
         is_unused = self.chain.use is not Use.READ
-        return _is_function(self.it) and (bool(self._getters()) or is_unused and self._is_compiled() or self._works_on_default())
+        return _is_function(self.it) and (bool(_getters(self._name())) or is_unused and self._is_compiled() or self._works_on_default())
 
     def outcome(self, namespace: dict[str, Any], *, has_shown: bool, has_changes: bool) -> Change | str | None:
         """The option that the statement has set, or the reason why it cannot be read. `has_shown`: the cell had a result."""
@@ -59,20 +61,16 @@ class Watch(NamedTuple):
         if owner is None:  # the notebook has imported the function by itself
             owner = sys.modules.get(getattr(self.it, "__module__", None) or "")
             path = None if owner is None else holders.path_of(owner)
-        for getter in self._getters():
+        for getter in _getters(name):
             if path is not None and is_plain(ask(owner, SETTER, (name, getter))):
                 return Change(path, owner, SETTER, (name, getter), MISSING, None)
         is_unused = chain.use is Use.DROPPED or chain.use is Use.SHOWN and not has_shown
-        has_effect = self._getters() or is_unused and all(type(namespace.get(it)) in ATOMS for it in chain.arguments)
+        has_effect = _getters(name) or is_unused and all(type(namespace.get(it)) in ATOMS for it in chain.arguments)
         return f"{name}() keeps it in compiled code" if has_effect and self._is_compiled() else None
 
     def _name(self) -> str:
         last = "".join(self.chain.names[-1:])
         return last if self.chain.use is Use.SET or self.owner is not None else str(getattr(self.it, "__name__", last))
-
-    def _getters(self) -> tuple[str, ...]:
-        name = self._name()
-        return ("g" + name[1:], name[3:].lstrip("_")) if re.match("set[_A-Z]", name) else ()
 
     def _assigned(self, name: str) -> Change | None:
         """Where the attribute is code of the library, that code runs in the other process too: it may do more than can be seen."""
@@ -124,6 +122,11 @@ def _follow(chain: Chain, namespace: dict[str, Any], held: Callable[[Any], Path 
         return None
     for at, name in enumerate(names):
         value, where = _attribute(it, path, name)
+        if value is MISSING and is_a(it, ModuleType) and (chain.use is Use.SET or _getters(names[-1])) and path is not None:
+            # The module may load its parts when they are asked for, which the statement is about to do.
+            with warnings.catch_warnings(), suppress(Exception):
+                warnings.simplefilter("ignore")
+                value, where = getattr(it, name), holders.below(path, ATTRIBUTE, name)
         if value is MISSING:
             return None if is_a(it, ModuleType) else Watch(chain, library, it, path, owner, owner_path, names[at:])
         owner, owner_path, it, path = it, path, value, where
@@ -143,6 +146,11 @@ def _attribute(it: Any, path: Path | None, name: str) -> tuple[Any, Path | None]
             return MISSING, None
         path = holders.path_of(base)
     return value, None if path is None else holders.below(path, ATTRIBUTE, name)
+
+
+def _getters(name: str) -> tuple[str, ...]:
+    """The names that the partner of a function may have."""
+    return ("g" + name[1:], name[3:].lstrip("_")) if re.match("set[_A-Z]", name) else ()
 
 
 def _classes(it: Any) -> tuple[type, ...]:

@@ -22,15 +22,16 @@ from nbos_kernel.internal.objects import scanner
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
-from nbos_kernel.settings import holders
+from nbos_kernel.settings import collector, holders
 from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM, Path
-from nbos_kernel.settings.modules import is_own_module
+from nbos_kernel.settings.modules import is_made_here, is_own_module
 
 # A longer table is data. The objects in it are not observed, and beyond the second length the table itself is not.
 _LONG, _TOO_LONG = 2000, 50_000
 # An object that a library has made after its import gets so many rows at most.
 _MOST_LATE = 300
-_OF_PYTHON = frozenset("__builtins__ __annotations__ __all__ __path__ __spec__ __loader__ __slots__ __dataclass_fields__".split())
+# Holders so far below a module, or below such an object, are still observed.
+_DEEPEST = 6
 
 
 @dataclass(slots=True, eq=False)
@@ -108,6 +109,10 @@ class Census:
         """Notes the modules that are new. If `check` raises, the next call goes on."""
         if len(self._modules) == len(sys.modules) and next(reversed(sys.modules)) in self._modules:
             return
+        with collector.held():
+            self._extend(check)
+
+    def _extend(self, check: Callable[[], None]) -> None:
         self._modules.intersection_update(sys.modules)
         for name in [it for it in list(sys.modules) if it not in self._modules]:
             module = sys.modules.get(name)
@@ -120,7 +125,7 @@ class Census:
     def follow(self, change: Change, *, is_imported: bool = False) -> list[Row]:
         """Observes the new value of a place. Every process has a value that `is_imported`."""
         row, value = change.row, change.now
-        if row is None or not self._is_holder[type(value)] or change.key in _OF_PYTHON or len(row.copy) > _LONG:
+        if row is None or not self._is_holder[type(value)] or not _leads_on(change.key) or len(row.copy) > _LONG:
             return []
         anchor = row.anchor or (None if is_imported and row.how != CONTENT else (row, change.key))
         block = self._imported[change.library] if is_imported else self._late.setdefault(change.place, _Block())
@@ -165,8 +170,8 @@ class Census:
 
     def _walk(self, block: _Block, parent: Row | None, key: Any, it: Any, anchor: Any, most: int = sys.maxsize) -> None:
         known, apart, is_holder, rows = self.rows, self._apart(), self._is_holder, block.rows
-        work = [(parent, key, it, anchor)]
-        for parent, key, it, anchor in work:
+        work = [(parent, key, it, anchor, 0)]
+        for parent, key, it, anchor, depth in work:
             if id(it) in known or id(it) in apart or len(rows) >= most:
                 continue
             for how, live in _parts(it):
@@ -174,27 +179,34 @@ class Census:
                 known.setdefault(id(it), row)
                 if live is not None:
                     (block.polled if how == CONTEXT else rows).append(row)
+                if depth == _DEEPEST:
+                    continue
                 if how == CONTENT:
                     if len(items := row.copy[None]) <= _LONG:
                         whole = anchor or ((parent, key) if live is None else (row, None))
-                        work += [(row, None, item, whole) for item in items if is_holder[type(item)] and not is_a(item, type)]
+                        work += [(row, None, item, whole, depth + 1) for item in items if is_holder[type(item)] and not is_a(item, type)]
                 elif parent is None or len(row.copy) <= _LONG:
                     has_closures = parent is None or how == CELL
                     for name, value in row.copy.items():
                         cls = type(value)
-                        if is_holder[cls] or cls is FunctionType and has_closures and value.__closure__:
-                            if id(value) not in known and (name not in _OF_PYTHON if type(name) is str else holders.is_key(name)):
-                                work.append((row, name, value, anchor))
+                        if (has_closures and value.__closure__) if cls is FunctionType else is_holder[cls]:
+                            if id(value) not in known and (cls is not tuple or anchor) and _leads_on(name):
+                                work.append((row, name, value, anchor, depth + 1))
         block.lives += [row.live for row in rows[len(block.lives) :]]
         block.signatures += _sign(block.lives[len(block.signatures) // 8 :])
-        if most == _MOST_LATE:
-            is_holder.clear()  # it may have classes of the notebook
 
 
 class _Sorts(dict[type, bool]):
     def __missing__(self, cls: type) -> bool:
-        self[cls] = found = cls is tuple or issubclass(cls, type) or holders.holds(cls)
+        found = cls is tuple or issubclass(cls, type) or holders.holds(cls)
+        if not is_made_here(cls):
+            self[cls] = found
         return found
+
+
+def _leads_on(key: Any) -> bool:
+    """Special attributes belong to Python and to metaclasses."""
+    return key[:2] != "__" or key[-2:] != "__" if type(key) is str else holders.is_key(key)
 
 
 def _parts(it: Any) -> list[tuple[str, Any]]:

@@ -47,6 +47,8 @@ class Observer:
         self._is_armed = self._has_run = False
         # The census lacks the effects of imports, or of a change from another process.
         self._has_imported = self._has_loaded = False
+        # Variables have come from another process since the last cell.
+        self._is_new = False
         # The statement that runs, and its uses of compiled code.
         self.code: CodeType | None = None
         self._watches: list[watches.Watch] = []
@@ -54,6 +56,8 @@ class Observer:
         # The module that the running statement imports, and whether the notebook's own code has asked for it.
         self._importing: tuple[str, bool] | None = None
         self._modules = len(sys.modules)
+        # A loop may try the same import again and again.
+        self._missing: set[str] = set()
 
     def listen(self, shell: Any) -> None:
         """IPython has no event between two statements, and a cell often imports a library and sets its options."""
@@ -77,6 +81,9 @@ class Observer:
 
     def arm(self, scope: Scope) -> None:
         self._is_armed = True
+        if self._is_new:
+            self.used |= self.libraries(list(self._namespace)) - KNOWN
+            self._is_new = False
         self._use(list(self._namespace) if scope.everything else scope.names)
 
     def statement(self, code: CodeType) -> None:
@@ -84,7 +91,7 @@ class Observer:
         self._ended(has_shown=False)
         if self._is_judged and not self._has_run:
             self.evidence, self._is_judged = Evidence(), False
-        self.code, self._importing, self._is_import = code, None, False
+        self.code, self._importing, self._is_import, self._missing = code, None, False, set()
         if len(sys.modules) != self._modules:
             self._is_armed, self._modules = True, len(sys.modules)
         if (imported := statements.only_imports(code)) and all(map(_is_installed, imported)):
@@ -145,7 +152,7 @@ class Observer:
         """A change from another process is about to be applied, whose effects on libraries are not the notebook's."""
         if self._has_run:
             self._collect()
-        self.code, self._watches, self._has_loaded = None, [], True
+        self.code, self._watches, self._has_loaded, self._is_new = None, [], True, True
 
     def settle(self, check: Callable[[], None] = lambda: None) -> None:
         """Takes the effects of imports and loads as given."""
@@ -165,7 +172,7 @@ class Observer:
     # Imports.
 
     def _before_import(self, name: str) -> None:
-        if self.code is not None and self._importing is None and name not in sys.modules:
+        if self.code is not None and self._importing is None and name not in sys.modules and name not in self._missing:
             self.guarded(self._begin_import, name)
 
     def _begin_import(self, name: str) -> None:
@@ -192,6 +199,8 @@ class Observer:
     def _end_import(self, name: str, is_asked: bool) -> None:
         """A library may import hundreds of modules on demand, so the older ones are not compared each time."""
         self._importing = None
+        if name not in sys.modules:
+            self._missing.add(name)
         self._has_imported |= is_asked
         if not self._is_import:
             if is_asked:

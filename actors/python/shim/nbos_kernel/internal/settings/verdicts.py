@@ -65,7 +65,7 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     is_table = how in (ITEM, CONTENT)
     above = [it.key for it in rows if it.parent is not None and it.parent.how == ATTRIBUTE and not is_a(it.holder, type)]
     name, code = _writers(change, rows)
-    if how == ATTRIBUTE and (type(key) is not str or key[:2] == "__" == key[-2:] and before is MISSING or is_a(now, ModuleType)):
+    if how == ATTRIBUTE and (type(key) is not str or key[:2] == "__" and before is MISSING or is_a(now, ModuleType)):
         return Verdict.OWN
     if how == ATTRIBUTE and not cell.stores.isdisjoint((key, key.lstrip("_"))):
         return Verdict.MEANT
@@ -75,7 +75,7 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     if any(_CACHE.search(str(it)) and it not in cell.names for it in above) or name == "__warningregistry__":
         return Verdict.CACHE
     is_literal = now in cell.constants if type(now) in (str, int, float) else _is_of_notebook(now) and callable(now)
-    if not is_table and not is_literal and (_OF_PROCESS.search(name) or holders.is_holder(now) and _CACHE.search(name)):
+    if not is_table and not is_literal and (_OF_PROCESS.search(name) or type(now) not in ATOMS and _CACHE.search(name)):
         return Verdict.OWN
     if _is_of_process(key) or _is_of_process(now) and not is_literal and not code.takers:
         return Verdict.OWN
@@ -109,7 +109,9 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         return Verdict.MEANT
     if is_given or is_named or is_literal and not is_new or code.takers and not is_table:
         return Verdict.GIVEN
-    if how == ITEM and is_new and (type(key) is not str or callable(now)) or is_a(holder, set):
+    # Modules that are imported on demand register their code, and a table with defaults gets empty entries.
+    is_filled = any(map(callable, parts)) or type(now) in (dict, list, set) and not now or how == ITEM and type(key) is not str
+    if is_table and is_new and is_filled or is_a(holder, set):
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
