@@ -53,7 +53,7 @@ The folders. Each imports from those above it only; a test compares the imports 
   - ``patches``          attributes of installed modules that it changed; ``tables``  what it put into theirs
   - ``registries``       handlers and hooks that it registered; ``warning_filters``; ``decimals``  the context of decimal numbers
   - ``libraries``        settings of libraries, by ``library`` and a file for each large one: ``numpy_options``, ``torch_options``…
-  - ``library_state``    settings of all other libraries: what ``statements`` can change (``watches``), and where (``holders``)
+  - ``library_state``    settings of all other libraries: observed in their ``holders``, or asked of compiled code (``watches``)
   - ``hooks``            what it registered with IPython; ``magics``, ``extensions``; ``comms``  of widgets
   - ``options``          IPython's switches; ``database``  of ``%store``; ``hidden``  names that ``%who`` does not list
   - ``history``          ``In``, ``Out``, ``_``; ``ipython_objects``  IPython's objects that every process has

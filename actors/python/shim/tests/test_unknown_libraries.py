@@ -313,7 +313,6 @@ def assert_it_stays(session: Moving, name: str, use: str) -> None:
     [
         "import NAME as lib; lib.use_sink()",
         "import NAME as lib, socket; lib.config.sink = socket.socket()",
-        "if True:\n    import NAME as lib; lib.set_mode(1)",
     ],
 )
 def test_state_that_cannot_travel_keeps_the_cells_of_its_library(session: Moving, site: Site, code: str) -> None:

@@ -112,7 +112,7 @@ impl<'a> Fingerprint<'a> {
     }
 }
 
-/// Eight bytes for each object of a list, which sign the addresses that it holds. A `tuple` stands for the cells of a closure.
+/// Eight bytes for each object of a list, which sign the addresses that it holds. A `tuple` stands for its items, such as the cells of a closure.
 ///
 /// The held objects are not read, so this is fast enough for all tables of a large library.
 pub(super) fn addresses(holders: Object, tuple: Object) -> Result<Owned> {

@@ -193,7 +193,7 @@ class Session:
         return found
 
     def _with_pins(self) -> list[str]:
-        groups = self.groups.with_pins.values()
+        groups = filter(None, map(self.groups.by_member.get, self.libraries.members()))
         return [
             member
             for it in groups

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import collections
 import contextvars
+import inspect
 import os
 import pickle
 import sys
@@ -25,7 +26,7 @@ from nbos_kernel.internal.settings import verdicts
 from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.observer import Observer
 from nbos_kernel.internal.settings.verdicts import Verdict
-from nbos_kernel.objects.classify import ATOMS, defines, is_a
+from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import BOOK, ENDED, Placeholder
 from nbos_kernel.objects.singletons import REPLACED
@@ -217,19 +218,22 @@ class LibraryState(Setting):
             elif counts[id(change.holder)] > (_MOST_OTHER if verdict < Verdict.GIVEN else _MOST_MEANT):
                 if verdict is Verdict.MEANT:
                     self.stay(change.library, f"too much has changed in {holders.text_of(change.path)}")
-            elif verdict > Verdict.OWN and (row.anchor is None or verdict >= Verdict.GIVEN):
-                yield _anchored(change), verdict
-            elif change.how not in (ITEM, CONTENT) or type(change.key) is str and change.key in cell.constants:
-                yield from self._made(change)
+            else:
+                if row.anchor is None or verdict >= Verdict.GIVEN:
+                    yield _anchored(change), verdict
+                if verdict <= Verdict.ALONG and (change.how not in (ITEM, CONTENT) or cell.has(change.key)):
+                    yield from self._made(change)
 
     def _made(self, change: Change) -> Iterator[tuple[Change, Verdict]]:
         """The library has made an object on demand, and the same cell may have set something in it."""
         cell = self._observer.evidence
         rows = self._census.follow(change)
+        keywords = cell.keywords() if rows else ()
         has_maker = rows and holders.maker_of(change.holder, change.key) is not None
         for row in rows:
             for it in map(row.change, list(row.copy)[:_MOST_OTHER]):
-                if row.holder is change.now or cell.has(it.now) or type(it.key) is str and it.key.lstrip("_") in cell.stores:
+                is_named = type(it.key) is str and (it.key.lstrip("_") in cell.stores or it.key in keywords)
+                if is_named or cell.has(it.now) or row.holder is change.now and type(it.now) in ATOMS and change.how != ITEM:
                     verdict = verdicts.judge(it, cell, self._is_old, is_fresh=True)
                     if verdict is Verdict.MEANT or verdict is Verdict.GIVEN and change.how != ITEM:
                         yield _anchored(it), verdict
@@ -245,6 +249,7 @@ class LibraryState(Setting):
             )
             judged[place] = now, max(verdict, judged.get(place, (now, verdict))[1])
         led = {_root(change) for change, verdict in judged.values() if verdict >= Verdict.GIVEN}
+        led |= {change.path[0] for change, verdict in judged.values() if verdict is Verdict.MEANT}
         wanted = [(change, verdict) for change, verdict in judged.values() if verdict > Verdict.ALONG or _root(change) in led]
         taken, spoiled = [], set()
         for change, verdict in sorted(wanted, key=lambda it: -it[1]):
@@ -278,7 +283,10 @@ class LibraryState(Setting):
         parts = verdicts.inside(change.now, lambda it: self._is_old(it) or id(it) in apart or id(it) in objects)
         if verdict < Verdict.MEANT and (len(parts) >= verdicts.MOST_INSIDE or sum(map(_bytes_of, parts)) > _MOST_BYTES):
             return "it is large"
-        if verdict < Verdict.MEANT and any(defines(type(it), "__del__") and id(it) not in apart for it in parts):
+        if verdict < Verdict.MEANT and any(
+            type(it) not in ATOMS and type(inspect.getattr_static(type(it), "__del__", None)) is FunctionType and id(it) not in apart
+            for it in parts
+        ):
             return "the end of a copy could free what the original needs"
         # A copy of one of the library's objects would not be the one that its code compares with.
         for it in parts[1:]:

@@ -32,6 +32,9 @@ class Chain(NamedTuple):
     arguments: tuple[str, ...] = ()
 
 
+# This name in a chain stands for a call without arguments.
+CALLED = "()"
+
 _NOISE = frozenset("EXTENDED_ARG PUSH_NULL PRECALL KW_NAMES RESUME NOP NOT_TAKEN".split())
 _GLOBALS = frozenset({"LOAD_NAME", "LOAD_GLOBAL"})
 _CONSTANTS = frozenset({"LOAD_CONST", "LOAD_SMALL_INT"})
@@ -54,6 +57,7 @@ def parts(code: CodeType) -> Iterator[CodeType]:
             yield from parts(inner)
 
 
+@functools.lru_cache(maxsize=256)
 def steps_of(code: CodeType) -> Steps:
     """The instructions that matter. Python 3.13 joins two with local variables into one, which is taken apart."""
     steps: Steps = []
@@ -105,6 +109,8 @@ def _chain(module: str | None, names: tuple[str, ...], steps: Steps, at: int) ->
     step = steps[at]
     if step.opname in _SETS:
         return Chain(module, (*names, step.argval), Use.SET)
+    if step.opname in _CALLS and not step.arg and steps[at + 1].opname in _SETS:
+        return Chain(module, (*names, CALLED, steps[at + 1].argval), Use.SET)
     if _copies(step) and steps[at + 1].opname == "LOAD_ATTR":  # a.b += 1
         return Chain(module, (*names, steps[at + 1].argval), Use.SET)
     end = at
@@ -127,7 +133,7 @@ def _copies(step: dis.Instruction) -> bool:
 @functools.lru_cache(maxsize=4096)
 def returns_nothing(code: CodeType) -> bool:
     """Whether each way out of a function gives None: such a function is called for its effect."""
-    steps = list(dis.get_instructions(code))
+    steps = steps_of(code)
     ends = [it if it.opname == "RETURN_CONST" else before for before, it in zip([_END, *steps], steps) if it.opname.startswith("RETURN_")]
     return all(it.opname in ("LOAD_CONST", "RETURN_CONST") and it.argval is None for it in ends)
 

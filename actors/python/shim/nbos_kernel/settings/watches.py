@@ -11,7 +11,7 @@ import functools
 import re
 import sys
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
@@ -27,6 +27,8 @@ from nbos_kernel.settings.statements import Chain, Use
 
 # Values that the library is asked for, and given, by its own means: by an attribute, or by a pair of functions.
 PROPERTY, SETTER = "property", "setter"
+# A function with fewer names may be a mere wrapper of compiled code.
+_THIN = 12
 
 
 class Watch(NamedTuple):
@@ -55,6 +57,9 @@ class Watch(NamedTuple):
             return self._assigned(name)
         if self._works_on_default():
             return f"{name}() works on an object that the library keeps in compiled code"
+        for inner in [it for it in self._calls() if is_compiled_function(it.it)]:
+            if isinstance(found := inner.outcome(namespace, has_shown=False, has_changes=False), Change):
+                return found
         if has_changes:
             return None
         owner, path = self.owner, self.owner_path
@@ -75,25 +80,35 @@ class Watch(NamedTuple):
     def _assigned(self, name: str) -> Change | None:
         """Where the attribute is code of the library, that code runs in the other process too: it may do more than can be seen."""
         it, path, names = self.it, self.path, (*self.rest, name)
-        if path is None:
+        if path is None or statements.CALLED in names and not is_compiled_function(it):
             return None
         if not self.rest and (there := holders.get(it, ATTRIBUTE, name)) is not MISSING:
             return Change(path, it, ATTRIBUTE, name, MISSING, there) if type(it) is FunctionType else None
         return Change(path, it, PROPERTY, names, MISSING, None) if is_plain(ask(it, PROPERTY, names)) else None
 
     def _is_compiled(self) -> bool:
-        """Whether the function is compiled code of a library, or calls such code and has no result."""
+        """Whether the function is compiled code of a library, or calls such code for its effect."""
         it = self.it
         if _is_compiled_method(it):
             return library_of(getattr(it, "__objclass__", it if is_compiled_function(it) else self.owner)) is not None
-        function = holders.functions_of(it)[-1]
-        for chain in statements.chains(function.__code__) if statements.returns_nothing(function.__code__) else ():
-            value = sys.modules.get(chain.module or function.__globals__.get("__name__", ""))
-            for name in chain.names:
-                value = holders.get(value, ATTRIBUTE, name)
-                if is_a(value, ctypes.CDLL) or is_compiled_function(value) and library_of(value) is not None:
-                    return True
-        return False
+        is_setter = (
+            _getters(self._name())
+            or len((code := holders.functions_of(it)[-1].__code__).co_names) < _THIN
+            and statements.returns_nothing(code)
+        )
+        return bool(is_setter) and any(
+            is_a(inner.it, ctypes.CDLL) or is_a(inner.owner, ctypes.CDLL) or _is_compiled_method(inner.it) and inner._is_compiled()
+            for inner in self._calls()
+        )
+
+    def _calls(self) -> Iterator[Watch]:
+        for function in holders.functions_of(self.it)[-1:]:
+            for chain in statements.chains(function.__code__):
+                there = function.__globals__.get(chain.names[0]) if chain.names else None
+                if is_a(there, ctypes.CDLL):
+                    yield Watch(chain, self.library, there, None)
+                elif chain.use is not Use.SET and (found := _follow(chain, function.__globals__, lambda _: None)) is not None:
+                    yield found
 
     def _works_on_default(self) -> bool:
         """Whether the function stands for a method of a compiled object that the library keeps, as ``duckdb.sql`` does for one of the
@@ -180,7 +195,7 @@ def ask(holder: Any, how: str, names: tuple[str, ...]) -> Any:
         if how == SETTER:
             return getattr(holder, names[1])()
         for name in names:
-            holder = getattr(holder, name)
+            holder = holder() if name == statements.CALLED else getattr(holder, name)
         return holder
     except Exception:  # noqa: BLE001 - code of the library
         return MISSING

@@ -150,6 +150,9 @@ class Census:
             self.leave((id(row.holder), row.how, key))
         row.live, row.copy = None, {}
 
+    def is_small(self, library: str) -> bool:
+        return library in self._imported and len(self._imported[library].rows) < _LONG
+
     def changes(self, libraries: Container[str] | None = None) -> list[Change]:
         """The changes since the last call, at least those of these libraries."""
         found: list[Change] = []
@@ -160,7 +163,7 @@ class Census:
                 before = itertools.chain(memoryview(block.signatures).cast("q"), itertools.repeat(None))
                 for at in itertools.compress(itertools.count(), map(operator.ne, memoryview(now).cast("q"), before)):
                     found += _differences(block.rows[at])
-                    block.lives[at] = () if block.rows[at].live is None else block.lives[at]
+                    block.lives[at] = () if block.rows[at].live is None else block.rows[at].live
                 block.signatures = now
             for row in block.polled:
                 found += _differences(row)
@@ -225,13 +228,16 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
     base = holders.container_of(cls)
     found = [(ITEM if base is dict else CONTENT, it)] if base and base.__len__(it) <= _TOO_LONG else []
     if type(own := holders.attributes(it)) is dict:
-        found.append((ATTRIBUTE, own))
+        # An object may get another dictionary.
+        found.append((ATTRIBUTE, (it, own) if gc.is_tracked(it) and not base and not is_a(it, ModuleType) else own))
     return [*found, (ATTRIBUTE, it)] if holders.slots(cls) else found
 
 
 def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:
     if type(live) is dict:
         return live.copy()
+    if how == ATTRIBUTE and type(live) is tuple:
+        return dict(live[1])
     if how == ITEM:
         return dict(dict.items(live))
     keys = range(len(live)) if how == CELL else holders.slots(type(holder)) if how == ATTRIBUTE else (None,)
@@ -241,6 +247,8 @@ def _copy(holder: Any, how: str, live: Any) -> dict[Any, Any]:
 def _differences(row: Row) -> Iterator[Change]:
     # The comparison of two keys may be code of the library, and a thread may change the holder.
     with suppress(Exception):
+        if row.how == ATTRIBUTE and type(row.live) is tuple:
+            row.live = row.holder, holders.attributes(row.holder)
         if row.live is not None:
             before, now, path = row.copy, _copy(row.holder, row.how, row.live), row.path()
             row.copy = now

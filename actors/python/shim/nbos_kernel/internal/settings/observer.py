@@ -189,15 +189,18 @@ class Observer:
                 self.settle()
             return
         self._importing = name, is_asked
-        if is_asked and self._has_run:
-            self._collect()
+        if self._has_run and (is_asked or self.census.is_small(package)):
+            self._collect(None if is_asked else {package})
 
     def _after_import(self, name: str) -> None:
         if self._importing is not None and self._importing[0] == name:
             self.guarded(self._end_import, *self._importing)
 
     def _end_import(self, name: str, is_asked: bool) -> None:
-        """A library may import hundreds of modules on demand, so the older ones are not compared each time."""
+        """A library may import hundreds of modules on demand. Only a small one is compared each time."""
+        if self._has_run and not is_asked and self.census.is_small(package := name.partition(".")[0]):
+            for change in self.census.changes({package}):
+                self.census.follow(change, is_imported=True)
         self._importing = None
         if name not in sys.modules:
             self._missing.add(name)

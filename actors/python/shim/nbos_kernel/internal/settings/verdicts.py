@@ -54,6 +54,10 @@ class Evidence:
     # The identities of the values of its variables.
     objects: set[int] = field(default_factory=set)
 
+    def keywords(self) -> set[str]:
+        """The attributes in which an object would keep the cell's keyword arguments."""
+        return {start + it for it in self.constants if type(it) is str and it.isidentifier() for start in ("", "_")}
+
     def has(self, it: Any) -> bool:
         return it in self.constants if type(it) is str else type(it) not in ATOMS and (id(it) in self.objects or _is_of_notebook(it))
 
@@ -64,16 +68,16 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     rows = list(_upwards(change.row))
     is_table = how in (ITEM, CONTENT)
     above = [it.key for it in rows if it.parent is not None and it.parent.how == ATTRIBUTE and not is_a(it.holder, type)]
-    name, code = _writers(change, rows)
     if how == ATTRIBUTE and (type(key) is not str or key[:2] == "__" and before is MISSING or is_a(now, ModuleType)):
         return Verdict.OWN
     if how == ATTRIBUTE and not cell.stores.isdisjoint((key, key.lstrip("_"))):
         return Verdict.MEANT
+    if any(_CACHE.search(str(it)) and it not in cell.names for it in above) and id(holder) not in cell.objects:
+        return Verdict.CACHE
+    name, code = _writers(change, rows)
     is_held = not is_fresh and any(id(it.holder) in cell.objects and not is_a(it.holder, type, ModuleType) for it in rows)
     if how != ATTRIBUTE and not is_fresh and (name in cell.names and not code.fillers or id(holder) in cell.objects):
         return Verdict.MEANT
-    if any(_CACHE.search(str(it)) and it not in cell.names for it in above) or name == "__warningregistry__":
-        return Verdict.CACHE
     is_literal = now in cell.constants if type(now) in (str, int, float) else _is_of_notebook(now) and callable(now)
     if not is_table and not is_literal and (_OF_PROCESS.search(name) or type(now) not in ATOMS and _CACHE.search(name)):
         return Verdict.OWN
@@ -86,7 +90,7 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
             return Verdict.ALONG if type(now) in (bool, int) and is_new else Verdict.MEANT
         is_count = type(now) in (int, float) and not code.takers
         if is_count or is_new and not (code.takers and (is_literal or id(now) in cell.objects)):
-            return Verdict.OWN
+            return Verdict.ALONG if how == ITEM and cell.has(key) and not cell.names.isdisjoint(code.fillers) else Verdict.OWN
     added = tuple(_added(before, now)) if how == CONTENT else now
     parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it))
     is_given = any(map(cell.has, parts))
@@ -95,23 +99,25 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         if is_a(holder, ModuleType) and not code.setters or not is_a(holder, type) and defines(type(holder), key) and not code.takers:
             return Verdict.OWN
     if is_fresh:
-        if code.setters and (is_given or is_called and not is_table) or is_table and is_literal:
+        if code.setters and (is_given or is_called and not is_table) or is_literal and (is_table or key in cell.keywords()):
             return Verdict.GIVEN
         return Verdict.LIKELY if code.setters and type(now) in ATOMS else Verdict.OWN
     top = rows[-2].key if len(rows) > 1 else key
-    is_near = not cell.names.isdisjoint(writers.of((change.path[0],), top, is_table=False).users | code.users)
+    is_near = not cell.names.isdisjoint(it.co_name for it in writers.users((change.path[0],), top)) or not cell.names.isdisjoint(code.users)
     is_public = how == ATTRIBUTE and before is not MISSING and "._" not in holders.text_of(holders.below(change.path, how, key))
     is_named = is_held or not cell.names.isdisjoint(above)
     is_of_thread = how == CONTEXT or holders.is_local(holder)
-    if is_called or is_given and is_near or is_public and (is_named or len(rows) == 1) or is_of_thread and is_near:
+    if is_called or is_given and (is_near or is_named) or is_public and (is_named or len(rows) == 1) or is_of_thread and is_near:
         return Verdict.MEANT
     if code.takers and (is_given or len(rows) == 1):
         return Verdict.MEANT
     if is_given or is_named or is_literal and not is_new or code.takers and not is_table:
         return Verdict.GIVEN
+    if how == ITEM and type(key) is str and name[:1] != "_" and holders.is_holder(now) and library_of(now) and not callable(now):
+        return Verdict.LIKELY
     # Modules that are imported on demand register their code, and a table with defaults gets empty entries.
     is_filled = any(map(callable, parts)) or type(now) in (dict, list, set) and not now or how == ITEM and type(key) is not str
-    if is_table and is_new and is_filled or is_a(holder, set):
+    if is_table and is_new and is_filled or is_a(holder, set) or before is MISSING and now is None and not is_table:
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG

@@ -41,15 +41,17 @@ class Writers:
 def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
     """The writers of a global or an attribute, or of the content of the table that has this name."""
     found, guarded = Writers(), set[str]()
-    for code in [code for module in modules for code in codes_of(module) if name in code.co_names or name in code.co_freevars]:
+    for code in users(modules, name):
         found.users.add(code.co_name)
+        if not is_table and code.co_name == "__init__":
+            continue
         steps = statements.steps_of(code)
         uses = [at for at, it in enumerate(steps) if type(it.argval) is str and it.argval == name and "FAST" not in it.opname]
         loads = [at for at in uses if steps[at].opname.startswith("LOAD_")]
         tests = [at for at in loads if _is_tested(steps, at)]
         has_result = not statements.returns_nothing(code)
         guarded.update(it.argval for at in tests for it in steps[at + 1 : at + _NEAR] if it.opcode in dis.hasname)
-        for at in uses if is_table or code.co_name != "__init__" else ():
+        for at in uses:
             if is_table and _use_of_table(steps, at) == "write":
                 is_read = steps[at + 1].argval == "setdefault" or any(_use_of_table(steps, it) == "read" for it in loads)
                 fills = is_read and has_result
@@ -70,6 +72,10 @@ def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
     found.fillers |= (found.setters - found.takers) & guarded
     found.setters -= found.fillers - found.takers
     return found
+
+
+def users(modules: tuple[str, ...], name: str) -> list[CodeType]:
+    return [code for module in modules for code in codes_of(module) if name in code.co_names or name in code.co_freevars]
 
 
 @functools.lru_cache(maxsize=256)

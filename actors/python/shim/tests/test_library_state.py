@@ -1,0 +1,171 @@
+"""State inside a library is found wherever it lies and whatever has set it. The library's own work stays where it is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from moving import Moving, moving
+from test_unknown_libraries import Site
+
+LIBRARY = """
+import collections, contextvars, functools, importlib, os, socket, sys, threading, time
+
+_depth, _table, _kept, _local = 0, {"a": 1}, [], threading.local()
+_unit, run = contextvars.ContextVar("unit", default="m"), None
+def a(x): return _b(x) or 1
+def _b(x): _c(x)
+def _c(x): _d(x)
+def _d(x): _e(x)
+def _e(x):
+    global _depth
+    _depth = x
+def unit(name): return _unit.set(name) and 1
+def note(name, value): _table[name] = value
+def keep(it): _kept.append(it)
+def tick(): _kept[0].n += 1
+def begin(name): _local.runs = [name], os.getpid()
+def runs(): return _local.runs[0] if _local.runs[1] == os.getpid() else []
+def _pair():
+    value = 0
+    def put(new):
+        nonlocal value
+        value = new
+    return put, lambda: value
+put, got = _pair()
+class Printer:
+    _settings = {}
+    @classmethod
+    def take(cls, **settings):
+        for key, value in settings.items(): cls._settings[key] = value
+def pretty(): Printer.take(unicode=True)
+class Screen:
+    def __init__(self, width=80): self._width = width
+    def resize(self, width): self._width = width
+_main, _lazy, _screens, _stack = Screen(), None, [Screen()], []
+def renew(**options): _main.__dict__ = Screen(**options).__dict__
+def screen(width=80):
+    global _lazy
+    if _lazy is None: _lazy = Screen(width)
+    return _lazy
+def push(): _stack.append(_main)
+def __getattr__(name):
+    if name != "part": raise AttributeError(name)
+    return importlib.import_module(PART)
+def start(): _start(sys.modules[__name__])
+def _start(module): module.run, module._depth = socket.socket(), 5
+def finish(): sys.modules[__name__].run = None
+
+_squares, _links, _number, _ready, _when = {}, {}, 0, False, 0.0
+def _prepare():
+    global _ready
+    _ready = True
+def _link(name):
+    try: return _links[name]
+    except KeyError: link = _links[name] = socket.socket()
+    return link
+def work(name, x):
+    global _number, _when
+    if not _ready: _prepare()
+    _number += 1
+    _when = time.time()
+    if name not in _squares: _squares[name] = x * x
+    return _link(name) and _squares[name]
+"""
+
+# The cells, the question after a move, and its answer.
+CASES = {
+    "deep": (["it = LIB.a(3 + len('a'))"], "LIB._depth", "4"),
+    "by text": (["exec('LIB.a(6)')"], "LIB._depth", "6"),
+    "thread": (["import threading; t = threading.Thread(target=LIB.a, args=[7]); t.start(); t.join(); del t"], "LIB._depth", "7"),
+    "context variable": (["it = LIB.unit('km')"], "LIB._unit.get()", "'km'"),
+    "closure": (["LIB.put(3)"], "LIB.got()", "3"),
+    "no argument": (["LIB.pretty()"], "LIB.Printer._settings", "{'unicode': True}"),
+    "order": (["for it in 'mzb': LIB.note(it, 2)", "LIB.note('m', 3)"], "LIB._table", "{'a': 1, 'm': 3, 'z': 2, 'b': 2}"),
+    "hidden from forks": (["LIB.begin('first')"], "LIB.runs()", "['first']"),
+    "imported on demand": (["LIB.part.a(8)"], "LIB.part._depth", "8"),
+    "another dictionary": (["LIB.renew(width=9)"], "LIB._main._width", "9"),
+    "made on demand": (["LIB.screen().resize(4)"], "LIB.screen()._width", "4"),
+    "made earlier": (["LIB.screen();", "LIB.screen().resize(5)"], "LIB.screen()._width", "5"),
+    "in a list": (["LIB._screens[0].resize(6)"], "LIB._screens[0]._width", "6"),
+    "object of the library": (["LIB.push()"], "LIB._stack[0] is LIB._main", "True"),
+    "object of the notebook": (["class Box: n = 0\nbox = Box(); LIB.keep(box)", "LIB.tick()"], "box.n, LIB._kept[0] is box", "(1, True)"),
+}
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Site:
+    return Site(tmp_path_factory.mktemp("libraries"))
+
+
+@pytest.fixture
+def session(site: Site, request: pytest.FixtureRequest) -> Iterator[Moving]:
+    with moving(**getattr(request, "param", {})) as made:
+        made.run(f"import sys; sys.path.append({str(site.directory)!r})")
+        yield made
+
+
+def places(session: Moving) -> list[str]:
+    return [key for key in session.manifest.groups if key.startswith("@place:state:")]
+
+
+@pytest.mark.parametrize("session", [{}, {"NBOS_SCANNER": "off"}], indirect=True, ids=["scanner", "python"])
+def test_state_is_safe_at_the_reply_and_moves(session: Moving, site: Site) -> None:
+    names = {case: site.python(f"PART = {site.python(LIBRARY)!r}" + LIBRARY) for case in CASES}
+    for case, (cells, _, _) in CASES.items():
+        first, *rest = (it.replace("LIB", names[case]) for it in cells)
+        for code in (f"import {names[case]}\n{first}", *rest):
+            result = session.attempt(code)
+        assert b"@place:state:" in result.body, case
+    for leave in (session.crash, session.move):
+        leave()
+        answers = {case: session.run(question.replace("LIB", names[case])) for case, (_, question, _) in CASES.items()}
+        assert answers == {case: answer for case, (_, _, answer) in CASES.items()}
+    assert session.notices == [] and session.pinned() == []
+
+
+def test_the_code_that_imports_a_library_may_set_it_too(session: Moving, site: Site) -> None:
+    first, second = site.python(LIBRARY), site.python(LIBRARY)
+    session.run(f"open('mine.py', 'w').write('import {first} as lib; lib.a(2)')", "import mine")
+    session.run(f"if True:\n    import {second} as lib; lib.a(3)")
+    session.crash()
+    assert session.run("mine.lib._depth, lib._depth") == "(2, 3)" and session.notices == []
+
+
+def test_caches_counters_and_imports_are_not_sent(session: Moving, site: Site) -> None:
+    name = site.python(LIBRARY)
+    plugin = site.python(f"import {name}; {name}.keep('plugin')")
+    session.run(f"import {name} as lib", "it = lib.work('a', 2)", f"lib.work('b', 3)\nimport {plugin}\nlib.work('c', 1)")
+    session.move()
+    assert session.run("lib._ready, lib._squares, lib._kept") == "(False, {}, ['plugin'])"
+    assert places(session) == session.notices == session.pinned() == []
+
+
+def test_a_run_that_cannot_travel_pins_its_library_until_it_ends(session: Moving, site: Site) -> None:
+    name = site.python(LIBRARY)
+    session.run(f"import {name} as lib", "lib.start()")
+    assert session.touches("lib.a(1)") == [f"{name}.*"] and places(session) == []
+    session.run("lib.finish()")
+    assert session.pinned() == []
+    session.crash()
+    assert session.run("lib.run, lib._depth") == "(None, 5)" and len(session.notices) == 1
+
+
+def test_a_library_never_gets_a_placeholder(session: Moving, site: Site) -> None:
+    name = site.python(LIBRARY)
+    session.run(f"import socket, {name} as lib; lib.note('b', [])", "lib._table['b'].append(socket.socket())")
+    assert session.pinned() == [f"{name}.*"]
+    session.crash()
+    assert session.run("lib._table") == "{'a': 1}"
+    assert any(f"ran without the state of {name}" in it for it in session.notices)
+
+
+def test_the_idle_kernel_finds_the_change_of_a_cell_that_names_no_library(session: Moving, site: Site) -> None:
+    session.run(f"import {site.python(LIBRARY)} as lib; calls = [lib.a]")
+    session.move()
+    session.run("calls[0](9)")
+    while not any(b"_depth" in body for _, body in session.here.found) and not places(session):
+        session.here.frame("delta")
+    session.run("pass")
+    session.crash()
+    assert session.run("lib._depth") == "9"
