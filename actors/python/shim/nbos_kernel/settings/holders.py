@@ -15,6 +15,7 @@ import pathlib
 import sys
 import threading
 import types
+from collections.abc import Callable
 from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import Any
@@ -121,10 +122,12 @@ def attributes(holder: Any) -> Any:
         return _NO_ATTRIBUTES
 
 
-@functools.lru_cache(maxsize=1024)
-def slots(cls: Any) -> dict[str, Any]:
+def _slots(cls: Any) -> dict[str, Any]:
     bases = () if issubclass(cls, type) else [base for base in cls.__mro__ if "__slots__" in vars(base)]
     return {name: it for base in bases for name, it in vars(base).items() if type(it) is types.MemberDescriptorType}
+
+
+slots: Callable[[type], dict[str, Any]] = functools.lru_cache(maxsize=1024)(_slots)
 
 
 def container_of(cls: type) -> Any:

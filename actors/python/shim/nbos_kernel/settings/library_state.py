@@ -200,7 +200,7 @@ class LibraryState(Setting):
     def _judge(self, changes: list[Change]) -> Iterator[tuple[Change, Verdict]]:
         cell, census = self._observer.evidence, self._census
         known = {(id(it.holder), it.how, it.key) for it in self._places.values()}
-        counts = collections.Counter(id(it.holder) for it in (*changes, *self._places.values()) if it.how == ITEM)
+        counts = collections.Counter(holder for holder, how, _ in known.union(it.place for it in changes) if how == ITEM)
         for change in changes:
             row = change.row
             if row is None:
@@ -452,10 +452,10 @@ class LibraryState(Setting):
                 where = f"is on host {home} only" if home else "has ended with its Python process"
                 news.append(f"NB0901: this cell ran without the state of {name.removesuffix(STAYS)}, which {where} ({entry['why']})")
             for member, why in list(self._waiting.items()):
-                library, _, place = member.removeprefix(PREFIX).partition(":")
+                library, _, text = member.removeprefix(PREFIX).partition(":")
                 if library + STAYS in used and why:
                     self._waiting[member] = ""
-                    news.append(f"NB0901: this cell ran without {place}, which could not be set on this host ({why})")
+                    news.append(f"NB0901: this cell ran without {text}, which could not be set on this host ({why})")
         return news
 
 

@@ -232,7 +232,7 @@ class Observer:
             if space is not None and TRACKED.of_globals(space) is not None and id(space) not in own:
                 own.add(id(space))
                 values += space.values()
-            cls = it if is_a(it, type) else type(it)
+            cls: Any = it if is_a(it, type) else type(it)
             values += cls.__bases__ if is_made_here(cls) else ()
             row = self.census.rows.get(id(it))
             with suppress(AttributeError):
@@ -259,7 +259,7 @@ class Observer:
     def _functions(self, names: tuple[str, ...]) -> Iterator[Any]:
         """The values of these variables, and the methods of the notebook's classes that code with these names may call on them."""
         for value in map(self._namespace.get, names):
-            cls = value if is_a(value, type) else type(value)
+            cls: Any = value if is_a(value, type) else type(value)
             if cls is FunctionType:
                 yield value
             elif cls not in ATOMS and type.__getattribute__(cls, "__module__") == "__main__":

@@ -131,7 +131,7 @@ def inside(value: Any, ends: Callable[[Any], bool]) -> list[Any]:
             break
         if type(it) not in ATOMS and not is_a(it, type, ModuleType) and not ends(it):
             below = [*(it.__closure__ or ())] if type(it) is FunctionType else gc.get_referents(it)
-            below += it if type(it) is dict else ()
+            below.extend(it if type(it) is dict else ())
             new = {id(part): part for part in below[:MOST_INSIDE] if id(part) not in seen and part is not type(it)}
             seen.update(new)
             found += new.values()
