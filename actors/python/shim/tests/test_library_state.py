@@ -48,7 +48,9 @@ def screen(width=80):
     global _lazy
     if _lazy is None: _lazy = Screen(width)
     return _lazy
-def push(): _stack.append(_main)
+def push(): _stack.append((_main, _mark))
+_mark, _names = object(), {}
+def enrol(name, it): _table[name] = it; _names[it] = name
 def __getattr__(name):
     if name != "part": raise AttributeError(name)
     return importlib.import_module(PART)
@@ -88,7 +90,7 @@ CASES = {
     "made on demand": (["LIB.screen().resize(4)"], "LIB.screen()._width", "4"),
     "made earlier": (["LIB.screen();", "LIB.screen().resize(5)"], "LIB.screen()._width", "5"),
     "in a list": (["LIB._screens[0].resize(6)"], "LIB._screens[0]._width", "6"),
-    "object of the library": (["LIB.push()"], "LIB._stack[0] is LIB._main", "True"),
+    "object of the library": (["LIB.push()"], "LIB._stack == [(LIB._main, LIB._mark)]", "True"),
     "object of the notebook": (["class Box: n = 0\nbox = Box(); LIB.keep(box)", "LIB.tick()"], "box.n, LIB._kept[0] is box", "(1, True)"),
 }
 
@@ -151,6 +153,14 @@ def test_a_run_that_cannot_travel_pins_its_library_until_it_ends(session: Moving
     assert session.run("lib.run, lib._depth") == "(None, 5)" and len(session.notices) == 1
 
 
+def test_half_a_registry_does_not_travel(session: Moving, site: Site) -> None:
+    name = site.python(LIBRARY)
+    session.run(f"import {name} as lib", "it = lib.Screen(); lib.enrol('b', it)")
+    assert session.pinned() == [f"{name}.*"]
+    session.crash()
+    assert session.run("lib._table") == "{'a': 1}"
+
+
 def test_a_library_never_gets_a_placeholder(session: Moving, site: Site) -> None:
     name = site.python(LIBRARY)
     session.run(f"import socket, {name} as lib; lib.note('b', [])", "lib._table['b'].append(socket.socket())")
@@ -169,3 +179,17 @@ def test_the_idle_kernel_finds_the_change_of_a_cell_that_names_no_library(sessio
     session.run("pass")
     session.crash()
     assert session.run("lib._depth") == "9"
+
+
+def test_a_table_that_mirrors_compiled_code_does_not_travel_alone(session: Moving, site: Site) -> None:
+    name = site.python(f"import {site.native()} as core\n_names = {{}}\ndef name(text, n): core.push(n); _names[text] = n")
+    session.run(f"import {name} as lib", "lib.name('a', 1)")
+    assert session.pinned() == [f"{name}.*"] and places(session) == []
+
+
+def test_the_tables_of_known_libraries_keep_their_own_rules(session: Moving, site: Site) -> None:
+    session.run(f"import numpy, {site.python('from sys import path')} as lib", "lib.path.append('more')")
+    session.run("numpy.polynomial.set_default_printstyle('ascii'); numpy.ma.masked_print_option.set_display('?')")
+    session.crash()
+    assert session.run("print(sys.path.count('more'), numpy.ma.masked, numpy.polynomial.Polynomial([1, 2]))") == "1 ? 1.0 + 2.0 x"
+    assert places(session) == []

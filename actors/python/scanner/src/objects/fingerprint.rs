@@ -121,7 +121,10 @@ pub(super) fn addresses(holders: Object, tuple: Object) -> Result<Owned> {
         let it = holders.list_item(index)?;
         let (mut at, mut pair, mut signature) = (0, [it; 2], 0);
         while it.next_pair(&mut at, &mut pair).is_ok() {
-            signature = mix(signature, pair[0].address().rotate_left(32) as u64 ^ pair[1].address() as u64);
+            signature = mix(
+                signature,
+                pair[0].address().rotate_left(32) as u64 ^ pair[1].address() as u64,
+            );
         }
         if it.class() == tuple {
             (0..it.tuple_len()).try_for_each(|cell| it.tuple_item(cell)?.referents(&mut held))?;

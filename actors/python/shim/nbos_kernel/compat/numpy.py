@@ -10,7 +10,7 @@ from nbos_kernel.compat.library import Library
 LIBRARY = Library(
     "numpy",
     checked={"numpy.random.mtrand": "_rand", "numpy._core._ufunc_config": "_extobj_contextvar _make_extobj"},
-    unchecked="_mmap",
+    unchecked="_use_unicode _mmap",
     files="kinds/numpy_memory.py",
 )
 
@@ -30,3 +30,7 @@ def error_state(state: dict[str, Any]) -> Any:
     from numpy._core.umath import _make_extobj
 
     return _make_extobj(**state)
+
+
+def prints_unicode(polynomial: Any) -> bool:
+    return bool(polynomial.Polynomial._use_unicode)

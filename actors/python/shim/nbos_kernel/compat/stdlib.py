@@ -88,7 +88,7 @@ def around_imports(before: Callable[[str], None], after: Callable[[str], None]) 
     """Tells the name of each module that is imported. A wrapper of the import itself would show in tracebacks and warnings."""
     machinery: Any = importlib.import_module("importlib._bootstrap")
 
-    class Lock(machinery._ModuleLockManager):  # type: ignore[misc]
+    class Lock(machinery._ModuleLockManager):
         def __init__(self, name: str) -> None:
             super().__init__(name)
             before(name)

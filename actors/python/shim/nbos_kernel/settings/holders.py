@@ -190,7 +190,7 @@ def holds(cls: type) -> bool:
     """Whether an instance is a table, a list, a set, a context variable, or an object in whose attributes a library can keep options."""
     if cls in _CONTAINERS or cls is contextvars.ContextVar:
         return True
-    if issubclass(cls, (type, ModuleType, enum.Enum, tuple)) or type(home := getattr(cls, "__module__", None)) is not str:
+    if issubclass(cls, (type, ModuleType, enum.Enum)) or type(home := getattr(cls, "__module__", None)) is not str:
         return False
     if library_of(cls) is None and home.partition(".")[0] not in _BAGS or home.startswith("_cython_"):
         return False

@@ -157,7 +157,7 @@ class LibraryState(Setting):
     def _path_of(self, value: Any) -> Path | None:
         """The place in which every process has this object."""
         row = self._census.rows.get(id(value))
-        if row is None or row.anchor is not None or is_a(value, type, ModuleType, tuple) or not row.is_attached():
+        if row is None or row.anchor is not None or is_a(value, type, ModuleType) or type(value) is tuple or not row.is_attached():
             return None
         return None if row.parent is None or holders.is_patched(row.parent.holder, row.parent.how, row.key) else row.path()
 
@@ -249,14 +249,20 @@ class LibraryState(Setting):
             )
             judged[place] = now, max(verdict, judged.get(place, (now, verdict))[1])
         led = {_root(change) for change, verdict in judged.values() if verdict >= Verdict.GIVEN}
-        led |= {change.path[0] for change, verdict in judged.values() if verdict is Verdict.MEANT}
+        meant = [change for change, verdict in judged.values() if verdict is Verdict.MEANT]
+        led |= {change.path[0] for change in meant}
         wanted = [(change, verdict) for change, verdict in judged.values() if verdict > Verdict.ALONG or _root(change) in led]
         taken, spoiled = [], set()
         for change, verdict in sorted(wanted, key=lambda it: -it[1]):
             why = self._why_it_stays(change, verdict)
             if why is None:
                 taken.append(change.place)
-            elif verdict is Verdict.MEANT:
+            elif (
+                verdict is Verdict.MEANT
+                or verdict is Verdict.GIVEN
+                and not holders.is_key(change.key)
+                and _root(change) in map(_root, meant)
+            ):
                 if kept or library + STAYS not in self._own:
                     self.stay(library, why)
                     self._kept[library] = {it[0].place: it for it in wanted}
@@ -268,15 +274,17 @@ class LibraryState(Setting):
         if kept:
             self._own.pop(library + STAYS, None)
         for place, (change, verdict) in judged.items():
-            if place in taken and (verdict is Verdict.MEANT or _root(change) not in spoiled):
+            if place in taken and holders.is_key(change.key) and (verdict is Verdict.MEANT or _root(change) not in spoiled):
                 self._census.leave(place)
                 self._add(library, change, verdict)
             elif change.how not in (ITEM, CONTENT):
                 self._census.follow(change)
 
     def _why_it_stays(self, change: Change, verdict: Verdict) -> str | None:
-        if not holders.is_key(change.key):
+        if not holders.is_key(change.key) and change.now is not MISSING:
             return f"{holders.text_of(change.path)} has a key that means nothing in another process"
+        if verdicts.is_mirror(change):
+            return f"{holders.text_of(change.path)} is kept in compiled code too"
         if change.now is MISSING or self._name_of(change.now, change.path, change.key) is not None:
             return None
         apart, objects = self._apart(), self._observer.evidence.objects
@@ -290,7 +298,7 @@ class LibraryState(Setting):
             return "the end of a copy could free what the original needs"
         # A copy of one of the library's objects would not be the one that its code compares with.
         for it in parts[1:]:
-            if id(it) not in self._paths and id(it) not in apart and not holders.is_value(type(it)):
+            if id(it) not in self._paths and id(it) not in apart:
                 self._share(it)
         if holders.is_plain(change.now):
             return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+from nbos_kernel.compat import numpy as compat
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.settings.library import Library
 from nbos_kernel.settings.places import PLACE_PREFIX
@@ -12,7 +13,9 @@ from nbos_kernel.settings.places import PLACE_PREFIX
 
 class Numpy(Library):
     key, module = PLACE_PREFIX + "registry:numpy", "numpy"
-    calls = frozenset("set_printoptions printoptions set_string_function seterr seterrcall errstate setbufsize".split())
+    calls = frozenset(
+        "set_printoptions printoptions set_string_function seterr seterrcall errstate setbufsize set_default_printstyle set_display".split()
+    )
     _SHOWN = {
         "precision": 8,
         "threshold": 1000,
@@ -35,6 +38,10 @@ class Numpy(Library):
             ("shown", k, tuple(v.items()) if k == "formatter" else v) for k, v in shown.items() if k in self._SHOWN and self._SHOWN[k] != v
         ]
         pairs += [("errors", k, v) for k, v in module.geterr().items() if self._ERRORS.get(k) != v]
+        if (masked := sys.modules.get("numpy.ma")) is not None and (text := masked.masked_print_option.display()) != "--":
+            pairs.append(("masked", "", text))
+        if (polynomial := sys.modules.get("numpy.polynomial")) is not None and not compat.prints_unicode(polynomial):
+            pairs.append(("polynomial", "", "ascii"))
         call, size = module.geterrcall(), module.getbufsize()
         return (*pairs, *((("call", "", call),) if call is not None else ()), *((("buffer", "", size),) if size != 8192 else ()))
 
@@ -46,6 +53,10 @@ class Numpy(Library):
         numpy.set_printoptions(**shown)
         numpy.seterr(**{**self._ERRORS, **{k: v for kind, k, v in kept if kind == "errors"}})
         found = {kind: v for kind, _, v in kept}
+        if "numpy.ma" in sys.modules:
+            numpy.ma.masked_print_option.set_display(found.get("masked", "--"))
+        if "numpy.polynomial" in sys.modules:
+            numpy.polynomial.set_default_printstyle(found.get("polynomial", "unicode"))
         numpy.seterrcall(found.get("call"))
         if numpy.getbufsize() != found.get("buffer", 8192):
             numpy.setbufsize(found.get("buffer", 8192))

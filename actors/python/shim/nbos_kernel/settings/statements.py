@@ -21,6 +21,7 @@ class Use(enum.Enum):
     SET = "The code sets or deletes the last attribute."
     DROPPED = "The code calls it with constants and variables, and does not use the result."
     SHOWN = "The same in the last statement of a cell, which shows the result."
+    PASSED = "The code calls it with local variables, and does not use the result."
 
 
 class Chain(NamedTuple):
@@ -114,7 +115,7 @@ def _chain(module: str | None, names: tuple[str, ...], steps: Steps, at: int) ->
     if _copies(step) and steps[at + 1].opname == "LOAD_ATTR":  # a.b += 1
         return Chain(module, (*names, steps[at + 1].argval), Use.SET)
     end = at
-    while steps[end].opname in _CONSTANTS or steps[end].opname in _GLOBALS:
+    while steps[end].opname in _CONSTANTS or steps[end].opname in _GLOBALS or steps[end].opname.startswith("LOAD_FAST"):
         end += 1
     if steps[end].opname in _CALLS and steps[end].arg == end - at - steps[end].opname.endswith("_KW"):
         arguments = tuple(it.argval for it in steps[at:end] if it.opname in _GLOBALS)
@@ -122,7 +123,7 @@ def _chain(module: str | None, names: tuple[str, ...], steps: Steps, at: int) ->
         if after.opname == "PRINT_EXPR" or after.argrepr == "INTRINSIC_PRINT":
             return Chain(module, names, Use.SHOWN, arguments)
         if after.opname == "POP_TOP":
-            return Chain(module, names, Use.DROPPED, arguments)
+            return Chain(module, names, Use.PASSED if any("FAST" in it.opname for it in steps[at:end]) else Use.DROPPED, arguments)
     return Chain(module, names, Use.READ)
 
 

@@ -47,7 +47,7 @@ class Watch(NamedTuple):
     def may_hide(self) -> bool:
         if self.chain.use is Use.SET:
             return bool(self.rest) or type(self.it) is FunctionType or holders.get(self.it, ATTRIBUTE, self._name()) is MISSING
-        is_unused = self.chain.use is not Use.READ
+        is_unused = self.chain.use in (Use.DROPPED, Use.SHOWN)
         return _is_function(self.it) and (bool(_getters(self._name())) or is_unused and self._is_compiled() or self._works_on_default())
 
     def outcome(self, namespace: dict[str, Any], *, has_shown: bool, has_changes: bool) -> Change | str | None:

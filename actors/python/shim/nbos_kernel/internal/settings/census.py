@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.objects.classify import is_a
-from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import collector, holders
 from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM, Path
@@ -32,6 +32,7 @@ _LONG, _TOO_LONG = 2000, 50_000
 _MOST_LATE = 300
 # Holders so far below a module, or below such an object, are still observed.
 _DEEPEST = 6
+_TABLES = frozenset({dict, list, set, collections.OrderedDict, collections.defaultdict})
 
 
 @dataclass(slots=True, eq=False)
@@ -103,6 +104,8 @@ class Census:
         # The rows of objects that libraries have made since their import, by their place.
         self._late: dict[Any, _Block] = {}
         self._modules: set[str] = set()
+        # The tables of known libraries have rules of their own, also where another library has imported them.
+        self._foreign: dict[int, Any] = {}
         self._is_holder = _Sorts()
 
     def extend(self, check: Callable[[], None] = lambda: None) -> None:
@@ -114,12 +117,16 @@ class Census:
 
     def _extend(self, check: Callable[[], None]) -> None:
         self._modules.intersection_update(sys.modules)
+        names = vars(sys.modules["__main__"])
+        self._foreign[id(names)] = names
         for name in [it for it in list(sys.modules) if it not in self._modules]:
             module = sys.modules.get(name)
             if is_a(module, ModuleType) and type(module).__module__ != "importlib.util" and (library := library_of(module)):
                 check()
                 if vars(module).get("__name__") == name and not is_own_module(name, module):
                     self._walk(self._imported[library], None, name, module, None)
+            elif type(module) is ModuleType and name != "__main__" and name.partition(".")[0] in KNOWN:
+                self._foreign |= {id(it): it for it in list(vars(module).values()) if type(it) in _TABLES}
             self._modules.add(name)
 
     def follow(self, change: Change, *, is_imported: bool = False) -> list[Row]:
@@ -175,7 +182,7 @@ class Census:
         known, apart, is_holder, rows = self.rows, self._apart(), self._is_holder, block.rows
         work = [(parent, key, it, anchor, 0)]
         for parent, key, it, anchor, depth in work:
-            if id(it) in known or id(it) in apart or len(rows) >= most:
+            if id(it) in known or id(it) in apart or id(it) in self._foreign or len(rows) >= most:
                 continue
             for how, live in _parts(it):
                 row = Row(parent, key, it, how, live, _copy(it, how, live), anchor)
@@ -201,7 +208,7 @@ class Census:
 
 class _Sorts(dict[type, bool]):
     def __missing__(self, cls: type) -> bool:
-        found = cls is tuple or issubclass(cls, type) or holders.holds(cls)
+        found = cls is tuple or cls is object or issubclass(cls, type) or holders.holds(cls)
         if not is_made_here(cls):
             self[cls] = found
         return found
@@ -219,6 +226,8 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         return [(CONTENT, None)] if gc.is_tracked(it) else []
     if cls is dict or cls is list:
         return [(ITEM if cls is dict else CONTENT, it)] if len(it) <= _TOO_LONG else []
+    if cls is object:
+        return [(ATTRIBUTE, None)]  # a marker, which needs only a path
     if cls is FunctionType:
         return [(CELL, it.__closure__)]
     if cls is contextvars.ContextVar:

@@ -109,7 +109,7 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     is_of_thread = how == CONTEXT or holders.is_local(holder)
     if is_called or is_given and (is_near or is_named) or is_public and (is_named or len(rows) == 1) or is_of_thread and is_near:
         return Verdict.MEANT
-    if code.takers and (is_given or len(rows) == 1):
+    if code.takers and (is_given and rows[0].anchor is None or len(rows) == 1):
         return Verdict.MEANT
     if is_given or is_named or is_literal and not is_new or code.takers and not is_table:
         return Verdict.GIVEN
@@ -121,6 +121,11 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def is_mirror(change: Change) -> bool:
+    """Whether the place is in a table that only mirrors a registry of compiled code."""
+    return change.how == ITEM and change.row is not None and _writers(change, list(_upwards(change.row)))[1].tells_compiled_code
 
 
 def inside(value: Any, ends: Callable[[Any], bool]) -> list[Any]:

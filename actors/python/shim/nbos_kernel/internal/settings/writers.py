@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from types import CodeType
 
 from nbos_kernel.objects.classify import is_a
+from nbos_kernel.objects.libraries import is_compiled_function, library_of
 from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.statements import Steps
 
@@ -35,6 +36,7 @@ class Writers:
     takers: set[str] = field(default_factory=set)
     # They are fillers without a result, which are called for their effect.
     starters: set[str] = field(default_factory=set)
+    tells_compiled_code: bool = False
 
 
 @functools.lru_cache(maxsize=4096)
@@ -64,6 +66,7 @@ def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
             takes = _takes_argument(code, steps, at)
             if takes or not fills:
                 found.setters.add(code.co_name)
+                found.tells_compiled_code |= is_table and _tells_compiled_code(modules, code)
                 found.takers.update([code.co_name] if takes else ())
             else:
                 found.fillers.add(code.co_name)
@@ -87,6 +90,17 @@ def codes_of(module: str) -> list[CodeType]:
     for code in found:
         found += [it for it in code.co_consts if type(it) is CodeType]
     return found
+
+
+def _tells_compiled_code(modules: tuple[str, ...], code: CodeType) -> bool:
+    """Whether the function passes its variables to a compiled function of a library, and does not use the result."""
+    for chain in [it for it in statements.chains(code) if it.use is statements.Use.PASSED]:
+        for it in map(sys.modules.get, modules):
+            for name in chain.names:
+                it = holders.get(it, holders.ATTRIBUTE, name)
+            if is_compiled_function(it) and library_of(it) is not None:
+                return True
+    return False
 
 
 def _is_tested(steps: Steps, at: int) -> bool:
