@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from nbos_kernel.compat import stdlib
+from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects.digests import ADDRESS, Memory
@@ -263,7 +264,7 @@ class Digest:
         below: list[Child] = [
             (".__defaults__", func.__defaults__),
             (".__kwdefaults__", func.__kwdefaults__),
-            (".__closure__", func.__closure__),
+            (".__closure__", hints.closure_of(func)),
             (".__dict__", dict(func.__dict__)),
         ]
         if not _LAZY:

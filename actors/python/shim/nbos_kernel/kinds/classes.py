@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 # What `type` itself puts into a class: neither sent nor removed.
 _OWN = frozenset(
     "__dict__ __weakref__ __module__ __qualname__ __doc__ __slots__ _abc_impl __abstractmethods__ __static_attributes__ "
-    "__firstlineno__ __annotate_func__ __annotations_cache__ __type_params__".split()
+    "__firstlineno__ __type_params__".split()
 )
 # Attributes of these types are methods, to be in place before anything else.
 _BUILTIN = type(object.__new__)

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import cloudpickle
+from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.objects import exports
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names
@@ -57,7 +58,7 @@ class Function(Kind):
             walker.uses(home)
             if module_of(names) is None or home is None and is_loose(names):
                 walker.push(names)
-        walker.push(func.__defaults__, func.__kwdefaults__, func.__dict__, func.__closure__, func.__annotations__)
+        walker.push(func.__defaults__, func.__kwdefaults__, func.__dict__, *hints.below(func))
 
     def reduce(self, pickler: StatePickler, func: Any) -> Any:
         tracked = TRACKED.of_globals(func.__globals__)
@@ -69,7 +70,7 @@ class Function(Kind):
             return rebuild.singleton, shown
         if outside and (kind := of_closure(func)) is not None:
             return kind.reduce(pickler, func)
-        cells = func.__closure__
+        cells = hints.closure_of(func)
         rebuild.same_code(func.__code__)
         pickler.filled_cells.update(map(id, cells or ()))
         state = {
@@ -77,7 +78,7 @@ class Function(Kind):
             "cells": [contents(cell) for cell in cells or ()],
             "__defaults__": func.__defaults__,
             "__kwdefaults__": func.__kwdefaults__,
-            "__annotations__": func.__annotations__,
+            **hints.of_function(func),
             "__qualname__": func.__qualname__,
             "__module__": func.__module__,
             "__doc__": func.__doc__,

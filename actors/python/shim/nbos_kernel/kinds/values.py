@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import cloudpickle
+from nbos_kernel.internal.kinds import hints
 from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.digests import Shown
 from nbos_kernel.objects.kind import Found, Kind, Sharing
@@ -69,15 +70,20 @@ class TypeVariable(Kind):
     exact = True
 
     def children(self, made: Any) -> Iterable[Any]:
-        return (getattr(made, "__bound__", None), *getattr(made, "__constraints__", ()))
+        return hints.parts_of(made).values()
 
     def reduce(self, pickler: StatePickler, made: Any) -> Any:
         if cloudpickle.lookup_module_and_qualname(made, name=made.__name__) is not None:
             return pickler.ordinary(made)
+        if (parameter := hints.reduce_parameter(made)) is not None:
+            return parameter
         kind = type(made)
+        options: dict[str, Any] = {"infer_variance": True} if getattr(made, "__infer_variance__", False) else {}
+        if sys.version_info >= (3, 13) and made.has_default():
+            options["default"] = made.__default__
         if kind.__name__ == "TypeVarTuple":
-            return type_variable, (kind, made.__name__, (), {}, made.__module__)
-        options = {"bound": made.__bound__, "covariant": made.__covariant__, "contravariant": made.__contravariant__}
+            return type_variable, (kind, made.__name__, (), options, made.__module__)
+        options |= {"bound": made.__bound__, "covariant": made.__covariant__, "contravariant": made.__contravariant__}
         constraints = made.__constraints__ if kind is typing.TypeVar else ()
         return type_variable, (kind, made.__name__, constraints, options, made.__module__)
 
@@ -86,9 +92,14 @@ class ForwardReference(Kind):
     types = (typing.ForwardRef,)
     exact = True
 
+    def children(self, made: Any) -> Iterable[Any]:
+        scope = hints.scope_of(made)
+        return [part for it in scope.values() for part in (it.values() if type(it) is dict else (it,))]
+
     def reduce(self, pickler: StatePickler, made: Any) -> Any:
         """Without the code and the value that Python keeps in it: each version has its own."""
-        return forward_reference, (made.__forward_arg__, made.__forward_is_argument__, made.__forward_is_class__, made.__forward_module__)
+        arguments = made.__forward_arg__, made.__forward_is_argument__, made.__forward_is_class__, made.__forward_module__
+        return forward_reference, arguments, (None, scope) if (scope := hints.scope_of(made)) else None
 
 
 class Pattern(Kind):

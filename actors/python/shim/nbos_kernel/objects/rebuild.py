@@ -129,8 +129,21 @@ def set_function(func: types.FunctionType, state: dict[str, Any]) -> None:
     for cell, contents in zip(func.__closure__ or (), state.pop("cells")):
         fill_cell(cell, contents)
     func.__dict__.update(state.pop("dict"))
+    if sys.version_info >= (3, 14) and type(state.get("__annotate__")) is types.FunctionType and "__annotations__" in state:
+        _set_evaluated(func, state.pop("__annotate__"), state.pop("__annotations__"))
     for name, attribute in state.items():
         setattr(func, name, attribute)
+
+
+def _set_evaluated(func: Any, annotate: types.FunctionType, evaluated: dict[str, Any]) -> None:
+    """Setting either attribute clears the other, so the function answers once with the annotations that it gave before."""
+    before = annotate.__code__, annotate.__defaults__
+    try:
+        annotate.__code__ = (lambda _format, answer: answer).__code__.replace(co_freevars=before[0].co_freevars)
+        annotate.__defaults__, func.__annotate__ = (evaluated,), annotate
+        func.__annotations__  # noqa: B018
+    finally:
+        annotate.__code__, annotate.__defaults__ = before
 
 
 @stored("rebuild.bare")
