@@ -289,7 +289,7 @@ assert dns_obj[0] is dns_obj and dns_obj[1] is dns_rec
 dns_off = 10; assert dns_vec([1]).tolist() == [11.0]
 assert dns_poly(3) == 5 and dns_bc.strides[0] == 0 and not dns_bc.flags.writeable
 dns_u[0] = 8; assert dns_lib[0, 0] == 8
-# %% case: dat_text_pipeline [open]
+# %% case: dat_text_pipeline
 import re, string, collections, itertools, unicodedata, difflib
 dtp_text = "It was the best of times, it was the worst of times; café — naïve ﬁne."
 dtp_tok = re.compile(r"(?P<word>[^\W\d_]+)|(?P<punct>[^\w\s])", re.U)
@@ -366,7 +366,7 @@ dsi_misc["new"] = 1; assert dsi_proxy["new"] == 1
 dsi_cfg["k"] = 1; assert len(dsi_keys) == 3 and dsi_sn.me is dsi_sn and dsi_sn.cfg is dsi_cfg
 assert dsi_meth.__self__ is dsi_leaf and dsi_slice.stop is dsi_leaf
 assert dsi_nans.count(dsi_nan) == 2 and dsi_nan in dsi_set and dsi_ell[0] is Ellipsis and dsi_ell[1] is NotImplemented and dsi_ell[3] is dsi_get
-# %% case: dat_short_text_held_twice [open]
+# %% case: dat_short_text_held_twice
 import re
 dst_text = "It was the best of times, it was the worst of times."
 dst_match = re.search("best", dst_text)

@@ -47,7 +47,7 @@ import asyncio
 assert asy_t1.done() and asy_t1.result() is asy_res and asy_fut.result() is asy_res and (await asy_t1) is asy_res
 assert isinstance(asy_t2.exception(), LookupError) and asy_t2.get_name() == "breaker" and asy_wait[0] == {asy_t1, asy_t2}
 # %% case: asy_callback_fires_after_cell [open]
-# Lost when the session moves within these hundredths of a second: a callback of the loop is part of no object.
+# A callback that still waits when the session moves stays behind, and NB0421 names it.
 import asyncio
 asy_cb_log = []
 asy_handle = asyncio.get_running_loop().call_later(0.01, asy_cb_log.append, "late")
@@ -79,6 +79,7 @@ except asyncio.CancelledError:
     pass
 assert asy_pending.cancelled() and asy_ticks == list(range(len(asy_ticks)))
 # %% case: asy_what_a_pending_task_changes [alone] [open]
+# The task stays behind when the session moves, and NB0421 names it.
 import asyncio
 asy_seen = []
 async def asy_watcher():

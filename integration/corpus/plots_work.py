@@ -117,7 +117,7 @@ except ValueError:
     pass
 assert cm_sm.to_rgba(-2.)[0] == 1.0
 
-# %% case: mpl_event_callbacks [open]
+# %% case: mpl_event_callbacks
 import matplotlib.pyplot as plt
 from matplotlib.backend_bases import MouseEvent, KeyEvent, PickEvent
 ev_fig, ev_ax = plt.subplots(num='b_events')

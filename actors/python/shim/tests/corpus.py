@@ -44,7 +44,7 @@ CELL_DEADLINE = float(os.environ.get("NBOS_TEST_DEADLINE", "180"))
 # The way "upgrade" is "rebuild" with this interpreter of another minor version, which has the kernel's packages. No test takes it.
 OTHER_PYTHON = "NBOS_TEST_OTHER_PYTHON"
 _COLOURS = re.compile(r"\x1b\[[0-9;]*m")
-# "open": known not to hold yet in every way; counted, and not expected.
+# "open": does not hold in every way, and the user is told; counted, and not expected.
 _MARKS = frozenset({"alone", "pinned", "local", "open"})
 _HEAD = re.compile(r"# %%[ \t]*(.*)$")
 _CASE = re.compile(r"case:[ \t]*([a-z0-9_]+)((?:[ \t]*\[[a-z]+\])*)[ \t]*$")

@@ -138,3 +138,11 @@ except RuntimeError as error:
     assert type(error).__name__ == "PinnedError" and "'ext_words'" in str(error)
 else:
     raise AssertionError("it is here")
+# %% case: shell_config
+get_ipython().config.Unused.depth = 9
+# %% check
+assert get_ipython().config.Unused.depth == 9
+# %% case: shell_config_gone
+get_ipython().config.Unused.depth = 9
+# %% check
+assert "Unused" not in get_ipython().config

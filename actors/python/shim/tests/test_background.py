@@ -137,3 +137,12 @@ def test_an_object_that_ended_with_its_process_is_said_to_have_ended(pair: list[
     other.client.shell_channel.send(message)
     error = other.result(message["header"]["msg_id"]).evalue
     assert "ended with its Python process" in error, error
+
+
+@pytest.mark.parametrize("callback, name", [("log.append", "list.append"), ("lambda it: log.append(it)", "<lambda>")])
+def test_a_callback_that_waits_in_the_loop_is_named(child: Child, callback: str, name: str) -> None:
+    manifest = Manifest()
+    manifest.take(child.execute(f"import asyncio; log = []; timer = asyncio.get_running_loop().call_later(3600, {callback}, 1)"), child.host)
+    assert work(manifest) == [("task", name)]
+    manifest.take(child.execute("timer.cancel()"), child.host)
+    assert work(manifest) == []

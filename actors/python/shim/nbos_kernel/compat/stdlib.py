@@ -20,6 +20,7 @@ LIBRARY = Library(
     checked={
         "_signal": "signal",
         "abc": "_get_dump",
+        "asyncio": "Handle._callback",
         "copyreg": "_reconstructor _slotnames",
         "ctypes": "_Pointer",
         "dataclasses": "_FIELD_CLASSVAR Field._field_type",
@@ -36,7 +37,7 @@ LIBRARY = Library(
     },
     unchecked="""_ThreadHandle _base_executable _buffer _closefp _closer _db _decomp_args _exception _filters_mutated
         _filters_mutated_lock_held _finalizer _fp _handle _initializing _inline_cache_entries _is_protocol _log_traceback _member_map_
-        _member_type_ _name _result _started _target _waiters""",
+        _member_type_ _name _result _scheduled _started _target _waiters""",
     files="""extras/futures.py extras/mock_patches.py kinds/classes.py kinds/compressed.py kinds/files.py kinds/generated.py kinds/logs.py
         kinds/memory.py kinds/pickle_hooks.py kinds/threads.py settings/environment.py settings/formats.py settings/visible.py
         settings/warning_filters.py""",
@@ -67,6 +68,11 @@ def finalizers() -> list[Any]:
 
 def target_of(thread: threading.Thread) -> Any:
     return getattr(thread, "_target", None)
+
+
+def callbacks_of(loop: Any) -> list[Any]:
+    """The functions that an event loop of asyncio is going to call at a later time."""
+    return [it._callback for it in list(getattr(loop, "_scheduled", ())) if not it.cancelled()]
 
 
 def children_of_multiprocessing() -> list[Any]:

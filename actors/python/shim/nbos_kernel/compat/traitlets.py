@@ -17,3 +17,8 @@ LIBRARY = Library(
 def values_of(it: Any) -> Any:
     """The dictionary in which an object keeps its traits, or None. A change there notifies no observer."""
     return getattr(it, "_trait_values", None)
+
+
+def observers_of(it: Any) -> dict[Any, dict[Any, list[Any]]]:
+    """The functions that observe an object, by trait and by kind of event."""
+    return it._trait_notifiers

@@ -12,6 +12,7 @@ from IPython.core.interactiveshell import InteractiveShell
 
 from nbos_kernel.compat import stdlib
 from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
+from nbos_kernel.settings.hooks import is_own_callback
 from nbos_kernel.settings.modules import is_made_here
 
 # Packages whose threads and tasks are the kernel's own.
@@ -35,7 +36,7 @@ class Background:
 
     def runs(self) -> bool:
         """Whether a thread or a task of the notebook may change variables at any moment."""
-        return bool(SUBSHELLS) or any(True for _ in self.threads()) or any(True for _ in self.tasks())
+        return bool(SUBSHELLS) or any(True for _ in self.threads()) or any(True for _ in self.tasks()) or bool(self.callbacks())
 
     def threads(self) -> Iterator[threading.Thread]:
         for thread in threading.enumerate():
@@ -52,6 +53,10 @@ class Background:
         for task in tasks:
             if not _is_the_kernels(task):
                 yield task
+
+    def callbacks(self) -> list[Any]:
+        """The notebook's functions that wait in the loop, as after ``call_later``. `tasks` finds the loop."""
+        return list(filter(is_own_callback, stdlib.callbacks_of(self._loop)))
 
 
 def _is_the_notebooks(thread: threading.Thread) -> bool:

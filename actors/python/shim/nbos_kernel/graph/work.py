@@ -122,6 +122,8 @@ class Work:
         for task in background.tasks():
             what = getattr(task.get_coro(), "__qualname__", "")
             found.append((f"task {id(task)}", {"kind": "task", "name": task.get_name(), "what": what}, True))
+        for what in sorted({getattr(it, "__qualname__", type(it).__name__) for it in background.callbacks()}):
+            found.append((f"callback {what}", {"kind": "task", "name": "callback", "what": what}, True))
         for pid, item, waits in self._processes:
             busy = not waits or self._uses_processor(f"process {pid}", f"/proc/{pid}/stat", now)
             found.append((f"process {pid}", item, busy))

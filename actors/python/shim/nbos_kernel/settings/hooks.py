@@ -7,13 +7,22 @@ itself is there in every process.
 
 from __future__ import annotations
 
+import functools
 import sys
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from types import BuiltinMethodType, FunctionType, MethodType, MethodWrapperType
 from typing import Any
 
 from IPython.core.hooks import CommandChainDispatcher
 from IPython.utils.strdispatch import StrDispatch
 
+from nbos_kernel.compat.traitlets import observers_of
+from nbos_kernel.objects import rebuild
+from nbos_kernel.objects.classify import is_a
 from nbos_kernel.settings.history import History
+from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.places import CALLBACKS, Scope
 from nbos_kernel.settings.setting import Setting
 
@@ -244,6 +253,45 @@ class Attributes(Hook):
         attributes.update(wanted)
 
 
+class Observers(Hook):
+    """``get_ipython().observe(…)``"""
+
+    key = CALLBACKS + "observers"
+    calls = frozenset({"observe", "unobserve", "unobserve_all"})
+
+    def read(self) -> tuple[Any, ...]:
+        return () if rebuild.Context.has_older_nodes else self._own()
+
+    def write(self, value: tuple[Any, ...]) -> None:
+        for observer in self._own():
+            self._shell.unobserve(*observer)
+        for observer in value:
+            self._shell.observe(*observer)
+
+    @contextmanager
+    def left_out(self) -> Iterator[None]:
+        """The notebook's observers have heard of a change in the process that made it."""
+        own = self._own()
+        self.write(())
+        try:
+            yield
+        finally:
+            self.write(own)
+
+    def _own(self) -> tuple[Any, ...]:
+        traits = observers_of(self._shell).items()
+        return tuple((it, trait, kind) for trait, kinds in traits for kind in kinds for it in kinds[kind] if is_own_callback(it))
+
+
+def is_own_callback(callback: Any) -> bool:
+    """Whether a function, a method or a callable object runs the notebook's code or changes a builtin container."""
+    while type(callback) is functools.partial:
+        callback = callback.func
+    if is_a(callback, MethodType, BuiltinMethodType, MethodWrapperType):
+        callback = callback.__self__
+    return is_a(callback, list, dict, set, deque) or is_made_here(callback if is_a(callback, FunctionType, type) else type(callback))
+
+
 class LastError(Hook):
     """``sys.last_value``: the error of the last cell that failed."""
 
@@ -286,5 +334,5 @@ class Outputs(Hook):
 
 def hooks(shell: Any, history: History) -> list[Setting]:
     """Made when the kernel is ready: what is registered then is the kernel's own."""
-    kinds = (Events, Transformers, Formatters, Dispatchers, Handlers, Attributes, LastError)
+    kinds = (Events, Transformers, Formatters, Dispatchers, Handlers, Attributes, Observers, LastError)
     return [Outputs(shell, history), *(kind(shell) for kind in kinds)]

@@ -13,6 +13,7 @@ from nbos_kernel.compat.traitlets import values_of
 from nbos_kernel.internal.project import renames
 from nbos_kernel.objects.classify import is_a
 from nbos_kernel.settings.database import Database
+from nbos_kernel.settings.hooks import Observers
 from nbos_kernel.settings.places import Scope
 from nbos_kernel.settings.setting import Setting
 
@@ -33,13 +34,13 @@ _PLAIN = frozenset({int, float, bool, str, type(None)})
 Key = tuple[str, str]
 
 
-def _plain(value: Any) -> bool:
+def is_plain(value: Any) -> bool:
     kind = type(value)
     if kind in _PLAIN:
         return True
     if kind in (list, tuple, set, frozenset):
-        return all(map(_plain, value))
-    return kind is dict and all(map(_plain, value)) and all(map(_plain, value.values()))
+        return all(map(is_plain, value))
+    return kind is dict and all(map(is_plain, value)) and all(map(is_plain, value.values()))
 
 
 def _copy(value: Any) -> Any:
@@ -89,7 +90,7 @@ class Traits(Setting):
             self._parts[name] = part
             self._traits |= {it for it in part.trait_names() if "_" in it}
             for trait, value in values_of(part).items() if at_start else ():
-                if trait not in _NOT_OURS and _plain(value):
+                if trait not in _NOT_OURS and is_plain(value):
                     self._start[name, trait] = _copy(value)
 
     def _part(self, name: str) -> Any:
@@ -134,9 +135,9 @@ class Traits(Setting):
         for trait, value in list(values_of(part).items()):
             key = (name, trait)
             if key in start:
-                if value is not start[key] and _plain(value) and value != start[key]:
+                if value is not start[key] and is_plain(value) and value != start[key]:
                     changes[key] = _copy(value)
-            elif trait not in _NOT_OURS and _plain(value):
+            elif trait not in _NOT_OURS and is_plain(value):
                 # Of a part, or a trait, that is made at its first use: a default is not a change.
                 default = _default(part, trait)
                 start[key] = _copy(default)
@@ -157,7 +158,8 @@ class Traits(Setting):
             part = self._part(name)
             wanted = self._start.get((name, trait)) if reset else setting
             if part is not None and getattr(part, trait, None) != wanted:
-                setattr(part, trait, _copy(wanted))
+                with Observers(self._shell).left_out():
+                    setattr(part, trait, _copy(wanted))
 
 
 def _default(part: Any, trait: str) -> Any:
