@@ -30,7 +30,7 @@ ast.Variable(x, type=ast.float32)
 
 
 def test_expressions_of_sympy_keep_their_classes_and_values():
-    with moving() as session:
+    with moving(NBOS_CHECK="on") as session:
         session.run("import sympy as sp; from sympy.codegen import ast; x = sp.Symbol('x')")
         session.run("\n".join(f"e{number} = {it}" for number, it in enumerate(EXPRESSIONS)))
         session.run("base = sp.IndexedBase('B', positive=True); ones = sp.S.One, sp.S.Reals; p = sp.Dummy(positive=True); up = p + 1")
@@ -45,8 +45,32 @@ def test_expressions_of_sympy_keep_their_classes_and_values():
 
 
 def test_a_file_of_h5py_is_closed_by_del():
-    with moving() as session:
+    with moving(NBOS_CHECK="on") as session:
         session.run("import h5py; h5py.File('a.h5', 'w').close()")
         for change in (session.move, session.crash):
             change()
             session.run("f = h5py.File('a.h5')", "del f\nh5py.File('a.h5', 'w').close()")
+
+
+MODEL = """
+from onnx import helper
+from google.protobuf.struct_pb2 import Struct
+m = helper.make_model(helper.make_graph([helper.make_node('Relu', ['x'], [f'y{n}']) for n in range(3)], 'g', [], []))
+table = Struct(); table['a'] = {'b': 1}
+"""
+PARTS = """
+node, by_name, inputs = m.graph.node[0], {it.output[0]: it for it in m.graph.node}, m.graph.node[1].input
+unset, inner, apart = m.graph.input.add().type.tensor_type, table['a'], m.graph.node.pop()
+"""
+
+
+@pytest.mark.parametrize("change", ["move", "crash"])
+def test_parts_of_a_message_stay_parts(change):
+    with moving(NBOS_CHECK="on") as session:
+        session.run(MODEL, PARTS)
+        getattr(session, change)()
+        session.run("node.op_type = 'Abs'; by_name['y1'].op_type = 'Neg'; inputs.append('z'); unset.elem_type = 7; inner['b'] = 2")
+        getattr(session, change)()
+        assert session.run("[(it.op_type, *it.input) for it in m.graph.node]") == "[('Abs', 'x'), ('Neg', 'x', 'z')]"
+        assert session.run("m.graph.input[0].type.tensor_type.elem_type, table['a']['b'], apart is by_name['y2']") == "(7, 2.0, True)"
+        assert session.notices == []

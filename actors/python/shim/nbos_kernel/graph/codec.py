@@ -25,6 +25,7 @@ from nbos_kernel.graph.pickler import (
 from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.internal.graph.stale import passes
+from nbos_kernel.internal.kinds import parts
 from nbos_kernel.internal.objects import orders
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.kinds import classes
@@ -95,7 +96,7 @@ class Codec:
             raise
 
     def _pickle(
-        self, obj: Any, facts: Facts, name: str, of: Collection[Any], skeletons: bool, context: Context | None
+        self, obj: Any, facts: Facts, name: str, of: Collection[Any], skeletons: bool, context: Context | None, families: Any = None
     ) -> tuple[Sink, StatePickler]:
         sink = Sink(self.check, skeletons)
         instead: dict[int, Any] = self.by_name if facts.by_name else {}
@@ -110,9 +111,13 @@ class Codec:
         )
         if heap is not None:
             heap.is_written = False
-        pickler.cuttings, pickler.heap = cuttings, heap
+        pickler.cuttings, pickler.heap, pickler.whole_families = cuttings, heap, families or {}
         pickler.name, pickler.classes, pickler.skeletons = name, set(of), skeletons
         pickler.dump(Call(orders.restore, obj, Orders()) if facts.has_sets and not rebuild.Context.has_older_nodes else obj)
+        if families is None and any(len(it) > 1 for it in pickler.families.values()):
+            families = pickler.families
+            del sink, pickler
+            return self._pickle(obj, facts, name, of, skeletons, context, families)
         return sink, pickler
 
     def dump(self, values: dict[str, Any], facts: Facts, context: Context | None = None) -> Payload:
@@ -120,13 +125,13 @@ class Codec:
         skeletons: list[Buffer] = []
         states: list[Any] = []
         variables: dict[str, Any] = {}
-        made = []
+        made, inseparable = [], parts.inseparable(values) if len(values) > 1 else {}
         for member, value in values.items():
             if is_class(member):
                 made.append(value)
                 states += [ClassPart(value.__name__, part) for part in classes.state(value)]
             else:
-                if why := self.why_distrusted(member, value):
+                if why := self.why_distrusted(member, value) or inseparable.get(member):
                     value = stand_in(value, member, why)
                 # Alone, a variable needs no mark: the pickler knows its name from the start.
                 variables[member] = Variable(member, value) if len(values) > 1 else value

@@ -104,6 +104,9 @@ class StatePickler(cloudpickle_package.Pickler):
         # The containers that travel in segments, by their identities.
         self.cuttings: dict[int, Cutting] = {}
         self.heap: Heap | None = None
+        # Objects that lie in one block of compiled code, by its address: those met so far, and all that a first pass has met.
+        self.families: dict[int, dict[int, Any]] = {}
+        self.whole_families: dict[int, dict[int, Any]] = {}
         self._singletons = singletons
         self._facts = facts
         self._plain: set[type] = set()
@@ -260,6 +263,11 @@ class StatePickler(cloudpickle_package.Pickler):
         """The reduce value of an object that every process has, or None."""
         found = self._singletons.find(obj)
         return (rebuild.singleton, found) if found is not None else None
+
+    def relatives(self, obj: Any, block: int) -> dict[int, Any]:
+        """All objects of this stream in one block, by their identities. Empty in the first pass; a second follows if there are several."""
+        self.families.setdefault(block, {})[id(obj)] = obj
+        return self.whole_families.get(block, {})
 
     def walked(self, obj: Any) -> bool:
         """Whether the walk met this mutable object in the group."""

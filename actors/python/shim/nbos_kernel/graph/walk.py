@@ -17,6 +17,7 @@ from types import CodeType
 from typing import Any, TypeVar
 
 from nbos_kernel.compat import cloudpickle, stdlib
+from nbos_kernel.internal.kinds import parts
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Found, Scan
 from nbos_kernel.internal.objects.layouts import Sort, likely_sort
@@ -183,7 +184,7 @@ class Walker:
         if kind in ATOMS or kind is tuple or kind is frozenset:
             self.meet(value)
         self._may_enter = self.is_scanned(name)
-        self._walk([value])
+        self._walk([*parts.owners(value, self.namespace.values()), value])
         if self._outside:
             self.outside(self._outside)
         return facts

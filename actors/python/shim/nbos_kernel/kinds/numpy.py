@@ -24,6 +24,7 @@ from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import is_notebook_class
 from nbos_kernel.objects.digests import Memory, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, Sharing, Type, full_name
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.project.disks import DISKS
 
 if TYPE_CHECKING:
@@ -342,6 +343,8 @@ def _borrowed(pickler: StatePickler, array: Any, lender: Any) -> Any:
     if type(lender).__module__ == "_nrt_python":
         is_alone = lender.refcount == 1 and memoryview(lender).nbytes >= array.nbytes
         return None if is_alone else pickler.pin(array, "numba hides the array that it is a view of")
+    if library_of(lender) is not None and not pickler.arrays_below(array):
+        return None  # a pickle hook has made it, perhaps as the very state that the lender is loaded from
     if f"{type(lender).__module__}.{type(lender).__qualname__}" == "sklearn.tree._tree.Tree":
         return _of_a_tree(array, lender)
     try:

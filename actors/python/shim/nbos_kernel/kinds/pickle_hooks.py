@@ -98,7 +98,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     if not attributes and DISKS.carries is None:
         return reduced
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
-    given = {id(it): it for it in _parts((arguments, state), 3)}
+    given = {id(it): it for it in contents((arguments, state), 3)}
     missing = {name: value for name, value in attributes.items() if not _is_given(name, value, state, given)}
     computed = _computed(type(obj), make)
     left_out = {name: value for name, value in missing.items() if name not in computed and not _DERIVED.search(name)}
@@ -113,7 +113,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
         # A function of the library makes the object, and may compute anything that is private.
         left_out = {name: value for name, value in left_out.items() if name[:1] != "_"}
     cls, whole = type(obj), (make, arguments, (fill, state, left_out), items, pairs, set_whole)
-    is_constructed = constructors.is_constructed(cls, make) and bool(missing or (attributes and arguments[1:]))
+    is_constructed = constructors.is_constructed(cls, make) and bool(missing or (attributes and reduced[1][1:]))
     if rebuild.Context.has_older_nodes or not (is_constructed or (left_out and make not in (*_BARE, cls) and not is_notebook_class(cls))):
         return whole if left_out else reduced
     derived, spare = set(filter(_DERIVED.search, missing)), None
@@ -136,7 +136,7 @@ def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     """Whether the attribute is a pointer or, in an object with a ``__del__``, anything else that cannot leave this process."""
     if type(value) in ATOMS:
         return hooks.frees and type(value) is int and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
-    return any(_is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in _parts(value, 1) if type(it) not in ATOMS)
+    return any(_is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in contents(value, 1) if type(it) not in ATOMS)
 
 
 def _is_pointer(value: Any) -> bool:
@@ -159,12 +159,12 @@ def _refuses(value: Any) -> bool:
     return False
 
 
-def _parts(value: Any, depth: int) -> list[Any]:
+def contents(value: Any, depth: int) -> list[Any]:
     """The value and, so many levels deep, what it contains."""
     found = [value]
     if depth and type(value) in _CONTAINERS and (type(value) is dict and depth > 1 or len(value) <= _FEW):
         for it in list(value.values() if type(value) is dict else value):
-            found += _parts(it, depth - 1) if type(it) in _CONTAINERS else (it,)
+            found += contents(it, depth - 1) if type(it) in _CONTAINERS else (it,)
     return found
 
 

@@ -1,0 +1,58 @@
+"""A part of a compiled object of an unknown library does not become a separate copy without a notice."""
+
+from moving import moving
+from test_unknown_libraries import Site
+
+# A counter has its own number, or shows that of its owner. Its pickle has only the number, and the collector sees nothing in it.
+COUNTERS = """
+#include <Python.h>
+typedef struct Counter { PyObject_HEAD struct Counter *owner; long number; } Counter;
+static long *number(Counter *it) { return it->owner ? number(it->owner) : &it->number; }
+static PyObject *add(Counter *it, PyObject *more) { return PyLong_FromLong(*number(it) += PyLong_AsLong(more)); }
+static PyObject *reduce(Counter *it, PyObject *_) { return Py_BuildValue("O()l", Py_TYPE(it), *number(it)); }
+static PyObject *part(Counter *it, PyObject *_) {
+    Counter *made = (Counter *)PyType_GenericAlloc(Py_TYPE(it), 0);
+    made->owner = (Counter *)Py_NewRef(it);
+    return (PyObject *)made;
+}
+static int lend(Counter *it, Py_buffer *view, int flags) { return PyBuffer_FillInfo(view, (PyObject *)it, number(it), 8, 0, flags); }
+static PyMethodDef all[] = {{"add", (PyCFunction)add, METH_O}, {"__setstate__", (PyCFunction)add, METH_O},
+                            {"__reduce__", (PyCFunction)reduce, METH_NOARGS}, {"part", (PyCFunction)part, METH_NOARGS}, {NULL}};
+static PyBufferProcs buffer = {(getbufferproc)lend};
+static PyTypeObject type = {PyVarObject_HEAD_INIT(NULL, 0) "NAME.Counter", sizeof(Counter), .tp_methods = all,
+                            .tp_new = PyType_GenericNew, .tp_as_buffer = &buffer, .tp_flags = Py_TPFLAGS_BASETYPE};
+static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "NAME", NULL, -1};
+PyMODINIT_FUNC PyInit_NAME(void) { PyObject *made = PyModule_Create(&module); PyModule_AddType(made, &type); return made; }
+"""
+VIEWED = """
+import numpy, {0}
+class Viewed({0}.Counter):
+    def __reduce__(self): return Viewed, (), numpy.frombuffer(self, 'i8')
+    def __setstate__(self, state): self.add(int(state[0]))
+"""
+
+
+def test_a_part_and_its_owner_are_pinned_while_both_have_names(tmp_path):
+    site = Site(tmp_path)
+    with moving() as session:
+        session.run(f"import sys; sys.path.append({str(site.directory)!r})", f"from {site.native(COUNTERS)} import Counter")
+        session.run("whole, other = Counter(), Counter()", "part = whole.part()")
+        assert session.pinned() == ["part", "whole"]
+        assert ["'part' is a part of 'whole'" in it for it in session.notices] == [True, True]
+        session.move()
+        assert session.attempt("print(part.add(1))").ename == "PinnedError"
+        session.move()
+        assert session.run("print(part.add(2), whole.add(0))") == "2 2"
+        session.run("del part")
+        session.crash()
+        assert session.run("whole.add(0), other.add(0)") == "(2, 0)"
+
+
+def test_a_state_that_is_a_view_of_its_own_object_travels_as_bytes(tmp_path):
+    site = Site(tmp_path)
+    name = site.python(VIEWED.format(site.native(COUNTERS)))
+    with moving() as session:
+        session.run(f"import sys; sys.path.append({str(site.directory)!r})", f"import {name}; it = {name}.Viewed(); print(it.add(5))")
+        for change in (session.move, session.crash):
+            change()
+            assert session.run("it.add(0)") == "5"
