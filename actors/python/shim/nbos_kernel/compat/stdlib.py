@@ -33,10 +33,11 @@ LIBRARY = Library(
         "subprocess": "Popen._execute_child",
         "tempfile": "_TemporaryFileWrapper SpooledTemporaryFile._rolled",
         "unittest.mock": "_patch._active_patches",
+        "warnings": "_filters_mutated",
         "weakref": "finalize._registry",
     },
-    unchecked="""_ThreadHandle _base_executable _buffer _closefp _closer _db _decomp_args _exception _filters_mutated
-        _filters_mutated_lock_held _finalizer _fp _handle _initializing _inline_cache_entries _is_protocol _log_traceback _member_map_
+    unchecked="""_ThreadHandle _base_executable _buffer _closefp _closer _db _decomp_args _exception
+        _finalizer _fp _handle _initializing _inline_cache_entries _is_protocol _log_traceback _member_map_
         _member_type_ _name _result _scheduled _started _target _waiters""",
     files="""extras/futures.py extras/mock_patches.py kinds/classes.py kinds/compressed.py kinds/files.py kinds/generated.py kinds/logs.py
         kinds/memory.py kinds/pickle_hooks.py kinds/threads.py settings/environment.py settings/formats.py settings/visible.py

@@ -33,6 +33,4 @@ class Warnings(Setting):
         warnings.onceregistry.clear()  # type: ignore[attr-defined]
         warnings.onceregistry.update(said)  # type: ignore[attr-defined]
         warnings.defaultaction = action  # type: ignore[attr-defined]
-        mutated = getattr(warnings, "_filters_mutated_lock_held", None) or getattr(warnings, "_filters_mutated", None)
-        if mutated is not None:
-            mutated()
+        warnings._filters_mutated()  # type: ignore[attr-defined]

@@ -12,6 +12,7 @@ import pickle
 import signal
 import socket
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -130,7 +131,8 @@ class Examiner:
             Path(f"/proc/{self._pid}/oom_score_adj").write_text("1000")
 
     def ask(self, trial: Trial, check: Callable[[], None]) -> None:
-        with open(os.memfd_create("nbos-trial"), "w+b") as file:
+        # Builds for an old C library, such as conda's, have no files in memory.
+        with open(os.memfd_create("nbos-trial"), "w+b") if hasattr(os, "memfd_create") else tempfile.TemporaryFile() as file:
             trial.write(file, check)
             socket.send_fds(self._socket, [b"?"], [file.fileno()], socket.MSG_NOSIGNAL)
         self.asked_at = time.monotonic()
