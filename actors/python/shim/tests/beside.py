@@ -14,7 +14,7 @@ MOVE, CRASH = Moving.move, Moving.crash
 def check_beside_plain(steps: Sequence[str | Callable[[Moving], object]], **env: str) -> None:
     """Each cell prints what it prints in a plain kernel, and nbos has nothing to say. The plain kernel skips the other steps."""
     expected = iter(_plainly([it for it in steps if isinstance(it, str)], env))
-    with moving(**env) as session:
+    with moving(NBOS_CHECK="on", **env) as session:
         for number, step in enumerate(steps):
             if isinstance(step, str):
                 shown, wanted = session.run(step), next(expected)

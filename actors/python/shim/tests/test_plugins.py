@@ -28,7 +28,7 @@ def site(tmp_path: Path) -> Path:
 @pytest.fixture
 def session(site: Path) -> Iterator[Moving]:
     (site / "scratchpad.py").write_text(FILES["scratchpad.py"])
-    with moving() as made:
+    with moving(NBOS_CHECK="on") as made:
         made.run(f"import sys; sys.path.append({str(site)!r})")
         yield made
 

@@ -19,7 +19,7 @@ pub(crate) const CHECKOUT: &str = "@checkout";
 
 /// How the keys begin of the groups without variables that a process can take back in place: classes, IPython's own places, figures and the
 /// underscores; random generators; and records that no process holds. Of settings and of places in libraries it may not know the old values.
-const IN_PLACE: [&str; 15] = [
+const IN_PLACE: [&str; 17] = [
     IMPORTS,
     "@class:",
     "@place:ipython.",
@@ -29,6 +29,8 @@ const IN_PLACE: [&str; 15] = [
     "@numpy.random",
     "@torch.random",
     "@torch.cuda.random",
+    "@tensorflow.random",
+    "@keras.names",
     "@gpus",
     "@save",
     "@behind",

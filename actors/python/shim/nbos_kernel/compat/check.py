@@ -4,7 +4,20 @@ from __future__ import annotations
 
 import sys
 
-from nbos_kernel.compat import IPython, cloudpickle, ipykernel, jax, matplotlib, numpy, pandas, sklearn, stdlib, torch, traitlets
+from nbos_kernel.compat import (
+    IPython,
+    cloudpickle,
+    ipykernel,
+    jax,
+    matplotlib,
+    numpy,
+    pandas,
+    sklearn,
+    stdlib,
+    tensorflow,
+    torch,
+    traitlets,
+)
 from nbos_kernel.compat.library import Library
 
 REQUIRED = (
@@ -22,6 +35,7 @@ OPTIONAL = (
     numpy.LIBRARY,
     pandas.LIBRARY,
     sklearn.LIBRARY,
+    tensorflow.LIBRARY,
     torch.LIBRARY,
     # One file uses each of these.
     Library(
@@ -30,6 +44,7 @@ OPTIONAL = (
         unchecked="_can_compile _compiler _make_finalizer",
         files="kinds/numba.py",
     ),
+    Library("keras", checked={"keras.src.ops.function": "make_node_key"}, unchecked="_inbound_nodes", files="kinds/keras.py"),
     Library("polars", checked={}, unchecked="_ldf", files="kinds/polars.py"),
     Library("accelerate", checked={"accelerate.state": "PartialState._shared_state"}, files="kinds/accelerate.py"),
     Library("comm", checked={}, unchecked="_closed _msg_callback", files="settings/comms.py"),

@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterator
 from types import CodeType, ModuleType
 from typing import Any
 
+from ipykernel.iostream import OutStream
+
 from nbos_kernel.compat import stdlib
 from nbos_kernel.graph import checkout, work
 from nbos_kernel.graph.groups import (
@@ -431,10 +433,26 @@ def _muted() -> Iterator[None]:
     """Imports and constructors may print; a standby has no cell to show it in."""
     ORIGINALS.muted = {"stdout": sys.stdout, "stderr": sys.stderr, "stdin": sys.stdin}
     try:
-        with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
+        with _silent(sys.stdout) as out, _silent(sys.stderr) as err, contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
             yield
     finally:
         ORIGINALS.muted = {}
+
+
+@contextlib.contextmanager
+def _silent(stream: Any) -> Iterator[Any]:
+    """The kernel's own stream stays in its place, because a library that is imported now may keep it for its log."""
+    if not issubclass(type(stream), OutStream):
+        yield io.StringIO()
+        return
+    write, had_own, is_muted = stream.write, "write" in vars(stream), True
+    try:
+        stream.write = lambda text: len(text) if is_muted else write(text)
+        yield stream
+    finally:
+        is_muted, stream.write = False, write
+        if not had_own:
+            del stream.write
 
 
 def _each(parts: dict[str, Received], keys: list[str], step: Callable[[str, Body], None]) -> list[Failure]:

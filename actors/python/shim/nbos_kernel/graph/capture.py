@@ -554,7 +554,7 @@ class Capture:
                     continue  # no cell can be sent to it, and its variable is whole
                 entries[name] = BOOK.entry(name, pin)
                 mark = f"{name}\0{pin.id}"
-                if mark not in self._session.announced:
+                if mark not in self._session.announced and self._session.bindings.matters(name):
                     self._session.announced.add(mark)
                     fresh.append(entries[name])
         for name, received in BOOK.received():

@@ -8,15 +8,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from itertools import compress, filterfalse
 from operator import ne
 from typing import Any
 
 from nbos_kernel.compat.torch import is_of_compiler
+from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.pins import is_absent
 from nbos_kernel.settings.history import OUTPUT_NAME, History
 
 _INPUT_NAME = re.compile(r"_(i|ii|iii|i\d+)\Z")
+# Files say in one of these ways that they are closed.
+_CLOSED = {"closed": True, "_closed": True, "is_open": False, "fp": None}
 
 # The notebook's names, those bound to other objects than at the last look, and those that are gone.
 Names = tuple[set[str], set[str], list[str]]
@@ -89,6 +93,16 @@ class Bindings:
         for name in self.look()[1]:
             if name not in self._ids:
                 self._passed[name] = self._namespace[name]
+
+    def matters(self, name: str) -> bool:
+        """Whether the user is to hear that this variable is pinned: not of a library's private name, nor of a file that is closed."""
+        if name.startswith("__") and not any(name in cell for cell in self._shell.history_manager.input_hist_raw):
+            return False
+        value = self._namespace.get(name)
+        if defines(type(value), "__exit__") and not is_notebook_class(type(value)):
+            with suppress(Exception):  # code of a library
+                return not any(getattr(value, mark, self) is it for mark, it in _CLOSED.items())
+        return True
 
     def _is_variable(self, name: Any, value: Any) -> bool:
         if not isinstance(name, str) or is_absent(value) or is_of_compiler(self._namespace, name):

@@ -18,6 +18,7 @@ from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
 from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
+from nbos_kernel.kinds.cython_cells import CythonCells
 from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
 from nbos_kernel.objects import rebuild
@@ -58,7 +59,7 @@ class Session:
         rebuild.Context.shell = shell
         self.history = History(shell)
         self.imports = Imports()
-        self.ambient: list[Setting] = [*providers(shell), JaxConfig(), Torch(), CudaRandom(CUDA)]
+        self.ambient: list[Setting] = [*providers(shell), CythonCells(), JaxConfig(), Torch(), CudaRandom(CUDA)]
         patches = Patches(self.namespace)
         self.libraries = LibraryState(shell, self.why_it_stays, lambda: self.groups.owner, self._with_pins, lambda: self.chunks.check())
         self.libraries.listen()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from nbos_kernel.kinds.pickle_hooks import set_whole
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.stored import stored
 
@@ -19,6 +20,17 @@ class Array(Kind):
     def reduce(self, pickler: StatePickler, array: Any) -> Any:
         reduced = pickler.ordinary(array)
         return (wide, reduced) if len(reduced) == 2 and reduced[0].__module__.startswith("jax") and array.dtype.name in _WIDE else reduced
+
+
+class Compiled(Kind):
+    """The hook of a jitted function leaves out its attributes, which `lower` and `repr` need."""
+
+    types = ("*.PjitFunction",)
+    exact = True
+
+    def reduce(self, pickler: StatePickler, function: Any) -> Any:
+        reduced = pickler.singleton(function) or pickler.ordinary(function)
+        return (*reduced[:2], (None, reduced[2], dict(vars(function))), None, None, set_whole) if len(reduced) > 2 else reduced
 
 
 # What payloads call.

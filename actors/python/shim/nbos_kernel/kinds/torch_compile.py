@@ -84,8 +84,8 @@ def _source(function: Any) -> tuple[Any, Any]:
     """The callable that was compiled, and the context that did it. torch wraps its own callables once more."""
     cells = dict(zip(function.__code__.co_freevars, function.__closure__))
     source = cells["fn"].cell_contents
-    is_inlined = getattr(source, "__code__", None) in torch._dynamo.external_utils.wrap_inline.__code__.co_consts
-    if is_inlined and inspect.isfunction(source) and not isinstance(source.__wrapped__, torch.nn.Module):
+    is_inlined = getattr(source, "__code__", ...) in torch._dynamo.external_utils.wrap_inline.__code__.co_consts
+    if is_inlined and not isinstance(source.__wrapped__, torch.nn.Module):
         source = source.__wrapped__
     return source, cells["self"].cell_contents
 

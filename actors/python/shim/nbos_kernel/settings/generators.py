@@ -1,18 +1,22 @@
-"""The global random generators of Python, numpy, torch and numba. Generators that variables hold are ordinary objects."""
+"""The global random generators of Python, numpy, torch, numba and TensorFlow. Generators that variables hold are ordinary objects."""
 
 from __future__ import annotations
 
+import collections
 import ctypes
+import importlib
 import random
 import sys
 from typing import Any
 
+from nbos_kernel.compat import tensorflow
 from nbos_kernel.compat.numpy import global_generator
 from nbos_kernel.settings.setting import Ask, Put, Setting, Value
 
 # After everything that is imported or unpickled: either may draw.
 _LAST = 4
-KEYS = ("@random", "@numpy.random", "@torch.random", "@random.numba")
+KEYS = ("@random", "@numpy.random", "@torch.random", "@random.numba", "@tensorflow.random", "@keras.names")
+_KERAS = "keras.src.backend.common.global_state"
 # An index, 624 words, and a flag with a normal variate.
 _NUMBA_STATE = ctypes.c_char * (4 + 624 * 4 + 4 + 8)
 
@@ -59,7 +63,18 @@ def _set_numba(value: Any) -> None:
         memory.raw = state
 
 
+def _keras_names() -> Any:
+    """Keras numbers its layers, and refuses a model with two of one name."""
+    find = getattr(sys.modules.get(_KERAS), "get_global_attribute", None)
+    return None if find is None else dict(find("object_name_uids", {}))
+
+
+def _set_keras_names(value: Any) -> None:
+    importlib.import_module(_KERAS).set_global_attribute("object_name_uids", collections.defaultdict(int, value))
+
+
 def generators() -> list[Setting]:
     rows: list[tuple[Ask, Put]] = [(random.getstate, random.setstate), (_numpy, _set_numpy), (_torch, _set_torch)]
     rows.append((lambda: tuple(map(bytes, _numba_memory())) or None, _set_numba))
+    rows += (tensorflow.seeds, tensorflow.set_seeds), (_keras_names, _set_keras_names)
     return [Value(key, get, put, rank=_LAST, always=True) for key, (get, put) in zip(KEYS, rows)]

@@ -141,6 +141,8 @@ def text_of(value: Any) -> str:
     cls = type(value)
     if cls in (str, bytes) and len(value) > _TEXT:
         return f"{cls.__name__} {len(value)} {hash_of(value if cls is bytes else value.encode('utf-8', 'surrogatepass'))}"
+    if cls is type(text_of.__code__):
+        return ADDRESS.sub("", repr(value))
     return hex(value) if cls is int and value.bit_length() > _TEXT else repr(value)
 
 

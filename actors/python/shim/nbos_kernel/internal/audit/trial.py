@@ -24,6 +24,7 @@ from nbos_kernel.audit.auditor import environment_of_scratch
 from nbos_kernel.graph.groups import Group, class_member, is_class
 from nbos_kernel.graph.session import Session
 from nbos_kernel.internal.audit.description import Description
+from nbos_kernel.objects.kind import Kind
 from nbos_kernel.settings.places import is_place
 from nbos_kernel.settings.visible import NAME as VISIBLE_GPUS
 from nbos_kernel.wire.chunks import CHUNK
@@ -90,9 +91,10 @@ class Trial:
         file.seek(0)
 
     def _needed(self, keys: Iterable[str]) -> Iterable[Group]:
-        """These groups, those with places, and all that loading them can use."""
+        """These groups, those with places or kinds, and all that loading them can use."""
         groups = self._session.groups
         found = {key: groups.by_key[key] for key in keys} | {it.key: it for name, it in groups.by_member.items() if is_place(name)}
+        found |= {it.key: it for it in groups.by_key.values() if any(issubclass(cls, Kind) for cls in it.facts.classes.values())}
         work = list(found.values())
         for facts in (it.facts for it in work):
             for member in (*map(class_member, facts.classes), *facts.uses, *facts.reads):

@@ -1,0 +1,33 @@
+"""A base for kinds whose objects travel as their attributes, without their class's pickle hooks."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from nbos_kernel.kinds import instances
+from nbos_kernel.objects import rebuild
+from nbos_kernel.objects.classify import is_a
+from nbos_kernel.objects.kind import Call, Found, Kind, full_name
+
+if TYPE_CHECKING:
+    from nbos_kernel.graph.pickler import StatePickler
+
+
+class Attributes(Kind):
+    def attributes(self, x: Any) -> dict[str, Any]:
+        """The copy gets these. A `Call` stands for a value that is computed where it is loaded."""
+        return dict(vars(x))
+
+    def children(self, x: Any) -> Any:
+        return [_given(it) for it in self.attributes(x).values()]
+
+    def reduce(self, pickler: StatePickler, x: Any) -> Any:
+        return instances.instance, (type(x), list if is_a(x, list) else object), self.attributes(x), None, None, rebuild.set_state
+
+    def digest(self, x: Any) -> Found:
+        return full_name(type(x)), [(f".{name}", _given(it)) for name, it in sorted(self.attributes(x).items())]
+
+
+def _given(it: Any) -> Any:
+    """The walk needs no token for a call, which lives only for a moment."""
+    return tuple(map(_given, it.arguments)) if type(it) is Call else it

@@ -1,0 +1,57 @@
+"""Libraries make closures, put names into the namespace, close their files and keep the streams. None of that troubles the user."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from moving import Moving, moving
+
+LIBRARY = """
+import logging, socket, sys
+from nbos_kernel import Kind
+print("imported")
+log = logging.getLogger("manners")
+log.addHandler(logging.StreamHandler(sys.stdout))
+
+def compile(function):
+    machine = function.__globals__["__machine_1"] = socket.socket()
+    def run(x): return machine.fileno() and function(x)
+    run.source = function
+    return run
+
+class Compiled(Kind):
+    types = ("manners.run()",)
+    def children(self, run): return (run.source,)
+    def reduce(self, pickler, run): return compile, (run.source,)
+    def digest(self, run): return "compiled", [(".source", run.source)]
+"""
+
+
+@pytest.fixture
+def session(tmp_path: Path) -> Iterator[Moving]:
+    (site := tmp_path / "site-packages").mkdir()
+    (site / "manners.py").write_text(LIBRARY)
+    with moving() as made:
+        made.run(f"import sys; sys.path.append({str(site)!r})", "import manners")
+        yield made
+
+
+def test_a_closure_with_a_kind_is_made_again_and_the_librarys_name_gets_no_notice(session: Moving) -> None:
+    session.run("seen = []; f = manners.compile(lambda x, seen=seen: seen.append(x))")
+    for leave in (session.move, session.crash):
+        leave()
+        session.run("f(1)")
+    assert (session.run("seen"), session.notices) == ("[1, 1]", [])
+
+
+def test_only_open_files_and_the_users_own_names_get_a_notice(session: Moving) -> None:
+    session.run("import mmap, socket\nwith mmap.mmap(-1, 1) as a, socket.socket() as b: pass\nc, __d = mmap.mmap(-1, 1), socket.socket()")
+    assert sorted(it.split("'")[1] for it in session.notices) == ["__d", "c"]
+
+
+def test_a_library_that_a_standby_has_imported_logs_into_the_cell(session: Moving) -> None:
+    for leave in (session.move, session.crash):
+        leave()
+        assert session.run("manners.log.warning('heard')") == "heard"
