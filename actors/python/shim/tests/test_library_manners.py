@@ -52,6 +52,7 @@ def test_only_open_files_and_the_users_own_names_get_a_notice(session: Moving) -
 
 
 def test_a_library_that_a_standby_has_imported_logs_into_the_cell(session: Moving) -> None:
+    session.run("import logging; logging.getLogger('mine').setLevel(10)")
     for leave in (session.move, session.crash):
         leave()
         assert session.run("manners.log.warning('heard')") == "heard"

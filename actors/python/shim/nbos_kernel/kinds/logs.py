@@ -86,7 +86,8 @@ class Logging(Setting):
         entries, levels, captures, threshold = value or ((), (), False, 0)
         found = dict(_loggers())
         for name in found.keys() - {entry[0] for entry in entries}:
-            _set(found[name], *self._base.get(name, _FRESH))
+            # A logger without a base comes from an import of this apply, and keeps its library's handlers.
+            _set(found[name], *self._base.setdefault(name, _entry(found[name])))
         for name, level, propagate, disabled, handlers, filters, cls, extra in entries:
             logger = found.get(name) or logging.getLogger(name)
             base = self._base.setdefault(name, _FRESH if name not in found else _entry(logger))
