@@ -8,6 +8,10 @@ from stock import StockKernel
 
 # Each case has a cell, and an expression that changes nothing.
 CASES = {
+    "jax": (
+        "import jax\nfrom jax.numpy import vdot\n@jax.jit\ndef double(x): return 2 * x\ndouble.note = [1]",
+        "vdot is jax.numpy.vdot, double(4), double.__name__, double.__wrapped__(2), double.note, double.lower(1.0).compile()(3.0)",
+    ),
     "mpmath": (
         "import mpmath\nfrom mpmath import mp, iv, pi, sqrt, quad\ntable, span = mp.matrix([[1, 5], [2, 3]]), iv.mpf([1, 3])",
         "mp is mpmath.mp, pi is mp.pi, sqrt is mpmath.sqrt, quad(sqrt, [1, pi]), mp.eye(2) * table, type(span) is iv.mpf, span / 7",

@@ -136,7 +136,7 @@ class StatePickler(cloudpickle_package.Pickler):
         if id(obj) in ORIGINALS.back and ORIGINALS.is_back(obj):
             return originals.original, ORIGINALS.back[id(obj)][1]
         special = known(cls).reduce
-        if special is not None:
+        if special is not None and not (callable(obj) and exports.instance(obj)):
             try:
                 return special(self, obj)
             except (RecursionError, MemoryError):

@@ -18,7 +18,6 @@ from types import MethodType, ModuleType
 from typing import Any
 
 from nbos_kernel.compat import cloudpickle
-from nbos_kernel.objects.kind import known
 from nbos_kernel.objects.originals import ORIGINALS
 
 _MADE = re.compile(r"^(\w+)(?::.*?)? = (?:\w+\.)*([A-Z_]\w*)\(", re.MULTILINE)
@@ -38,7 +37,7 @@ def find(obj: Any, module: Any) -> tuple[str, str] | None:
 def instance(obj: Any) -> tuple[str, str] | None:
     cls: Any = type(obj)
     home = getattr(cls, "__module__", None)
-    if callable(obj) and _package(home) and known(cls).reduce is None:
+    if callable(obj) and _package(home):
         with suppress(AttributeError, KeyError, TypeError):
             own = object.__getattribute__(obj, "__dict__")
             module, name = own["__module__"], own["__name__"]
