@@ -374,6 +374,10 @@ class Apply:
         made.received, made.layouts = body.fingerprint(), group["buffers"][body.pieces :]
         made.pinned_names, made.pins = session.pinned_below(made, pins), pins
         groups.add(made)
+        if not (FILLING.heaps or group["buffers"]) and any(pin.kind == "object" and not BOOK.is_own(pin) for pin in pins):
+            # A copy may pickle with other bytes. If this host sent them as a change, the home would let its pinned objects go.
+            with contextlib.suppress(Exception), neutral():
+                made.fingerprint = session.codec.dump(session.values(made), facts).fingerprint()
 
     def _adopt(self, heap: Loaded, walker: Walker) -> None:
         """The nodes keep their numbers, so that a small change sends a small delta from this host too."""

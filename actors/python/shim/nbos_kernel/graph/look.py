@@ -309,6 +309,7 @@ class Look:
         broken: dict[str, str] = {}
         try:
             self._walk_all(touched, walker, classes, broken)
+            self._keep_together(walker)
             self._regroup(walker, classes, broken)
         except BaseException as error:
             if not self._postpones(error, [*touched, *walker.facts, *(it.members[0] for it in self._old.values())]):
@@ -366,6 +367,14 @@ class Look:
                 classes[name] = cls
                 if name not in walker.facts:
                     work.append(name)
+
+    def _keep_together(self, walker: Walker) -> None:
+        """An object on another host may hold a group together. Its home would take a split for a change, and let the object go."""
+        namespace, ids = self._session.namespace, self._session.bindings.ids
+        for group in self._old.values():
+            if _has_foreign_pins(group) and all(it in walker.facts for it in group.members):
+                if all(ids.get(name) == id(namespace[name]) for name in group.names):
+                    walker.tie(group.members)
 
     def _regroup(self, walker: Walker, classes: dict[str, Any], broken: dict[str, str]) -> None:
         session, made = self._session, []

@@ -173,6 +173,11 @@ class Walker:
             joined.setdefault(self.find(member), []).append(member)
         return joined
 
+    def tie(self, members: tuple[str, ...]) -> None:
+        """Joins walked members that share an object which the walk cannot see."""
+        for member in members[1:]:
+            self._parent[self.find(member)] = self.find(members[0])
+
     def variable(self, name: str, value: Any) -> Facts:
         kind = type(value)
         facts = self._start(name)
