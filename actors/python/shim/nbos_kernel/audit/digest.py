@@ -175,10 +175,10 @@ class Digest:
         slots = _slots(obj, kind)
         below += slots
         if content is None and not isinstance(attributes, dict) and not slots and not self._is_notebooks(kind):
-            return self._opaque(obj, kind)
-        if content is None and self._hides(kind):
+            return self.opaque(obj, kind)
+        if content is None and self.hides(kind):
             # The protocol gives the attributes too, in a dictionary made for it: those are seen already.
-            below += [(step, it) for step, it in self._opaque(obj, kind)[1] if it is not attributes and type(it) is not dict]
+            below += [(step, it) for step, it in self.opaque(obj, kind)[1] if it is not attributes and type(it) is not dict]
         return token, below
 
     def _shared_attributes(self, obj: Any) -> str:
@@ -192,7 +192,7 @@ class Digest:
             return ""
         return f", attributes {where if other in self._wanted else f'{other} {index}'}"
 
-    def _hides(self, kind: type) -> bool:
+    def hides(self, kind: type) -> bool:
         """Whether a base in C keeps state beside the attributes (``random.Random``, a date) and shows it to the pickle protocol."""
         for method in ("__reduce_ex__", "__reduce__", "__getstate__"):
             home = next((cls for cls in kind.__mro__ if method in vars(cls)), object)
@@ -204,7 +204,7 @@ class Digest:
                 return True
         return False
 
-    def _opaque(self, obj: Any, kind: Any) -> tuple[str, list[Child]]:
+    def opaque(self, obj: Any, kind: Any) -> tuple[str, list[Child]]:
         """An object of a library written in C shows what it is only through the pickle protocol."""
         if kind.__reduce_ex__ is object.__reduce_ex__ and kind.__reduce__ is object.__reduce__ and not hasattr(kind, "__getstate__"):
             return f"opaque {_name(kind)}", []

@@ -136,10 +136,10 @@ def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     """Whether the attribute is a pointer or, in an object with a ``__del__``, anything else that cannot leave this process."""
     if type(value) in ATOMS:
         return hooks.frees and type(value) is int and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
-    return any(_is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in contents(value, 1) if type(it) not in ATOMS)
+    return any(is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in contents(value, 1) if type(it) not in ATOMS)
 
 
-def _is_pointer(value: Any) -> bool:
+def is_pointer(value: Any) -> bool:
     cls = type(value)
     return bool(value) if is_a(value, *_POINTERS) else cls.__name__ == "PyCapsule" or cls.__module__ == "_cffi_backend"
 

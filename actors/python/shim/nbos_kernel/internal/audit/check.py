@@ -240,7 +240,7 @@ class Check:
             del session.codec.distrusted[name]
         for name in sorted(wrong.keys() - before):
             notice = distrust(session, name, wrong[name])
-            if not OUTPUT_NAME.match(name):
+            if not OUTPUT_NAME.match(name) and session.bindings.matters(name):
                 self.ledger.news.append(notice)
         if before != wrong.keys():
             group.unsent()

@@ -7,7 +7,6 @@ caches of libraries that it has never met. So it gets the graph itself.
 
 from __future__ import annotations
 
-import ctypes
 import itertools
 import math
 import re
@@ -16,6 +15,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from nbos_kernel.audit.digest import Digest
+from nbos_kernel.kinds.pickle_hooks import is_pointer
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import ADDRESS, Memory, hash_of
 from nbos_kernel.objects.kind import Child, Found, full_name, known
@@ -84,7 +84,7 @@ class Describer(Digest):
         cls: Any = type(obj)
         if cls in ATOMS:
             return text_of(obj), []
-        if cls is Placeholder or id(obj) in self._named or issubclass(cls, (ctypes.c_void_p, ctypes._Pointer)):
+        if cls is Placeholder or id(obj) in self._named or is_pointer(obj):
             return STAYS, []
         try:
             text, below = self._container(obj, cls) or self._data(obj, cls) or self._look(obj, cls)
@@ -117,18 +117,18 @@ class Describer(Digest):
             return text, [*below, (".flat", list(itertools.islice(plain.flat, _ITEMS)))]
         return f"{text} {hash_of(plain.tobytes())}", below
 
-    def _opaque(self, obj: Any, kind: Any) -> Found:
+    def opaque(self, obj: Any, kind: Any) -> Found:
         if self._is_outline:
             return f"opaque {full_name(kind)}", []
-        text, below = super()._opaque(obj, kind)
+        text, below = super().opaque(obj, kind)
         if kind.__repr__ is not object.__repr__ and kind.__module__.partition(".")[0] not in sys.stdlib_module_names:
             below.append(("<repr>", ADDRESS.sub("", repr(obj))))
         return text, below
 
-    def _hides(self, kind: type) -> bool:
+    def hides(self, kind: type) -> bool:
         """The hooks of a class of Python say no more than its attributes do."""
         hooks = (getattr(kind, name, None) for name in ("__reduce_ex__", "__reduce__", "__getstate__"))
-        return super()._hides(kind) and not any(type(it) is type(text_of) for it in hooks)
+        return super().hides(kind) and not any(type(it) is type(text_of) for it in hooks)
 
     def _class(self, cls: type) -> Found:
         return f"class {full_name(cls)}", []
