@@ -50,7 +50,8 @@ ASIDE = {
 LIBRARIES = TUNED | ASIDE
 # The number of examples follows their cost.
 _SIZES = dict.fromkeys("networkx numpy pandas polars".split(), 330)
-_SIZES |= dict.fromkeys("flax jax keras mpmath optax sklearn tensorflow torch torchmetrics".split(), 40)
+_SIZES |= dict.fromkeys("jax keras sklearn tensorflow torch torchmetrics".split(), 40)
+_SIZES |= dict.fromkeys("flax mpmath optax".split(), 15)
 
 
 def size(library: str) -> int:

@@ -30,6 +30,14 @@ CASES = {
 }
 
 
+def test_the_check_passes_over_the_rules_that_sympy_has_in_each_process():
+    with moving(NBOS_CHECK="on") as session:
+        session.run("import sympy as sp", "x, n = sp.Symbol('x', positive=True), sp.Symbol('n', odd=True); e = sp.sqrt(x**2) + (-1)**n")
+        session.run("sp.Symbol('z', imaginary=True).is_zero, sp.Symbol('t', transcendental=True).is_prime")
+        session.move()
+        assert (session.run("e"), session.pinned(), session.notices) == ("x - 1", [], [])
+
+
 @pytest.mark.parametrize("name", CASES)
 def test_it_is_right_and_not_pinned(name, tmp_path):
     cell, expression = CASES[name]

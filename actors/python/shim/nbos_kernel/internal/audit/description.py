@@ -20,6 +20,7 @@ from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import ADDRESS, Memory, hash_of
 from nbos_kernel.objects.kind import Child, Found, full_name, known
 from nbos_kernel.objects.pins import BOOK, Placeholder
+from nbos_kernel.objects.singletons import Singletons
 
 # A description of so many references takes about a second. Those nearest to the variables come first.
 _MOST = 300_000
@@ -50,7 +51,7 @@ class Description(NamedTuple):
 
 class Describer(Digest):
     def __init__(self, namespace: dict[str, Any], named: dict[int, str], *, is_outline: bool) -> None:
-        super().__init__(namespace, {}, named)
+        super().__init__(namespace, {}, dict.fromkeys(Singletons().of_any_class(), STAYS) | named)
         self._is_outline = is_outline
 
     def describe(self, names: Iterable[str], check: Callable[[], None]) -> Description:
