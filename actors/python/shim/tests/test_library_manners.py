@@ -21,6 +21,10 @@ def compile(function):
     run.source = function
     return run
 
+def generate():
+    made = sys.modules["manners.generated"] = type(sys)("manners.generated")
+    made.__file__, made.machine = "cache/generated.py", socket.socket()
+
 class Compiled(Kind):
     types = ("manners.run()",)
     def children(self, run): return (run.source,)
@@ -44,6 +48,12 @@ def test_a_closure_with_a_kind_is_made_again_and_the_librarys_name_gets_no_notic
         leave()
         session.run("f(1)")
     assert (session.run("seen"), session.notices) == ("[1, 1]", [])
+
+
+def test_a_module_that_a_library_generates_is_not_the_notebooks(session: Moving) -> None:
+    session.run("manners.generate()")
+    session.crash()
+    assert session.run("'manners.generated' in sys.modules") == "False"
 
 
 def test_only_open_files_and_the_users_own_names_get_a_notice(session: Moving) -> None:

@@ -35,7 +35,18 @@ PREFIX = PLACE_PREFIX + "module:"
 _MACHINERY = frozenset({"__builtins__", "__spec__", "__loader__", "__cached__"})
 # Names through which code reaches a module that it does not name.
 _BY_NAME = frozenset({"modules", "import_module", "reload", "__import__", "run_path", "runpy"})
-_FOREIGN = ("_cython_", "cython_runtime", "__mp_main__", "__main__", "nbos_kernel", "ipykernel", "debugpy", "pydev", "_pydev")
+_FOREIGN = (
+    "__autograph_",
+    "_cython_",
+    "cython_runtime",
+    "__mp_main__",
+    "__main__",
+    "nbos_kernel",
+    "ipykernel",
+    "debugpy",
+    "pydev",
+    "_pydev",
+)
 _PLAIN = (int, float, complex, str, bytes, bool, type(None), ModuleType, BuiltinFunctionType)
 _COMPILED = (importlib.machinery.ExtensionFileLoader, type(importlib.machinery.BuiltinImporter))
 _LOADERS = ("importlib", "_frozen_importlib", "zipimport")
@@ -315,8 +326,8 @@ def is_own_module(name: Any, module: Any) -> bool:
     loader = getattr(getattr(module, "__spec__", None), "loader", None)
     if loader is not None and not type(loader).__module__.startswith(_LOADERS) and not is_made_here(type(loader)):
         return False  # made by a library, out of nothing
-    if getattr(module, "__spec__", None) is None and getattr(module, "__file__", None) is None:
-        # Compiled packages make submodules at run time, too.
+    if getattr(module, "__spec__", None) is None:
+        # Packages make submodules at run time, too, as torch's compiler does from the files of its cache.
         parent = sys.modules.get(name.partition(".")[0])
         return parent is module or not isinstance(parent, ModuleType) or TRACKED.identity(parent) is not None
     return True
