@@ -20,10 +20,16 @@ REQUIREMENTS = Path(__file__).resolve().parents[1] / "requirements.txt"
 # Those that the kernel's packages are pinned for.
 MINORS = (13, 12, 11, 10, 14)
 OTHERS = tuple(minor for minor in MINORS if minor != sys.version_info[1])
+# `.ci/run` counts a step with this exit code as skipped.
+SKIPPED = 77
 
 
 class Missing(Exception):
     """There is none; the message says why."""
+
+
+class Broken(Missing):
+    """There is one, but the packages cannot be installed in it."""
 
 
 def find(minors: Sequence[int] = OTHERS, packages: Sequence[str] = ()) -> str:
@@ -63,11 +69,12 @@ def _make(home: Path, base: str | None, minor: int, packages: Sequence[str]) -> 
     for command in (create, [*pip, *packages]):
         made = subprocess.run(command, capture_output=True, text=True)
         if made.returncode != 0:
-            raise Missing(f"another version of Python cannot be prepared: {made.stderr.strip()[-500:]}")
+            raise (Missing if command is create else Broken)(f"another version of Python cannot be prepared: {made.stderr.strip()[-500:]}")
 
 
 if __name__ == "__main__":
     try:
         print(find([int(sys.argv[1].removeprefix("3."))], sys.argv[2:]) if sys.argv[1:] else find())
     except Missing as missing:
-        raise SystemExit(str(missing)) from None
+        print(missing, file=sys.stderr)
+        raise SystemExit(1 if isinstance(missing, Broken) else SKIPPED) from None
