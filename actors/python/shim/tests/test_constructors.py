@@ -46,6 +46,18 @@ class Font:
 @functools.cache
 def font(name): return Font(name)
 
+class Template:
+    def __new__(cls, source):
+        made = object.__new__(cls)
+        made.words = source.split()
+        return made
+
+locales = {}
+class Locale:
+    def __init_subclass__(cls):
+        assert locales.setdefault(cls.names[0], cls) is cls
+class English(Locale): names = ["en"]
+
 def refuse(): raise OSError("not here")
 class Unloadable:
     def __reduce__(self): return refuse, ()
@@ -60,6 +72,8 @@ CASES = {
     "no evaluation": ("endless = lib.Endless(lib.Number(1), evaluate=False)", "endless.args[0] is lib.Number(1)"),
     "shared default": ("term = lib.Term(lib.Number(1))", "term.facts is lib.Term.default_facts"),
     "failing constructor": ("text = lib.Text('foo')", "text.text == 'foo'"),
+    "no hook": ("template = lib.Template('a b')", "template.words == ['a', 'b']"),
+    "registered class": ("class Scots(lib.English): names = ['sco']", "lib.locales == {'en': lib.English, 'sco': Scots}"),
     "cycle": ("loop = lib.Ratio(4, 2, False); loop.table = {loop: 1}", "loop.table[loop] == 1"),
     "held by the library": ("shared = lib.Channel('a'); shared.level = 3", "shared is lib.Channel('a') and shared.level == 3"),
     "beside the cache": ("own = lib.Channel('b', False); own.level = 4", "(own.level, lib.Channel('b').level) == (4, 0)"),

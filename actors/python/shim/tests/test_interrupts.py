@@ -34,6 +34,7 @@ GOES_ON = {"os.system", "a shell command"}
 def test_what_a_cell_started_ends_with_it(child: Child, kind: str, tmp_path: Path) -> None:
     (tmp_path / "sleeps.py").write_text("import time; time.sleep(60)")
     child.execute(f"import asyncio, concurrent.futures, multiprocessing, os, subprocess, sys, time; sys.path.append({str(tmp_path)!r})")
+    child.execute("multiprocessing.set_start_method('fork')")  # the default of Python 3.14 leaves a server running
     kernel = psutil.Process(child.pid)
 
     def started() -> None:

@@ -30,6 +30,7 @@ LIBC = ctypes.CDLL(None)
 WORD = ctypes.c_size_t
 USERFAULTFD = {"x86_64": 323, "aarch64": 282}.get(platform.machine(), -1)
 MAP_FIXED, MADV_PAGEOUT, MREMAP_TO = 0x10, 21, 3
+MADV_FREE = 8
 
 
 def linux_can() -> bool:
@@ -135,7 +136,7 @@ def test_discarded_and_remapped_pages_count_as_written(is_huge: bool) -> None:
     assert hashed(data) == CHUNK
     map_anew(data, CHUNK, PAGE)
     assert hashed(data) == CHUNK
-    data.madvise(mmap.MADV_FREE, 2 * CHUNK, CHUNK)
+    data.madvise(MADV_FREE, 2 * CHUNK, CHUNK)
     data.madvise(MADV_PAGEOUT, 2 * CHUNK, CHUNK)
     hashed(data)
 

@@ -33,6 +33,7 @@ CASES = [
     (14, "@dataclasses.dataclass(slots=True)\nclass Slim:\n    x: list[Slim]", "Slim.__annotations__ == {'x': list[Slim]}"),
     (14, "class Point(typing.NamedTuple):\n    x: Later", "Point(1).x == 1 and Point.__annotations__ == {'x': Later}"),
     (14, "class Film(typing.TypedDict):\n    x: Later", "Film.__annotations__ == {'x': Later}"),
+    (14, "import itertools as i; ids = i.count(4), i.count(0.5, 2); next(ids[0])", "repr(ids) == '(count(5), count(0.5, 2))'"),
     (14, "count: Later = 1; items = [1]; text = t'a{items!r:>4}'", "text.values[0] is items and text.strings == ('a', '')"),
 ]
 

@@ -23,7 +23,7 @@ import cloudpickle as cloudpickle_package
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
-from nbos_kernel.internal.objects import exports, orders
+from nbos_kernel.internal.objects import exports, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.loading import fill_queue
 from nbos_kernel.internal.objects.scanner import Refused
@@ -323,13 +323,20 @@ def _take(sink: Any, buffer: pickle.PickleBuffer) -> bool:
     return False
 
 
-def _constructed(cls: type, reduced: tuple[Any, ...]) -> Any:
+def _constructed(cls: Any, reduced: tuple[Any, ...]) -> Any:
     """A reduce value that calls ``cls.__new__``, made so that no code of the notebook runs and nothing
     raises where it is loaded."""
     if cls not in _PROVEN:
         if not isinstance(cls.__new__, _BUILTIN_NEW) and not is_notebook_class(cls):
-            _takes(cls.__new__, reduced[1])
-        _PROVEN.add(cls)
+            try:
+                _takes(cls.__new__, reduced[1])
+                _PROVEN.add(cls)
+            except TypeError:
+                if len(reduced[1]) > 1 or not layouts.is_only_attributes(cls):
+                    raise
+                reduced = (instances.instance, (cls, object), *reduced[2:])
+        else:
+            _PROVEN.add(cls)
     if defines(cls, "__getattr__") and len(reduced) > 2 and reduced[2] is not None and not defines(cls, "__setstate__"):
         # The unpickler would ask the still empty object for __setstate__; a proxy recurses for ever.
         return (*reduced[:3], *reduced[3:5], *(None,) * (5 - len(reduced)), rebuild.set_state)

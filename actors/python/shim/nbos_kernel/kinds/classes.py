@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.kinds import generated
 from nbos_kernel.objects import rebuild
-from nbos_kernel.objects.classify import is_notebook_class
+from nbos_kernel.objects.classify import ATOMS, is_notebook_class
 from nbos_kernel.objects.codes import SOURCES
 from nbos_kernel.objects.kind import Kind, Sharing, full_name
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ def identity(cls: Any) -> str:
 
 def skeleton(cls: Any) -> Skeleton:
     """``(tracker id, metaclass, name, bases, extra)``"""
-    extra = {"__module__": cls.__module__, "__qualname__": cls.__qualname__}
+    extra = {"__module__": cls.__module__, "__qualname__": cls.__qualname__, **_read_by_hooks(cls)}
     if "__slots__" in vars(cls):
         slots = vars(cls)["__slots__"]
         extra["__slots__"] = slots if isinstance(slots, str) else tuple(slots)
@@ -60,6 +61,20 @@ def skeleton(cls: Any) -> Skeleton:
     # ctypes does not show its metaclasses.
     metaclass = None if type(cls).__module__ == "_ctypes" else type(cls)
     return identity(cls), metaclass, cls.__name__, cls.__bases__, extra
+
+
+def _read_by_hooks(cls: Any) -> dict[str, Any]:
+    """The plain attributes that a library's ``__init_subclass__`` names. That hook runs on the skeleton, and may register it by them."""
+    names: set[Any] = set()
+    for base in cls.__mro__[1:]:
+        hook = getattr(vars(base).get("__init_subclass__"), "__func__", None)
+        if type(hook) is types.FunctionType and library_of(base) is not None:
+            names.update(hook.__code__.co_names, (it for it in hook.__code__.co_consts if type(it) is str))
+    return {name: it for name, it in vars(cls).items() if name in names and name[:2] != "__" and _is_flat(it)}
+
+
+def _is_flat(value: Any) -> bool:
+    return ATOMS.issuperset(map(type, value if type(value) in (list, tuple, set, frozenset) else (value,)))
 
 
 def state(cls: Any) -> list[tuple[Any, ...]]:

@@ -131,6 +131,9 @@ def reduced(code: types.CodeType) -> tuple[int, str | None, Arguments]:
     if _LOST and code in _LOST:
         return _LOST[code]
     _, arguments = cloudpickle.code_reduce(code)
+    if sys.version_info >= (3, 13):
+        # Python interns the qualified name. A pickle would refer back to the function's name here, and not in a loaded copy.
+        arguments = (*arguments[:12], "".join(code.co_qualname), *arguments[13:])
     return MARK, _travelling_text(code.co_filename), (*arguments[:10], code.co_filename, *arguments[11:])
 
 
