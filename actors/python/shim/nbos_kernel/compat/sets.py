@@ -43,20 +43,20 @@ def hashes_of(members: Any) -> dict[int, int]:
     return found
 
 
-def lay_out(members: Any, items: Sequence[Any], plan: bytes) -> bool:
+def lay_out(members: Any, items: Sequence[Any], plan: bytes, *, are_own: bool = False) -> bool:
     """Moves the set's own items into the used slots of a plan. False, with nothing changed, if Python would not find them there.
-    No other thread may know the set."""
-    slots, hashes, addresses = plan[:-TAIL], hashes_of(members), list(map(id, items))
-    size, count = len(slots), len(addresses)
-    if size < SMALLEST or size & (size - 1) or EMPTY not in slots or not slots.count(USED) == count == len(hashes):
+    No other thread may know the set. With `are_own` the caller has made it of these very objects, which saves the proof."""
+    at, slots, count = id(members) // 8 - 1, plan[:-TAIL], len(items)
+    size, hashes = len(slots), map(hash, items) if are_own else map(hashes_of(members).pop, map(id, items))
+    if size < SMALLEST or size & (size - 1) or EMPTY not in slots or not slots.count(USED) == count == _WORDS[at + _COUNT]:
         return False
     table = array("q", bytes(16 * size))
     try:
-        for column, used, removed in ((0, iter(addresses), _DUMMY), (1, map(hashes.pop, addresses), -1)):
+        for column, used, removed in ((0, map(id, items), _DUMMY), (1, hashes, -1)):
             table[column::2] = array("q", map(next, map([repeat(0), used, repeat(removed)].__getitem__, slots)))
     except LookupError:
         return False
-    at, copy = id(members) // 8 - 1, set(members)
+    copy = None if are_own else set(members)
     before = array("q", _WORDS[at + _FILL : at + _INSIDE + 2 * SMALLEST].tobytes())
     inside = id(members) + 8 * _INSIDE
     address = inside if size == SMALLEST else _allocate(16 * size)
@@ -71,7 +71,7 @@ def lay_out(members: Any, items: Sequence[Any], plan: bytes) -> bool:
     _WORDS[at + _FILL : at + _FILL + len(head)] = head
     is_sound = False
     try:
-        is_sound = copy.issubset(members)
+        is_sound = all(map(members.__contains__, items)) if copy is None else copy.issubset(members)
     finally:
         if not is_sound:
             _WORDS[at + _FILL : at + _FILL + len(before)] = before

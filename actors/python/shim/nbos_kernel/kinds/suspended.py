@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.objects.bytecode import code_names
-from nbos_kernel.objects.kind import Kind, stays
+from nbos_kernel.objects.kind import Found, Kind, stays
 from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.stored import stored
 
@@ -87,6 +87,20 @@ class Drawing(Kind):
         parts += [part for it in parts if type(it) is tuple for part in it]
         sources = (getattr(it, "__self__", it) if isinstance(it, types.BuiltinMethodType) else it for it in parts)
         return _WHY if any(type(it) is Placeholder or stays(it) for it in sources) else None
+
+
+class Count(Kind):
+    """Python 3.14 pickles nothing of ``itertools``, and many objects of libraries have a counter."""
+
+    types = (itertools.count,) if sys.version_info >= (3, 14) else ()
+    exact = True
+
+    def reduce(self, pickler: StatePickler, count: Any) -> Any:
+        _, *start, step = gc.get_referents(count)
+        return itertools.count, (start[0] if start else int(repr(count)[len("count(") : -1]), step)
+
+    def digest(self, count: Any) -> Found:
+        return repr(count), []
 
 
 def has_begun(generator: Any) -> bool:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import array
 import datetime
 import decimal
-import gc
-import itertools
 import operator
 import pathlib
 import random
@@ -102,20 +100,6 @@ class ForwardReference(Kind):
         """Without the code and the value that Python keeps in it: each version has its own."""
         arguments = made.__forward_arg__, made.__forward_is_argument__, made.__forward_is_class__, made.__forward_module__
         return forward_reference, arguments, (None, scope) if (scope := hints.scope_of(made)) else None
-
-
-class Count(Kind):
-    """Python 3.14 pickles nothing of ``itertools``, and many objects of libraries have a counter."""
-
-    types = (itertools.count,) if sys.version_info >= (3, 14) else ()
-    exact = True
-
-    def reduce(self, pickler: StatePickler, count: Any) -> Any:
-        _, *start, step = gc.get_referents(count)
-        return itertools.count, (start[0] if start else int(repr(count)[len("count(") : -1]), step)
-
-    def digest(self, count: Any) -> Found:
-        return repr(count), []
 
 
 class Pattern(Kind):

@@ -49,13 +49,14 @@ def restore(loaded: Any, orders: list[Order]) -> Any:
 
 
 def fill(members: set[Any], items: Sequence[Any], plan: bytes) -> None:
+    members.clear()
     members.update(items)
-    _arrange(members, items, plan)
+    _arrange(members, items, plan, are_own=True)
 
 
 def freeze(items: Sequence[Any], plan: bytes) -> frozenset[Any]:
     members = frozenset(items)
-    _arrange(members, items, plan)
+    _arrange(members, items, plan, are_own=True)
     return members
 
 
@@ -106,9 +107,9 @@ def _items(members: Any) -> tuple[Any, ...]:
     return tuple(base.__iter__(members))
 
 
-def _arrange(members: Any, items: Sequence[Any], plan: bytes) -> None:
-    is_in_order = all(map(operator.is_, _items(members), items))
-    if sets.IS_KNOWN and ((is_in_order and sets.plan_of(members) == plan) or sets.lay_out(members, items, plan)):
+def _arrange(members: Any, items: Sequence[Any], plan: bytes, *, are_own: bool = False) -> None:
+    is_in_order = all(map(operator.is_, members if are_own else _items(members), items))
+    if sets.IS_KNOWN and ((is_in_order and sets.plan_of(members) == plan) or sets.lay_out(members, items, plan, are_own=are_own)):
         return
     if not is_in_order and _misfits is not None:
         _misfits[id(members)] = members, items, plan
