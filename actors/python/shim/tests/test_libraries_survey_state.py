@@ -14,6 +14,7 @@ CASES = {
         "alt.theme.active",
         "'dark'",
     ),
+    "joblib": ("import joblib; joblib.parallel_config(backend='threading', n_jobs=3);", "joblib.effective_n_jobs(None)", "3"),
     "spacy": (
         "import spacy; from spacy.tokens import Doc",
         "Doc.set_extension('n',default=0)",

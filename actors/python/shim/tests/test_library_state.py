@@ -66,8 +66,17 @@ def _link(name):
     try: return _links[name]
     except KeyError: link = _links[name] = socket.socket()
     return link
+class _Engine:
+    _up = False
+    def boot(self):
+        if self._up: return
+        self._code, self._up = socket.socket(), True
+_engine, _pump = _Engine(), Screen()
+del _Engine
 def work(name, x):
     global _number, _when
+    _engine.boot()
+    vars(_pump).update(link=socket.socket(), on=True)
     if not _ready: _prepare()
     _number += 1
     _when = time.time()

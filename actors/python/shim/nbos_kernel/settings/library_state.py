@@ -140,7 +140,7 @@ class LibraryState(Setting):
             self.stay(*observer.unread.popitem())
         judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
         for change, verdict in (*self._judge(changes), *self._bound(scope.names)):
-            if verdict > judged[change.library].get(change.place, (change, Verdict.OWN))[1]:
+            if verdict > judged[change.library].get(change.place, (change, Verdict.CACHE))[1]:
                 judged[change.library][change.place] = change, verdict
         for library in judged.keys() | (self._kept.keys() & {it.library for it in changes}):
             self._take(library, judged[library])
@@ -201,6 +201,8 @@ class LibraryState(Setting):
         cell, census = self._observer.evidence, self._census
         known = {(id(it.holder), it.how, it.key) for it in self._places.values()}
         counts = collections.Counter(holder for holder, how, _ in known.union(it.place for it in changes) if how == ITEM)
+        # A compiler fills thousands of places. After many of those, only the cell's own things count there.
+        idle = collections.Counter[Any]()
         for change in changes:
             row = change.row
             if row is None:
@@ -208,7 +210,10 @@ class LibraryState(Setting):
                 continue
             if row.live is None or holders.is_patched(change.holder, change.how, change.key):
                 continue
+            if idle[_root(change)] > _MOST_OTHER and not (cell.has(change.key) or cell.has(change.now) or change.key in cell.stores):
+                continue
             verdict = verdicts.judge(change, cell, self._is_old)
+            idle[_root(change)] += verdict <= Verdict.ALONG and bool(change.path[1])
             if change.library not in self._observer.used and verdict >= Verdict.LIKELY:
                 verdict = Verdict(verdict - 1) if verdict is not Verdict.GIVEN else verdict
             if change.place in known:
@@ -251,7 +256,11 @@ class LibraryState(Setting):
         led = {_root(change) for change, verdict in judged.values() if verdict >= Verdict.GIVEN}
         meant = [change for change, verdict in judged.values() if verdict is Verdict.MEANT]
         led |= {change.path[0] for change in meant}
-        wanted = [(change, verdict) for change, verdict in judged.values() if verdict > Verdict.ALONG or _root(change) in led]
+        wanted = [
+            (change, verdict)
+            for change, verdict in judged.values()
+            if verdict > Verdict.ALONG or verdict is Verdict.ALONG and _root(change) in led
+        ]
         taken, spoiled = [], set()
         for change, verdict in sorted(wanted, key=lambda it: -it[1]):
             why = self._why_it_stays(change, verdict)
@@ -273,7 +282,12 @@ class LibraryState(Setting):
                 self._forget(change)
         if kept:
             self._own.pop(library + STAYS, None)
+        # A flag may stand for an object beside it, which stays here.
+        left = (it for it, _ in judged.values() if it.place not in taken and it.how == ATTRIBUTE and not holders.is_fixed(it.now))
+        half = {id(it.holder) for it in left}
         for place, (change, verdict) in judged.items():
+            if verdict is Verdict.OWN or verdict <= Verdict.LIKELY and change.now is True and id(change.holder) in half:
+                continue
             if place in taken and holders.is_key(change.key) and (verdict is Verdict.MEANT or _root(change) not in spoiled):
                 self._census.leave(place)
                 self._add(library, change, verdict)

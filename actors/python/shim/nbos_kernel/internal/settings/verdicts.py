@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import enum
 import gc
 import os
@@ -26,8 +27,8 @@ _CACHE = re.compile(r"cache|memo(?!ry)|warned|seen", re.IGNORECASE)
 _OF_PROCESS = re.compile(r"initiali[sz]ed|inited|loaded|imported|started|(^|_)pid$", re.IGNORECASE)
 # Larger numbers are times, addresses or threads.
 _LARGEST = 1e9
-# So many objects of a value are looked at.
-MOST_INSIDE = 2000
+# So many objects of a value are looked at for its size, and for things of the cell.
+MOST_INSIDE, _MOST_NEAR = 2000, 100
 
 
 class Verdict(enum.IntEnum):
@@ -78,6 +79,8 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     is_held = not is_fresh and any(id(it.holder) in cell.objects and not is_a(it.holder, type, ModuleType) for it in rows)
     if how != ATTRIBUTE and not is_fresh and (name in cell.names and not code.fillers or id(holder) in cell.objects):
         return Verdict.MEANT
+    if type(holder) is collections.deque and holder.maxlen is not None:
+        return Verdict.CACHE
     is_literal = now in cell.constants if type(now) in (str, int, float) else _is_of_notebook(now) and callable(now)
     if not is_table and not is_literal and (_OF_PROCESS.search(name) or type(now) not in ATOMS and _CACHE.search(name)):
         return Verdict.OWN
@@ -92,7 +95,7 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         if is_count or is_new and not (code.takers and (is_literal or id(now) in cell.objects)):
             return Verdict.ALONG if how == ITEM and cell.has(key) and not cell.names.isdisjoint(code.fillers) else Verdict.OWN
     added = tuple(_added(before, now)) if how == CONTENT else now
-    parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it))
+    parts = inside((key, added) if how == ITEM else added, lambda it: ends(it) or cell.has(it), _MOST_NEAR)
     is_given = any(map(cell.has, parts))
     if how == ATTRIBUTE and before is MISSING and not is_called and not is_fresh:
         # Modules load their parts on demand, and so do cached properties.
@@ -119,6 +122,8 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     is_filled = any(map(callable, parts)) or type(now) in (dict, list, set) and not now or how == ITEM and type(key) is not str
     if is_table and is_new and is_filled or is_a(holder, set) or before is MISSING and now is None and not is_table:
         return Verdict.ALONG
+    if how == ATTRIBUTE and now is True and is_new and not code.setters and not is_of_thread and key[:1] == "_":
+        return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
 
@@ -128,16 +133,16 @@ def is_mirror(change: Change) -> bool:
     return change.how == ITEM and change.row is not None and _writers(change, list(_upwards(change.row)))[1].tells_compiled_code
 
 
-def inside(value: Any, ends: Callable[[Any], bool]) -> list[Any]:
+def inside(value: Any, ends: Callable[[Any], bool], most: int = MOST_INSIDE) -> list[Any]:
     """The value and the first objects below it, without what lies below code and `ends`."""
     found, seen = [value], {id(value)}
     for it in found:
-        if len(found) >= MOST_INSIDE:
+        if len(found) >= most:
             break
         if type(it) not in ATOMS and not is_a(it, type, ModuleType) and not ends(it):
             below = [*(it.__closure__ or ())] if type(it) is FunctionType else gc.get_referents(it)
             below.extend(it if type(it) is dict else ())
-            new = {id(part): part for part in below[:MOST_INSIDE] if id(part) not in seen and part is not type(it)}
+            new = {id(part): part for part in below[:most] if id(part) not in seen and part is not type(it)}
             seen.update(new)
             found += new.values()
     return found

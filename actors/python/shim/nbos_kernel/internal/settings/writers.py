@@ -85,6 +85,8 @@ def users(modules: tuple[str, ...], name: str) -> list[CodeType]:
 def codes_of(module: str) -> list[CodeType]:
     names = getattr(sys.modules.get(module), "__dict__", {})
     values = list(names.values())
+    # A module may delete the name of a class once it has made its instance.
+    values += {id(type(it)): type(it) for it in values if names.get(type(it).__name__) is not type(it)}.values()
     values += [it for cls in values if is_a(cls, type) and vars(cls).get("__module__") == module for it in list(vars(cls).values())]
     found = [it.__code__ for value in values for it in holders.functions_of(value) if it.__globals__ is names]
     for code in found:
