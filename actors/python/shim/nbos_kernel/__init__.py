@@ -98,6 +98,8 @@ A folder in ``internal/`` has the place of its namesake in that order:
 - ``objects/``   ``plugins``  the entry points by which kinds are found
 - ``settings/``  ``opened``  the files that stored objects have open, so that each gets its own again
 - ``graph/``     ``stale``  the variables whose capture has failed
+- ``audit/``     ``check``  has copies tried before a move; ``trust``, ``ledger``  which of them; ``trial``, ``examiner``  the other
+  process; ``description``, ``comparison``  what it compares
 - ``run/``       ``gpu_release``  frees the GPUs for another session; ``inbox``  the frames that wait for their turn
 """
 

@@ -167,11 +167,25 @@ def test_cells_and_interrupts_go_on_beside_a_trial_and_a_lost_examiner_is_told(t
             assert result.ename == "KeyboardInterrupt" and unchecked(session) == ["slow"] and "@work" not in session.manifest.groups
             (examiner,) = examiners(session.here)
             os.killpg(examiner, signal.SIGKILL)
-            assert session.here.frame()[0]["scrub"] == 9
-        session.run("pass")
+            answer = session.here.frame()
+        assert answer[0]["scrub"] == 9
+        session.manifest._take([*session.here.found, answer], "h1")
+        session.here.found = []
+        gate.unlink()
+        gate.touch()
+        session.move()
+        session.run("pass", "pass")
         assert session.notices == [
-            "nbos: NB0905: the copies of 'slow' could not be checked before the session moved: the process for the check has ended"
+            "nbos: NB0905: the copies of 'slow' were not checked before the session came here: the process for the check has ended"
         ]
+
+
+def test_a_crash_before_the_check_is_told(tmp_path):
+    with checked(tmp_path) as session:
+        session.run("bad = shady.Rounds(1.5); plain = shady.Plain(1)")
+        session.crash()
+        session.run("pass", "pass")
+        assert len(session.notices) == 1 and "the copies of 'bad' were not checked" in session.notices[0] and not unchecked(session)
 
 
 WITHOUT_RULES = {

@@ -301,7 +301,9 @@ def test_a_kernel_that_was_started_ahead_is_like_any_other(tmp_path: Path, argum
     other.execute("import sys, os, site")
     assert first.text == other.execute("print(sys.prefix, sys.executable, os.environ['VIRTUAL_ENV'], site.getsitepackages()[0])").text
     assert first.text.startswith(env["NBOS_ENVIRONMENT"])
-    assert other.execute("[name for name in os.environ if name.startswith('NBOS_')]").text == ahead.execute("[name for name in os.environ if name.startswith('NBOS_')]").text == "[]"
+    # The harness sets this switch itself.
+    ours = "[name for name in os.environ if name.startswith('NBOS_')]"
+    assert other.execute(ours).text == ahead.execute(ours).text == "['NBOS_CHECK']"
     # None of it is taken for the notebook's doing.
     assert not [key for key in (group["key"] for delta, _ in ahead.scrub() for group in delta["groups"]) if "patch" in key or "table" in key]
     ahead.execute(f"{PIP} {hello(tmp_path, '1.0')}")

@@ -12,7 +12,8 @@ import numba
 import numpy
 
 from nbos_kernel.internal.settings.opened import OPENED
-from nbos_kernel.objects.kind import Kind, Sharing
+from nbos_kernel.objects.digests import ADDRESS
+from nbos_kernel.objects.kind import Found, Kind, Sharing
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.statements import chains, names_in, parts
 from nbos_kernel.stored import stored
@@ -28,6 +29,10 @@ class Type(Kind):
     def sharing(self, cls: type) -> Sharing:
         return Sharing.NOTHING
 
+    def digest(self, it: Any) -> Found:
+        """Each process numbers its types itself."""
+        return ADDRESS.sub("", str(it)), []
+
 
 class Compiled(Kind):
     types = ("numba.core.serialize.ReduceMixin",)
@@ -41,6 +46,9 @@ class Compiled(Kind):
         if is_made_here(function) and not function.__globals__.keys().isdisjoint(names_in(function.__code__)):
             return pickler.pin(compiled, "it is compiled with the values of globals")
         return pickler.whole(compiled)
+
+    def digest(self, compiled: Any) -> Found:
+        return type(compiled).__name__, [(f".{name}", getattr(compiled, name, None)) for name in ("__wrapped__", "signatures", "types")]
 
 
 class Function(Kind):

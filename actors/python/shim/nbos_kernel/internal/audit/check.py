@@ -30,8 +30,12 @@ from nbos_kernel.wire.chunks import Interrupted
 
 # Seconds without a request until the check begins.
 REST = 1.0
-# A trial, and all trials before a move, take at most so many seconds. `CHECK_US` in `core/process/passes.rs` is longer.
+# The pickle of a large group cannot give way at once. So the kernel first rests so many times as long as that pickle takes.
+_RESTS = 10
+# All trials before a move take at most so many seconds. `CHECK_US` in `core/process/passes.rs` is longer.
 PATIENCE = 100.0
+# The same for one trial in the background, where it gets only spare time of the processors.
+_IN_BACKGROUND = 1000.0
 # The examiner keeps its imports for so many seconds after a trial.
 _LINGER = 60.0
 # Seconds between two looks for an answer, with and without a move that waits.
@@ -74,6 +78,7 @@ class Check:
         # The answer to the order of a move, and its deadline.
         self._then: Callable[[], None] | None = None
         self._until = 0.0
+        self._rests_since = 0.0
 
     def begin(self) -> None:
         """The process has the variables with which a new one of this session would start."""
@@ -81,12 +86,14 @@ class Check:
         self.ledger.is_on = os.environ.get("NBOS_CHECK") != "off"
 
     def cell_begins(self, show: Callable[[str], None] | None) -> None:
-        self._is_in_cell = self.ledger.is_ours = True
+        self._is_in_cell = True
+        self.ledger.take_over()
         while show is not None and self.ledger.news:
             show(self.ledger.news.pop(0))
 
     def cell_ended(self) -> None:
-        self._is_in_cell, self._until = False, time.monotonic() + PATIENCE
+        self._is_in_cell, self._rests_since = False, time.monotonic()
+        self._until = self._rests_since + PATIENCE
         self._attempts.clear()
         self.changed()
 
@@ -122,7 +129,6 @@ class Check:
                 is_done = self._advance()
                 if is_done and self._then is not None:
                     then, self._then = self._then, None
-                    self.ledger.tell_undecided()
                     then()
                 elif self.ledger.has_news_for_log():
                     self._send(self._capture.nothing(), time.perf_counter())
@@ -165,14 +171,15 @@ class Check:
         assert self._examiner is not None
         if pending.answer is None:
             pending.answer = self._examiner.answer()
-        if pending.answer is None and self._then is None and time.monotonic() > self._examiner.asked_at + 10 * PATIENCE:
+        if pending.answer is None and self._then is None and time.monotonic() > self._examiner.asked_at + _IN_BACKGROUND:
             raise Undecided("its copy does not finish loading")
         return pending.answer is not None
 
     def _begin_trial(self) -> bool:
+        """False if no group needs one."""
         session, described = self._session, self._next_groups()
         if not described:
-            return False
+            return bool(self.ledger.due())
         # A process cannot forget its imports.
         if self._examined != (now := (session.shell.starting_dir, environment.changed())):
             self._end_examiner()
@@ -198,13 +205,15 @@ class Check:
             if DRIVER.shown and not NATIVE.isdisjoint(map(package_of, group.facts.types)):
                 self.ledger.give_up(group.key, None, None)
                 continue
+            if self._then is None and time.monotonic() < self._rests_since + _RESTS * _seconds(group):
+                continue
             description = self._describe(group)
             if self.ledger.recalls(group, mark_of(description)):
                 continue
             if group.key in self._attempts:
                 return {group.key: description}
             found[group.key] = description
-            size, seconds = size + size_of(group), seconds + group.cost
+            size, seconds = size + size_of(group), seconds + _seconds(group)
             if size > _BYTES or seconds > _SECONDS:
                 break
         return found
@@ -252,3 +261,8 @@ class Check:
         if self._examiner is not None:
             self._examiner.end()
         self._examiner = self._pending = None
+
+
+def _seconds(group: Group) -> float:
+    """The time of its pickle, which is made without the scanner."""
+    return group.cost + 5e-6 * group.facts.nodes

@@ -22,14 +22,15 @@ from nbos_kernel.objects.kind import Child, Found, full_name, known
 from nbos_kernel.objects.pins import BOOK, Placeholder
 from nbos_kernel.objects.singletons import Singletons
 
-# A description of so many references takes about a second. Those nearest to the variables come first.
-_MOST = 300_000
+# A description of so many references takes about half a second. Those nearest to the variables come first.
+_MOST = 60_000
 # So many items of one container are described.
-_ITEMS = 20_000
+_ITEMS = 10_000
 # A longer text is described by its hash.
 _TEXT = 200
 # A private attribute of such a name is filled or made anew by each process.
 _CACHE = re.compile(r"\.(_.*(cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex).*|(.*_)?cache)", re.IGNORECASE)
+_AT = re.compile(" at 0x[0-9a-f]+")
 
 # The object is pinned, or every process has its own.
 STAYS = "an object that does not travel"
@@ -142,9 +143,7 @@ def text_of(value: Any) -> str:
     cls = type(value)
     if cls in (str, bytes) and len(value) > _TEXT:
         return f"{cls.__name__} {len(value)} {hash_of(value if cls is bytes else value.encode('utf-8', 'surrogatepass'))}"
-    if cls is type(text_of.__code__):
-        return ADDRESS.sub("", repr(value))
-    return hex(value) if cls is int and value.bit_length() > _TEXT else repr(value)
+    return hex(value) if cls is int and value.bit_length() > _TEXT else _AT.sub("", repr(value))
 
 
 def _is_named_key(step: str, key: Any) -> bool:

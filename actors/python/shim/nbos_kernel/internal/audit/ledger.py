@@ -26,7 +26,7 @@ WAITING = "@check.waiting"
 PASSED = "@check.passed"
 # The records stay below 64 KiB.
 _MARKS, _NAMES, _NEWS = 2000, 200, 10
-_DIGITS = 16
+_DIGITS, _LONGEST = 16, 500
 
 
 class Ledger:
@@ -43,12 +43,12 @@ class Ledger:
         self._has_more_passed = False
         # The keys of the groups that this process has sent and that are not yet checked.
         self._waiting: set[str] = set()
-        # `Groups.doubts` when the check last had nothing to do for a group.
-        self._settled: dict[str, int] = {}
-        # The last mark of each group that has failed or could not be checked, and the reasons of the latter that the user has not heard.
+        # `Groups.doubts` and a group's seal when the check last had nothing to do for that group.
+        self._settled: dict[str, tuple[int, int | None]] = {}
+        # The last mark of each group that has failed or could not be checked, and the last reason of the latter.
         self._failed: dict[str, str] = {}
         self._undecided: dict[str, str | None] = {}
-        self._untold: dict[str, str] = {}
+        self._why: list[str] = []
         self._reported: dict[str, list[str]] = {}
 
     def due(self) -> list[Group]:
@@ -56,17 +56,18 @@ class Ledger:
         groups = self._session.groups
         if not self.is_in_use:
             return []
-        unsettled = [it for it in groups.by_key.values() if self._settled.get(it.key) != groups.doubts and not it.stale_since]
+        unsettled = [it for it in groups.by_key.values() if not self._is_settled(it) and not it.stale_since]
         found = [it for it in unsettled if self._trust(it) < (Trust.ALWAYS if it.key in self._waiting else Trust.CLASS)]
         self._waiting -= {it.key for it in unsettled} - {it.key for it in found}
         return found
 
     def delays_move(self, delta: Delta) -> bool:
         """Whether the check has something to do after this last pass. The replica waits longer while the record has variables."""
+        self.take_over()
         self.note(delta)
-        due, self.is_ours = self.due(), True
+        due = self.due()
         self._waiting.update(it.key for it in due)
-        return bool(due or self._untold)
+        return bool(due)
 
     def travelling(self, group: Group) -> list[str]:
         """The variables of a group that would travel whole, were it not for an earlier trial."""
@@ -83,7 +84,7 @@ class Ledger:
             return True
         self._waiting.add(group.key)
         if mark == self._undecided.get(group.key):
-            self._settled[group.key] = self._session.groups.doubts
+            self._leave(group.key)
             return True
         return False
 
@@ -99,16 +100,19 @@ class Ledger:
 
     def give_up(self, key: str, why: str | None, mark: str | None) -> None:
         """The group stays unchecked. The user hears `why` if the session moves with it."""
-        if why is not None and key not in self._undecided:
-            self._untold[key] = why
-        self._settled[key], self._undecided[key] = self._session.groups.doubts, mark
+        self._why = self._why if why is None else [why[:_LONGEST]]
+        self._undecided[key] = mark
+        self._leave(key)
 
-    def tell_undecided(self) -> None:
-        for why in set(self._untold.values()):
-            keys = self._waiting & {key for key, it in self._untold.items() if it == why}
-            if names := [repr(it) for it in self._names(keys) if not it.startswith("_")]:
-                self.news.append(f"NB0905: the copies of {', '.join(names[:_NEWS])} could not be checked before the session moved: {why}")
-        self._untold.clear()
+    def take_over(self) -> None:
+        """The session goes on here. Its user hears of the doubtful copies that have come unchecked, for example after a crash."""
+        if self.is_ours:
+            return
+        self.is_ours, why, groups = True, self._reported.get("why"), self._session.groups.by_member
+        came = (it for it in self._reported.get("variables", ()) if it[:1] != "_" and it in groups and groups[it].key not in self._waiting)
+        if names := [repr(it) for it in came if why or self._trust(groups[it]) is Trust.VALUE]:
+            because = f": {why[0]}" if why else ", and rely on the pickle hooks of their libraries"
+            self.news.append(f"NB0905: the copies of {', '.join(names[:_NEWS])} were not checked before the session came here{because}")
 
     def has_news_for_log(self) -> bool:
         """A node of an older version would take a record for a setting."""
@@ -153,11 +157,18 @@ class Ledger:
             else:
                 self._waiting.discard(group.key)
 
+    def _is_settled(self, group: Group) -> bool:
+        doubts, seal = self._settled.get(group.key, (-1, None))
+        return doubts == self._session.groups.doubts or (seal is not None and seal == group.seal)
+
+    def _leave(self, key: str) -> None:
+        groups = self._session.groups
+        self._settled[key] = groups.doubts, groups.by_key[key].seal if key in groups.by_key else None
+
     def _settle(self, key: str) -> None:
-        self._settled[key] = self._session.groups.doubts
+        self._leave(key)
         self._waiting.discard(key)
         self._undecided.pop(key, None)
-        self._untold.pop(key, None)
 
     def _trust(self, group: Group) -> Trust:
         if self._is_distrusted(group):
@@ -174,7 +185,8 @@ class Ledger:
 
     def _record(self) -> dict[str, list[str]]:
         self._waiting &= self._session.groups.by_key.keys()
-        record = {"variables": self._names(self._waiting)[:_NAMES], "news": [it[:500] for it in self.news[:_NEWS]]}
+        record = {"variables": self._names(self._waiting)[:_NAMES], "news": [it[:_LONGEST] for it in self.news[:_NEWS]]}
+        record["why"] = [] if self._waiting.isdisjoint(self._undecided) else self._why
         return {field: value for field, value in record.items() if value}
 
     def _names(self, keys: set[str]) -> list[str]:
