@@ -17,7 +17,7 @@ from nbos_kernel.settings.setting import Setting, Switches, Value
 DATA = "@python @cwd @debugger @environ @path @argv @future @timezone @csv @mimetypes @sources @random @numpy.random @torch.random @random.numba @gpu.askers @interpreter @limits"
 MEMBERS = (
     "gc.callbacks sys.meta_path sys.path_hooks mock.patches sys.modules abc copyreg codecs.errors codecs.search atexit signals warnings decimal "
-    "numpy numpy.random pandas pandas.accessors tqdm.pandas pandas.types matplotlib matplotlib.names sklearn scipy.special"
+    "numpy numpy.random pandas pandas.accessors tqdm.pandas pandas.types matplotlib matplotlib.names joblib sklearn scipy.special"
 )
 
 

@@ -329,7 +329,9 @@ def test_an_option_in_compiled_code_travels_if_it_can_be_asked_for(session: Movi
     assert session.notices == [] and pinned(session, name) == []
 
 
-@pytest.mark.parametrize("code", ["lib.push(2)", "n = 2; lib.push(n); n", "it = lib.set_total(1 + 1)"])
+@pytest.mark.parametrize(
+    "code", ["lib.push(2)", "n = 2; lib.push(n); n", "it = lib.set_total(1 + 1)", "class N(int): pass\nlib.push(N(2))"]
+)
 def test_other_state_in_compiled_code_stays(session: Moving, site: Site, code: str) -> None:
     name = site.native()
     session.run(f"import {name} as lib", code)

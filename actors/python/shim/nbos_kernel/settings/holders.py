@@ -162,8 +162,9 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
     elif how == CONTEXT:
         if value is not MISSING:
             _TOKENS.setdefault(holder, holder.set(value))
-        elif holder.get(MISSING) is not MISSING:
-            holder.reset(_TOKENS.pop(holder))
+        else:
+            with suppress(KeyError, ValueError):  # a cell has set it, or another context
+                holder.reset(_TOKENS.pop(holder))
     elif how == CELL:
         holder.__closure__[key].cell_contents = value
     elif value is MISSING and get(holder, how, key) is MISSING:

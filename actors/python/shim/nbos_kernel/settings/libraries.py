@@ -6,6 +6,7 @@ import importlib
 from typing import Any
 
 from nbos_kernel.compat import sklearn
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.library import Library, Options
 from nbos_kernel.settings.matplotlib_options import Matplotlib, MatplotlibNames
 from nbos_kernel.settings.numpy_options import Numpy, NumpyGenerator
@@ -20,7 +21,7 @@ class Joblib(Library):
     key, module = PLACE_PREFIX + "registry:joblib", "joblib.parallel"
 
     def differences(self, module: Any) -> tuple[Any, ...]:
-        config = getattr(module._backend, "config", {})
+        config = {} if Context.has_older_nodes else getattr(module._backend, "config", {})
         return tuple((name, it) for name, it in config.items() if type(it) is not type(module.default_parallel_config.get(name)))
 
     def write(self, value: tuple[Any, ...]) -> None:

@@ -29,6 +29,7 @@ from nbos_kernel.internal.settings.verdicts import Verdict
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import BOOK, ENDED, Placeholder
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.objects.singletons import REPLACED
 from nbos_kernel.settings import holders, watches
 from nbos_kernel.settings.holders import ATTRIBUTE, CONTENT, ITEM, Path
@@ -182,7 +183,8 @@ class LibraryState(Setting):
 
     def _share(self, value: Any) -> None:
         path = self._path_of(value)
-        if path is not None and all(how in (ATTRIBUTE, ITEM) and type(key) is str and ":" not in key for how, key in path[1]):
+        ways = (ATTRIBUTE,) if Context.has_older_nodes else (ATTRIBUTE, ITEM)
+        if path is not None and all(how in ways and type(key) is str and ":" not in key for how, key in path[1]):
             self.hold(HELD + ":".join([path[0], *("[" * (how == ITEM) + key for how, key in path[1])]))
 
     def hold(self, name: str) -> Any:

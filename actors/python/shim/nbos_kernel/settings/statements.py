@@ -21,7 +21,7 @@ class Use(enum.Enum):
     SET = "The code sets or deletes the last attribute."
     DROPPED = "The code calls it with constants and variables, and does not use the result."
     SHOWN = "The same in the last statement of a cell, which shows the result."
-    PASSED = "The code calls it with local variables, and does not use the result."
+    PASSED = "The code calls it with other arguments, and does not use the result."
 
 
 class Chain(NamedTuple):
@@ -124,6 +124,8 @@ def _chain(module: str | None, names: tuple[str, ...], steps: Steps, at: int) ->
             return Chain(module, names, Use.SHOWN, arguments)
         if after.opname == "POP_TOP":
             return Chain(module, names, Use.PASSED if any("FAST" in it.opname for it in steps[at:end]) else Use.DROPPED, arguments)
+    if at == len(names) and steps[0].opname == "LOAD_NAME" and not any(it.opname.startswith("STORE_") for it in steps):
+        return Chain(module, names, Use.PASSED, tuple(it.argval for it in steps[at:] if it.opname in _GLOBALS))
     return Chain(module, names, Use.READ)
 
 

@@ -22,7 +22,7 @@ from nbos_kernel.objects.libraries import is_compiled_function, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.holders import ATTRIBUTE, Path, is_plain
-from nbos_kernel.settings.modules import is_own_module
+from nbos_kernel.settings.modules import is_made_here, is_own_module
 from nbos_kernel.settings.statements import Chain, Use
 
 # Values that the library is asked for, and given, by its own means: by an attribute, or by a pair of functions.
@@ -47,7 +47,7 @@ class Watch(NamedTuple):
     def may_hide(self) -> bool:
         if self.chain.use is Use.SET:
             return bool(self.rest) or type(self.it) is FunctionType or holders.get(self.it, ATTRIBUTE, self._name()) is MISSING
-        is_unused = self.chain.use in (Use.DROPPED, Use.SHOWN)
+        is_unused = self.chain.use is not Use.READ
         return _is_function(self.it) and (bool(_getters(self._name())) or is_unused and self._is_compiled() or self._works_on_default())
 
     def outcome(self, namespace: dict[str, Any], *, has_shown: bool, has_changes: bool) -> Change | str | None:
@@ -71,6 +71,9 @@ class Watch(NamedTuple):
                 return Change(path, owner, SETTER, (name, getter), MISSING, None)
         is_unused = chain.use is Use.DROPPED or chain.use is Use.SHOWN and not has_shown
         has_effect = _getters(name) or is_unused and all(type(namespace.get(it)) in ATOMS for it in chain.arguments)
+        # Compiled code that gets a class or a function of the notebook, and gives nothing back, has registered it.
+        has_code = any(is_made_here(it) or is_made_here(type(it)) for it in map(namespace.get, chain.arguments))
+        has_effect = has_effect or has_code and (is_unused or chain.use is Use.PASSED and not has_shown)
         return f"{name}() keeps it in compiled code" if has_effect and self._is_compiled() else None
 
     def _name(self) -> str:

@@ -119,7 +119,9 @@ class Observer:
         seen = self._collect({it.library for it in known}) if known else []
         for watch in known:
             own = [it for it in seen if it.library == watch.library]
-            outcome = watch.outcome(self._namespace, has_shown=has_shown, has_changes=any(not is_a(it.now, ModuleType) for it in own))
+            # Compiled code puts an object into a list to keep it alive for a registry of its own.
+            has_changes = any(not is_a(it.now, ModuleType) and it.how != holders.CONTENT for it in own)
+            outcome = watch.outcome(self._namespace, has_shown=has_shown, has_changes=has_changes)
             if isinstance(outcome, str):
                 self.unread[watch.library] = outcome
             elif outcome is not None:
