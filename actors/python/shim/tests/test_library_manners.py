@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from moving import Moving, moving
+
+from nbos_kernel.internal.kinds.attributes import OLDER_NODES, Attributes
+from nbos_kernel.objects.kind import known
+from nbos_kernel.objects.rebuild import Context
 
 LIBRARY = """
 import logging, socket, sys
@@ -66,3 +71,12 @@ def test_a_library_that_a_standby_has_imported_logs_into_the_cell(session: Movin
     for leave in (session.move, session.crash):
         leave()
         assert session.run("manners.log.warning('heard')") == "heard"
+
+
+def test_a_recent_kind_pins_its_objects_beside_older_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    thing = type("Thing", (), {})()
+    type("OfThing", (Attributes,), {"types": (type(thing),), "__module__": Attributes.__module__})
+    travel, pickler = known(type(thing)).reduce, SimpleNamespace(stay=lambda _, why: why)
+    assert travel(pickler, thing)[1] == (type(thing), object)
+    monkeypatch.setattr(Context, "has_older_nodes", True)
+    assert travel(pickler, thing) == OLDER_NODES

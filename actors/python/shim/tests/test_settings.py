@@ -15,6 +15,8 @@ from nbos_kernel.settings.registries import registries
 from nbos_kernel.settings.setting import Setting, Switches, Value
 
 DATA = "@python @cwd @debugger @environ @path @argv @future @timezone @csv @mimetypes @sources @random @numpy.random @torch.random @random.numba @gpu.askers @interpreter @limits"
+# An older node passes over plain data whose key it does not know.
+IGNORED_BY_RELEASES = ["@keras.names", "@tensorflow.random"]
 MEMBERS = (
     "gc.callbacks sys.meta_path sys.path_hooks mock.patches sys.modules abc copyreg codecs.errors codecs.search atexit signals warnings decimal "
     "numpy numpy.random pandas pandas.accessors tqdm.pandas pandas.types matplotlib matplotlib.names joblib sklearn scipy.special"
@@ -32,7 +34,7 @@ def test_the_record_of_open_files_is_not_sent_beside_older_nodes(is_understood: 
 
 def test_nodes_of_other_versions_know_the_keys() -> None:
     shell = SimpleNamespace(compile=SimpleNamespace(flags=0), user_ns={})
-    assert sorted(it.key for it in providers(shell)) == sorted([*DATA.split(), "@opened"])
+    assert sorted(it.key for it in providers(shell)) == sorted([*DATA.split(), "@opened", *IGNORED_BY_RELEASES])
     assert sorted(it.key for it in [*registries(), *libraries()]) == sorted(f"{PLACE_PREFIX}registry:{name}" for name in MEMBERS.split())
 
 

@@ -18,6 +18,7 @@ from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
 from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
+from nbos_kernel.internal.settings.keras_seed import KerasSeed
 from nbos_kernel.kinds.cython_cells import CythonCells
 from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
@@ -63,7 +64,7 @@ class Session:
         patches = Patches(self.namespace)
         self.libraries = LibraryState(shell, self.why_it_stays, lambda: self.groups.owner, self._with_pins, lambda: self.chunks.check())
         self.libraries.listen()
-        of_libraries = [*libraries(), JaxTrees(self.libraries), self.libraries]
+        of_libraries = [*libraries(), KerasSeed(), JaxTrees(self.libraries), self.libraries]
         self.places = Places([Modules(), patches, Tables(patches), Logging(), *registries(), *of_libraries, Pyplot()])
         # The environment and sys.path are changes already; everything else is sent once, so that replicas start alike.
         self.ambient_seen: dict[str, Any] = {}

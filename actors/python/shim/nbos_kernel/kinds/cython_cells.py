@@ -17,7 +17,9 @@ from typing import TYPE_CHECKING, Any
 
 from IPython.paths import get_ipython_cache_dir
 
+from nbos_kernel.internal.kinds.attributes import OLDER_NODES
 from nbos_kernel.objects.kind import Kind
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings.setting import Setting
 
 if TYPE_CHECKING:
@@ -40,6 +42,8 @@ class Function(Kind):
 
     def reduce(self, pickler: StatePickler, function: Any) -> Any:
         found = _of_cell(function.__module__)
+        if found is not None and Context.has_older_nodes:
+            found = OLDER_NODES
         return pickler.pin(function, found) if isinstance(found, str) else pickler.singleton(function) or pickler.ordinary(function)
 
 

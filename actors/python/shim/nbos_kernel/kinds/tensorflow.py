@@ -14,11 +14,11 @@ import tensorflow as tf
 from tensorflow.python.eager import context
 from tensorflow.python.framework import ops
 
-from nbos_kernel.internal.kinds.attributes import Attributes
+from nbos_kernel.internal.kinds.attributes import Attributes, Recent
 from nbos_kernel.kinds import tensorflow_data, tensorflow_functions  # noqa: F401 - they define kinds
 from nbos_kernel.kinds.unpicklable import WORKS_HERE, Apart
 from nbos_kernel.objects.digests import Named, Shown, hash_of
-from nbos_kernel.objects.kind import Call, Found, Kind, Sharing
+from nbos_kernel.objects.kind import Call, Found, Sharing
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ _OPTIONS = """_inter_op_parallelism_threads _intra_op_parallelism_threads _log_d
     _optimizer_jit _soft_device_placement""".split()
 
 
-class Tensor(Kind):
+class Tensor(Recent):
     types = (ops.EagerTensor,)
 
     def children(self, tensor: Any) -> Any:
@@ -52,7 +52,7 @@ class Tensor(Kind):
         return f"tensor {tensor.dtype.name} {parts}", sorted(_added(tensor).items())
 
 
-class Leaked(Kind):
+class Leaked(Recent):
     """A traced function has left a tensor of its graph in an attribute, as ``add_loss`` does. Any use of it is an error here too."""
 
     types = ("tensorflow.python.framework.ops.SymbolicTensor",)
@@ -137,7 +137,7 @@ class DefaultStrategy(Named):
         return tf.distribute.get_strategy, ()
 
 
-class Context(Kind):
+class Context(Recent):
     """Each process has its own, which gets the notebook's options. The seeds travel among the generators."""
 
     types = (context.Context,)

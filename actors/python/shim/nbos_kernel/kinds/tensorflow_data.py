@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any
 import tensorflow as tf
 from tensorflow.python.data.ops import dataset_ops
 
+from nbos_kernel.internal.kinds.attributes import Recent
 from nbos_kernel.kinds.tensorflow_functions import SEEDED, why_graph_stays
 from nbos_kernel.objects.digests import hash_of
-from nbos_kernel.objects.kind import Found, Kind
+from nbos_kernel.objects.kind import Found
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -23,7 +24,7 @@ _KEPT = "_nbos_graph"
 _USES_RESOURCE = "it uses a variable or a lookup table"
 
 
-class Dataset(Kind):
+class Dataset(Recent):
     types = (tf.data.Dataset,)
 
     def children(self, dataset: Any) -> Any:

@@ -1,4 +1,4 @@
-"""A base for kinds whose objects travel as their attributes, without their class's pickle hooks."""
+"""Bases for the kinds of libraries."""
 
 from __future__ import annotations
 
@@ -12,8 +12,22 @@ from nbos_kernel.objects.kind import Call, Found, Kind, full_name
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
 
+OLDER_NODES = "some nodes of the cluster have not been upgraded yet"
 
-class Attributes(Kind):
+
+class Recent(Kind):
+    """Older nodes cannot load the copies of such a kind."""
+
+    def stays(self, x: Any) -> str | None:
+        return None
+
+    def _travel(self, pickler: StatePickler, x: Any) -> Any:
+        return pickler.stay(x, OLDER_NODES) if rebuild.Context.has_older_nodes else super()._travel(pickler, x)
+
+
+class Attributes(Recent):
+    """The objects travel as their attributes, without their class's pickle hooks."""
+
     def attributes(self, x: Any) -> dict[str, Any]:
         """The copy gets these. A `Call` stands for a value that is computed where it is loaded."""
         return dict(vars(x))
