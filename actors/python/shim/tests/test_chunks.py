@@ -54,11 +54,12 @@ def test_large_values_arrive_and_are_not_sent_back(pair: tuple[Child, Child]) ->
     assert standby.execute(check, silent=True).evalue == ""
     looked = standby.execute("a.sum(), len(words), len(text)")
     assert looked.chunks == [] and names(looked.delta) <= {"_3", "_1", "_2"}
-    changed = standby.execute("a[1_999_999] = 1; words.append('new')")
+    # The last piece of a list may be too small for a chunk, depending on the hashes of this Python.
+    changed = standby.execute("a[1_999_999] = 1; words[0] = 'n'")
     assert len(changed.chunks) == 2
     manifest.take(changed, standby.host)
     assert manifest.follow(executor) == []
-    assert executor.execute("assert a[1_999_999] == 1 and words[-1] == 'new' and v.base is a", silent=True).evalue == ""
+    assert executor.execute("assert a[1_999_999] == 1 and words[0] == 'n' and v.base is a", silent=True).evalue == ""
 
 
 def test_many_small_groups_keep_the_limit_of_a_delta(child: Child) -> None:
@@ -90,11 +91,12 @@ def test_an_interrupt_stops_the_sending_and_the_idle_pass_makes_up_for_it(child:
 
 
 def test_a_change_on_a_thread_is_found_while_idle(child: Child) -> None:
-    child.execute("import threading; box = []\nthread = threading.Timer(0.2, lambda: box.append(1)); thread.start()")
-    wait_for(child.pending)
-    found = child.scrub()
-    assert any("box" in names(header) for header, _ in found[:-1]), "before the order, by itself"
-    assert names(found[-1][0]) == set()
+    os.mkfifo(gate := os.path.join(child.dir, "gate"))
+    child.execute(f"import threading; box = []\nthreading.Thread(target=lambda: box.append(open({gate!r}).read())).start()")
+    open(gate, "w").close()
+    while not any("box" in names(header) for header, _ in child.found):
+        child.frame("delta")
+    assert names(child.scrub()[-1][0]) == set()
 
 
 def test_a_change_behind_a_library_is_found_by_an_order(child: Child) -> None:

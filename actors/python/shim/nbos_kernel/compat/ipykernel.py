@@ -20,7 +20,7 @@ LIBRARY = Library(
         "ipykernel.kernelbase": "Kernel._execute_sleep" if IS_KNOWN else "",
     },
     unchecked="_events _fid _main_to_shell_channel _original_stdstream_copy _pipe_port "
-    "_reply_subshell_for _shell_channel_to_main _should_watch",
+    f"_reply_subshell_for _shell_channel_to_main _should_watch {'' if IS_KNOWN else _OF_OUTPUTS + ' _accepts_parameters'}",
     files="run/app.py run/comm_routes.py run/lean.py run/outputs.py",
 )
 LIBRARY.require()
