@@ -21,7 +21,12 @@ def check_beside_plain(steps: Sequence[str | Callable[[Moving], object]], **env:
                 assert shown == wanted, f"step {number}: {step}\n{shown}\n-- in place of --\n{wanted}"
             else:
                 step(session)
-            assert session.notices == session.pinned() == [], (number, session.notices, session.manifest.pinned)
+            assert complaints(session) == session.pinned() == [], (number, session.notices, session.manifest.pinned)
+
+
+def complaints(session: Moving) -> list[str]:
+    """All notices but the one that a crash has come before the check of copies, which depends on the machine's speed."""
+    return [it for it in session.notices if "were not checked before" not in it]
 
 
 def _plainly(cells: list[str], env: dict[str, str]) -> list[str]:

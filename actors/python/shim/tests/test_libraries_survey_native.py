@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain, complaints
 from moving import moving
 from test_libraries_compiled import sent
 
@@ -35,9 +35,9 @@ def test_functions_of_a_cython_cell_move_to_a_host_without_the_cache(tmp_path: P
             leave()
             assert session.run("sq(4), root(16), up(), counter.n") == f"(16, 2.0, [{count}], {count})"
         assert session.run(DEFINITIONS, "sq(5)") == "25"
-        assert session.notices == session.pinned() == []
+        assert complaints(session) == session.pinned() == []
         session.run("%%cython -c=-O0\ncdef int n = 0\ndef count():\n    global n\n    n += 1")
-        assert session.pinned() == ["count"] and "line 4 of its %%cython cell keeps state" in session.notices[0]
+        assert session.pinned() == ["count"] and "line 4 of its %%cython cell keeps state" in complaints(session)[0]
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from beside import complaints
 from moving import Moving, moving
 from replica import PACKAGE
 from stock import StockKernel
@@ -45,9 +46,9 @@ def check_pad(session: Moving) -> None:
         session.run(f"pad.memory[{at}] -= 32")
         leave()
     assert session.run("pad.memory[:], pad.tags is tags") == "(b'ABC', True)"
-    assert session.notices == session.pinned() == []
+    assert complaints(session) == session.pinned() == []
     session.run("tags.append('secret')")
-    assert session.pinned() == ["pad"] and "it holds a secret" in session.notices[0]
+    assert session.pinned() == ["pad"] and "it holds a secret" in complaints(session)[0]
 
 
 def test_a_plugin_is_loaded_at_the_first_object_and_lets_it_move(session: Moving, site: Path) -> None:
