@@ -49,7 +49,7 @@ ASIDE = {
 }
 LIBRARIES = TUNED | ASIDE
 # The number of examples follows their cost.
-_SIZES = dict.fromkeys("networkx numpy pandas polars".split(), 330)
+_SIZES = dict.fromkeys("networkx numpy pandas polars".split(), 300)
 _SIZES |= dict.fromkeys("jax keras sklearn tensorflow torch torchmetrics".split(), 40)
 _SIZES |= dict.fromkeys("flax mpmath optax".split(), 15)
 

@@ -7,8 +7,8 @@ from typing import Any
 from nbos_kernel.objects.kind import Found, Kind
 
 
-class Ring(Kind):
-    types = tuple(f"sympy.polys.{it}" for it in ("rings.PolyRing", "rings.PolyElement", "fields.FracField", "fields.FracElement"))
+class Element(Kind):
+    types = ("sympy.polys.rings.PolyElement", "sympy.polys.fields.FracElement")
     exact = True
 
     def reduce(self, pickler: Any, x: Any) -> Any:
@@ -16,3 +16,10 @@ class Ring(Kind):
 
     def digest(self, x: Any) -> Found:
         return type(x).__name__, [(".arguments", x.__getnewargs__())]
+
+
+class Ring(Element):
+    types = ("sympy.polys.rings.PolyRing", "sympy.polys.fields.FracField")
+
+    def children(self, x: Any) -> Any:
+        return x.__getnewargs__()
