@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import shutil
@@ -30,10 +31,16 @@ class Zygotes:
     """Both sides fork their kernels from processes that have imported these modules."""
 
     def __init__(self, modules: list[str]) -> None:
+        self._modules = modules
         if modules:
             replica.ZYGOTE[:] = [str(Path(__file__).with_name("nbos_zygote.py")), *modules]
         command = [sys.executable, str(Path(__file__).with_name("plain_zygote.py")), *modules]
         self._plain = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+    @functools.cached_property
+    def other(self) -> Zygotes:
+        """Forks of one zygote share their addresses and the numbers that imports have drawn, which would look like a repeatable result."""
+        return Zygotes(self._modules)
 
     def fork_plain(self, folder: str) -> int:
         assert self._plain.stdout is not None

@@ -80,8 +80,8 @@ class Trial:
 
     def _repeats(self, cells: list[str]) -> bool:
         runs = set()
-        for _ in range(2 if self._job.workflow else REPEATS):
-            with closing(Plain(self._zygotes)) as plain:
+        for turn in range(2 if self._job.workflow else REPEATS):
+            with closing(Plain(self._zygotes if turn < REPEATS - 1 else self._zygotes.other)) as plain:
                 runs.add(tuple(plain.show(code, PATIENCE) for code in cells))
             if len(runs) > 1:
                 return False

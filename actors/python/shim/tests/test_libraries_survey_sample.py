@@ -7,10 +7,10 @@ from test_survey import SECONDS, Job, jobs, sandboxed
 
 pytestmark = sandboxed
 # These workflows have an open file, or an object whose copy would differ.
-PINNED = "h5py jinja2 packaging".split()
+PINNED = "h5py packaging".split()
 MOVING = (
-    "altair babel einops flax jax matplotlib more_itertools mpmath networkx numpy optax pandas plotly polars pyarrow scipy sklearn "
-    "sortedcontainers sympy torch"
+    "altair arrow babel einops flax jax jinja2 joblib keras matplotlib more_itertools mpmath networkx numpy optax pandas plotly "
+    "polars pyarrow scipy sklearn sortedcontainers spacy sympy torch"
 ).split()
 
 
