@@ -48,6 +48,13 @@ def screen(width=80):
     global _lazy
     if _lazy is None: _lazy = Screen(width)
     return _lazy
+class Shelf:
+    def __init__(self): self._all = {}
+    def __setitem__(self, name, width): self._all[name] = Screen(width)
+    def __getitem__(self, name):
+        if name not in self._all: self._all[name] = Screen()
+        return self._all[name]
+shelf = Shelf()
 def push(): _stack.append((_main, _mark))
 _mark, _names = object(), {}
 def enrol(name, it): _table[name] = it; _names[it] = name
@@ -98,6 +105,7 @@ CASES = {
     "another dictionary": (["LIB.renew(width=9)"], "LIB._main._width", "9"),
     "made on demand": (["LIB.screen().resize(4)"], "LIB.screen()._width", "4"),
     "made earlier": (["LIB.screen();", "LIB.screen().resize(5)"], "LIB.screen()._width", "5"),
+    "table with defaults": (["LIB.shelf['a'] = 3"], "LIB.shelf['a']._width", "3"),
     "in a list": (["LIB._screens[0].resize(6)"], "LIB._screens[0]._width", "6"),
     "object of the library": (["LIB.push()"], "LIB._stack == [(LIB._main, LIB._mark)]", "True"),
     "object of the notebook": (["class Box: n = 0\nbox = Box(); LIB.keep(box)", "LIB.tick()"], "box.n, LIB._kept[0] is box", "(1, True)"),

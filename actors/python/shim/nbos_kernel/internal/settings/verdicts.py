@@ -86,7 +86,9 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         return Verdict.OWN
     if _is_of_process(key) or _is_of_process(now) and not is_literal and not code.takers:
         return Verdict.OWN
-    is_called = not cell.names.isdisjoint(code.setters)
+    is_named = is_held or not cell.names.isdisjoint(above)
+    # A cell calls a special method without its name.
+    is_called = not cell.names.isdisjoint(code.setters) or is_named and not code.setters.isdisjoint(("__setitem__", "__setattr__"))
     is_new = before is MISSING or before is None or before is False or how == CONTENT
     if code.fillers and not is_called and not (is_literal and type(now) is not int):
         if not cell.names.isdisjoint(code.starters):
@@ -108,7 +110,6 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     top = rows[-2].key if len(rows) > 1 else key
     is_near = not cell.names.isdisjoint(it.co_name for it in writers.users((change.path[0],), top)) or not cell.names.isdisjoint(code.users)
     is_public = how == ATTRIBUTE and before is not MISSING and "._" not in holders.text_of(holders.below(change.path, how, key))
-    is_named = is_held or not cell.names.isdisjoint(above)
     is_of_thread = how == CONTEXT or holders.is_local(holder)
     if is_called or is_given and (is_near or is_named) or is_public and (is_named or len(rows) == 1) or is_of_thread and is_near:
         return Verdict.MEANT
