@@ -93,6 +93,11 @@ class Hosts:
         manifest.take(result, host)
         return result
 
+    def rested(self, host: str, session: str) -> None:
+        """Starts a process and has it make its full pass now, so that none takes up a package before its next cell."""
+        child = self.child(host, session)
+        self.manifests[session].barrier(child)
+
     def follow(self, host: str, session: str = "a") -> list[dict[str, object]]:
         return self.manifests[session].follow(self.child(host, session))
 
@@ -191,6 +196,7 @@ def test_what_a_cell_installs_is_on_the_next_host(hosts: Hosts, tmp_path: Path) 
 
 
 def test_a_new_session_of_the_project_takes_along_what_it_finds(hosts: Hosts, tmp_path: Path) -> None:
+    hosts.rested("h1", "b")
     hosts.run("h1", f"{PIP} {hello(tmp_path, '1.0')}")
     assert hosts.run("h1", "import hello\nprint(hello.VERSION)", session="b").text == "1.0\n"
     # Not with a cell, which would wait for it, but before a planned move.
@@ -202,6 +208,7 @@ def test_a_new_session_of_the_project_takes_along_what_it_finds(hosts: Hosts, tm
 
 
 def test_a_standby_has_what_another_session_installed_before_it_imports_it(hosts: Hosts, tmp_path: Path) -> None:
+    hosts.rested("h1", "b")
     hosts.run("h1", f"{PIP} {hello(tmp_path, '1.0', **{'hello/large.bin': os.urandom(9_000_000)})}")
     hosts.run("h1", "import hello\ng = hello.Greeting()", session="b")
     assert not any("@package" in key for key in hosts.manifests["b"].groups)
