@@ -423,7 +423,7 @@ class Search:
         reach = known(cls).reach
         if reach is not None:
             reach(self, obj)
-        elif not (cls.__module__.startswith("_cython_") and self._trusts(getattr(obj, "__module__", None))):
+        elif not ("_cython_" in type.__repr__(cls) and self._trusts(getattr(obj, "__module__", None))):
             self.usual(obj)  # other than a compiled function of a trusted package
 
     # What kinds tell about the object at hand.
