@@ -228,7 +228,7 @@ class StatePickler(cloudpickle_package.Pickler):
         shared = instances.shares_attributes(obj)
         if shared and by_type is None and (of_class := pickle_hooks.shared_with_class(obj)) is not None:
             return of_class
-        reduced = by_type(obj) if by_type is not None else obj.__reduce_ex__(5)
+        reduced = by_type(obj) if by_type is not None else _reduce_value(obj)
         if isinstance(reduced, str):
             if cloudpickle.lookup_module_and_qualname(obj, name=reduced) is None:
                 raise pickle.PicklingError(f"it is not found as {reduced}")
@@ -321,6 +321,15 @@ def _take(sink: Any, buffer: pickle.PickleBuffer) -> bool:
         return bool(sink.take(buffer))
     sink.buffers.append(view)
     return False
+
+
+def _reduce_value(obj: Any) -> Any:
+    """Python 3.10 would ask an object's ``__getattr__`` for ``__getstate__``, and a proxy answers with the state of its target."""
+    cls: Any = type(obj)
+    if sys.version_info < (3, 11) and defines(cls, "__getattr__") and layouts.is_only_attributes(cls) and not instances.slots_of(obj):
+        if not any(name.startswith(("__reduce", "__getstate", "__getnewargs")) for base in cls.__mro__[:-1] for name in vars(base)):
+            return copyreg.__newobj__, (cls,), instances.attributes_of(obj) or None  # type: ignore[attr-defined]
+    return obj.__reduce_ex__(5)
 
 
 def _constructed(cls: Any, reduced: tuple[Any, ...]) -> Any:
