@@ -9,8 +9,8 @@ pytestmark = sandboxed
 # These workflows have an open file, or an object whose copy would differ.
 PINNED = "h5py packaging".split()
 MOVING = (
-    "altair arrow babel einops flax jax jinja2 joblib keras matplotlib more_itertools mpmath networkx numpy optax pandas plotly "
-    "polars pyarrow scipy sklearn sortedcontainers spacy sympy torch"
+    "altair arrow babel einops flax jax jinja2 joblib keras matplotlib mlflow more_itertools mpmath networkx numpy optax pandas plotly "
+    "polars pyarrow scipy sklearn sortedcontainers spacy sympy tensorflow torch"
 ).split()
 
 
