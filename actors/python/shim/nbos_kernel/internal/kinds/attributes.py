@@ -22,7 +22,7 @@ class Recent(Kind):
         return None
 
     def _travel(self, pickler: StatePickler, x: Any) -> Any:
-        return pickler.stay(x, OLDER_NODES) if rebuild.Context.has_older_nodes else super()._travel(pickler, x)
+        return pickler.stay(x, OLDER_NODES) if rebuild.Context.has_older_nodes else Kind._travel(self, pickler, x)
 
 
 class Attributes(Recent):
