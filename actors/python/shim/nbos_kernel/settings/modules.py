@@ -80,7 +80,7 @@ class Tracked:
         known = self._ids.get(id(module))
         if known is None and _may_travel(type(module)) and sys.modules.get(_name(module)) is not module:
             # Also one of an installed package that the notebook took out of ``sys.modules``, to load it again.
-            if not _is_compiled(module) and not _name(module).startswith(_FOREIGN):
+            if not _is_compiled(module) and not _name(module).startswith(_FOREIGN) and not _has_renamed_itself(module):
                 known = self.track(module)
         return known
 
@@ -355,6 +355,12 @@ def _is_installed(module: Any) -> bool:
         places = list(getattr(spec, "submodule_search_locations", None) or ())
         file = str(places[0]) if places else None
     return file is not None and below_installation(file)
+
+
+def _has_renamed_itself(module: ModuleType) -> bool:
+    """Whether Python's own module is loaded under another name than it shows, as ``_collections_abc`` is."""
+    name = getattr(vars(module).get("__spec__"), "name", "")
+    return name in sys.stdlib_module_names and sys.modules.get(name) is module
 
 
 def _is_compiled(module: ModuleType) -> bool:
