@@ -7,7 +7,7 @@ import functools
 import gc
 import io
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from types import CodeType, ModuleType
 from typing import Any
 
@@ -26,7 +26,8 @@ from nbos_kernel.graph.groups import (
 from nbos_kernel.graph.postponed import WAITING, Received, Waiting, must_wait, suspects
 from nbos_kernel.graph.replaced import let_go, quietly
 from nbos_kernel.graph.session import Session
-from nbos_kernel.graph.walk import Walker
+from nbos_kernel.graph.walk import Walker, nans_of
+from nbos_kernel.internal.graph import seals
 from nbos_kernel.internal.objects import orders, scanner
 from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.objects.loading import Loaded
@@ -164,7 +165,18 @@ class Apply:
         if COLLECTOR in session.places.now:
             # The next collection may change these, before any cell: what they are now is what other hosts have.
             session.learn_those(session.groups.closure([COLLECTOR], set()))
+        self._note_pinned(parts)
         return failures
+
+    def _note_pinned(self, keys: Iterable[str]) -> None:
+        """A copy may pickle with other bytes. If this host sent them as a change, the home would let its pinned objects go."""
+        session = self._session
+        for group in filter(None, map(session.groups.by_key.get, keys)):
+            if group.is_pinned_elsewhere():
+                with neutral():
+                    session.learn(group)
+                    if scanner.IS_LOADED and not any(map(is_class, group.members)):
+                        group.seal = seals.of(session, group, nans_of(session.namespace))
 
     def _files(self, header: dict[str, Any], parts: dict[str, Received]) -> list[Failure]:
         """Before all else: modules are imported from packages. Other files are here already."""
@@ -374,10 +386,6 @@ class Apply:
         made.received, made.layouts = body.fingerprint(), group["buffers"][body.pieces :]
         made.pinned_names, made.pins = session.pinned_below(made, pins), pins
         groups.add(made)
-        if not (FILLING.heaps or group["buffers"]) and any(pin.kind == "object" and not BOOK.is_own(pin) for pin in pins):
-            # A copy may pickle with other bytes. If this host sent them as a change, the home would let its pinned objects go.
-            with contextlib.suppress(Exception), neutral():
-                made.fingerprint = session.codec.dump(session.values(made), facts).fingerprint()
 
     def _adopt(self, heap: Loaded, walker: Walker) -> None:
         """The nodes keep their numbers, so that a small change sends a small delta from this host too."""

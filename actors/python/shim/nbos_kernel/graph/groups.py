@@ -113,6 +113,9 @@ class Group:
         """Whether a standby that has this one needs the other."""
         return self.members == other.members and self.layouts == other.layouts and other.fingerprint in (self.fingerprint, self.received)
 
+    def is_pinned_elsewhere(self) -> bool:
+        return any(pin.kind == "object" and not BOOK.is_own(pin) for pin in self.pins)
+
     def unsent(self) -> None:
         """Others do not have its content."""
         self.fingerprint, self.received, self.held, self.flat, self.seal, self.looked = b"unsent", None, NOTHING, None, None, -1

@@ -210,14 +210,16 @@ class Look:
     def _is_sealed(self, group: Group) -> bool:
         """Whether the group's seal holds."""
         session = self._session
-        if (group.seal is None or session.chunks.distrusts) and not (session.chunks.copies and seals.is_worth(group)):
+        # A new pickle of an unchanged group could cost the home its pinned objects.
+        distrusts = session.chunks.distrusts and not group.is_pinned_elsewhere()
+        if (group.seal is None or distrusts) and not (session.chunks.copies and seals.is_worth(group)):
             return False
         if not self._current.issuperset(group.names):
             return False
         if any(session.bindings.ids.get(name) != id(session.namespace[name]) for name in group.names):
             return False
         now = self._seals[group.key] = self._seal_of(group)
-        if now != group.seal or session.chunks.distrusts:
+        if now != group.seal or distrusts:
             group.seal = None
         return group.seal is not None
 
