@@ -7,7 +7,7 @@ import ipykernel.kernelapp
 from nbos_kernel.compat.library import Library
 
 # `lean` and `outputs` are for these versions. Other versions run as they are.
-IS_KNOWN = ipykernel.version_info[:2] in ((6, 29), (7, 4))
+IS_KNOWN = ipykernel.version_info[:2] in ((6, 29), (7, 3), (7, 4))
 
 _OF_OUTPUTS = "IOPubThread._handle_event OutStream._is_master_process OutStream._watch_pipe_fd"
 

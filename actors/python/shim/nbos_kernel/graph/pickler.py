@@ -326,9 +326,13 @@ def _take(sink: Any, buffer: pickle.PickleBuffer) -> bool:
 def _reduce_value(obj: Any) -> Any:
     """Python 3.10 would ask an object's ``__getattr__`` for ``__getstate__``, and a proxy answers with the state of its target."""
     cls: Any = type(obj)
-    if sys.version_info < (3, 11) and defines(cls, "__getattr__") and layouts.is_only_attributes(cls) and not instances.slots_of(obj):
-        if not any(name.startswith(("__reduce", "__getstate", "__getnewargs")) for base in cls.__mro__[:-1] for name in vars(base)):
-            return copyreg.__newobj__, (cls,), instances.attributes_of(obj) or None  # type: ignore[attr-defined]
+    if sys.version_info < (3, 11) and defines(cls, "__getattr__") and not instances.slots_of(obj):
+        own = [base for base in cls.__mro__ if base not in (object, tuple, list, dict)]
+        is_readable = layouts.is_only_attributes(cls) or (is_a(obj, tuple, list, dict) and all(it.__flags__ & _HEAP_TYPE for it in own))
+        if is_readable and not any(name.startswith(("__reduce", "__getstate", "__getnewargs")) for base in own for name in vars(base)):
+            arguments = (cls, tuple(obj)) if is_a(obj, tuple) else (cls,)
+            items, pairs = iter(obj) if is_a(obj, list) else None, iter(obj.items()) if is_a(obj, dict) else None
+            return copyreg.__newobj__, arguments, instances.attributes_of(obj) or None, items, pairs  # type: ignore[attr-defined]
     return obj.__reduce_ex__(5)
 
 
