@@ -147,3 +147,20 @@ def test_state_that_tensorflow_hides_is_pinned_with_a_notice() -> None:
         assert session.run("sum(map(int, shuffled)), len(list(noisy)), int(calls())") == "(36, 9, 7)"
         assert session.run("with tf.GradientTape() as tape: y = steep(v + 0)\nfloat(tape.gradient(y, v))") == "5.0"
         assert sum("is traced again" in it for it in session.notices) == 2
+
+
+def test_a_sequence_in_compiled_code_goes_on_at_home_or_the_user_is_told() -> None:
+    with moving() as session:
+        session.run("import tensorflow as tf; tf.random.set_seed(1)", "draw = tf.function(lambda: tf.random.normal([], seed=2))")
+        first = session.run("float(draw())"), session.run(eager := "float(tf.random.normal([], seed=5))")
+        session.notices.clear()
+        session.move()
+        session.run("tf.random.normal([]), tf.random.normal([], seed=6);")
+        session.move()
+        assert session.run("float(draw())") != first[0] and session.run(eager) != first[1] and session.notices == []
+        session.move()
+        session.run(eager, eager)
+        assert len(session.notices) == 1 and "seed=5" in session.notices[0]
+        session.run("tf.random.set_seed(1)")
+        session.move()
+        assert (session.run("float(draw())"), session.run(eager)) == first and len(session.notices) == 1

@@ -24,18 +24,14 @@ LIBRARY = Library(
 )
 
 
-def seeds() -> tuple[Any, ...] | None:
-    """The global seed, and the state of the generator from which operations draw their own seeds."""
+def seed() -> tuple[Any, Any] | None:
+    """The global seed, and the generator from which operations draw their own seeds. None before the import."""
     find = getattr(sys.modules.get(_CONTEXT), "context_safe", None)
     if find is None:
         return None
     context = find()
-    return (None, None) if context is None or context._seed is None else (context._seed, context._rng.getstate())
+    return (None, None) if context is None or context._seed is None else (context._seed, context._rng)
 
 
-def set_seeds(value: tuple[Any, ...]) -> None:
-    seed, state = value
-    context = importlib.import_module(_CONTEXT)
-    context.set_global_seed(seed)
-    if state is not None:
-        context.context()._rng.setstate(state)
+def set_seed(value: Any) -> None:
+    importlib.import_module(_CONTEXT).set_global_seed(value)

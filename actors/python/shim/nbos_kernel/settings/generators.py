@@ -1,24 +1,26 @@
-"""The global random generators of Python, numpy, torch, numba and TensorFlow. Generators that variables hold are ordinary objects."""
+"""The global random generators of Python, numpy, torch, numba, TensorFlow and C. Generators that variables hold are ordinary objects."""
 
 from __future__ import annotations
 
 import collections
 import ctypes
+import functools
 import importlib
 import random
 import sys
 from typing import Any
 
-from nbos_kernel.compat import tensorflow
 from nbos_kernel.compat.numpy import global_generator
+from nbos_kernel.internal.settings.tensorflow_seeds import Seeds
 from nbos_kernel.settings.setting import Ask, Put, Setting, Value
 
 # After everything that is imported or unpickled: either may draw.
 _LAST = 4
-KEYS = ("@random", "@numpy.random", "@torch.random", "@random.numba", "@tensorflow.random", "@keras.names")
+KEYS = ("@random", "@numpy.random", "@torch.random", "@random.numba", "@tensorflow.random", "@keras.names", "@random.c")
 _KERAS = "keras.src.backend.common.global_state"
 # An index, 624 words, and a flag with a normal variate.
 _NUMBA_STATE = ctypes.c_char * (4 + 624 * 4 + 4 + 8)
+_C_STATE = ctypes.c_char * 128
 
 
 def _numpy() -> Any:
@@ -73,8 +75,35 @@ def _set_keras_names(value: Any) -> None:
     importlib.import_module(_KERAS).set_global_attribute("object_name_uids", collections.defaultdict(int, value))
 
 
+@functools.cache
+def _c_memory() -> tuple[Any, Any, Any]:
+    """`setstate`, the memory behind glibc's ``rand``, and a spare one. A memory gets its position only when another takes its place."""
+    libc, spare = ctypes.CDLL(None), _C_STATE()
+    libc.initstate.restype = ctypes.c_void_p
+    memory = _C_STATE.from_address(libc.initstate(1, spare, ctypes.c_size_t(len(spare))))
+    libc.setstate(memory)
+    return libc.setstate, memory, spare
+
+
+def _c() -> Any:
+    """Libraries draw from it for their own ends, so it travels only in sessions that can compile cells."""
+    if "Cython.Build.IpythonMagic" not in sys.modules:
+        return None
+    use, memory, _ = _c_memory()
+    use(memory)
+    return memory.raw
+
+
+def _set_c(value: Any) -> None:
+    use, memory, spare = _c_memory()
+    use(spare)
+    memory.raw = value
+    use(memory)
+
+
 def generators() -> list[Setting]:
     rows: list[tuple[Ask, Put]] = [(random.getstate, random.setstate), (_numpy, _set_numpy), (_torch, _set_torch)]
     rows.append((lambda: tuple(map(bytes, _numba_memory())) or None, _set_numba))
-    rows += (tensorflow.seeds, tensorflow.set_seeds), (_keras_names, _set_keras_names)
+    seeds = Seeds()
+    rows += (seeds.read, seeds.write), (_keras_names, _set_keras_names), (_c, _set_c)
     return [Value(key, get, put, rank=_LAST, always=True) for key, (get, put) in zip(KEYS, rows)]

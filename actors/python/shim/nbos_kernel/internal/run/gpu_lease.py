@@ -24,10 +24,10 @@ from nbos_kernel.gpu.residents import Residents
 from nbos_kernel.graph.background import Background
 from nbos_kernel.graph.work import Work
 from nbos_kernel.internal.gpu.gate import GATE, is_own_look
-from nbos_kernel.internal.gpu.imports import after_import
 from nbos_kernel.internal.gpu.threads import Threads, starts_cuda
 from nbos_kernel.internal.graph import commands
 from nbos_kernel.internal.kinds.twins import TWINS
+from nbos_kernel.internal.settings.imports import after_import
 from nbos_kernel.run.cuda_watch import CudaWatch
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.saves.points import warn
