@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from beside import CRASH, MOVE, check_beside_plain
 from moving import Moving, moving
 from test_unknown_libraries import Site
 
@@ -210,3 +211,44 @@ def test_the_tables_of_known_libraries_keep_their_own_rules(session: Moving, sit
     session.crash()
     assert session.run("print(sys.path.count('more'), numpy.ma.masked, numpy.polynomial.Polynomial([1, 2]))") == "1 ? 1.0 + 2.0 x"
     assert places(session) == []
+
+
+OF_KNOWN_LIBRARIES = {
+    "import gettext; gettext.textdomain('mine')": "gettext.textdomain()",
+    "from zoneinfo import reset_tzpath; import zoneinfo; reset_tzpath(['/a'])": "zoneinfo.TZPATH",
+    "from pandas.tseries.holiday import USFederalHolidayCalendar as US; US.rules.pop();": "len(US().holidays('2024', '2025'))",
+    "import joblib; joblib.register_parallel_backend('mine', joblib.parallel.ThreadingBackend)": "joblib.Parallel(backend='mine')([])",
+    "import matplotlib as mpl, matplotlib.dates; mpl.dates.set_epoch('2000-01-01')": "mpl.dates.num2date(1).year",
+    "mpl.color_sequences.register('mine', ['r'])": "mpl.color_sequences['mine']",
+    "from matplotlib.font_manager import fontManager as fonts; fonts.addfont(mpl.get_data_path() + '/fonts/ttf/cmb10.ttf')": (
+        "len(mpl.font_manager.fontManager.ttflist)"
+    ),
+}
+OF_TORCH = {
+    "import torch; torch.hub.set_dir('/a')": "torch.hub.get_dir()",
+    "torch.distributions.Distribution.set_default_validate_args(False)": "torch.distributions.Normal(0, -1)",
+    "def prepare(): torch.serialization.add_safe_globals([range])\nprepare()": "range in torch.serialization.get_safe_globals()",
+    "torch.multiprocessing.set_sharing_strategy('file_system')": "torch.multiprocessing.get_sharing_strategy()",
+    "torch.backends.mkldnn.enabled = False": "torch.backends.mkldnn.enabled",
+    "hook = torch.nn.modules.module.register_module_forward_hook(lambda net, given, out: out + 1)": "torch.nn.Identity()(1)",
+}
+
+
+def test_options_of_known_libraries_move_without_a_rule() -> None:
+    asking = f"print({', '.join(OF_KNOWN_LIBRARIES.values())})"
+    check_beside_plain([*OF_KNOWN_LIBRARIES, CRASH, asking, "gettext.textdomain('other')", MOVE, asking])
+
+
+@pytest.mark.heavy
+def test_options_and_global_hooks_of_torch_move_without_a_rule() -> None:
+    pytest.importorskip("torch")
+    asking = f"print({', '.join(OF_TORCH.values())})"
+    check_beside_plain([*OF_TORCH, MOVE, asking, CRASH, asking, "hook.remove()", asking, MOVE, asking])
+
+
+def test_the_own_work_of_known_libraries_stays() -> None:
+    with moving() as session:
+        session.run("import inspect, random, re, tempfile, uuid, matplotlib.pyplot as plt")
+        session.run("re.sub('a', 'b', 'c'); tempfile.gettempdir(); uuid.uuid1(); inspect.getmodule(inspect.currentframe()); random.seed(1)")
+        session.run("plt.ion(); plt.plot([1]); plt.show(); plt.close('all')")
+        assert [key for key in session.manifest.groups if key.startswith("@place:state:")] == []

@@ -16,6 +16,7 @@ import os
 import pickle
 import sys
 import threading
+import weakref
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -179,10 +180,9 @@ class LibraryState(Setting):
             elif holders.is_holder(value) and holders.path_of(value) is None:
                 parts = verdicts.inside(value, lambda it: holders.is_fixed(it) or id(it) in apart)
                 if all(holders.is_fixed(it) or holders.is_holder(it) or type(it) is tuple or id(it) in apart for it in parts):
-                    self._share(value)
+                    self._share(self._path_of(value))
 
-    def _share(self, value: Any) -> None:
-        path = self._path_of(value)
+    def _share(self, path: Path | None) -> None:
         ways = (ATTRIBUTE,) if Context.has_older_nodes else (ATTRIBUTE, ITEM)
         if path is not None and all(how in ways and type(key) is str and ":" not in key for how, key in path[1]):
             self.hold(HELD + ":".join([path[0], *("[" * (how == ITEM) + key for how, key in path[1])]))
@@ -315,7 +315,7 @@ class LibraryState(Setting):
         # A copy of one of the library's objects would not be the one that its code compares with.
         for it in parts[1:]:
             if id(it) not in self._paths and id(it) not in apart:
-                self._share(it)
+                self._share(self._path_of(it))
         if holders.is_plain(change.now):
             return None
         replaced = {(change.path[0], change.key)} - REPLACED
@@ -353,6 +353,12 @@ class LibraryState(Setting):
         self._places[member] = _Place(path, holder, how, key, before, verdict, rank if how == ITEM and before is MISSING else 0)
         if is_a(holder, ModuleType):
             REPLACED.add((path[0], key))
+        elif how == ITEM and change.row is None and weakref.getweakrefcount(holder):
+            # A handle can take the entry out again, also from the tables beside this one.
+            above = path[0], path[1][:-1]
+            for name, it in list(holders.attributes(holders.find(above)).items()):
+                if type(it) is type(holder) and weakref.getweakrefcount(it):
+                    self._share(holders.below(above, ATTRIBUTE, name))
 
     def _drop(self, member: str) -> _Place | None:
         self._members.pop(member, None)

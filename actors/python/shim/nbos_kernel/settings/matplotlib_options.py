@@ -148,7 +148,7 @@ class MatplotlibNames(Library):
                     warnings.simplefilter("ignore")  # it was said where the notebook registered it
                     matplotlib.scale.register_scale(it)
             elif kind == "colours":
-                matplotlib.color_sequences.register(name, list(it), force=True)
+                matplotlib.color_sequences.register(name, list(it))
             elif kind == "named":
                 _named()[name] = it
             elif kind in tables:

@@ -51,7 +51,7 @@ _NOISE = frozenset(
 )
 _ANY_NAME = frozenset({"setattr", "delattr", "__setattr__", "__delattr__", "__dict__", "vars"})
 # Its objects are this process's; `options` and `hooks` take care of those that the notebook changes.
-_SHELL = frozenset({"IPython", "ipykernel", "nbos_kernel", "__main__", "sys", "builtins"})
+SHELL = frozenset({"IPython", "ipykernel", "nbos_kernel", "__main__", "sys", "builtins"})
 PLAIN = frozenset({int, float, complex, str, bytes, bool, type(None), tuple, list, dict, set})
 _SWEEP = 0.015  # seconds of one pass while the kernel is idle
 _MOST_KEPT = 2000  # objects that are looked through for an original
@@ -169,7 +169,7 @@ class Patches(Setting):
         if id(it) in self._named or is_a(it, types.ModuleType, type):
             return
         key = next(filter(None, (namer(it, way) for namer in NAMERS)), None)
-        if key is not None and not ORIGINALS.known(*key) and key[0].partition(".")[0] not in _SHELL and not self._is_new(key, it):
+        if key is not None and not ORIGINALS.known(*key) and key[0].partition(".")[0] not in SHELL and not self._is_new(key, it):
             self._named[id(it)] = it, key
 
     def _is_new(self, key: Key, it: Any) -> bool:

@@ -44,8 +44,8 @@ _KNOWN: dict[str, tuple[str, ...]] = {
 }
 _REGISTERS = ("register", "unregister", "add_", "enable", "AbstractHolidayCalendar")
 # Their tables describe the process, or other places take care of them.
-_APART = frozenset("sys builtins gc linecache logging warnings os copyreg atexit signal threading typing mimetypes codecs __main__".split())
-_LARGEST = 5000  # entries; a larger table is no register
+APART = frozenset("sys builtins gc linecache logging warnings os copyreg atexit signal threading typing mimetypes codecs __main__".split())
+LARGEST = 5000  # entries; a larger table is no register
 
 
 class Tables(Setting):
@@ -66,7 +66,7 @@ class Tables(Setting):
                 self._note((home, name), vars(module).get(name))
 
     def _note(self, key: Key, table: Any) -> None:
-        if key not in self._own and type(table) in (dict, list, set) and len(table) < _LARGEST:
+        if key not in self._own and type(table) in (dict, list, set) and len(table) < LARGEST:
             self._own[key] = table.copy()
             self._tables[key] = table
 
@@ -85,7 +85,7 @@ class Tables(Setting):
                 importlib.import_module(home)
                 self._note_known(home)
         for owner in self._patches.owners(scope):
-            if library_of(owner) is None and (not isinstance(owner, types.ModuleType) or owner.__name__ not in _APART):
+            if library_of(owner) is None and (not isinstance(owner, types.ModuleType) or owner.__name__ not in APART):
                 names = vars(owner)
                 for name in scope.names:
                     if type(names.get(name)) in (dict, list, set) and not name.startswith("__"):

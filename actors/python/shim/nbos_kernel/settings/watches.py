@@ -28,7 +28,7 @@ from nbos_kernel.settings.statements import Chain, Use
 # Values that the library is asked for, and given, by its own means: by an attribute, or by a pair of functions.
 PROPERTY, SETTER = "property", "setter"
 # A function with fewer names may be a mere wrapper of compiled code.
-_THIN = 12
+THIN = 12
 
 
 class Watch(NamedTuple):
@@ -96,7 +96,7 @@ class Watch(NamedTuple):
             return library_of(getattr(it, "__objclass__", it if is_compiled_function(it) else self.owner)) is not None
         is_setter = (
             _getters(self._name())
-            or len((code := holders.functions_of(it)[-1].__code__).co_names) < _THIN
+            or len((code := holders.functions_of(it)[-1].__code__).co_names) < THIN
             and statements.returns_nothing(code)
         )
         return bool(is_setter) and any(

@@ -18,6 +18,7 @@ from typing import Any
 
 from nbos_kernel.compat import stdlib
 from nbos_kernel.internal.settings.census import Census, Change
+from nbos_kernel.internal.settings.glance import Glance
 from nbos_kernel.internal.settings.verdicts import Evidence
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
@@ -52,6 +53,7 @@ class Observer:
         # The statement that runs, and its uses of compiled code.
         self.code: CodeType | None = None
         self._watches: list[watches.Watch] = []
+        self._glance: Glance | None = None
         self._is_import = False
         # The module that the running statement imports, and whether the notebook's own code has asked for it.
         self._importing: tuple[str, bool] | None = None
@@ -98,7 +100,8 @@ class Observer:
             self._is_import = True
             self.used.update(imported - KNOWN)
         elif self._is_armed:
-            codes = [it for it in self._codes(code) if self._use(it.co_names)]
+            self._glance = Glance(codes := self._codes(code), self._namespace)
+            codes = [it for it in codes if self._use(it.co_names)]
             if self.used:
                 self.settle()
                 self._watches = watches.of(codes, self._namespace, self._path_of)
@@ -108,6 +111,9 @@ class Observer:
 
     def _ended(self, *, has_shown: bool) -> None:
         code, known, self.code, self._watches = self.code, self._watches, None, []
+        glance, self._glance = self._glance, None
+        if code is not None and glance is not None:
+            self._keep(glance.changes())
         if code is None or self._is_import or not (self.used and self._is_armed):
             return
         codes = self._codes(code)
@@ -134,7 +140,7 @@ class Observer:
         """The changes since the last look. The idle kernel finds those of a cell that names no library."""
         self._ended(has_shown=has_shown)
         self._is_armed, self._modules = False, len(sys.modules)
-        if not self.used:
+        if not self.used and not self._found:
             return []
         cell = self.evidence
         cell.names |= scope.names
@@ -143,7 +149,7 @@ class Observer:
         cell.constants.update(it for it in values if type(it) is str and it)
         cell.objects = {id(it) for it in values if not is_a(it, ModuleType)}
         # A variable may have got a table of a library by an import.
-        if scope.deep or any(holders.is_holder(self._namespace.get(name)) for name in scope.names):
+        if self.used and (scope.deep or any(holders.is_holder(self._namespace.get(name)) for name in scope.names)):
             self.settle(check if scope.deep else lambda: None)
         if (scope.deep or self._has_run and self._named) and not self._has_imported and not self._has_loaded:
             self._collect()
@@ -166,10 +172,13 @@ class Observer:
 
     def _collect(self, libraries: Container[str] | None = None) -> list[Change]:
         changes = self.census.changes(libraries)
-        for change in changes:
-            self._found[change.place] = self._found.get(change.place, change)._replace(now=change.now)
+        self._keep(changes)
         self._has_run &= libraries is not None
         return changes
+
+    def _keep(self, changes: Iterable[Change]) -> None:
+        for change in changes:
+            self._found[change.place] = self._found.get(change.place, change)._replace(now=change.now)
 
     # Imports.
 

@@ -129,6 +129,10 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
 
 
+def is_named_as_own(name: str) -> bool:
+    return bool(_CACHE.search(name) or _OF_PROCESS.search(name))
+
+
 def is_mirror(change: Change) -> bool:
     """Whether the place is in a table that only mirrors a registry of compiled code."""
     return change.how == ITEM and change.row is not None and _writers(change, list(_upwards(change.row)))[1].tells_compiled_code

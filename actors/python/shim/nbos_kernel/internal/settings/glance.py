@@ -1,0 +1,151 @@
+"""Observes the known libraries, which have no census: nearly every cell uses them, and much of their state belongs to its process.
+
+A *glance* notes only the places that a statement names, and those that the library's functions in it name. It finds the options and
+registries for which ``settings`` has no rule.
+"""
+
+from __future__ import annotations
+
+import collections
+import sys
+from collections.abc import Iterable, Iterator
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple
+
+from nbos_kernel.internal.settings import verdicts, writers
+from nbos_kernel.internal.settings.census import Change
+from nbos_kernel.objects.classify import ATOMS, defines, is_a
+from nbos_kernel.objects.libraries import KNOWN
+from nbos_kernel.objects.originals import MISSING
+from nbos_kernel.settings import holders, patches, statements, tables
+from nbos_kernel.settings.holders import ATTRIBUTE, CONTENT, ITEM, Path
+from nbos_kernel.settings.modules import is_made_here
+from nbos_kernel.settings.watches import PROPERTY, THIN, ask
+
+_OBSERVED = KNOWN - tables.APART - patches.SHELL
+# A subclass may check or pass on what is put in, which another process would not do.
+_TABLES: dict[type, str] = {dict: ITEM, collections.OrderedDict: ITEM, list: CONTENT, set: CONTENT}
+# One statement has at most so many places noted.
+_MOST = 1000
+
+
+class _Noted(NamedTuple):
+    path: Path
+    holder: Any
+    name: str
+    value: Any
+    # The copy of a table.
+    content: Any
+    # The function that names the place, or None for the statement.
+    user: FunctionType | None
+
+
+class Glance:
+    def __init__(self, codes: Iterable[CodeType], namespace: dict[str, Any]) -> None:
+        self._noted: list[_Noted] = []
+        # The attributes that code of the library stores, and only such code can tell.
+        self._properties: list[Change] = []
+        self._seen: set[tuple[int, int]] = set()
+        for code in codes:
+            for it in (namespace.get(name, sys.modules.get(name)) for name in code.co_names):
+                if type(it) is FunctionType:
+                    self._call(it, None, None)
+                elif type(it) not in ATOMS and _is_observed(it) and (path := holders.path_of(it)) is not None:
+                    self._note(it, path, code, None)
+
+    def changes(self) -> Iterator[Change]:
+        """The changes that the notebook has asked for."""
+        yield from (it for it in self._properties if holders.is_plain(ask(it.holder, PROPERTY, it.key)))
+        for path, holder, name, before, content, user in self._noted:
+            if not holders.is_same(ATTRIBUTE, before, now := holders.get(holder, ATTRIBUTE, name)):
+                if user is not None and _is_option(now) and _sets(user, name, is_table=False):
+                    yield Change(path, holder, ATTRIBUTE, name, before, now)
+            elif content is not None:
+                for change, added in _differences(holders.below(path, ATTRIBUTE, name), now, content):
+                    if all(map(_is_entry, added)) and (user is None or (added and _sets(user, name, is_table=True))):
+                        yield change
+
+    def _note(self, holder: Any, path: Path, code: CodeType, user: FunctionType | None) -> None:
+        if (id(holder), id(code)) in self._seen or len(self._noted) > _MOST:
+            return
+        self._seen.add((id(holder), id(code)))
+        own, is_module = holders.attributes(holder), is_a(holder, ModuleType)
+        classes = () if is_module else (holder if is_a(holder, type) else type(holder)).__mro__[:-1]
+        for name in code.co_names:
+            value = own.get(name, MISSING)
+            if value is MISSING and user is None and _is_property(holder, name, code):
+                self._properties.append(Change(path, holder, PROPERTY, (name,), MISSING, None))
+            if name[:2] == "__" and not is_a(value, ModuleType) or (is_module and value is MISSING):
+                continue
+            method = next((vars(base)[name] for base in classes if name in vars(base)), None) if value is MISSING else value
+            if type(method) in (FunctionType, classmethod, staticmethod) and (user is None or _only_passes_on(code)):
+                for function in holders.functions_of(method)[-1:]:
+                    self._call(function, None if is_module else holder, path)
+            if is_a(value, ModuleType, type):
+                if _is_observed(value) and (own_path := holders.path_of(value)) is not None:
+                    self._note(value, own_path, code, user)
+            elif type(value) in _TABLES:
+                self._noted.append(_Noted(path, holder, name, value, value.copy() if len(value) < tables.LARGEST else None, user))
+            else:
+                if user is not None:
+                    self._noted.append(_Noted(path, holder, name, value, None, user))
+                if value is not MISSING and type(value) not in ATOMS and type(value) is not FunctionType and _is_observed(value):
+                    self._note(value, holders.path_of(value) or holders.below(path, ATTRIBUTE, name), code, user)
+
+    def _call(self, function: FunctionType, owner: Any, path: Path | None) -> None:
+        function = holders.functions_of(function)[-1]
+        name = function.__globals__.get("__name__", "")
+        if (module := sys.modules.get(name)) is not None and _is_observed(module):
+            self._note(module, (name, ()), function.__code__, function)
+            if owner is not None and path is not None:
+                self._note(owner, path, function.__code__, function)
+
+
+def _is_observed(it: Any) -> bool:
+    cls = it if is_a(it, type) else type(it)
+    home = holders.attributes(it).get("__name__") if is_a(it, ModuleType) else type.__getattribute__(cls, "__module__")
+    return type(home) is str and home.partition(".")[0] in _OBSERVED
+
+
+def _is_property(holder: Any, name: str, code: CodeType) -> bool:
+    """Whether the statement assigns to this attribute, and the holder's class takes the value."""
+    cls: Any = type(holder)
+    if cls is ModuleType or is_a(holder, type) or not (defines(cls, name) or type(cls.__setattr__) is FunctionType):
+        return False
+    return any(it.use is statements.Use.SET and it.names[-1] == name for it in statements.chains(code))
+
+
+def _only_passes_on(code: CodeType) -> bool:
+    return len(code.co_names) < THIN and statements.returns_nothing(code)
+
+
+def _differences(path: Path, table: Any, before: Any) -> Iterator[tuple[Change, list[Any]]]:
+    """Each change has the objects that it has added."""
+    if _TABLES[type(table)] == CONTENT:
+        old, now = set(map(id, before)), tuple(table)
+        if len(now) != len(before) or not old.issuperset(map(id, now)):
+            yield Change(path, table, CONTENT, None, tuple(before), now), [it for it in now if id(it) not in old]
+    elif not (holders.is_same(CONTENT, before, table) and holders.is_same(CONTENT, before.values(), table.values())):
+        for key in filter(holders.is_key, before | table):
+            if not holders.is_same(ITEM, was := before.get(key, MISSING), value := table.get(key, MISSING)):
+                yield Change(path, table, ITEM, key, was, value), [] if value is MISSING else [value]
+
+
+def _sets(function: FunctionType, name: str, *, is_table: bool) -> bool:
+    """Whether the function stores an argument there, or has arguments and is called only for what it stores."""
+    code, found = function.__code__, writers.of((function.__globals__["__name__"],), name, is_table=is_table)
+    is_for_effect = code.co_name in found.setters and bool(code.co_varnames) and statements.returns_nothing(code)
+    return (code.co_name in found.takers or is_for_effect) and not verdicts.is_named_as_own(name)
+
+
+def _is_option(value: Any) -> bool:
+    if type(value) in (tuple, set):
+        return all(map(_is_option, value))
+    is_builtin = type(value) is BuiltinFunctionType and is_a(value.__self__, ModuleType)
+    return is_builtin or holders.is_plain(value) or is_made_here(value) or is_made_here(type(value))
+
+
+def _is_entry(value: Any) -> bool:
+    """A registry may also hold records, such as that of a font."""
+    own = holders.attributes(value)
+    return _is_option(value) or (not callable(value) and type(own) is dict and bool(own) and holders.is_plain(own))
