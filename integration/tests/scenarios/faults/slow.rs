@@ -13,7 +13,7 @@ use serde_json::json;
 const LIBRARY: &str = "
 import os, time
 from nbos_kernel.objects.pins import BOOK
-while os.path.exists(os.path.join(os.path.dirname(__file__), BOOK.host)):
+while os.path.isfile(os.path.join(os.path.dirname(__file__), BOOK.host)):
     time.sleep(0.05)
 class Box: pass
 class Refuses:
