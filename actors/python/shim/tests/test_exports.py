@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from beside import CRASH, MOVE, check_beside_plain
 from moving import moving
 
 CORE = """
@@ -44,3 +45,29 @@ def test_a_packages_own_object_is_that_of_each_process_and_another_one_is_copied
             "assert other is not usual and other.owner() is other.make().context is other",
         )
         assert session.pinned() == session.notices == []
+
+
+MARKING = """
+import collections
+_UNSET, _stack = object(), [{"base": 1}]
+class Job:
+    __none = object()
+    def __init__(self): self.limit, self.result = _UNSET, self.__none
+    def is_new(self): return self.limit is _UNSET and self.result is self.__none
+class Tally(collections.Counter):
+    def __init__(self, *given): super().__init__(*given); self._unit = None
+class Scope:
+    def __init__(self): _stack.append({str(it): [it] for it in range(3000)})
+def enter(): return Scope()
+def top(): return len(_stack[-1])
+"""
+
+
+def test_markers_counters_and_stacks_of_a_library_move(tmp_path):
+    (site := tmp_path / "site-packages").mkdir()
+    (site / "marking.py").write_text(MARKING)
+    making = "job, own, jobs = marking.Job(), object(), [marking.Job() for _ in range(5000)]; both = [own]"
+    counting = "tally = marking.Tally('aab'); tally._unit = 'm'; scope = marking.enter()"
+    asking = "job.is_new(), all(it.is_new() for it in jobs), both[0] is own, tally, tally._unit, marking.top()"
+    start = f"import sys; sys.path.append({str(site)!r})"
+    check_beside_plain([start, "import marking", making, counting, MOVE, asking, CRASH, asking])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from beside import CRASH, MOVE, check_beside_plain
 from moving import moving
 
 LIBRARY = """
@@ -30,3 +31,34 @@ def test_a_pinned_object_survives_a_host_that_pickles_its_group_with_other_bytes
         session.run("rows[2] = 6")
         session.move()
         assert session.run("rows[2]") == "6" and "was left behind" in session.attempt("next(reader)").evalue
+
+
+def test_a_class_with_an_object_that_cannot_move_is_pinned_with_its_instances():
+    with moving() as session:
+        session.run(
+            "class Ids:\n    source = (it for it in range(-1, 9)); next(source)\n    def take(self): return next(self.source)",
+            "ids, n = Ids(), 1",
+        )
+        assert session.pinned() == ["Ids"] and len(session.notices) == 1 and "'Ids' stays" in session.notices[0]
+        session.move()
+        assert [session.touches(it) for it in ("Ids.source", "ids.take()", "n")] == [["Ids"], ["Ids"], []]
+        assert "lives on host h1" in session.attempt("ids.take()").evalue
+        session.move()
+        assert session.run("ids.take(), ids.take()") == "(0, 1)"
+        session.run("Ids.source = None")
+        assert session.pinned() == []
+
+
+def test_subclasses_of_descriptors_move():
+    making = """
+import abc
+class of_class(property):
+    def __init__(self, get, factor=2): super().__init__(get); self.factor = factor
+    def __get__(self, it, cls): return self.fget(cls) * self.factor
+class shared(classmethod): pass
+class A:
+    n = of_class(lambda cls: 3)
+    name = shared(lambda cls: cls.__name__)
+    free = abc.abstractstaticmethod(lambda: 1)
+"""
+    check_beside_plain([making, MOVE, asking := "A.n, A().name(), A.free()", CRASH, asking])

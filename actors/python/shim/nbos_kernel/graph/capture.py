@@ -291,6 +291,8 @@ class Capture:
             return named + others
         reached, reads = found
         reached |= self._session.libraries.used_by(reached)
+        # A class is pinned under its own name, which code that uses an instance does not have.
+        reached |= {name for it in list(self._session.groups.with_pins.values()) if it.members[0] in reached for name, _ in it.pinned_names}
         return named + [name for name in self._but_idle_histories(code, others, reads) if name in reached]
 
     def _reaches(self, code: str) -> tuple[set[str], set[str]] | None:

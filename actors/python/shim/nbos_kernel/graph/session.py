@@ -12,7 +12,7 @@ from typing import Any
 from nbos_kernel.gpu.cuda import CUDA, CudaRandom
 from nbos_kernel.graph.codec import Codec
 from nbos_kernel.graph.deferred import Deferred
-from nbos_kernel.graph.groups import CLASS_PREFIX, Group, Groups, is_class
+from nbos_kernel.graph.groups import CLASS_PREFIX, Group, Groups, is_class, walk_one
 from nbos_kernel.graph.names import Bindings
 from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
@@ -146,17 +146,18 @@ class Session:
         return self.places.now[member] if is_place(member) else self.namespace[member]
 
     def pinned_below(self, group: Group, pins: Iterable[Pin]) -> list[tuple[str, Pin]]:
-        """For each of its variables one of `pins` that hangs from it, if any does; that of a history only if no other does."""
+        """For each of its variables and classes one of `pins` that hangs from it, if any does; that of a history only if no other does."""
         wanted = {pin.id for pin in pins}
         if not wanted:
             return []
         owned = {key: pin for key, pin in BOOK.owned_ids().items() if pin.id in wanted}
         found: list[tuple[str, Pin]] = []
-        for name in group.names:
+        for member in (*group.names, *filter(is_class, group.members)):
             walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
             walker.ends = group.facts.entries.difference(group.facts.arrays)  # no pin lies below the nodes of a heap
-            facts = walker.variable(name, self.namespace[name])
-            below = [owned[token] for token in (*facts.tokens, id(self.namespace[name])) if token in owned]
+            value = self._value(member, group)
+            facts, name = walk_one(walker, member, value), value.__name__ if is_class(member) else member
+            below = [owned[token] for token in (*facts.tokens, id(value)) if token in owned]
             below += [pin_of(it) for it in facts.stand_ins if pin_of(it).id in wanted]
             if below:
                 found.append((name, min(below, key=lambda pin: pin.kind == "autograd")))

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.objects import exports
+from nbos_kernel.kinds import instances
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names
 from nbos_kernel.objects.classify import is_a, is_loose
@@ -187,6 +188,27 @@ class Property(Kind):
 
     def digest(self, made: Any) -> Found:
         return "property", [(".fget", made.fget), (".fset", made.fset), (".fdel", made.fdel)]
+
+
+class Descriptor(Kind):
+    """A subclass, such as a library's ``classproperty``. Pickle refuses the fields of its base."""
+
+    types = (property, classmethod, staticmethod)
+
+    def reduce(self, pickler: StatePickler, made: Any) -> Any:
+        base: Any = next(it for it in self.types if issubclass(type(made), it))
+        if (own := pickler.singleton(made)) or type(made) is base or rebuild.Context.has_older_nodes:
+            return own or pickler.ordinary(made)
+        fields = [vars(base)[name].__get__(made) for name in (("fget", "fset", "fdel") if base is property else ("__func__",))]
+        return instances.instance, (type(made), base), (base, fields, instances.all_attributes(made)), None, None, set_descriptor
+
+
+@stored("rebuild.set_descriptor")
+def set_descriptor(made: Any, state: tuple[Any, list[Any], dict[str, Any]]) -> None:
+    base, fields, attributes = state
+    base.__init__(made, *fields)
+    slots = {name: attributes.pop(name) for name in instances.slots_of(made) if name in attributes}
+    instances.set_instance(made, (None if instances.attributes_of(made) is None else attributes, slots, None, False))
 
 
 class Super(Kind):

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from nbos_kernel.internal.objects import layouts
 from nbos_kernel.internal.project.identity import DESCRIPTORS
 from nbos_kernel.internal.settings.opened import OPENED
 from nbos_kernel.kinds import instances
@@ -65,6 +66,8 @@ class Array(Kind):
         known = pickler.singleton(array) if type(array) is not numpy.ndarray else None
         if known is not None:  # numpy.ma.masked
             return known
+        if type(array) is not numpy.ndarray and layouts.adds_fields(type(array), numpy.ndarray):
+            return pickler.whole(array)
         root, lender = arrays.root_of(array)
         if array.dtype.kind == "T":  # strings of any length live in an arena that only numpy can take apart
             return _part_of_strings(pickler, array, root)

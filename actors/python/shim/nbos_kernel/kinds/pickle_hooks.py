@@ -19,6 +19,7 @@ import dis
 import functools
 import inspect
 import re
+from collections import Counter
 from collections.abc import Iterator
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -63,6 +64,8 @@ def of(cls: type) -> Hooks | None:
     """None when none of the rules can apply to its instances."""
     definers = [next((base for base in cls.__mro__ if name in vars(base)), object) for name in (*_HOOKS, "__del__")]
     *pickles, frees = (library_of(base) is not None for base in definers)
+    # The hook of a counter leaves out the attributes of its subclasses.
+    pickles.append(issubclass(cls, Counter) and library_of(cls) is not None)
     found = Hooks(any(pickles), frees or is_notebook_class(definers[-1]))
     return found if any(found) else None
 

@@ -3,7 +3,7 @@
 ``env = os.environ`` must be the standby's own environment, ``from random import randint`` must draw
 from its own generator. The rule: an object that a module holds as an attribute, when the object's
 class is defined in that same module (``random._inst``, ``numpy.ma.masked``, ``os.environ``), plus a
-few that fall outside it, and the ``exports`` of packages.
+few that fall outside it, the ``exports`` of packages, and their ``markers``.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from types import ModuleType
 from typing import Any
 
 from nbos_kernel.compat import cloudpickle
-from nbos_kernel.internal.objects import exports
+from nbos_kernel.internal.objects import exports, markers
 from nbos_kernel.objects.originals import ORIGINALS
 
 # Singletons whose class lives in another module than they do.
@@ -63,12 +63,14 @@ class Singletons:
         home: Any = getattr(type(obj), "__module__", None)
         name = self._of_module(home).get(id(obj))
         if name is None:
-            exported = exports.instance(obj)
+            exported = markers.find(obj) if type(obj) is object else exports.instance(obj)
             return None if exported in REPLACED else exported
         return (home, name, type(obj).__qualname__) if _is_of_library(home, name) else None
 
     def of_class(self, cls: type) -> list[int]:
         """The identities of those that the module of this class holds."""
+        if cls is object:
+            return list(markers.places())
         home: Any = getattr(cls, "__module__", None)
         return [key for key, name in self._of_module(home).items() if _is_of_library(home, name)] + list(exports.of(home))
 

@@ -13,8 +13,10 @@ from nbos_kernel.objects import libraries
 from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.pins import Placeholder, pin_of
 
+# The text of an empty slot.
+_UNSET = "'<unset>'"
 # A value that is computed at its first use looks like one of these before.
-_UNFILLED = frozenset({"None", "'<unset>'", "list 0", "dict 0", "set 0", "tuple 0"})
+_UNFILLED = frozenset({"None", _UNSET, "list 0", "dict 0", "set 0", "tuple 0"})
 # Linux gives a process its memory here.
 _ADDRESSES = range(1 << 46, 1 << 48)
 _SHOWN = 80
@@ -74,6 +76,8 @@ class Comparison:
             if step.startswith("<state ") and not self._is_steady(copy):
                 continue
             may_differ = is_cache or (has_caches and step.startswith("._"))
+            if node.below.get(step) == _UNSET:
+                continue
             if step in below and step in node.below:
                 work.append((_shorten(path + step), node.below[step], below[step], may_differ))
             elif not (may_differ or (step[0] == "." and (step in below or _is_computed(cls, step[1:])))):

@@ -97,8 +97,13 @@ def likely_sort(cls: type) -> Sort:
 @functools.lru_cache(maxsize=4096)
 def is_only_attributes(cls: Any) -> bool:
     """Whether `object.__new__` makes the instances, and compiled code keeps nothing in them."""
-    slots = sum(len(_slots(base)) for base in cls.__mro__ if "__slots__" in vars(base))
-    return _hidden_bytes(cls) == object.__basicsize__ + _POINTER * slots and not cls.__itemsize__ and not defines(cls, "__del__")
+    return not adds_fields(cls, object) and not cls.__itemsize__ and not defines(cls, "__del__")
+
+
+def adds_fields(cls: Any, base: type) -> bool:
+    """Whether compiled code keeps more in the instances than it does in those of this base."""
+    slots = sum(len(_slots(it)) for it in cls.__mro__ if "__slots__" in vars(it))
+    return _hidden_bytes(cls) > _hidden_bytes(base) + _POINTER * slots
 
 
 def _is_value_of_a_library(cls: Any) -> bool:

@@ -81,6 +81,8 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         return Verdict.MEANT
     if type(holder) is collections.deque and holder.maxlen is not None:
         return Verdict.CACHE
+    if how == CONTENT and code.reads_top and not code.fillers and len(rows) == 2 and not is_fresh:
+        return Verdict.MEANT
     is_literal = now in cell.constants if type(now) in (str, int, float) else _is_of_notebook(now) and callable(now)
     if not is_table and not is_literal and (_OF_PROCESS.search(name) or type(now) not in ATOMS and _CACHE.search(name)):
         return Verdict.OWN

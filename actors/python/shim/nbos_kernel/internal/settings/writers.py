@@ -37,6 +37,8 @@ class Writers:
     # They are fillers without a result, which are called for their effect.
     starters: set[str] = field(default_factory=set)
     tells_compiled_code: bool = False
+    # One of them reads the last item, as that of a stack of contexts.
+    reads_top: bool = False
 
 
 @functools.lru_cache(maxsize=4096)
@@ -51,6 +53,7 @@ def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
         uses = [at for at, it in enumerate(steps) if type(it.argval) is str and it.argval == name and "FAST" not in it.opname]
         loads = [at for at in uses if steps[at].opname.startswith("LOAD_")]
         tests = [at for at in loads if _is_tested(steps, at)]
+        found.reads_top |= any(steps[at + 1].argrepr == "-1" for at in loads)
         has_result = not statements.returns_nothing(code)
         guarded.update(it.argval for at in tests for it in steps[at + 1 : at + _NEAR] if it.opcode in dis.hasname)
         for at in uses:
