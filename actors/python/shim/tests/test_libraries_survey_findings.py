@@ -6,7 +6,7 @@ import pytest
 from moving import DEADLINE, moving
 from stock import StockKernel
 
-# Each case has a cell, and an expression that changes nothing.
+# Each case has a cell, and an expression.
 CASES = {
     "jax": (
         "import jax\nfrom jax.numpy import vdot\n@jax.jit\ndef double(x): return 2 * x\ndouble.note = [1]",
@@ -20,6 +20,26 @@ CASES = {
         "import sympy as sp\nring, a, b = sp.ring('a b', sp.QQ, 'grlex')\nfield, c = sp.field('c', sp.ZZ)\n"
         "names = {a * b / 3: 'product', 1 / (c + 2): 'fraction'}",
         "names[b * a / 3], names[2 / (2 * c + 4)], (a**2 - b**2).factor_list(), a.ring is ring, ring.order",
+    ),
+    "left out by hooks": (
+        "import pandas, shapely\nfrom Bio.Align.substitution_matrices import Array\n"
+        "index = pandas.MultiIndex.from_product([[1], [2]]); index.name = 'z'\nscores = Array('AC', dims=2); scores['A', 'C'] = 3\n"
+        "point = shapely.set_precision(shapely.Point(0.9, 2), 1); shapely.prepare(point);",
+        "index.name, scores['A', 'C'], point, shapely.get_precision(point), shapely.is_prepared(point)",
+    ),
+    "opened images": (
+        "from PIL import Image\nends = 'jpg png bmp gif tif'.split()\nfor it in ends: Image.new('L', (8, 8), 9).save('a.' + it)\n"
+        "jpg, png, bmp, gif, tif = [Image.open('a.' + it) for it in ends]\nwith Image.open('a.png') as shut: shut.load()",
+        "[(it.format, it.getpixel((1, 1)), it.tell()) for it in (jpg, png, bmp, gif, tif, shut)], jpg.layers, gif.n_frames, tif.tag_v2[256]",
+    ),
+    "cachetools": (
+        "import cachetools\ncache = cachetools.LRUCache(2)\n@cachetools.cached(cache)\ndef twice(x): return 2 * x\nn = twice(1)",
+        "twice(2), twice.cache is cache, len(cache)",
+    ),
+    "tokenizers": (
+        "import tokenizers as T\nmodel = T.models.WordLevel({'a': 0, '?': 1}, '?'); cutter = T.Tokenizer(model)\n"
+        "cutter.normalizer = T.normalizers.BertNormalizer(); part = cutter.normalizer; other = T.normalizers.BertNormalizer()",
+        "setattr(part, 'lowercase', False), cutter.encode('A').ids, other.lowercase, model.unk_token",
     ),
     "polars": (
         "import polars as pl\ncolumn = pl.Series('n', [1, 2]).append(pl.Series([7])).set_sorted()\n"
@@ -53,3 +73,10 @@ def test_it_is_right_and_not_pinned(name, tmp_path, change, check):
         session.run(cell)
         getattr(session, change)()
         assert (session.run(asked), session.pinned(), session.notices) == (right.text.strip(), [], [])
+
+
+def test_the_check_reads_the_fields_of_a_compiled_object():
+    with moving(NBOS_CHECK="on") as session:
+        session.run("import tokenizers as T; cutter = T.Tokenizer(T.models.BPE()); cutter.encode_special_tokens = True")
+        session.move()
+        assert "encode_special_tokens is here True" in session.manifest.pinned["cutter"]["why"]

@@ -126,6 +126,8 @@ class Codec:
         states: list[Any] = []
         variables: dict[str, Any] = {}
         made, inseparable = [], parts.inseparable(values) if len(values) > 1 else {}
+        free = {name: it for name, it in values.items() if name not in inseparable and not self.why_distrusted(name, it)}
+        fields = parts.read_from_owners(free) if len(free) > 1 else {}
         for member, value in values.items():
             if is_class(member):
                 made.append(value)
@@ -133,6 +135,8 @@ class Codec:
             else:
                 if why := self.why_distrusted(member, value) or inseparable.get(member):
                     value = stand_in(value, member, why)
+                else:
+                    value = fields.get(member, value)
                 # Alone, a variable needs no mark: the pickler knows its name from the start.
                 variables[member] = Variable(member, value) if len(values) > 1 else value
         pins: dict[tuple[str, str], Pin] = {}

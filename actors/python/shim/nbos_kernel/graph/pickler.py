@@ -231,6 +231,16 @@ class StatePickler(cloudpickle_package.Pickler):
         reduced = by_type(obj) if by_type is not None else _reduce_value(obj)
         if isinstance(reduced, str):
             if cloudpickle.lookup_module_and_qualname(obj, name=reduced) is None:
+                if self.namespace.get("__name__") == instances.all_attributes(obj).get("__module__") and layouts.is_only_attributes(cls):
+                    # A decorator has given its object the name of the notebook's function.
+                    return (
+                        instances.instance,
+                        (cls, object),
+                        (None, None, instances.all_attributes(obj)),
+                        None,
+                        None,
+                        pickle_hooks.set_whole,
+                    )
                 raise pickle.PicklingError(f"it is not found as {reduced}")
         elif not isinstance(reduced, tuple) or not 2 <= len(reduced) <= 6:
             raise pickle.PicklingError("its __reduce__ does not give a tuple")

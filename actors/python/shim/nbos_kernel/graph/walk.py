@@ -189,7 +189,7 @@ class Walker:
         if kind in ATOMS or kind is tuple or kind is frozenset:
             self.meet(value)
         self._may_enter = self.is_scanned(name)
-        self._walk([*parts.owners(value, self.namespace.values()), value])
+        self._walk([*parts.relatives(value, self.namespace.values()), value])
         if self._outside:
             self.outside(self._outside)
         return facts

@@ -2,12 +2,33 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from PIL import Image
 from xxhash import xxh3_128
 
-from nbos_kernel.objects.kind import Kind
+from nbos_kernel.kinds.pickle_hooks import set_whole
+from nbos_kernel.objects.digests import attributes
+from nbos_kernel.objects.kind import Found, Kind
+
+if TYPE_CHECKING:
+    from nbos_kernel.graph.pickler import StatePickler
+
+
+class Opened(Kind):
+    """Its hook reads the pixels, and leaves out all else that the file has told."""
+
+    types = ("PIL.ImageFile.ImageFile",)
+
+    def reduce(self, pickler: StatePickler, image: Any) -> Any:
+        reduced = pickler.ordinary(image)
+        if len(reduced) < 3:
+            return reduced  # it is pinned
+        rest = {name: it for name, it in vars(image).items() if name not in ("im", "_im", "map")}
+        return *reduced[:2], (None, reduced[2], rest), None, None, set_whole
+
+    def digest(self, image: Any) -> Found:
+        return f"image {image.mode} {image.size}", attributes(image, frozenset({"map"}))
 
 
 class Pixels(Kind):

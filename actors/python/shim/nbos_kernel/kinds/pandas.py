@@ -103,6 +103,15 @@ class Index(Kind):
         return f"{kind} {index.dtype} {index.name!r} {frequency} {len(index)}", [("<values>", list(index))]
 
 
+class MultiIndex(Kind):
+    types = ("pandas.MultiIndex", "pandas.core.indexes.multi.MultiIndex")
+
+    def reduce(self, pickler: StatePickler, index: Any) -> Any:
+        """The hook of pandas has only the names of the levels."""
+        reduced = pickler.whole(index)
+        return reduced if index.name is None or any(reduced[2:]) else (*reduced[:2], {"_name": index.name})
+
+
 class CopiedIndex(Kind):
     """From pandas 3 on. A frame that is made from another one has views of its indexes, which behave as copies."""
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from nbos_kernel.internal.audit.description import STAYS, Describer, Description, Node
 from nbos_kernel.internal.audit.trust import package_of
+from nbos_kernel.internal.kinds.parts import ADDRESSES
 from nbos_kernel.objects import libraries
 from nbos_kernel.objects.kind import full_name
 from nbos_kernel.objects.pins import Placeholder, pin_of
@@ -17,8 +18,6 @@ from nbos_kernel.objects.pins import Placeholder, pin_of
 _UNSET = "'<unset>'"
 # A value that is computed at its first use looks like one of these before.
 _UNFILLED = frozenset({"None", _UNSET, "list 0", "dict 0", "set 0", "tuple 0"})
-# Linux gives a process its memory here.
-_ADDRESSES = range(1 << 46, 1 << 48)
 _SHOWN = 80
 
 # The path, the original, the copy, and whether they may be a cache.
@@ -108,7 +107,7 @@ def _is_computed(cls: type, name: str) -> bool:
 
 
 def _is_address(text: str) -> bool:
-    return text.isdecimal() and int(text) in _ADDRESSES
+    return text.isdecimal() and int(text) in ADDRESSES
 
 
 def _shorten(path: str) -> str:

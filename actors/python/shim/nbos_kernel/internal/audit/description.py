@@ -1,8 +1,8 @@
 """A group's variables as plain data, with which another process can compare its copies.
 
 The description has the attributes, slots and items of each object, whatever its pickle hooks say. An object of compiled code shows
-itself only through its hooks and its ``repr``. The audit's digest asks for exact equality, whereas ``comparison`` has to allow for the
-caches of libraries that it has never met. So it gets the graph itself.
+itself only through its hooks, fields and ``repr``. The audit's digest asks for exact equality, whereas ``comparison`` has to allow for
+the caches of libraries that it has never met. So it gets the graph itself.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from nbos_kernel.audit.digest import Digest
+from nbos_kernel.internal.kinds.parts import fields_of
 from nbos_kernel.kinds.pickle_hooks import is_pointer
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import ADDRESS, Memory, hash_of
@@ -90,6 +91,7 @@ class Describer(Digest):
             return STAYS, []
         try:
             text, below = self._container(obj, cls) or self._data(obj, cls) or self._look(obj, cls)
+            below = [*below, *((f".{name}", it) for name, it in fields_of(obj).items() if type(it) in ATOMS and not self._is_outline)]
         except Exception as error:  # noqa: BLE001 - code of libraries
             return f"unreadable {full_name(cls)} {type(error).__name__}", []
         return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]

@@ -1,6 +1,7 @@
 """Variables that name a part of another variable's compiled object.
 
 A part keeps its owner alive, so its memory has the owner's address. If its pickle leaves the owner out, the copies would be separate.
+A part may also be the value of one of the owner's *fields*, the attributes that compiled code stores. Its copy is read from there.
 """
 
 from __future__ import annotations
@@ -8,25 +9,55 @@ from __future__ import annotations
 import ctypes
 import functools
 import gc
+import itertools
+import pickle
+import warnings
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any
+from types import FunctionType, GetSetDescriptorType
+from typing import Any, cast
 
 from nbos_kernel.internal.objects import layouts
 from nbos_kernel.kinds import instances, pickle_hooks
-from nbos_kernel.objects.kind import known
+from nbos_kernel.objects.kind import Call, known
 from nbos_kernel.objects.libraries import library_of
 
 # A search follows so many parts of parts.
 _MOST = 16
 # The levels of containers in a reduce value in which another object is looked for.
 _LEVELS = 4
+# Linux gives a process its memory here.
+ADDRESSES = range(1 << 46, 1 << 48)
 
 
 def words_of(obj: Any) -> list[int]:
     """The fields of a compiled object. They are only compared, because any of them may be no address."""
     count = (type(obj).__basicsize__ - object.__basicsize__) // ctypes.sizeof(ctypes.c_size_t)
     return list((ctypes.c_size_t * count).from_address(id(obj) + object.__basicsize__))
+
+
+def fields_of(obj: Any) -> dict[str, Any]:
+    """Only attributes that can be set are read, because any other may be a long computation."""
+    found, cls = {}, cast(Any, type(obj))
+    for name, field in _fields(cls).items():
+        with suppress(Exception), warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            found[name] = field.__get__(obj)
+    return found
+
+
+def read_from_owners(variables: dict[str, Any]) -> dict[str, Call]:
+    """The variables of a group that are fields of others, each with the call that reads it."""
+    calls: dict[int, Call] = {}
+    holders = set[int]()
+    compiled = [it for it in variables.values() if _library(it)]
+    for part, owner in itertools.permutations(compiled, 2):
+        if id(owner) not in calls and id(part) not in holders and (name := _field_with(owner, part)):
+            with suppress(Exception):  # an object without a pickle is pinned by itself
+                if not _gives(owner, part) and pickle.dumps(getattr(owner, name)) == pickle.dumps(part):
+                    calls[id(part)] = Call(getattr, owner, name)
+                    holders.add(id(owner))
+    return {name: calls[id(it)] for name, it in variables.items() if id(it) in calls}
 
 
 def owners(part: Any, candidates: Iterable[Any]) -> list[Any]:
@@ -42,6 +73,14 @@ def owners(part: Any, candidates: Iterable[Any]) -> list[Any]:
     return [it for it in list(candidates) if id(it) in addresses and it is not part and _library(it) == library]
 
 
+def relatives(obj: Any, candidates: Iterable[Any]) -> list[Any]:
+    """Its owners among the candidates, and its fields."""
+    if (library := _library(obj)) is None:
+        return []
+    others = [it for it in list(candidates) if _library(it) == library]
+    return owners(obj, others) + [it for it in others if _field_with(it, obj) or _field_with(obj, it)]
+
+
 def inseparable(variables: dict[str, Any]) -> dict[str, str]:
     """The variables of a group that have to stay here together, each with the reason."""
     found = {}
@@ -52,6 +91,32 @@ def inseparable(variables: dict[str, Any]) -> dict[str, str]:
                     names = [other for other, it in variables.items() if it is owner]
                     found.update(dict.fromkeys((name, *names), f"'{name}' is a part of '{names[0]}', and their copies would be separate"))
     return found
+
+
+def _field_with(owner: Any, part: Any) -> str | None:
+    """A field may give a new object each time, which points to the same memory."""
+    for name, it in () if type(owner) is type(part) else fields_of(owner).items():
+        if it is part or (type(it) is type(part) and _first_address(it) == (_first_address(part) or -1)):
+            return name
+    return None
+
+
+def _first_address(obj: Any) -> int | None:
+    """Later words may never have been written. Cython begins all objects of a class with the same table."""
+    return None if hasattr(type(obj), "__pyx_vtable__") else next((it for it in words_of(obj) if it in ADDRESSES and it != id(None)), None)
+
+
+@functools.lru_cache(maxsize=4096)
+def _fields(cls: Any) -> dict[str, Any]:
+    found = ((name, it) for base in cls.__mro__[-2::-1] if library_of(base) for name, it in vars(base).items() if name[0] != "_")
+    return {name: it for name, it in found if _has_compiled_setter(it)} if _library_of_compiled(cls) else {}
+
+
+def _has_compiled_setter(it: Any) -> bool:
+    if type(it) is GetSetDescriptorType:
+        # Its last word points to a name, a getter and a setter.
+        return bool((ctypes.c_size_t * 3).from_address(words_of(it)[-1])[2])
+    return type(it) is property and it.fset is not None and type(it.fset) is not FunctionType
 
 
 def _gives(obj: Any, other: Any) -> bool:
