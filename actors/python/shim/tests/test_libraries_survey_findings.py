@@ -30,7 +30,7 @@ CASES = {
     "opened images": (
         "from PIL import Image\nends = 'jpg png bmp gif tif'.split()\nfor it in ends: Image.new('L', (8, 8), 9).save('a.' + it)\n"
         "jpg, png, bmp, gif, tif = [Image.open('a.' + it) for it in ends]\nwith Image.open('a.png') as shut: shut.load()",
-        "[(it.format, it.getpixel((1, 1)), it.tell()) for it in (jpg, png, bmp, gif, tif, shut)], jpg.layers, gif.n_frames, tif.tag_v2[256]",
+        "[(it.format, it.getpixel((1, 1)), it.tell()) for it in (jpg, png, bmp, gif, tif, shut)], jpg.bits, gif.n_frames, tif.tag_v2[256]",
     ),
     "cachetools": (
         "import cachetools\ncache = cachetools.LRUCache(2)\n@cachetools.cached(cache)\ndef twice(x): return 2 * x\nn = twice(1)",
