@@ -217,3 +217,15 @@ def test_without_our_rules_for_three_libraries_a_move_gives_right_values_or_a_no
         moved = {probe: session.run(f"print({probe})") for probe in right if not staying[probe]}
         assert moved.items() <= right.items() and len(moved) >= 7
         assert all(f"'{name}'" in "".join(session.notices) for names in staying.values() for name in names)
+
+
+def test_a_copy_of_another_class_with_the_same_name_is_wrong(tmp_path):
+    (site := tmp_path / "site-packages").mkdir()
+    (site / "units.py").write_text(
+        "def load(): return Length()\nclass Length:\n    def __reduce__(self): return load, ()\n"
+        "def own(): return type('Length', (Length,), {})()"
+    )
+    with moving(NBOS_CHECK="on") as session:
+        session.run(f"import sys; sys.path.append({str(site)!r})", "import units; usual, own = units.Length(), units.own()")
+        session.move()
+        assert session.pinned() == ["own"]

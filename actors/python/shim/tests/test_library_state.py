@@ -252,3 +252,20 @@ def test_the_own_work_of_known_libraries_stays() -> None:
         session.run("re.sub('a', 'b', 'c'); tempfile.gettempdir(); uuid.uuid1(); inspect.getmodule(inspect.currentframe()); random.seed(1)")
         session.run("plt.ion(); plt.plot([1]); plt.show(); plt.close('all')")
         assert [key for key in session.manifest.groups if key.startswith("@place:state:")] == []
+
+
+DRAWING = """
+import logging, random
+_source, _log = random.Random(), logging.getLogger(__name__)
+_log.setLevel(20)
+def seed(it): _source.seed(it)
+def draw(): return _source.random()
+def quiet(): _log.setLevel(40)
+"""
+
+
+def test_the_seeded_generator_and_the_verbosity_of_a_library_move(tmp_path) -> None:
+    site = Site(tmp_path)
+    start = [f"import sys; sys.path.append({str(site.directory)!r})", f"import {site.python(DRAWING)} as lib; lib.quiet(); lib.seed(1)"]
+    asking = "lib.draw(), lib._log.level"
+    check_beside_plain([*start, MOVE, asking, MOVE, asking, CRASH, asking])

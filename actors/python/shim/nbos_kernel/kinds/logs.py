@@ -13,6 +13,8 @@ import warnings
 from types import ModuleType
 from typing import Any
 
+from nbos_kernel.compat import stdlib
+from nbos_kernel.compat.library import is_being_imported
 from nbos_kernel.internal.project import renames
 from nbos_kernel.objects.digests import Named, attributes
 from nbos_kernel.objects.kind import Found, Kind, Sharing, full_name
@@ -43,10 +45,18 @@ class Logging(Setting):
         self._levels: dict[int, str] = {}
         self._now: tuple[Any, ...] = ()
         self._count = 0
+        # The loggers of modules as their imports have left them. The same cell may then call the library's `set_verbosity`.
+        self._imported: dict[str, Entry] = {}
 
     def ready(self) -> None:
         self._base = {name: _entry(logger) for name, logger in _loggers()}
         self._levels = dict(logging._levelToName)
+        stdlib.around_imports(lambda _: None, self._note_imported)
+
+    def _note_imported(self, name: str) -> None:
+        logger = logging.root.manager.loggerDict.get(name)
+        if isinstance(logger, logging.Logger) and not is_being_imported(sys.modules.get(name)):
+            self._imported.setdefault(name, _entry(logger))
 
     def look(self, scope: Scope) -> None:
         entries = []
@@ -62,7 +72,7 @@ class Logging(Setting):
                 home = sys.modules.get(name.partition(".")[0])
                 library = isinstance(home, ModuleType) and TRACKED.identity(home) is None
                 base = self._base[name] = (
-                    *(_FRESH if not scope.names.isdisjoint(_SETS) else entry)[:3],
+                    *(_FRESH if not scope.names.isdisjoint(_SETS) else self._imported.get(name, entry))[:3],
                     *(_FRESH if not library and not scope.names.isdisjoint(_ATTACHES) else entry)[3:],
                 )
             if entry != base or (type(logger) is not logging.Logger and is_made_here(type(logger))):

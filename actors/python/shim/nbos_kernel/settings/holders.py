@@ -12,6 +12,7 @@ import functools
 import importlib
 import operator
 import pathlib
+import random
 import sys
 import threading
 import types
@@ -30,6 +31,8 @@ from nbos_kernel.settings.patches import key_of_attribute
 # How a holder has a value: as an attribute, under a key, in a cell of its closure, as the whole content of a list or a set, or as the
 # value of a context variable.
 ATTRIBUTE, ITEM, CELL, CONTENT, CONTEXT = "attribute", "item", "cell", "content", "context"
+# The place is the state of a random generator.
+STATE = "state"
 Step = tuple[str, Any]
 # A module, and the steps from there.
 Path = tuple[str, tuple[Step, ...]]
@@ -58,7 +61,7 @@ def _step_text(how: str, key: Any) -> str:
         return f"[{_name_of(key)}]"
     if how == CONTEXT:
         return ".get()"
-    return "" if how == CONTENT else f".{key}" if how == ATTRIBUTE else "." + ".".join(key)
+    return "" if how in (CONTENT, STATE) else f".{key}" if how == ATTRIBUTE else "." + ".".join(key)
 
 
 def _name_of(key: Any) -> str:
@@ -148,6 +151,8 @@ def get(holder: Any, how: str, key: Any) -> Any:
             return holder.__closure__[key].cell_contents
         if how == CONTEXT:
             return holder.get()
+        if how == STATE:
+            return holder.getstate()
         return tuple((container_of(type(holder)) or tuple).__iter__(holder)) if how == CONTENT else dict.get(holder, key, MISSING)
     except (AttributeError, LookupError, TypeError, ValueError):
         return MISSING
@@ -165,6 +170,8 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
         else:
             with suppress(KeyError, ValueError):  # a cell has set it, or another context
                 holder.reset(_TOKENS.pop(holder))
+    elif how == STATE:
+        holder.setstate(value)
     elif how == CELL:
         holder.__closure__[key].cell_contents = value
     elif value is MISSING and get(holder, how, key) is MISSING:
@@ -180,7 +187,7 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
 def is_same(how: str, a: Any, b: Any) -> bool:
     if how == CONTENT:
         return len(a) == len(b) and all(map(operator.is_, a, b))
-    return a is b or type(a) is type(b) and type(a) in ATOMS and bool(a == b)
+    return a is b or type(a) is type(b) and (type(a) in ATOMS or how == STATE) and bool(a == b)
 
 
 def is_holder(it: Any) -> bool:
@@ -188,8 +195,8 @@ def is_holder(it: Any) -> bool:
 
 
 def holds(cls: type) -> bool:
-    """Whether an instance is a table, a list, a set, a context variable, or an object in whose attributes a library can keep options."""
-    if cls in _CONTAINERS or cls is contextvars.ContextVar:
+    """Whether an instance is a container, a context variable, a random generator, or an object whose attributes can be options."""
+    if cls in _CONTAINERS or cls in (contextvars.ContextVar, random.Random):
         return True
     if issubclass(cls, (type, ModuleType, enum.Enum)) or type(home := getattr(cls, "__module__", None)) is not str:
         return False

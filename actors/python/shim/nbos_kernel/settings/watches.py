@@ -93,7 +93,8 @@ class Watch(NamedTuple):
         """Whether the function is compiled code of a library, or calls such code for its effect."""
         it = self.it
         if _is_compiled_method(it):
-            return library_of(getattr(it, "__objclass__", it if is_compiled_function(it) else self.owner)) is not None
+            is_named = is_compiled_function(it) and (self.owner is None or it.__module__ or not is_a(self.owner, ModuleType))
+            return library_of(getattr(it, "__objclass__", it if is_named else self.owner)) is not None
         is_setter = (
             _getters(self._name())
             or len((code := holders.functions_of(it)[-1].__code__).co_names) < THIN

@@ -7,11 +7,13 @@ from contextlib import suppress
 from types import FunctionType, MemberDescriptorType
 from typing import Any
 
-from nbos_kernel.internal.audit.description import STAYS, Describer, Description, Node
+from nbos_kernel.internal.audit.description import STAYS, Describer, Description, Node, text_of
 from nbos_kernel.internal.audit.trust import package_of
 from nbos_kernel.internal.kinds.parts import ADDRESSES
 from nbos_kernel.objects import libraries
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.kind import full_name
+from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import Placeholder, pin_of
 
 # The text of an empty slot.
@@ -79,7 +81,7 @@ class Comparison:
                 continue
             if step in below and step in node.below:
                 work.append((_shorten(path + step), node.below[step], below[step], may_differ))
-            elif not (may_differ or (step[0] == "." and (step in below or _is_computed(cls, step[1:])))):
+            elif not (may_differ or (step[0] == "." and _may_be_in_one(cls, step, node, below))):
                 return f"{path}{step[:_SHOWN]} is {'only' if step in below else 'missing'} there"
         return None
 
@@ -100,10 +102,15 @@ def _is_value(cls: Any) -> bool:
     return cls.__hash__ is not None and cls.__eq__ is not object.__eq__
 
 
-def _is_computed(cls: type, name: str) -> bool:
-    """Whether the class has something like a ``cached_property`` of this name."""
-    found = type(next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), None))
-    return hasattr(found, "__get__") and found not in (FunctionType, MemberDescriptorType)
+def _may_be_in_one(cls: type, step: str, original: Node, copy: dict[str, Any]) -> bool:
+    """Whether an attribute that only one of the two has makes no difference, given what their class has under that name."""
+    found = next((vars(base)[step[1:]] for base in cls.__mro__ if step[1:] in vars(base)), MISSING)
+    is_descriptor = hasattr(type(found), "__get__")
+    if step in copy:
+        return found is MISSING or found is copy[step] or is_descriptor or libraries.library_of(found) is None
+    if type(found) in ATOMS:
+        return text_of(found) == original.below[step]
+    return is_descriptor and type(found) not in (FunctionType, MemberDescriptorType)
 
 
 def _is_address(text: str) -> bool:

@@ -16,10 +16,12 @@ from typing import Any, NamedTuple
 
 from nbos_kernel.audit.digest import Digest
 from nbos_kernel.internal.kinds.parts import fields_of
+from nbos_kernel.kinds import classes
 from nbos_kernel.kinds.pickle_hooks import is_pointer
-from nbos_kernel.objects.classify import ATOMS
+from nbos_kernel.objects.classify import ATOMS, is_notebook_class
 from nbos_kernel.objects.digests import ADDRESS, Memory, hash_of
 from nbos_kernel.objects.kind import Child, Found, full_name, known
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.pins import BOOK, Placeholder
 from nbos_kernel.objects.singletons import Singletons
 
@@ -30,7 +32,7 @@ _ITEMS = 10_000
 # A longer text is described by its hash.
 _TEXT = 200
 # A private attribute of such a name is filled or made anew by each process.
-_CACHE = re.compile(r"\.(_.*(cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex).*|(.*_)?cache)", re.IGNORECASE)
+_CACHE = re.compile(r"\.(_.*(cache|memo(?!ry)|hash|(?<![a-z])r?lock|mutex).*|(.*_)?cache|cached_.*)", re.IGNORECASE)
 _AT = re.compile(" at 0x[0-9a-f]+")
 
 # The object is pinned, or every process has its own.
@@ -55,6 +57,7 @@ class Describer(Digest):
     def __init__(self, namespace: dict[str, Any], named: dict[int, str], *, is_outline: bool) -> None:
         super().__init__(namespace, {}, dict.fromkeys(Singletons().of_any_class(), STAYS) | named)
         self._is_outline = is_outline
+        self._classes: dict[type, str] = {}
 
     def describe(self, names: Iterable[str], check: Callable[[], None]) -> Description:
         """`check` is called often and may raise."""
@@ -94,6 +97,10 @@ class Describer(Digest):
             below = [*below, *((f".{name}", it) for name, it in fields_of(obj).items() if type(it) in ATOMS and not self._is_outline)]
         except Exception as error:  # noqa: BLE001 - code of libraries
             return f"unreadable {full_name(cls)} {type(error).__name__}", []
+        if cls not in self._classes:
+            # A library may make a class for each of its registries, all with one name.
+            self._classes[cls] = f" (class {classes.identity(cls)[:8]})" if library_of(cls) and is_notebook_class(cls) else ""
+        text += self._classes[cls]
         return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]
 
     def _container(self, obj: Any, cls: type) -> Found | None:

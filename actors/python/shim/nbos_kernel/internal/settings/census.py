@@ -11,6 +11,7 @@ import contextvars
 import gc
 import itertools
 import operator
+import random
 import sys
 from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
@@ -23,7 +24,7 @@ from nbos_kernel.objects.classify import is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.settings import collector, holders
-from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM, Path
+from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM, STATE, Path
 from nbos_kernel.settings.modules import is_made_here, is_own_module
 
 # A longer table is data. The objects in it are not observed, and beyond the second length the table itself is not.
@@ -89,7 +90,7 @@ class _Block:
     rows: list[Row] = field(default_factory=list)
     lives: list[Any] = field(default_factory=list)
     signatures: bytes = b""
-    # The scanner cannot read context variables.
+    # The scanner cannot read context variables and random generators.
     polled: list[Row] = field(default_factory=list)
 
 
@@ -188,7 +189,7 @@ class Census:
                 row = Row(parent, key, it, how, live, _copy(it, how, live), anchor)
                 known.setdefault(id(it), row)
                 if live is not None:
-                    (block.polled if how == CONTEXT else rows).append(row)
+                    (block.polled if how in (CONTEXT, STATE) else rows).append(row)
                 if depth == _DEEPEST:
                     continue
                 if how == CONTENT:
@@ -232,6 +233,8 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         return [(CELL, it.__closure__)]
     if cls is contextvars.ContextVar:
         return [(CONTEXT, it)]
+    if cls is random.Random:
+        return [] if it is vars(random)["seed"].__self__ else [(STATE, it)]
     if issubclass(cls, type):
         return [(ATTRIBUTE, gc.get_referents(type.__getattribute__(it, "__dict__"))[0])] if library_of(it) else []
     base = holders.container_of(cls)

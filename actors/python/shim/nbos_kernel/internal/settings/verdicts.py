@@ -18,6 +18,7 @@ from nbos_kernel.internal.settings.census import Change, Row
 from nbos_kernel.objects.classify import ATOMS, defines, is_a
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings import holders
 from nbos_kernel.settings.holders import ATTRIBUTE, CELL, CONTENT, CONTEXT, ITEM
 from nbos_kernel.settings.modules import is_made_here
@@ -66,6 +67,10 @@ class Evidence:
 def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fresh: bool = False) -> Verdict:
     """`ends` tells the objects that the library had before. A place `is_fresh` if the cell has made its holder, too."""
     _, holder, how, key, before, now, _ = change
+    if how == holders.STATE:
+        # Without a seed, any state is as good as another. A fork must not draw the same names and keys as its origin.
+        is_seeded = any("seed" in str(it).lower() for it in (*cell.names, *cell.constants))
+        return Verdict.MEANT if is_seeded and not is_fresh and not Context.has_older_nodes else Verdict.OWN
     rows = list(_upwards(change.row))
     is_table = how in (ITEM, CONTENT)
     above = [it.key for it in rows if it.parent is not None and it.parent.how == ATTRIBUTE and not is_a(it.holder, type)]
