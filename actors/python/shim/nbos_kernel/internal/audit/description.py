@@ -57,7 +57,7 @@ class Describer(Digest):
     def __init__(self, namespace: dict[str, Any], named: dict[int, str], *, is_outline: bool) -> None:
         super().__init__(namespace, {}, dict.fromkeys(Singletons().of_any_class(), STAYS) | named)
         self._is_outline = is_outline
-        self._classes: dict[type, str] = {}
+        self._identities: dict[type, str] = {}
 
     def describe(self, names: Iterable[str], check: Callable[[], None]) -> Description:
         """`check` is called often and may raise."""
@@ -97,10 +97,10 @@ class Describer(Digest):
             below = [*below, *((f".{name}", it) for name, it in fields_of(obj).items() if type(it) in ATOMS and not self._is_outline)]
         except Exception as error:  # noqa: BLE001 - code of libraries
             return f"unreadable {full_name(cls)} {type(error).__name__}", []
-        if cls not in self._classes:
+        if cls not in self._identities:
             # A library may make a class for each of its registries, all with one name.
-            self._classes[cls] = f" (class {classes.identity(cls)[:8]})" if library_of(cls) and is_notebook_class(cls) else ""
-        text += self._classes[cls]
+            self._identities[cls] = f" (class {classes.identity(cls)[:8]})" if library_of(cls) and is_notebook_class(cls) else ""
+        text += self._identities[cls]
         return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]
 
     def _container(self, obj: Any, cls: type) -> Found | None:
