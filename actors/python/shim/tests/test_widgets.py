@@ -126,7 +126,7 @@ def test_widgets_come_back_where_nothing_was_before(session: Session) -> None:
 def test_progress_of_pandas_after_a_hand_over(session: Session) -> None:
     session.run("import pandas; from tqdm.notebook import tqdm; tqdm.pandas(desc='rows'); frame = pandas.DataFrame({'a': [1, 1, 2]})")
     session.hand_over()
-    assert "rows:" in session.run("print(frame.progress_apply(len)['a'], len(frame.groupby('a').progress_apply(len)))").text
+    assert "rows:" in session.run("print(frame.progress_apply(len)['a'], len(frame.groupby('a')[['a']].progress_apply(len)))").text
     assert session.run("print(frame.a.progress_map(abs).sum())").text.endswith("4\n")
 
 
