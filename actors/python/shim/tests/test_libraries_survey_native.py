@@ -41,9 +41,9 @@ def test_functions_of_a_cython_cell_move_to_a_host_without_the_cache(tmp_path: P
 
 
 def test_the_random_numbers_of_c_go_on(tmp_path: Path) -> None:
-    code = "%%cython -c=-O0\nfrom libc.stdlib cimport rand, srand\ndef seed(n): srand(n)\ndef draw(): return rand()"
+    code = "%%cython -c=-O0\nfrom libc.stdlib cimport rand, srand\ndef first(n): srand(n); return rand()\ndef draw(): return rand()"
     draw = "[draw() for _ in range(20)]"
-    steps = ["%load_ext cython", code, "seed(3)", draw, MOVE, draw, MOVE, draw, CRASH, draw]
+    steps = ["%load_ext cython", code, "first(3)", draw, MOVE, draw, MOVE, draw, CRASH, draw]
     check_beside_plain(steps, XDG_CACHE_HOME=str(tmp_path))
 
 

@@ -1,6 +1,7 @@
 """Expressions of sympy and parts of onnx's models are the same after a crash and after a hand-over."""
 
 import pytest
+from beside import complaints
 from moving import moving
 
 pytestmark = pytest.mark.heavy
@@ -41,7 +42,7 @@ def test_expressions_of_sympy_keep_their_classes_and_values():
             assert session.run("print(e0.subs(x, 3), (2*x).subs(x, 5), {e0: 1}[sp.factor(2*x + 2)], up - p)") == "8 10 1 1"
             assert session.run("base.is_positive, up.is_positive, e1.is_positive") == "(True, True, None)"
             assert session.run("ones[0] is sp.S.One and ones[1] is sp.S.Reals and x is sp.Symbol('x')") == "True"
-        assert session.notices == []
+        assert complaints(session) == []
 
 
 def test_a_file_of_h5py_is_closed_by_del():
@@ -73,4 +74,4 @@ def test_parts_of_a_message_stay_parts(change):
         getattr(session, change)()
         assert session.run("[(it.op_type, *it.input) for it in m.graph.node]") == "[('Abs', 'x'), ('Neg', 'x', 'z')]"
         assert session.run("m.graph.input[0].type.tensor_type.elem_type, table['a']['b'], apart is by_name['y2']") == "(7, 2.0, True)"
-        assert session.notices == []
+        assert complaints(session) == []

@@ -39,7 +39,7 @@ from nbos_kernel.settings.jax_options import JaxConfig, JaxTrees
 from nbos_kernel.settings.libraries import libraries
 from nbos_kernel.settings.library_state import HELD, LibraryState
 from nbos_kernel.settings.magics import NotebookMagics
-from nbos_kernel.settings.modules import Modules
+from nbos_kernel.settings.modules import Modules, is_made_here
 from nbos_kernel.settings.options import settings
 from nbos_kernel.settings.patches import Patches
 from nbos_kernel.settings.places import Places, is_place
@@ -152,7 +152,9 @@ class Session:
             return []
         owned = {key: pin for key, pin in BOOK.owned_ids().items() if pin.id in wanted}
         found: list[tuple[str, Pin]] = []
-        for member in (*group.names, *filter(is_class, group.members)):
+        # Some classes of libraries travel too, and their names tell the user nothing.
+        own = [it for it in group.members if is_class(it) and is_made_here(self._value(it, group))]
+        for member in (*group.names, *own):
             walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
             walker.ends = group.facts.entries.difference(group.facts.arrays)  # no pin lies below the nodes of a heap
             value = self._value(member, group)

@@ -454,7 +454,8 @@ class LibraryState(Setting):
         self._kept.pop(library, None)
         if name not in self._own:
             self._own[name] = {"name": name, "type": "module", "why": why, "home": None, "cell": None, "kind": "library"}
-            self._news.append(f"NB0901: the state of {library} stays on this host, and cells that use {library} run here ({why})")
+            shown = "this %%cython code" if library.startswith("_cython_magic_") else library
+            self._news.append(f"NB0901: the state of {shown} stays on this host, and cells that use {shown} run here ({why})")
 
     def pinned(self) -> dict[str, dict[str, Any]]:
         return self._elsewhere | self._own

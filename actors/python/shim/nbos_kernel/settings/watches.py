@@ -74,7 +74,9 @@ class Watch(NamedTuple):
         # Compiled code that gets a class or a function of the notebook, and gives nothing back, has registered it.
         has_code = any(is_made_here(it) or is_made_here(type(it)) for it in map(namespace.get, chain.arguments))
         has_effect = has_effect or has_code and (is_unused or chain.use is Use.PASSED and not has_shown)
-        return f"{name}() keeps it in compiled code" if has_effect and self._is_compiled() else None
+        # A compiled function need not know its module.
+        is_compiled = has_effect and (self._is_compiled() or (is_compiled_function(self.it) and not self.it.__module__ and _getters(name)))
+        return f"{name}() keeps it in compiled code" if is_compiled else None
 
     def _name(self) -> str:
         last = "".join(self.chain.names[-1:])
@@ -93,8 +95,7 @@ class Watch(NamedTuple):
         """Whether the function is compiled code of a library, or calls such code for its effect."""
         it = self.it
         if _is_compiled_method(it):
-            is_named = is_compiled_function(it) and (self.owner is None or it.__module__ or not is_a(self.owner, ModuleType))
-            return library_of(getattr(it, "__objclass__", it if is_named else self.owner)) is not None
+            return library_of(getattr(it, "__objclass__", it if is_compiled_function(it) else self.owner)) is not None
         is_setter = (
             _getters(self._name())
             or len((code := holders.functions_of(it)[-1].__code__).co_names) < THIN
