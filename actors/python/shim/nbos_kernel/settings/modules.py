@@ -327,6 +327,8 @@ def is_own_module(name: Any, module: Any) -> bool:
     if loader is not None and not type(loader).__module__.startswith(_LOADERS) and not is_made_here(type(loader)):
         return False  # made by a library, out of nothing
     if getattr(module, "__spec__", None) is None:
+        if any(type(it) is type(len) and it.__module__ == name for it in list(vars(module).values())):
+            return False  # compiled code has made it
         # Packages make submodules at run time, too, as torch's compiler does from the files of its cache.
         parent = sys.modules.get(name.partition(".")[0])
         return parent is module or not isinstance(parent, ModuleType) or TRACKED.identity(parent) is not None
