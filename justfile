@@ -119,6 +119,12 @@ bench-everyday *names:
     cargo build --release -p nbos
     target/python-suites/bin/python -B integration/benches/sessions/everyday.py target/release/nbos {{names}}
 
+# measures hand-overs with and without the check of copies, in a release build, three minutes; writes docs/internals/results/check.md
+bench-check:
+    .ci/python --environments suites
+    cargo build --release -p nbos
+    target/python-suites/bin/python -B integration/benches/sessions/checks.py target/release/nbos
+
 # measures how fast a kernel starts beside jupyter_server, and as root also under isolation, in a release build; writes docs/internals/results/start.md
 bench-start:
     cargo build --release -p nbos
