@@ -32,6 +32,10 @@ CASES = {
         "jpg, png, bmp, gif, tif = [Image.open('a.' + it) for it in ends]\nwith Image.open('a.png') as shut: shut.load()",
         "[(it.format, it.getpixel((1, 1)), it.tell()) for it in (jpg, png, bmp, gif, tif, shut)], jpg.bits, gif.n_frames, tif.tag_v2[256]",
     ),
+    "matplotlib": (
+        "from matplotlib.figure import Figure\nfigure = Figure(); a, b, c = figure.subplots(3); figure.align_ylabels([a, b])",
+        "[len(it) for it in figure._align_label_groups['y']]",
+    ),
     "cachetools": (
         "import cachetools\ncache = cachetools.LRUCache(2)\n@cachetools.cached(cache)\ndef twice(x): return 2 * x\nn = twice(1)",
         "twice(2), twice.cache is cache, len(cache)",

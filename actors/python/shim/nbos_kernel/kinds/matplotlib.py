@@ -15,7 +15,7 @@ import matplotlib
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, full_name
-from nbos_kernel.objects.rebuild import bare
+from nbos_kernel.objects.rebuild import Context, bare
 from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
@@ -245,3 +245,20 @@ def set_canvas(canvas: Any, state: tuple[dict[str, Any], Any]) -> None:
 def set_manager(manager: Any, state: dict[str, Any]) -> None:
     vars(manager).update(state)
     vars(manager).pop("_cidgcf", None)
+
+
+class Grouper(Kind):
+    """The members of a group share one set. The hook gives each its own, so that a later `join` would reach only some."""
+
+    types = ("matplotlib.cbook.Grouper",)
+
+    def reduce(self, pickler: StatePickler, grouper: Any) -> Any:
+        reduced = pickler.ordinary(grouper)
+        return (*reduced[:3], None, None, set_grouper) if any(grouper) and not Context.has_older_nodes else reduced
+
+
+@stored("matplotlib.set_grouper")
+def set_grouper(grouper: Any, state: dict[str, Any]) -> None:
+    grouper.__setstate__(state)
+    for members in list(grouper):
+        grouper.join(*members)
