@@ -164,3 +164,13 @@ def test_a_sequence_in_compiled_code_goes_on_at_home_or_the_user_is_told() -> No
         session.run("tf.random.set_seed(1)")
         session.move()
         assert (session.run("float(draw())"), session.run(eager)) == first and len(session.notices) == 1
+
+
+def test_a_tape_keeps_its_model_while_the_session_is_away() -> None:
+    with moving() as session:
+        session.run("import tensorflow as tf", "model = tf.keras.Sequential([tf.keras.layers.Dense(1)])")
+        session.run("with tf.GradientTape() as tape: out = model(tf.constant([[3.0]]))")
+        session.move()
+        assert session.touches("model.build()") == ["tape"]
+        session.move()
+        assert session.run("[it.numpy().item() for it in tape.gradient(out, model.variables)]") == "[3.0, 1.0]"

@@ -70,7 +70,7 @@ class Policy(Shown):
         return Sharing.NOTHING if cls.__name__ == "DTypePolicy" else Sharing.OBJECT
 
 
-# What payloads call.
+# Payloads call these functions.
 
 
 @stored("keras.addresses")

@@ -171,6 +171,10 @@ class Tape(Attributes):
 
     types = (tf.GradientTape,)
 
+    def children(self, tape: Any) -> Any:
+        """A record knows its variables by identity, and would give no gradients for their copies."""
+        return [*Attributes.children(self, tape), *(() if tape._tape is None else tape._tape.watched_variables())]
+
     def stays(self, tape: Any) -> str | None:
         return None if tape._tape is None else WORKS_HERE
 
@@ -221,7 +225,7 @@ def _bytes(array: Any) -> Any:
     return array.ravel().view("u1")
 
 
-# What payloads call.
+# Payloads call these functions.
 
 
 @stored("tensorflow.on_device")

@@ -182,7 +182,7 @@ def why_graph_stays(graph: Any) -> str | None:
     return None
 
 
-# What payloads call.
+# Payloads call these functions.
 
 
 @stored("tensorflow.set_function")

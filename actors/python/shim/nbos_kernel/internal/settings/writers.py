@@ -18,7 +18,7 @@ from nbos_kernel.settings import holders, statements
 from nbos_kernel.settings.statements import Steps
 
 _STORES = frozenset({"STORE_GLOBAL", "STORE_ATTR", "STORE_DEREF"})
-# These are methods of Python's own containers.
+# These methods add to Python's own containers.
 _ADDS = frozenset("add append appendleft extend insert setdefault update".split())
 # The key between a table and its use has so many instructions at most.
 _NEAR = 6
@@ -29,15 +29,15 @@ class Writers:
     """The names of the functions that use a place."""
 
     users: set[str] = field(default_factory=set)
-    # They write it on demand, or count in it.
+    # Fillers write it on demand, or count in it.
     fillers: set[str] = field(default_factory=set)
-    # They write it in any other way, and the second ones write an argument.
+    # Setters write it in any other way, and takers write an argument.
     setters: set[str] = field(default_factory=set)
     takers: set[str] = field(default_factory=set)
-    # They are fillers without a result, which are called for their effect.
+    # Starters are fillers without a result, which are called for their effect.
     starters: set[str] = field(default_factory=set)
     tells_compiled_code: bool = False
-    # One of them reads the last item, as that of a stack of contexts.
+    # A user reads the last item, as that of a stack of contexts.
     reads_top: bool = False
 
 
