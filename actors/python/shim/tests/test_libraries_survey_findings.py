@@ -36,6 +36,7 @@ CASES = {
         "from matplotlib.figure import Figure\nfigure = Figure(); a, b, c = figure.subplots(3); figure.align_ylabels([a, b])",
         "[len(it) for it in figure._align_label_groups['y']]",
     ),
+    "verbosity": ("import huggingface_hub as hub; hub.logging.set_verbosity_debug()", "hub.logging.get_verbosity()"),
     "cachetools": (
         "import cachetools\ncache = cachetools.LRUCache(2)\n@cachetools.cached(cache)\ndef twice(x): return 2 * x\nn = twice(1)",
         "twice(2), twice.cache is cache, len(cache)",

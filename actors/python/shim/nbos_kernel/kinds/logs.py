@@ -53,10 +53,12 @@ class Logging(Setting):
         self._levels = dict(logging._levelToName)
         stdlib.around_imports(lambda _: None, self._note_imported)
 
-    def _note_imported(self, name: str) -> None:
-        logger = logging.root.manager.loggerDict.get(name)
-        if isinstance(logger, logging.Logger) and not is_being_imported(sys.modules.get(name)):
-            self._imported.setdefault(name, _entry(logger))
+    def _note_imported(self, module: str) -> None:
+        """A package may make its logger in a module that it imports on demand."""
+        for name in (module, module.partition(".")[0]):
+            logger = logging.root.manager.loggerDict.get(name)
+            if isinstance(logger, logging.Logger) and not is_being_imported(sys.modules.get(name)):
+                self._imported.setdefault(name, _entry(logger))
 
     def look(self, scope: Scope) -> None:
         entries = []
