@@ -206,7 +206,7 @@ def jupyter(python: Path, folder: Path) -> Server:
     spec.write_text(json.dumps({"argv": argv, "language": "python", "display_name": "Python"}))
     (port,) = free_ports(1)
     options = ["--no-browser", "--allow-root", f"--port={port}", "--ip=127.0.0.1", "--ServerApp.tornado_settings={'ws_ping_interval': 0}"]
-    places = dict.fromkeys(("JUPYTER_PATH", "JUPYTER_RUNTIME_DIR", "IPYTHONDIR"), str(folder))
+    places = dict.fromkeys(("JUPYTER_PATH", "JUPYTER_DATA_DIR", "JUPYTER_CONFIG_DIR", "JUPYTER_RUNTIME_DIR", "IPYTHONDIR"), str(folder))
     return Server([sys.executable, "-m", "jupyter_server", *options], port, folder, {"JUPYTER_TOKEN": TOKEN, **places})
 
 

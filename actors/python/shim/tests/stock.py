@@ -7,6 +7,7 @@ import subprocess
 import time
 
 from jupyter_client.blocking import BlockingKernelClient
+from jupyter_client.kernelspec import KernelSpecManager
 from jupyter_client.manager import KernelManager
 from replica import DEADLINE, Result, environment, outcome
 
@@ -14,7 +15,8 @@ from replica import DEADLINE, Result, environment, outcome
 class StockKernel:
     def __init__(self, cwd: str, deadline: float = DEADLINE, more_env: dict[str, str] | None = None) -> None:
         self.deadline = deadline
-        self._manager = KernelManager(kernel_name="python3")
+        # A kernel of that name in the user's home may belong to another Python.
+        self._manager = KernelManager(kernel_name="python3", kernel_spec_manager=KernelSpecManager(kernel_dirs=[]))
         # Not the tests' package: nothing of the shim is to be near.
         values = {**environment(), "IPYTHONDIR": os.path.join(cwd, ".ipython"), **(more_env or {})}
         values.pop("PYTHONPATH")
