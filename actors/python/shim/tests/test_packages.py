@@ -272,7 +272,9 @@ def test_a_full_disk_is_said_and_the_package_comes_when_there_is_room(hosts: Hos
     hosts.run("h1", f"{PIP} {hello(tmp_path, '1.0')}")
     assert "disk is full" in str(hosts.follow("h2"))
     assert "NB0917" in hosts.children["h2", "a"].execute("print(len([1]))").stderr
-    hosts.children["h2", "a"].execute("shutil.disk_usage = room\nimport nbos_kernel.packages.baggage as it\nfor lack in __import__('gc').get_objects():\n    if type(lack).__name__ == '_Lack': lack.retry_at = 0")
+    # The variable of a `for` statement would keep the collector's last object, which may be any table of the shim, in the session.
+    due = "[setattr(lack, 'retry_at', 0) for lack in __import__('gc').get_objects() if type(lack).__name__ == '_Lack'];"
+    hosts.children["h2", "a"].execute(f"shutil.disk_usage = room\n{due}")
     assert hosts.children["h2", "a"].execute("import hello; hello.VERSION").text == "'1.0'"
 
 
