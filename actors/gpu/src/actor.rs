@@ -113,6 +113,7 @@ impl Actor for LedgerActor {
                 }
             }
             message::Ledger::Risks { holder, loss } => state.step(&myself, Event::Risks { holder, loss }),
+            message::Ledger::Prices { holder, prices } => state.step(&myself, Event::Prices { holder, prices }),
             message::Ledger::Renew { lease, reply } => {
                 let ticket = state.owe(Port::Renew(reply));
                 state.step(&myself, Event::Renew { ticket, lease });

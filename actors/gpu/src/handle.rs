@@ -20,7 +20,7 @@ use crate::actor::{Arguments, LEDGER, LedgerActor, device_name};
 use crate::demand::Demand;
 use crate::device::{self, DeviceActor};
 use crate::hardware::{GpuDevice, Reading};
-use crate::ledger::{Bounds, Installed, Standing};
+use crate::ledger::{Bounds, Installed, Prices, Standing};
 use crate::{
     Device, Error, Fault, GpuInfo, GpuOptions, Lease, LeaseId, LeaseInfo, LeaseRequest, Line, Options, Place, Release,
     message, nvml, process, simulated,
@@ -178,7 +178,8 @@ impl Gpus {
     /// # Errors
     /// [`Error::Refused`] with the reason, [`Error::Silent`].
     pub async fn lease_among(&self, request: LeaseRequest, among: Option<BTreeSet<u32>>) -> Result<Lease, Error> {
-        self.lease_as(Standing::Outside, request, among).await
+        self.lease_as(Standing::Outside, request, among, Prices::default())
+            .await
     }
 
     /// The devices of a kind, by index.

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::{DeviceState, Health, LeaseId, Place, Refusal, Vacated};
 
+mod affinity;
 mod event;
 mod grant;
 mod line;
@@ -22,6 +23,7 @@ mod slot;
 #[cfg(test)]
 mod tests;
 
+pub use affinity::Prices;
 pub(crate) use event::{Action, Event, HeldView, Ticket, View, Why};
 pub(crate) use line::Bounds;
 pub use line::Standing;
@@ -60,6 +62,8 @@ pub(crate) struct GpuLedger {
     last_lease: LeaseId,
     /// Leases that a device's failure ended, oldest first: what their holders are told when they renew.
     broken: VecDeque<(LeaseId, Refusal)>,
+    /// The prices for the next request of each holder.
+    prices: BTreeMap<String, Prices>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -94,6 +98,7 @@ impl GpuLedger {
             line: Line::new(bounds),
             last_lease: LeaseId(0),
             broken: VecDeque::new(),
+            prices: BTreeMap::new(),
         }
     }
 
@@ -131,6 +136,7 @@ impl GpuLedger {
                         ticket,
                         request,
                         among,
+                        affinity: None,
                         until,
                         standing: Standing::Outside,
                     },
@@ -139,6 +145,7 @@ impl GpuLedger {
             }
             Event::Occupies { ticket } => self.line.note_occupant(ticket),
             Event::Risks { holder, loss } => self.note_loss(&holder, loss),
+            Event::Prices { holder, prices } => drop(self.prices.insert(holder, prices)),
             Event::Withdraw { ticket } => drop(self.line.take_out(|it| it.ticket == ticket)),
             Event::Renew { ticket, lease } => actions.push(self.renew(now, ticket, lease)),
             Event::Release { ticket, lease, stays } => {
@@ -157,6 +164,7 @@ impl GpuLedger {
             Event::Health { device, health } => self.seen(now, device, health, &mut actions),
             Event::Tick => self.look_again(now, &mut actions),
         }
+        self.end_affinities(now);
         self.grant_to_occupants(now, &mut actions);
         self.grant(now, &mut actions);
         if self.refuse_late(now, &mut actions) {
@@ -182,7 +190,10 @@ impl GpuLedger {
     /// When the next `Tick` is due.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
         let leases = self.leases.values().map(|it| it.deadline);
-        let waiting = self.line.iter().map(|it| it.until);
+        let waiting = self
+            .line
+            .iter()
+            .flat_map(|it| it.affinity.into_iter().chain([it.until]));
         let looks = self
             .slots
             .values()
@@ -272,7 +283,8 @@ impl GpuLedger {
         self.refuse_waiting(actions, |it| it.until < now, no_room);
     }
 
-    fn request(&mut self, now: Instant, waiting: Waiting, actions: &mut Vec<Action>) {
+    fn request(&mut self, now: Instant, mut waiting: Waiting, actions: &mut Vec<Action>) {
+        self.weigh(now, &mut waiting);
         let (ticket, request) = (waiting.ticket, &waiting.request);
         let installed = small(self.slots.values().filter(|slot| waiting.suits(slot)).count());
         if request.count == 0 || request.count > installed {

@@ -50,6 +50,6 @@ pub use released::model;
 pub mod internal {
     pub use nbos_isolation::internal::{Family, Pace};
 
-    pub use crate::ledger::{Loss, Standing};
+    pub use crate::ledger::{Loss, Prices, Standing};
     pub use crate::nvml::survey::{IdleGpu, Survey};
 }

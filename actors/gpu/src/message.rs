@@ -55,6 +55,10 @@ pub(crate) enum Ledger {
         holder: String,
         loss: Loss,
     },
+    Prices {
+        holder: String,
+        prices: crate::ledger::Prices,
+    },
     /// From its own timer.
     Tick,
 }

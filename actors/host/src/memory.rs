@@ -55,13 +55,19 @@ pub(crate) async fn spare(host: NodeName, control: ControlHandle, replicas: Supe
             false => Vec::new(),
         };
         crowded.retain(|gpu| contexts::is_crowded(gpu, gpus.context()));
-        if !is_short(memory) && crowded.is_empty() {
+        let available = memory.available / 2;
+        let is_tight = is_short(Memory { available, ..memory });
+        if !is_tight && crowded.is_empty() {
             continue;
         }
         let view = control.view();
         let here: BTreeMap<KernelId, ReplicaHandle> = placed(&view, &host)
             .filter_map(|kernel| Some((kernel.id, replicas.child(&kernel.id.to_string())?.into())))
             .collect();
+        // Spare processes go before any session has to.
+        if is_tight {
+            here.values().for_each(ReplicaHandle::end_spare);
+        }
         let asked = here.values().map(|replica| replica.info(INFO_WITHIN));
         let infos: Vec<ReplicaInfo> = join_all(asked).await.into_iter().flatten().collect();
         let idle: Vec<Idle> = infos.iter().filter_map(can_end).collect();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{ASK_DEADLINE, Gpus};
 use crate::actor::LEDGER;
 use crate::awaited::Awaited;
-use crate::ledger::{Loss, Standing, Wanted};
+use crate::ledger::{Loss, Prices, Standing, Wanted};
 use crate::{Error, GpuDevice, Lease, LeaseId, LeaseRequest, Occupancy, message};
 
 /// A device's actor gives up on its driver a little earlier.
@@ -19,8 +19,13 @@ impl Gpus {
         standing: Standing,
         request: LeaseRequest,
         among: Option<BTreeSet<u32>>,
+        prices: Prices,
     ) -> Result<Lease, Error> {
-        let within = request.within.saturating_add(ASK_DEADLINE);
+        let within = request.within.max(prices.host).saturating_add(ASK_DEADLINE);
+        if prices != Prices::default() {
+            let holder = request.holder.clone();
+            self.tell_ledger(message::Ledger::Prices { holder, prices });
+        }
         Awaited::ask(self.child(LEDGER)?, request, among, standing)?
             .wait(within)
             .await

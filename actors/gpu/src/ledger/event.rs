@@ -26,6 +26,8 @@ pub(crate) enum Event {
     Occupies { ticket: Ticket },
     /// A holder says what it loses when it has to leave the devices that it has had last.
     Risks { holder: String, loss: super::Loss },
+    /// A holder says what other devices than its own cost its next request.
+    Prices { holder: String, prices: super::Prices },
     /// The caller of a request no longer waits.
     Withdraw {
         /// Whose.

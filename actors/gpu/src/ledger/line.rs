@@ -29,6 +29,8 @@ pub(crate) struct Waiting {
     pub(crate) ticket: Ticket,
     pub(crate) request: LeaseRequest,
     pub(crate) among: Option<BTreeSet<u32>>,
+    /// Until then the request takes only the devices that it prefers.
+    pub(crate) affinity: Option<Instant>,
     pub(crate) until: Instant,
     pub(crate) standing: Standing,
 }
@@ -45,7 +47,10 @@ impl Waiting {
     /// Whether the request can use a device, whatever that device does now.
     pub(super) fn suits(&self, slot: &Slot) -> bool {
         let is_among = |among: &BTreeSet<u32>| among.contains(&slot.installed.device.index);
-        slot.installed.memory >= self.request.memory && self.among.as_ref().is_none_or(is_among)
+        let is_own = || self.request.prefers.contains(&slot.installed.device.uuid);
+        (self.affinity.is_none() || is_own())
+            && slot.installed.memory >= self.request.memory
+            && self.among.as_ref().is_none_or(is_among)
     }
 }
 
@@ -141,6 +146,10 @@ impl Line {
         self.queues.values().flatten()
     }
 
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Waiting> {
+        self.queues.values_mut().flatten()
+    }
+
     pub(crate) fn note_occupant(&mut self, ticket: Ticket) {
         if let Some(waiting) = self.queues.values_mut().flatten().find(|it| it.ticket == ticket) {
             waiting.standing = Standing::Occupant;
@@ -231,6 +240,7 @@ mod tests {
                 terms: Terms::Firm,
             },
             among: None,
+            affinity: None,
             until: Instant::now(),
             standing: Standing::Outside,
         }

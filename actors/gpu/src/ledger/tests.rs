@@ -2,6 +2,7 @@ use super::pick::{Pick, pick};
 use super::*;
 use crate::{Device, Lease, LeaseRequest, Terms};
 
+mod affinity;
 mod among;
 mod kept;
 mod random;

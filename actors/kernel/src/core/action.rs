@@ -73,6 +73,10 @@ pub(crate) enum Action {
     /// The epoch changed: events are numbered anew.
     NewEpoch(nbos_protocol::Epoch),
     Child(ChildCommand),
+    /// The spare process only starts, applies and ends.
+    Spare(ChildCommand),
+    /// The spare process is the replica's process from now on.
+    PromoteSpare,
     /// Writes into the node's log why the Python process is being ended.
     NoteKill {
         why: String,

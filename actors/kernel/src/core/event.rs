@@ -53,6 +53,9 @@ pub(crate) enum Event {
     /// The chunks of that image are on a quorum, or cannot be had.
     Gathered(Result<(), CodedError>),
     Child(ProcessEvent),
+    Spare(ProcessEvent),
+    /// The host has more or less memory for a spare of the present process.
+    SpareRoom(super::SpareRoom),
     /// An `execute_reply` of the Python process, with the shell's part of its metadata.
     Reply(JupyterMessage, Box<ReplyMeta>),
     /// The chunks of a change are on a quorum, or could not be stored in time.

@@ -8,6 +8,7 @@
 //! - [`Log`]: the session as the log has it, and what this replica proposes;
 //! - [`Members`], [`Handovers`], [`Restarts`], [`Leadership`]: which replica runs cells, who wants that changed, and who leads the log;
 //! - [`Process`], [`Passes`], [`Residue`]: the Python child, what full passes find in it, and what it leaves on GPUs;
+//! - [`Spare`]: a second process without CUDA, for a cell that gets other GPUs;
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
 //! - [`Tenure`]: how long work beside the cells may keep GPUs, and what its user reads about that;
 //! - [`Turn`]: the cell at hand and the queue behind it; [`SubshellCells`]: the cells of subshell consoles that pass this queue;
@@ -68,7 +69,7 @@ use gpus::{Gpus, Tenure};
 use history::{HistoryCells, Retention};
 use lease::ExecutionLease;
 use log::{Change, Log};
-use process::{Passes, Process, Residue};
+use process::{Passes, Process, Residue, Spare};
 use readers::Readers;
 use role::{Handovers, Leadership, Members, Restarts};
 use saves::Saves;
@@ -84,7 +85,7 @@ pub(crate) use durable::Durable;
 pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
 pub(crate) use gpus::{ChildUse, PREFERENCE_KEY};
 pub use history::HistoryBounds;
-pub(crate) use process::{GpuResiduePolicy, LONGEST_SUSPENSION_US};
+pub(crate) use process::{GpuResiduePolicy, LONGEST_SUSPENSION_US, SpareRoom};
 pub(crate) use saves::AfterSave;
 pub(crate) use seeding::Seed;
 pub(crate) use sleep::Attendance;
@@ -120,6 +121,7 @@ pub(crate) struct Core {
     log: Log,
     members: Members,
     process: Process,
+    spare: Spare,
     passes: Passes,
     turn: Turn,
     spec: Specification,
@@ -169,6 +171,7 @@ impl Core {
             restarts: Restarts::default(),
             leadership: Leadership::default(),
             process: Process::new(settings.defer_above),
+            spare: Spare::default(),
             passes: Passes::new(host.clone()),
             saves: Saves::default(),
             members: Members::new(me, host, membership),
@@ -220,12 +223,15 @@ impl Core {
             Event::Seed { ticket, seed } => self.seeding.seed(ticket, *seed, &self.log, &mut self.step),
             Event::Gathered(result) => self.seeding.gathered(result, &mut self.log, &mut self.step),
             Event::Child(event) => self.child_event(event),
+            Event::Spare(event) => self.spare.hear(event, &self.log, &mut self.step),
+            Event::SpareRoom(room) => self.spare.set_room(room, &mut self.step),
             Event::Reply(reply, meta) => self.pass_on(Channel::Shell, reply, Some(*meta)),
             Event::Stored { change, result } => self.stored(change, result),
             Event::StoreWaits { change, failure } => self.store_waits(change, &failure),
             Event::Copied(progress) => self.clients.show_progress(progress, &mut self.turn, &mut self.step),
             Event::Fetched { key, result } => {
                 self.history.fetched(&key, &result, self.step.now);
+                self.spare.fetched(&key, result.clone(), self.step.now);
                 self.process.fetched(&key, result, self.step.now);
             }
             Event::Pulled { missing } => self.copies.pulled(missing),
@@ -331,6 +337,7 @@ impl Core {
         self.advance_stop();
         // The process gets what was left for later only when no cell needs it.
         self.advance_deferred();
+        self.spare.advance(facts!(self), self.sleep.asked_at(), &mut self.step);
         self.copies.advance(&self.log, &mut self.step);
         // Another replica that waits for a pass hears of it when all that the pass found is in the log.
         self.settle_passes();
@@ -424,6 +431,7 @@ impl Core {
         {
             self.passes.forget_finds();
             self.process.restarted(&mut self.step);
+            self.spare.end(&mut self.step);
         }
     }
 
@@ -439,6 +447,7 @@ impl Core {
         }
         self.turn.abort_queue(&mut self.clients, &mut self.step);
         self.process.restarted(&mut self.step);
+        self.spare.end(&mut self.step);
     }
 
     fn store_waits(&mut self, change: Arrival, failure: &CodedError) {

@@ -91,6 +91,18 @@ impl Step {
         self.actions.push(action);
     }
 
+    /// The commands that `act` gives to a process are for the spare one.
+    pub(super) fn for_spare(&mut self, act: impl FnOnce(&mut Self)) {
+        let before = self.actions.len();
+        act(self);
+        for action in self.actions.split_off(before) {
+            self.actions.push(match action {
+                Action::Child(command) => Action::Spare(command),
+                other => other,
+            });
+        }
+    }
+
     pub(super) fn answer(&mut self, ticket: Ticket, reply: KernelReply) {
         self.push(Action::Answer { ticket, reply });
     }

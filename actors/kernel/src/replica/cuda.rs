@@ -182,7 +182,7 @@ impl Cuda {
         self.started.as_ref().map(|cuda| cuda.shown.clone()).unwrap_or_default()
     }
 
-    fn devices(&self) -> BTreeSet<u32> {
+    pub(super) fn devices(&self) -> BTreeSet<u32> {
         self.started.iter().flat_map(|cuda| &cuda.devices).copied().collect()
     }
 

@@ -101,6 +101,14 @@ impl WorkingDirectory {
         }
     }
 
+    /// A spare process runs the cells from now on. The process before it has told the news of the files.
+    pub(super) fn take_over(&mut self, cx: &Context, process: &Process) {
+        self.told = cx.services.files.as_ref().map_or(0, Files::version);
+        if let Some(pid) = process.pid() {
+            self.has_entered(cx, pid);
+        }
+    }
+
     /// The process works in another folder from now on, with the same packages.
     fn change_folder(&mut self, cx: &Context, process: &Process, folder: PathBuf) {
         if self.folder.as_ref() != Some(&folder) {

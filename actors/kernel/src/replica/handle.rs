@@ -53,6 +53,12 @@ impl ReplicaHandle {
         let _ = self.0.cast(Message::Event(Event::Unload));
     }
 
+    /// The host is short of memory.
+    #[doc(hidden)]
+    pub fn end_spare(&self) {
+        let _ = self.0.cast(Message::EndSpare);
+    }
+
     /// A web app of the session is in use, so the session is not idle.
     pub fn note_visit(&self) {
         let _ = self.0.cast(Message::Event(Event::Visited));

@@ -136,6 +136,7 @@ impl Leases {
             terms,
         };
         let standing = core.work_standing().unwrap_or(Standing::Outside);
+        let prices = core.prices();
         self.usage.asked();
         self.asked += 1;
         let asked = self.asked;
@@ -154,7 +155,7 @@ impl Leases {
                     Some(others) if has_failed(&gpus, &among).await => others,
                     Some(_) | None => among,
                 };
-                let lease = match (gpus.lease_as(standing, request, Some(among)).await, elsewhere) {
+                let lease = match (gpus.lease_as(standing, request, Some(among), prices).await, elsewhere) {
                     (Ok(lease), _) => lease,
                     (Err(error), Some(elsewhere)) if error.has_code(ErrorCode::GpusImpossible) => {
                         return Err(elsewhere.await);

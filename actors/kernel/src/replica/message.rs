@@ -29,6 +29,8 @@ pub(super) enum Message {
     /// The failure detector's view changed.
     PeersChanged,
     Tick,
+    /// The host is short of memory.
+    EndSpare,
     /// The core's alarm is due.
     Alarm,
     /// The host wants to end this actor, and holds its requests.

@@ -16,6 +16,7 @@ mod peers;
 mod process;
 mod sleep;
 mod span;
+mod spare;
 mod spill;
 mod state;
 mod storage;

@@ -5,6 +5,7 @@ mod progress;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use nbos_files::Files;
@@ -13,11 +14,11 @@ use nbos_protocol::internal::{Gaps, set_meta};
 use nbos_protocol::{Channel, JupyterMessage, Level};
 use nbos_python::internal::{Envelope, EventSink, ProcessEvent, ProcessHandle, ShimOrder, Update, start_python};
 use nbos_python::{Answer, ChildId, Group, KernelEnv, Start};
-use nbos_supervision::{SpawnTask, Status};
+use nbos_supervision::SpawnTask;
 use serde_json::json;
 use tokio::sync::mpsc::error::TrySendError;
 
-use self::priority::{IS_REVERSIBLE, Lowered};
+use self::priority::{Expendable, IS_REVERSIBLE, Lowered};
 use self::progress::Progress;
 use super::context::{Context, now};
 use super::files::{self, named_files};
@@ -44,10 +45,10 @@ const RESTORED: &str = "@restored";
 #[derive(Default)]
 pub(super) struct Process {
     child: Option<ProcessHandle>,
-    starts: u64,
     /// The process that the guard was last told to stop, and the time for that.
     guarded: Option<(u32, Micros)>,
     lowered: Option<Lowered>,
+    expendable: Option<Expendable>,
     progress: Progress,
 }
 
@@ -80,6 +81,16 @@ impl Process {
             self.lowered = self.pid().and_then(Lowered::of);
         }
         (core.is_loading() && self.progress.due <= now()).then(|| self.progress.look(now(), self.pid()))?
+    }
+
+    /// The process is a spare: all others come first when processors or memory are short.
+    pub(super) fn step_back(&mut self) {
+        self.lowered = self.pid().and_then(Lowered::of);
+        self.expendable = self.pid().and_then(Expendable::of);
+    }
+
+    pub(super) fn step_forward(&mut self) {
+        (self.lowered, self.expendable) = (None, None);
     }
 
     fn is_to_give_way(&self, core: &Core) -> bool {
@@ -199,9 +210,11 @@ impl Process {
     }
 
     pub(super) fn start(&mut self, cx: &Context, given: KernelEnv, chunks: Chunks) {
-        self.starts += 1;
+        // A replica's process and its spare must have different ids.
+        static STARTS: AtomicU64 = AtomicU64::new(1);
+        let number = STARTS.fetch_add(1, Ordering::Relaxed);
         let start = Start {
-            id: ChildId(self.starts),
+            id: ChildId(number),
             pythons: cx.services.pythons.clone(),
             kernelspec: cx.identity.spec.name.clone(),
             given,
@@ -211,9 +224,8 @@ impl Process {
         let sink: EventSink = Arc::new(move |flow| {
             let _ = myself.cast(Message::Child(flow));
         });
-        cx.note_python(Status::Starting, None);
         // The process outlives the cell that it is started for.
-        let span = tracing::info_span!(parent: None, "python", kernel = %cx.identity.kernel, process = self.starts);
+        let span = tracing::info_span!(parent: None, "python", kernel = %cx.identity.kernel, process = number);
         self.child = Some(span.in_scope(|| start_python(start, sink)));
     }
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, broadcast};
 
 use super::context::Context;
+use super::spare::Budget;
 use crate::core::{Event, HistoryBounds, Micros};
 use crate::state::ReplicaNumber;
 
@@ -27,6 +28,7 @@ pub struct Sleepers {
     dir: PathBuf,
     pub(super) after: Option<Duration>,
     pub(super) history: HistoryBounds,
+    pub(super) spares: Budget,
     offers: broadcast::Sender<KernelId>,
     /// A session has freed memory.
     freed: Arc<Notify>,
@@ -52,6 +54,7 @@ impl Sleepers {
     pub fn new(dir: PathBuf, after_seconds: u64) -> Self {
         Self {
             dir,
+            spares: Budget::default(),
             freed: Arc::default(),
             offers: broadcast::Sender::new(OFFERS),
             after: (after_seconds > 0).then(|| Duration::from_secs(after_seconds)),
@@ -62,6 +65,14 @@ impl Sleepers {
     #[must_use]
     pub fn keeping(self, history: HistoryBounds) -> Self {
         Self { history, ..self }
+    }
+
+    /// The spare processes of the host may take so many bytes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_spares(self, bytes: u64) -> Self {
+        let spares = Budget::new(bytes);
+        Self { spares, ..self }
     }
 
     /// Gives the memory of sleeping sessions back to the system. The host runs this loop.

@@ -19,6 +19,7 @@ use super::log::Log;
 use super::message::Message;
 use super::process::Process;
 use super::span::CellSpan;
+use super::spare::Spare;
 use super::storage::{Storage, watch_room};
 use super::{Summary, peers, sleep};
 use crate::core::{Attendance, Core, Event, GpuResiduePolicy, Micros, Settings, Suspension};
@@ -33,6 +34,7 @@ pub(super) struct State {
     log: Log,
     clients: Clients,
     process: Process,
+    spare: Spare,
     directory: WorkingDirectory,
     leases: Leases,
     cuda: Cuda,
@@ -83,6 +85,7 @@ impl State {
             log,
             clients: Clients::new(&cx),
             process: Process::default(),
+            spare: Spare::default(),
             directory: WorkingDirectory::default(),
             leases: Leases::default(),
             cuda: Cuda::default(),
@@ -105,6 +108,7 @@ impl State {
         self.leases = Leases::default();
         WorkingDirectory::leave(&self.cx);
         self.process.end();
+        self.spare = Spare::default();
         self.cx.services.groups.stop(self.log.group.id()).await?;
         Ok(())
     }
@@ -112,6 +116,8 @@ impl State {
     pub(super) fn handle(&mut self, message: Message) {
         let _entered = self.span.current(&self.core).entered();
         let (cx, process) = (&self.cx, &self.process);
+        let has_rival = matches!(message, Message::GpusWanted(_) | Message::Leased { lease: Err(_), .. });
+        let may_have_grown = matches!(message, Message::Event(Event::Applied(_)));
         match message {
             Message::Event(event) => self.step(event),
             Message::Delivery(delivery) => self.deliver(delivery),
@@ -124,6 +130,12 @@ impl State {
             Message::Relocated(spec) => {
                 self.cx.identity.spec = *spec;
                 self.directory.take_paths(&self.cx, process);
+                self.end_spare();
+            }
+            Message::EndSpare => self.end_spare(),
+            Message::Child(Envelope { id, event, .. }) if self.spare.id() == Some(id) => {
+                let event = self.spare.hear(cx, &self.storage.chunks, event);
+                self.step(event);
             }
             Message::LargeSent { gateway, cursor, sent } => self.clients.large_sent(cx, &gateway, cursor, sent),
             Message::PeersChanged => self.step(Event::Peers(peers::liveness(cx))),
@@ -203,7 +215,23 @@ impl State {
                 let _ = port.send((self.core.state().version(), blobs));
             }
         }
+        if has_rival {
+            self.spare.note_rival();
+        }
+        if has_rival || may_have_grown {
+            let room = self
+                .spare
+                .claim(&self.cx, &self.core, &self.process, self.cuda.devices());
+            self.steps(room);
+        } else if self.spare.id().is_none() {
+            self.end_spare();
+        }
         self.schedule_tick();
+    }
+
+    fn end_spare(&mut self) {
+        let room = self.spare.give_up();
+        self.steps(room);
     }
 
     /// Lets the core decide and performs what it decided.
@@ -293,6 +321,7 @@ impl State {
     fn end_process(&mut self, why: &str) {
         if self.process.end() {
             self.storage.chunks.forget_progress();
+            self.spare.lose_process();
             self.cuda.lose_process(&self.cx, &self.leases);
             self.cx.note_python(Status::Restarting, Some(why));
         }

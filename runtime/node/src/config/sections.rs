@@ -139,6 +139,9 @@ pub struct KernelSection {
 pub struct GpuSection {
     #[serde(rename = "*")]
     pub options: nbos_gpu::Options,
+    /// The bytes of a host's memory for spare Python processes, with which a notebook changes its GPU without waiting
+    /// for its imports. 0 turns them off. Default: a quarter of the host's memory.
+    pub spare_memory: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]

@@ -68,7 +68,13 @@ impl Boot<'_> {
             kernel_limits: nbos_host::live_kernel_limits(control.clone(), self.rules(control)),
             spill: self.paths.dir.clone(),
             sleepers: Sleepers::new(self.paths.dir.join("asleep"), self.config.idle.options.sleep_after)
-                .keeping(self.config.history.options),
+                .keeping(self.config.history.options)
+                .with_spares(
+                    self.config
+                        .gpu
+                        .spare_memory
+                        .unwrap_or_else(|| nbos_gpu::memory::Memory::of_host().total / 4),
+                ),
             mesh: mesh.clone(),
             groups: groups.clone(),
             objects,

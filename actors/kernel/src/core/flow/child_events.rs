@@ -7,7 +7,9 @@ use nbos_protocol::internal::{CodedError, ErrorCode, KernelReply};
 use nbos_python::internal::{Capture, ProcessEvent};
 use nbos_python::{Captured, Group};
 
-use crate::core::process::{After, Found, Pressure, Process, Wanted, check_takes_us, delta_of, keys_of, pass_takes_us};
+use crate::core::process::{
+    After, Appetite, Found, Pressure, Process, Wanted, check_takes_us, delta_of, keys_of, pass_takes_us,
+};
 use crate::core::role::YIELD_US;
 use crate::core::saves::Saved;
 use crate::core::turn::{Cell, Phase};
@@ -20,9 +22,14 @@ const TELL_LOADING_US: Micros = 20_000_000;
 impl Core {
     pub(in crate::core) fn start_child(&mut self) {
         if !self.seeding.awaits_origin(&self.log) && self.process.start(&mut self.step) {
-            self.passes.begin_process();
-            self.sleep.wake(self.step.now);
+            self.begin_process();
         }
+    }
+
+    fn begin_process(&mut self) {
+        self.passes.begin_process();
+        self.spare.begin_process(&mut self.step);
+        self.sleep.wake(self.step.now);
     }
 
     /// The child is up and holds the state of the last cell.
@@ -53,7 +60,7 @@ impl Core {
             ProcessEvent::ChunkLost(failure) => self.chunk_lost(failure),
             ProcessEvent::Applying { id, left } => self.process.apply_leaves(id, &left, &self.log, now),
             ProcessEvent::Applied { id, failed } => {
-                self.process.has_applied(id);
+                self.process.has_applied(id, now);
                 self.history
                     .tell_not_restored(&failed, &mut self.clients, &mut self.step);
             }
@@ -122,6 +129,7 @@ impl Core {
             let groups = delta_of(command).map_or(&[][..], |delta| &delta.groups);
             self.copies.want(groups.iter().flat_map(Group::chunks).copied());
         }
+        self.spare.remember(command, &self.log, self.step.now);
         self.process.remember(command, &self.log, self.step.now);
     }
 
@@ -414,22 +422,24 @@ impl Core {
         if self.residue.replaced() == After::Rest && self.turn.is_idle() && !self.clients.has_kept() {
             return self.process.rest(&mut self.step);
         }
-        if self.gpus.are_foreign() {
-            self.tell_busy();
-            self.tell(&format!(
-                "[{}] this cell has other GPUs than the last one, so it waits for a new Python process to load the session\n",
-                ErrorCode::SessionLoading
-            ));
-        }
         self.process.kill(&mut self.step);
-        self.start_child();
+        match self.spare.succeed(&mut self.process, &mut self.step) {
+            true => self.begin_process(),
+            false => self.start_child(),
+        }
     }
 
     /// Brings the process groups that it has yet to get, when no request waits for it.
     pub(in crate::core) fn advance_deferred(&mut self) {
         let is_idle = self.turn.is_idle() && !self.passes.have_finds() && !self.handovers.are_waiting();
         let quiet_since = is_idle.then_some(self.sleep.asked_at());
-        self.process.advance_deferred(quiet_since, &self.log, &mut self.step);
+        let appetite = if self.log.is_executor() {
+            Appetite::All
+        } else {
+            Appetite::Small
+        };
+        self.process
+            .advance_deferred(quiet_since, appetite, &self.log, &mut self.step);
     }
 
     /// The executor's process reports a change outside the end of a cell. Gives what is to reach the log.

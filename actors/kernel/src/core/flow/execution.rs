@@ -333,6 +333,7 @@ impl Core {
             cell.needs_mut().stay_here();
         }
         if cell.needs().gpus() > 0 {
+            self.spare.note_use(self.step.now);
             cell.enter(Phase::AwaitingGpus, self.step.now);
             self.turn.begin(cell);
             self.find_gpus();

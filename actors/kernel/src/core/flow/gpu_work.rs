@@ -79,6 +79,7 @@ impl Core {
 
     /// No code of the process uses its GPUs any more.
     fn leaves_gpus(&mut self, left: &[LeftOnDevice]) {
+        self.spare.note_use(self.step.now);
         // The code may have freed the memory that kept the lease. Others find out when they need the GPUs.
         self.gpus.work.set_memory(None);
         self.process.follow_gpu_work(&self.gpus);

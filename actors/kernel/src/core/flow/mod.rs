@@ -3,6 +3,7 @@
 mod child_events;
 mod ending;
 mod execution;
+mod gpu_change;
 mod gpu_work;
 mod queries;
 mod quorum_loss;

@@ -25,6 +25,7 @@ impl Core {
         let is_home = |pinned: &Pin| pinned.home == self.members.host().as_str();
         let code_matters = match cell.needs().gpus() {
             0 => self.access() == GpuAccess::Unleased,
+            _ if self.must_load() || self.process.missing_bytes() > 0 => true,
             _ => cell.needs().are_in_doubt() || self.log.state().pinned().iter().any(is_home),
         };
         if code_matters || self.may_belong_elsewhere(&cell) {
@@ -40,12 +41,22 @@ impl Core {
         let Some(cell) = self.turn.cell() else {
             return;
         };
+        let is_replaced = self.residue.ends_process(self.facts());
         let mut has_waited = |time: Micros| self.step.reached(cell.phase_since() + time + 1);
         match cell.phase() {
+            Phase::Asking { asked: None } if is_replaced => {}
+            Phase::Asking { asked: None } if self.process.is_current(&self.log) && self.process.hurries() => {
+                if !self.passes.have_finds() {
+                    self.process.fill_urgent(&self.log, &mut self.step);
+                }
+            }
             Phase::Asking { asked: None } if self.process.is_current(&self.log) => {
                 let code = code_of(&for_python(cell.message())).unwrap_or_default();
                 let pinned = self.log.state().pinned().iter();
-                let of = pinned.map(|pinned| pinned.name.clone()).collect();
+                let mut of: Vec<String> = pinned.map(|pinned| pinned.name.clone()).collect();
+                if cell.needs().gpus() > 0 {
+                    of.extend(self.process.missing_names(&self.log));
+                }
                 let asked = Some(self.process.ask_touches(code, of, &mut self.step));
                 self.turn.enter(Phase::Asking { asked }, self.step.now);
             }
@@ -75,7 +86,7 @@ impl Core {
         if pinned.any(|pinned| pinned.home == here && names.contains(&pinned.name)) {
             cell.needs_mut().stay_here();
         }
-        let msg_id = cell.msg_id().to_owned();
+        let (msg_id, has_gpus) = (cell.msg_id().to_owned(), cell.needs().gpus() > 0);
         match self
             .may_be_sent_on(&msg_id)
             .then(|| background::home_of(names, &self.log, &self.members))
@@ -88,6 +99,11 @@ impl Core {
                     lent: None,
                 });
                 self.turn.enter(Phase::Moving { to, lent: false }, self.step.now);
+            }
+            // The variables that arrive may lead to others, so the process is asked again.
+            None if has_gpus && self.process.hurry(names, &self.log) => {
+                self.tell_busy();
+                self.turn.enter(Phase::Asking { asked: None }, self.step.now);
             }
             None => self.run_here(),
         }
@@ -177,7 +193,7 @@ impl Core {
     pub(in crate::core) fn gpus_found(&mut self, outcome: Option<Outcome>) {
         match outcome {
             None => {}
-            Some(Outcome::Granted) => self.propose_start(),
+            Some(Outcome::Granted) => self.gpus_granted(),
             Some(Outcome::RunAt(host)) => self.hand_to(host),
             Some(Outcome::Refused(why)) => self.refuse_cell("NoGpus", &why),
         }

@@ -24,6 +24,7 @@ impl Core {
         }
         if self.log.state().version() != version {
             self.passes.forget_finds();
+            self.spare.end(&mut self.step);
             if !self.process.follows_snapshot() {
                 self.end_child("the changes that it lacks are in a snapshot");
             }

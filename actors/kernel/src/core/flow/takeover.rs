@@ -86,6 +86,11 @@ impl Core {
         let refused = |code: ErrorCode, message: &str| KernelReply::Refused(code.error(message));
         let reply = match lent {
             Some(lent) if self.gpus.claim(&msg_id, &mut self.step) => {
+                // A cell asks anew only once, or it might go from host to host for ever.
+                if self.would_load_under_lease() && self.may_ask_again() && self.log.state().routed() != Some(&msg_id) {
+                    self.gpus.release_claimed(&mut self.step);
+                    return self.hand_over(ticket, Wanted::PinnedCell { msg_id });
+                }
                 let lent = Some(lent);
                 return self.hand_over(ticket, Wanted::LentCell { msg_id, lent });
             }

@@ -43,6 +43,8 @@ pub(super) struct Gpus {
     searches: u64,
     /// The cell at hand waits for GPUs.
     search: Option<Search>,
+    /// The time at which the last search or reservation began.
+    asked_at: Micros,
     /// The GPUs of the cell at hand.
     own: Option<Own>,
     /// GPUs of this host for a cell that another replica still has.
@@ -112,6 +114,7 @@ impl Gpus {
             timeout,
             searches: 0,
             search: None,
+            asked_at: 0,
             own: None,
             reservation: None,
             cancelled: GpuRequestId::default(),
@@ -126,12 +129,17 @@ impl Gpus {
 
     /// Begins the search for the GPUs of the cell at hand: at this host first, and for so long at this one alone.
     pub(super) fn find(&mut self, epoch: Epoch, msg_id: &str, needs: &Needs, here_for: Micros, step: &mut Step) {
+        self.asked_at = step.now;
         self.searches += 1;
         let id = GpuRequestId {
             epoch,
             round: self.searches,
         };
         self.search = Some(Search::begin(id, msg_id, needs, here_for, step));
+    }
+
+    pub(super) fn waited(&self, now: Micros) -> Micros {
+        now - self.asked_at
     }
 
     pub(super) fn expect_foreign(&mut self) {

@@ -37,6 +37,7 @@ impl Gpus {
     /// Asks this host's ledger for GPUs on behalf of the executor, whose own host has none. A new reservation takes the place of the last.
     pub(in crate::core) fn reserve(&mut self, ticket: Ticket, request: GpuRequest, step: &mut Step) {
         self.cancel(step);
+        self.asked_at = step.now;
         self.reservation = Some(Reservation {
             id: request.id,
             msg_id: request.msg_id.clone(),

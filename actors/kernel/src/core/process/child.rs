@@ -58,6 +58,7 @@ pub(super) struct Held {
 pub(super) struct Applying {
     pub(super) id: u64,
     pub(super) upto: Held,
+    pub(super) began: Micros,
     /// When it last showed progress.
     pub(super) since: Micros,
     /// Bytes that go to the child.

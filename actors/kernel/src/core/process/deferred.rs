@@ -24,6 +24,13 @@ const QUIET_US: Micros = 300_000;
 
 const GONE: &str = "it is no longer part of the session";
 
+/// The groups that a process gets although no cell needs them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::core) enum Appetite {
+    Small,
+    All,
+}
+
 /// What a child has yet to get.
 #[derive(Default)]
 pub(super) struct Deferred {
@@ -39,6 +46,8 @@ struct Waiting {
     /// The bytes that the process needs for it.
     memory: u64,
     stage: Stage,
+    /// A cell asks for its GPUs only when the process has this group.
+    is_urgent: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -61,6 +70,7 @@ impl Deferred {
             rank: group.rank,
             memory: about::memory(group),
             stage: Stage::Away { retry_at: 0 },
+            is_urgent: false,
         };
         self.groups.insert(group.key.clone(), waiting);
     }
@@ -113,11 +123,55 @@ impl Deferred {
     }
 
     fn is_needed(&self, key: &str) -> bool {
-        self.needs.values().any(|keys| keys.contains(key))
+        self.groups.get(key).is_some_and(|it| it.is_urgent) || self.needs.values().any(|keys| keys.contains(key))
     }
 }
 
 impl Process {
+    /// The variables that the process has yet to get.
+    pub(in crate::core) fn missing_names(&self, log: &Log) -> Vec<String> {
+        let entries = self.missing().filter_map(|(key, _)| log.state().manifest().get(key));
+        entries.flat_map(|entry| entry.group.names.clone()).collect()
+    }
+
+    pub(in crate::core) fn missing_bytes(&self) -> u64 {
+        self.missing().map(|(_, waiting)| waiting.memory).sum()
+    }
+
+    /// Loads these variables at once. False if none of them is missing, or all were asked for before.
+    pub(in crate::core) fn hurry(&mut self, names: &[String], log: &Log) -> bool {
+        let Child::Live(live) = &mut self.child else {
+            return false;
+        };
+        let (names, mut is_news): (BTreeSet<&String>, _) = (names.iter().collect(), false);
+        for (key, waiting) in &mut live.deferred.groups {
+            let entry = log.state().manifest().get(key);
+            if entry.is_some_and(|entry| entry.group.names.iter().any(|name| names.contains(name))) {
+                is_news |= !std::mem::replace(&mut waiting.is_urgent, true);
+            }
+        }
+        is_news
+    }
+
+    /// Such variables are on their way. A fetch that has failed is left to the cell itself, which gives up in time.
+    pub(in crate::core) fn hurries(&self) -> bool {
+        self.missing()
+            .any(|(_, it)| it.is_urgent && !matches!(it.stage, Stage::Away { retry_at: 1.. }))
+    }
+
+    fn missing(&self) -> impl Iterator<Item = (&String, &Waiting)> {
+        let groups = match &self.child {
+            Child::Live(live) => Some(&live.deferred.groups),
+            Child::Off | Child::Pausing { .. } | Child::Starting { .. } => None,
+        };
+        groups.into_iter().flatten()
+    }
+
+    /// Brings the process the variables of [`Self::hurry`], while their cell waits for them.
+    pub(in crate::core) fn fill_urgent(&mut self, log: &Log, step: &mut Step) {
+        self.fill_between_requests(|waiting| waiting.is_urgent, log, step);
+    }
+
     /// The cell about to run can touch these groups: they come before anything else.
     pub(in crate::core) fn needs(&mut self, id: u64, keys: Vec<String>, log: &Log, step: &mut Step) {
         let Child::Live(live) = &mut self.child else {
@@ -164,7 +218,13 @@ impl Process {
 
     /// Moves on what was left for later. `quiet_since`: nothing has been asked of this replica since then, and nothing waits for the
     /// process.
-    pub(in crate::core) fn advance_deferred(&mut self, quiet_since: Option<Micros>, log: &Log, step: &mut Step) {
+    pub(in crate::core) fn advance_deferred(
+        &mut self,
+        quiet_since: Option<Micros>,
+        appetite: Appetite,
+        log: &Log,
+        step: &mut Step,
+    ) {
         let Child::Live(live) = &mut self.child else {
             return;
         };
@@ -179,7 +239,8 @@ impl Process {
         self.fetch_deferred(log, step);
         self.answer_needs(log, step);
         if self.is_current(log) && quiet_since.is_some_and(|since| step.reached(since + QUIET_US)) {
-            self.fill_between_requests(log, step);
+            let small = self.defer_above;
+            self.fill_between_requests(|it| appetite == Appetite::All || it.memory <= small, log, step);
         }
     }
 
@@ -242,7 +303,7 @@ impl Process {
     }
 
     /// No request waits for the process: a good moment to bring it more.
-    fn fill_between_requests(&mut self, log: &Log, step: &mut Step) {
+    fn fill_between_requests(&mut self, wants: impl Fn(&Waiting) -> bool, log: &Log, step: &mut Step) {
         let Child::Live(live) = &self.child else {
             return;
         };
@@ -251,7 +312,7 @@ impl Process {
             .deferred
             .groups
             .iter()
-            .filter(|(_, waiting)| is_ready(waiting) && self.wants(waiting, log))
+            .filter(|(_, waiting)| is_ready(waiting) && wants(waiting))
             .collect();
         // In the order of application, the smallest first; ties by key.
         ready.sort_by_key(|(key, waiting)| (waiting.rank, waiting.memory, *key));
@@ -281,16 +342,12 @@ impl Process {
             live.applying = Some(Applying {
                 id,
                 upto: live.holds,
+                began: now,
                 since: now,
                 bytes: log.state().manifest().bytes(),
                 left: Vec::new(),
             });
         }
-    }
-
-    /// An executor's process gets everything, a standby's what is small.
-    fn wants(&self, waiting: &Waiting, log: &Log) -> bool {
-        log.is_executor() || waiting.memory <= self.defer_above
     }
 
     /// Sends groups that were left for later.

@@ -7,6 +7,7 @@ mod passes;
 mod pinned;
 mod recent;
 mod residue;
+mod spare;
 mod subshells;
 #[cfg(test)]
 mod tests;
@@ -24,11 +25,14 @@ use batch::Pace;
 use child::{Applying, Child, Held, Live};
 use recent::Recent;
 
+pub(super) use deferred::Appetite;
 pub(super) use passes::{Found, Passes, check_takes_us, keys_of, pass_takes_us};
 pub(super) use pinned::complete_pinned;
 pub(super) use recent::delta_of;
 pub(super) use residue::{After, Pressure, Residue, Stake, Wanted};
 pub(crate) use residue::{GpuResiduePolicy, LONGEST_SUSPENSION_US};
+pub(super) use spare::Spare;
+pub(crate) use spare::SpareRoom;
 pub(super) use subshells::Subshells;
 
 /// A child that cannot be started this often in a row is given up until a client asks for it again.
@@ -67,6 +71,8 @@ pub(super) struct Process {
     questions: u64,
     /// The process that has reported stale variables last, and so has their newest values.
     stale_in: Option<u64>,
+    /// The time that the last new process took for the modules and the small variables of the session.
+    loaded_in: Option<Micros>,
 }
 
 impl Process {
@@ -84,6 +90,10 @@ impl Process {
 
     pub(super) fn pid(&self) -> Option<u32> {
         self.child.pid()
+    }
+
+    pub(super) fn loaded_in(&self) -> Option<Micros> {
+        self.loaded_in
     }
 
     pub(super) fn is_off(&self) -> bool {
@@ -367,7 +377,7 @@ impl Process {
             .groups
             .into_iter()
             .filter(|group| !group.is_on_request())
-            .partition(|group| group.rank < FIRST_DEFERRABLE_RANK || about::memory(group) <= self.defer_above);
+            .partition(|group| !self.is_large(group));
         let changed = |group: &Group| {
             let entry = state.manifest().get(&group.key);
             entry.map_or(wanted, |entry| entry.changed)
@@ -390,6 +400,7 @@ impl Process {
             live.applying = Some(Applying {
                 id,
                 upto,
+                began: step.now,
                 since: step.now,
                 bytes,
                 left,
@@ -419,12 +430,16 @@ impl Process {
     }
 
     /// The process has carried out an `Apply`.
-    pub(super) fn has_applied(&mut self, id: u64) {
+    pub(super) fn has_applied(&mut self, id: u64, now: Micros) {
         let Child::Live(live) = &mut self.child else {
             return;
         };
         live.deferred.applied(id);
         if let Some(done) = live.applying.take_if(|applying| applying.id == id) {
+            // A process that has seen the session's first change has loaded the later imports one by one.
+            if live.holds.version == Version(0) && done.upto.version > Version(1) {
+                self.loaded_in = Some(now - done.began);
+            }
             // A change of its own may have reached the log while it took in groups that were left for later.
             if done.upto.version > live.holds.version {
                 live.holds = done.upto;
@@ -433,6 +448,15 @@ impl Process {
                 live.deferred.insert(group, *changed);
             }
         }
+    }
+
+    pub(super) fn large_bytes(&self, log: &Log) -> u64 {
+        let groups = log.state().manifest().in_order().into_iter();
+        groups.filter(|group| self.is_large(group)).map(about::memory).sum()
+    }
+
+    fn is_large(&self, group: &Group) -> bool {
+        group.rank >= FIRST_DEFERRABLE_RANK && about::memory(group) > self.defer_above
     }
 
     fn send_apply(&mut self, mut apply: Update, step: &mut Step) -> u64 {

@@ -306,8 +306,8 @@ fn the_files_of_a_package_go_to_a_process_that_asks_for_them() {
     assert_eq!(sent(&mut step), ["@package:six"]);
     // It asks in the midst of that, and waits for the answer.
     process.needs(1, vec!["@packed:1".to_owned()], &log, &mut step);
-    process.advance_deferred(None, &log, &mut step);
+    process.advance_deferred(None, super::Appetite::Small, &log, &mut step);
     process.fetched("@packed:1", Ok(()), step.now);
-    process.advance_deferred(None, &log, &mut step);
+    process.advance_deferred(None, super::Appetite::Small, &log, &mut step);
     assert_eq!(sent(&mut step), ["@packed:1"]);
 }

@@ -40,7 +40,7 @@ struct Handover {
 pub(in crate::core) enum Wanted {
     /// For any cell that comes.
     Role,
-    /// For a cell that touches what is pinned here.
+    /// For a cell that touches what is pinned here, or that asks for GPUs here when the process has loaded the session.
     PinnedCell { msg_id: String },
     /// For a cell whose GPUs are leased here; taken out when its start is proposed.
     LentCell {

@@ -243,6 +243,24 @@ fn a_cell_says_at_once_that_other_gpus_cost_a_new_process() {
     kernel.commit();
     assert!(kernel.is_ended_within(1, None));
     assert_eq!(kernel.said("this cell has other GPUs"), 1);
+    assert!(
+        kernel.lent.is_empty() && kernel.queued.is_none(),
+        "the new process loads without a lease"
+    );
+}
+
+#[test]
+fn a_cell_that_has_stood_in_line_for_long_keeps_its_gpus_for_the_new_process() {
+    let mut kernel = on_a_gpu();
+    kernel.finishes("a");
+    kernel.submit("b", 1);
+    kernel.ledger_says(Err(ErrorCode::NoRoomForGpus));
+    assert!(!kernel.is_ended_within(60, None));
+    kernel.step(Event::ForeignGpus);
+    kernel.ledger_says(Ok(()));
+    kernel.commit();
+    assert!(kernel.is_ended_within(1, None));
+    assert_eq!(kernel.lent.len(), 1);
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod processes;
 mod requests;
 mod saves;
 mod schedule;
+mod spares;
 mod stops;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -318,6 +319,8 @@ impl World {
                     ..
                 } if self.is_reachable(node) => self.reply_arrived(&message),
                 Action::Child(command) => self.command(node, command),
+                Action::Spare(command) => self.command_spare(node, command),
+                Action::PromoteSpare => self.promote_spare(node),
                 Action::Store { change, chunks, .. } => self.begin(node, What::Store { change, chunks }),
                 Action::Fetch { key, chunks } => self.begin(node, What::Fetch { key, chunks }),
                 Action::Pull { chunks, failures } => self.pull(node, chunks, failures),

@@ -82,9 +82,12 @@ impl Turn {
         self.cell.as_ref().is_some_and(Cell::has_begun)
     }
 
-    /// The cell at hand, if there is one, needs nothing of the process that another would not give it: it waits for GPUs, or to be run.
+    /// The cell at hand, if there is one, needs nothing of the process that another would not give it: it waits for a process, for GPUs, or to be run.
     pub(super) fn leaves_process_alone(&self) -> bool {
-        matches!(self.phase(), None | Some(Phase::AwaitingGpus | Phase::Ready { .. }))
+        matches!(
+            self.phase(),
+            None | Some(Phase::Asking { asked: None } | Phase::AwaitingGpus | Phase::Ready { .. })
+        )
     }
 
     /// No cell is at hand, and none waits.

@@ -1,5 +1,7 @@
 //! A standby's process gives way to the cells of its machine while it imports and loads.
 
+use std::fs::File;
+use std::io::Write;
 use std::sync::LazyLock;
 
 use rustix::process::{Pid, getpriority_process, setpriority_pgrp, setpriority_process};
@@ -37,5 +39,29 @@ impl Drop for Lowered {
     fn drop(&mut self) {
         // The process may have ended.
         let _ = setpriority_pgrp(Some(self.group), self.before);
+    }
+}
+
+/// Linux ends this process first when memory runs out, until this is dropped.
+pub(super) struct Expendable {
+    /// An open file stays with its process, also when another one gets the same pid.
+    score: File,
+    before: String,
+}
+
+impl Expendable {
+    pub(super) fn of(pid: u32) -> Option<Self> {
+        let path = format!("/proc/{pid}/oom_score_adj");
+        let before = std::fs::read_to_string(&path).ok()?;
+        let mut score = File::options().write(true).open(path).ok()?;
+        score.write_all(b"1000").ok()?;
+        Some(Self { score, before })
+    }
+}
+
+impl Drop for Expendable {
+    fn drop(&mut self) {
+        // The process may have ended.
+        let _ = self.score.write_all(self.before.as_bytes());
     }
 }

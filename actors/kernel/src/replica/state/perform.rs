@@ -4,6 +4,7 @@
 use nbos_gpu::{Release, Terms};
 use nbos_protocol::internal::{KernelReply, KernelRequest};
 use nbos_python::internal::{ProcessHandle, ShimOrder};
+use nbos_supervision::Status;
 
 use super::State;
 use crate::core::{Action, ChildCommand};
@@ -53,6 +54,11 @@ impl State {
             Action::Pull { chunks, failures } => self.storage.pull(cx, chunks, failures),
 
             Action::Child(command) => self.command_process(command),
+            Action::Spare(command) => {
+                let chunks = self.storage.chunks.limited(self.storage.limit.clone());
+                self.spare.command(cx, core, chunks, command);
+            }
+            Action::PromoteSpare => (self.process, self.directory) = self.spare.promote(cx),
             Action::NoteKill { why } => tracing::warn!(why, pid = process.pid(), "python process is killed"),
 
             Action::AskScrub { asked, host, within } => {
@@ -95,6 +101,7 @@ impl State {
             ChildCommand::Start => {
                 self.cuda.lose_process(cx, &self.leases);
                 let chunks = chunks.limited(self.storage.limit.clone());
+                cx.note_python(Status::Starting, None);
                 self.process.start(cx, self.directory.enter(cx), chunks);
             }
             ChildCommand::Kill => self.end_process("ended on purpose: it did not hold the session's state"),

@@ -25,6 +25,8 @@ pub(in crate::core::tests) const CASES: &[&str] = &[
     "a cell ran without a GPU",
     "a lease was taken away",
     "a process was replaced for GPUs",
+    "a spare took over with the session",
+    "a spare took over while it was loading",
     "a suspended process came back",
     "a suspension failed",
     "a cell ran in a suspended process",

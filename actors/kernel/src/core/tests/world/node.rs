@@ -33,6 +33,7 @@ pub(super) struct Node {
     /// The node was asked to stop, and ends as soon as the replica allows it.
     pub(super) is_stopping: bool,
     pub(super) child: Option<Python>,
+    pub(super) spare: Option<Python>,
     /// The members and their hosts' states, as the core was told.
     pub(super) membership: Membership,
     pub(super) peers: BTreeMap<NodeName, Liveness>,
@@ -95,6 +96,7 @@ impl Node {
             runs_until: None,
             is_stopping: false,
             child: None,
+            spare: None,
             membership,
             peers: BTreeMap::new(),
             chunks: BTreeMap::new(),

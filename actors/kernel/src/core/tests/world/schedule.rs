@@ -129,7 +129,10 @@ impl World {
             0 => self.submit_something(),
             1 | 2 => drop(self.commit_one()),
             3..=6 => drop(self.apply_one(node)),
-            7..=11 => drop(self.child_step(node)),
+            7..=11 => {
+                self.spare_step(node);
+                self.child_step(node);
+            }
             12 => {
                 self.tell_witness(node);
                 self.tick(node);
