@@ -44,6 +44,8 @@ pub(super) struct Spare {
     directory: WorkingDirectory,
     entry: Option<Entry>,
     room: SpareRoom,
+    /// The session has changed its GPUs or their number before, and is likely to do so again.
+    pub(super) has_changed: bool,
 }
 
 impl Budget {
@@ -118,7 +120,10 @@ impl Spare {
         }
         let (budget, kernel) = (&cx.services.sleepers.spares, cx.identity.kernel);
         self.entry.get_or_insert_with(|| Entry(budget.clone(), kernel));
-        let has_others = cx.services.gpus.real_uuids().count() > devices.len();
+        if self.has_changed {
+            self.note_rival();
+        }
+        let has_others = self.has_changed || cx.services.gpus.real_uuids().count() > devices.len();
         let mut sizes = Vec::new();
         // A spare would count against its user's limit, and a cell could then run out of memory.
         if has_others && core.wants_spare() && cx.identity.spec.memory_limit.is_none() {
@@ -186,11 +191,7 @@ impl Spare {
     }
 
     pub(super) fn promote(&mut self, cx: &Context) -> (Process, WorkingDirectory) {
-        let Self {
-            mut process,
-            mut directory,
-            ..
-        } = std::mem::take(self);
+        let (mut process, mut directory) = (std::mem::take(&mut self.process), std::mem::take(&mut self.directory));
         cx.tree.forget(&path(cx));
         cx.note_python(Status::Running, None);
         process.step_forward();

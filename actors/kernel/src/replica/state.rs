@@ -237,6 +237,7 @@ impl State {
     /// Lets the core decide and performs what it decided.
     fn step(&mut self, event: Event) {
         self.core.set_level(self.cx.level());
+        self.spare.has_changed |= matches!(event, Event::ForeignGpus) && !self.cuda.devices().is_empty();
         let actions = self.core.step(now(), event);
         self.process.prepare(&self.cx, &self.core, &actions);
         self.storage.note_chunks(&self.core);

@@ -1,5 +1,6 @@
 //! GPUs and their leases.
 
+mod change;
 mod children;
 mod choice;
 mod doctor;

@@ -50,7 +50,7 @@ fn on_gpus(gpus: u32, code: &str) -> Execute {
     cell
 }
 
-async fn session(cluster: &Cluster) -> (Kernel, Cells) {
+pub(super) async fn session(cluster: &Cluster) -> (Kernel, Cells) {
     let locks = cluster.path("locks");
     std::fs::create_dir_all(&locks).expect("the test's own directory");
     let kernel = cluster.kernel().await;
@@ -60,14 +60,14 @@ async fn session(cluster: &Cluster) -> (Kernel, Cells) {
 }
 
 /// Runs a cell with GPUs, and gives what it printed and how long it took.
-async fn work(cells: &mut Cells, gpus: u32, code: &str) -> (String, Duration) {
+pub(super) async fn work(cells: &mut Cells, gpus: u32, code: &str) -> (String, Duration) {
     let began = Instant::now();
     let outcome = cells.run(&on_gpus(gpus, code)).await;
     assert!(outcome.is_ok(), "{code}: {:?}", outcome.reply);
     (outcome.stdout().trim().to_owned(), began.elapsed())
 }
 
-async fn gpus(cluster: &Cluster) -> Vec<Gpu> {
+pub(super) async fn gpus(cluster: &Cluster) -> Vec<Gpu> {
     eventually("the host is listed", SHORT, async || {
         let hosts = cluster.client().hosts(SHORT).await.ok()?;
         hosts.into_iter().next().map(|host| host.gpus)
@@ -75,7 +75,7 @@ async fn gpus(cluster: &Cluster) -> Vec<Gpu> {
     .await
 }
 
-async fn pid(kernel: &Kernel) -> Option<u32> {
+pub(super) async fn pid(kernel: &Kernel) -> Option<u32> {
     kernel.record().await.replicas.first().and_then(|replica| replica.pid)
 }
 

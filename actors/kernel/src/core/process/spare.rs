@@ -12,7 +12,7 @@ use crate::core::{Action, Facts, Log, Micros, Step};
 use crate::state::Command;
 
 /// A spare stays for so long after the session's last cell with GPUs.
-const STAYS_US: Micros = 1_800_000_000;
+const STAYS_US: Micros = 3_600_000_000;
 
 /// The part of the session for which the host has memory a second time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -43,8 +43,8 @@ impl World {
     pub(super) fn holds_back(&mut self, node: usize, msg_id: &str, lease: LeaseId) -> bool {
         let host = &mut self.nodes[node];
         let is_away = host.child.as_ref().is_some_and(|it| it.place != Place::There);
-        if is_away {
-            host.held_back = Some((msg_id.to_owned(), lease));
+        if is_away && let Some((_, unused)) = host.held_back.replace((msg_id.to_owned(), lease)) {
+            host.gpus.release(unused);
         }
         is_away
     }
