@@ -125,6 +125,12 @@ bench-check:
     cargo build --release -p nbos
     target/python-suites/bin/python -B integration/benches/sessions/checks.py target/release/nbos
 
+# measures sessions that take turns on stand-in GPUs, in a release build, eight minutes; writes docs/internals/results/sharing.md
+bench-sharing:
+    .ci/python --environments suites libraries
+    cargo build --release -p nbos
+    target/python-suites/bin/python -B integration/benches/sessions/sharing.py target/release/nbos
+
 # measures how fast a kernel starts beside jupyter_server, and as root also under isolation, in a release build; writes docs/internals/results/start.md
 bench-start:
     cargo build --release -p nbos

@@ -39,6 +39,8 @@ class Reply:
     stdout: str
     # The cell's results and displays as text, and the notices of nbos.
     shown: str = ""
+    # The seconds of its lease.
+    held: float = 0
 
 
 class Server:
@@ -145,6 +147,7 @@ class Kernel:
             shown = text if "nbos: " in text else content.get("data", {}).get("text/plain", "")
             # The line of progress goes away at the cell's end.
             reply.shown += "" if shown.startswith("nbos: saving the session") else shown
+            reply.held += message["metadata"].get("nbos", {}).get("held_us", 0) / 1e6
             awaited[msg_id] -= "status" in content or content.get("execution_state") == "idle"
             if not awaited[msg_id]:
                 now = time.perf_counter()
@@ -188,15 +191,21 @@ def cluster(
 
 def with_gpus(nbos: Path, python: Path, folder: Path) -> tuple[Server, Server]:
     """jupyter_server, and the one node that `nbos up` starts on a GPU machine. Each has a stand-in GPU of its own."""
-    drivers, machine = Path(__file__).resolve().parents[2] / "drivers", folder / "machine"
-    subprocess.run([drivers / "make", machine, "2"], check=True)
-    subprocess.run([drivers / "torch", machine, python], check=True)
+    variables = stand_in(python, folder / "machine", 2)
     own = cluster(nbos, python, folder / "nbos", "[cluster]\nreplicas = 1\n", hosts=HOSTS[:1], node=NODE + "gpus = {{ nvml = true }}\n")
     servers = jupyter(python, folder / "plain"), own
     for gpu, server in enumerate(servers):
-        server.variables |= {"LD_LIBRARY_PATH": str(machine), "LD_PRELOAD": str(machine / "libruntime.so"), "OMP_NUM_THREADS": "1"}
-        server.variables |= {"CUDA_VISIBLE_DEVICES": str(gpu), "USE_HUB_KERNELS": "NO", "HF_HUB_OFFLINE": "1"}
+        server.variables |= variables | {"CUDA_VISIBLE_DEVICES": str(gpu)}
     return servers
+
+
+def stand_in(python: Path, machine: Path, gpus: int) -> dict[str, str]:
+    """Build a machine with stand-in GPUs. Returns the variables with which this Python's torch computes on them."""
+    drivers = Path(__file__).resolve().parents[2] / "drivers"
+    subprocess.run([drivers / "make", machine, str(gpus)], check=True)
+    subprocess.run([drivers / "torch", machine, python], check=True)
+    libraries = {"LD_LIBRARY_PATH": str(machine), "LD_PRELOAD": str(machine / "libruntime.so")}
+    return libraries | {"OMP_NUM_THREADS": "1", "USE_HUB_KERNELS": "NO", "HF_HUB_OFFLINE": "1"}
 
 
 def jupyter(python: Path, folder: Path) -> Server:

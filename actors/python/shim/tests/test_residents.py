@@ -147,6 +147,21 @@ def test_a_small_cell_does_not_search_the_whole_process(notebook: Notebook) -> N
 
 
 @heavy
+def test_the_first_lease_of_a_new_process_finds_all_tensors_without_a_search(notebook: Notebook) -> None:
+    log = notebook.cwd.parent / "searches"
+    notebook.show("import gc, os, sys, torch; x = torch.ones(3, device='cuda'); views = [x[1:], x.detach()]")
+    standby = notebook.start()
+    notebook.show("late = {'deep': [x[:1]]}; y = x * 2")
+    notebook.move(standby)
+    hook = f"lambda event, args, file=os.open({str(log)!r}, os.O_CREAT | os.O_WRONLY): event == 'gc.get_objects' and args[0] < 0 and sys._getframe(1).f_locals.get('base') is torch.Tensor and os.write(file, b'.')"
+    notebook.show(f"gc.disable(); sys.addaudithook({hook})", lease=False)
+    shown = notebook.show("x += 1; [(it.device.type, it[0].item()) for it in (x, y, *views, *late['deep'])]")
+    assert (shown, log.read_text()) == (repr([("cuda", 2.0)] * 5), "")
+    notebook.show("old = x[1:]; gc.collect()")
+    assert log.read_text() == "."
+
+
+@heavy
 def test_memory_whose_address_was_given_away_stays_or_the_user_is_told(notebook: Notebook) -> None:
     notebook.show("import torch; x, z, free = (torch.zeros(4 << 20, device='cuda') for _ in range(3))")
     made = notebook.run("y = torch.from_dlpack(x[5:]); x += 1; address = z.__cuda_array_interface__['data'][0]; raw = free.data_ptr()")

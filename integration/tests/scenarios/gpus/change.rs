@@ -66,7 +66,7 @@ async fn a_spare_process_follows_the_session_and_takes_it_to_other_gpus() {
     work(&mut cells, 2, "done.append(work())").await;
     assert_eq!(pid(&kernel).await, Some(first));
     assert_eq!(
-        cells.value("done, len(large.data)").await,
+        cells.value("[done, len(large.data)]").await,
         json!([[1, "kept", 2], 2_000_000])
     );
 

@@ -19,7 +19,10 @@ impl Core {
         match request {
             KernelRequest::Info => self.step.answer(ticket, KernelReply::Info(Box::new(self.info()))),
             KernelRequest::Unsubscribe { gateway } => {
-                self.step.push(Action::Unsubscribe { gateway });
+                // A gateway leaves only when it awaits no reply. So this request is older than the cell, whose outputs must not be lost.
+                if !self.turn.serves(&gateway) {
+                    self.step.push(Action::Unsubscribe { gateway });
+                }
                 self.step.answer(ticket, KernelReply::Done);
             }
             KernelRequest::Handover => self.hand_over(ticket, Wanted::Role),

@@ -346,3 +346,19 @@ fn a_warned_cell_goes_on_when_the_gpus_have_come_clear() {
     kernel.wait(600);
     assert!(kernel.orders.is_empty() && kernel.core.runs_cell());
 }
+
+#[test]
+fn the_late_farewell_of_a_gateway_does_not_cost_the_outputs_of_its_next_cell() {
+    let leaves = |kernel: &mut Solo| {
+        kernel.ask(KernelRequest::Unsubscribe { gateway: "g".into() });
+        kernel
+            .others
+            .drain(..)
+            .any(|it| matches!(it, crate::core::Action::Unsubscribe { .. }))
+    };
+    let mut kernel = Solo::new();
+    kernel.has_run("a");
+    assert!(leaves(&mut kernel));
+    kernel.runs("b");
+    assert!(!leaves(&mut kernel));
+}

@@ -100,6 +100,15 @@ impl Turn {
         !self.queue.is_empty()
     }
 
+    /// A client of this gateway has sent the cell at hand, or one that waits.
+    pub(super) fn serves(&self, gateway: &nbos_mesh::NodeName) -> bool {
+        let (at_hand, waiting) = (
+            self.cell.iter().flat_map(Cell::origins),
+            self.queue.iter().flat_map(|it| &it.origins),
+        );
+        at_hand.chain(waiting).any(|origin| origin.gateway == *gateway)
+    }
+
     /// A cell of this client waits.
     pub(super) fn has_waiting(&self, client: &Origin) -> bool {
         self.queue.iter().any(|queued| queued.origins.contains(client))

@@ -6,9 +6,11 @@ could not leave for another session is reported.
 
 from __future__ import annotations
 
+import gc
 import sys
 import threading
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Any
 
 from nbos_kernel.compat.library import is_being_imported
@@ -36,6 +38,8 @@ class Residents(Backend):
         # For each of CUDA's devices its index on this host.
         self._indices: list[int] = []
         self._guarded_arrivals = 0
+        # The numbers of modules and of arrivals at the last `prepare`.
+        self._modules = self._prepared_arrivals = 0
         # The storages and the memory that cannot leave, as of the last `close`.
         self._storages: list[Any] = []
         self._left: list[Left] = []
@@ -64,7 +68,7 @@ class Residents(Backend):
         try:
             if self.memory.started():
                 self.has_moved |= TWINS.restore()
-            arrivals.move_to(devices)
+            arrivals.move_to(devices, self._census)
         except Exception as error:  # noqa: BLE001 - most often it is out of memory
             return str(error)
         return None
@@ -72,9 +76,21 @@ class Residents(Backend):
     def has_arrivals(self) -> bool:
         return bool(HOMES.noted and list(HOMES))
 
+    def prepare(self) -> None:
+        """Does the work that grows with the whole process, so that the first lease need not wait for it."""
+        if self._prepared_arrivals == HOMES.noted or self.memory.started():
+            return
+        with suppress(Exception):  # the lease does the same, and reports the error
+            # The collector was off during the imports, and would go through all their objects three times.
+            if self._modules != len(sys.modules) and gc.isenabled():
+                gc.collect()
+            arrivals.find(self._census)
+            self._census.look_for_graphs()
+        self._modules, self._prepared_arrivals = len(sys.modules), HOMES.noted
+
     def guard_arrivals(self) -> None:
         if self._guarded_arrivals != HOMES.noted:
-            self.gap = GATE.guard(tensor for sharing in arrivals.find() for tensor in sharing)[1] or self.gap
+            self.gap = GATE.guard(tensor for sharing in arrivals.find(self._census) for tensor in sharing)[1] or self.gap
         self._guarded_arrivals = HOMES.noted
 
     def free_arrivals(self) -> None:

@@ -592,8 +592,7 @@ class Kernel(TurnKernel):
         except (KeyError, TypeError, ValueError) as error:
             self._side.die(EXIT_PROTOCOL, f"NB0903: an apply frame that cannot be read: {type(error).__name__}: {error}")
             return
-        if self._capture.watched():
-            self._lease.arrived()
+        self._lease.loaded(has_threads=self._capture.watched())
         self._release.tidy()
         took = int((time.perf_counter() - start) * 1e6)
         self._side.send({"t": "applied", "id": header.get("id"), "failed": failed, "took_us": took})

@@ -10,29 +10,41 @@ import sys
 from contextlib import suppress
 from typing import Any
 
-from nbos_kernel.internal.gpu.census import instances, storage_of, with_parts
+from nbos_kernel.internal.gpu.census import Census, instances, storage_of, with_parts
 from nbos_kernel.internal.kinds.twins import TWINS, plainly
 from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
 
 
-def find() -> list[list[Any]]:
-    """For each such storage all tensors that lie in it."""
-    found: dict[int, list[Any]] = {}
+def find(census: Census) -> list[list[Any]]:
+    """For each such storage all tensors that lie in it. All objects are searched only if torch counts more than the census knows."""
     with plainly():
-        for tensor, _ in with_parts(instances(sys.modules["torch"].Tensor)):
-            if (storage := storage_of(tensor)) is not None and HOMES.of(storage) is not None and not is_wrapper(tensor):
-                found.setdefault(storage._cdata, []).append(tensor)
+        found = _by_storage(census.likely(), census)
+        if len(found) < len(list(HOMES)) or any(_other_holders(sharing)[0] > 1 for sharing in found):
+            del found
+            found = _by_storage(instances(sys.modules["torch"].Tensor), census)
+    return found
+
+
+def _by_storage(alive: list[Any], census: Census) -> list[list[Any]]:
+    found: dict[int, list[Any]] = {}
+    for tensor, is_saved in with_parts(alive):
+        if (storage := storage_of(tensor)) is not None and not is_wrapper(tensor):
+            if HOMES.of(storage) is None:
+                continue
+            found.setdefault(storage._cdata, []).append(tensor)
+        if not is_saved:
+            census.note(tensor)
     return list(found.values())
 
 
-def move_to(devices: int) -> None:
+def move_to(devices: int, census: Census) -> None:
     """Those of further devices stay. After an error or an interrupt, the tensors of a storage are all here or all there."""
     if all(position >= devices for position in HOMES):
         return
     torch, moves = sys.modules["torch"], []
     with plainly():
         usual = _other_holders([torch.empty(1, device="cpu")])
-        for sharing in find():
+        for sharing in find(census):
             is_alone = _other_holders(sharing) == usual
             host = sharing[0].untyped_storage()
             position = HOMES.of(host)

@@ -49,18 +49,32 @@ class Census:
     def forget(self, tensor: Any) -> None:
         self._known.pop(id(tensor), None)
 
+    def note(self, tensor: Any) -> None:
+        self._known[id(tensor)] = weakref.ref(tensor)
+
+    def likely(self) -> list[Any]:
+        """The known tensors and the young ones."""
+        known = {key: tensor for key, reference in list(self._known.items()) if (tensor := reference()) is not None}
+        self._known = {key: weakref.ref(tensor) for key, tensor in known.items()}
+        return [*known.values(), *instances(sys.modules["torch"].Tensor, 0), *instances(sys.modules["torch"].Tensor, 1)]
+
+    def look_for_graphs(self) -> None:
+        cuda = sys.modules["torch"].cuda
+        references = sys.getrefcount(cuda.CUDAGraph)
+        if references != self._graph_references:
+            self.has_graphs = bool(instances(cuda.CUDAGraph))
+        self._graph_references = references
+
     def take(self) -> Found:
         torch = sys.modules["torch"]
-        references = sys.getrefcount(torch.cuda.CUDAGraph)
-        if references != self._graph_references:
-            self.has_graphs = bool(instances(torch.cuda.CUDAGraph))
-        self._graph_references = references
+        self.look_for_graphs()
         if not self.has_graphs:
             self._cuda.free_workspaces()
-        known = [tensor for reference in list(self._known.values()) if (tensor := reference()) is not None]
-        found = self._count(known + instances(torch.Tensor, 0) + instances(torch.Tensor, 1))
-        if found.hidden != self._hidden or any(count > self._others.get(key, 0) for key, count in found.others.items()):
-            del found, known
+        is_first = not self._known and not self._hidden
+        found = self._count(self.likely())
+        is_explained = not is_first and found.hidden == (self._hidden or [0] * len(found.hidden))
+        if not is_explained or any(count > self._others.get(key, 0) for key, count in found.others.items()):
+            del found
             found = self._count(instances(torch.Tensor))
             if any(found.hidden):
                 del found

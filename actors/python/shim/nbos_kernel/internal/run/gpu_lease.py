@@ -155,6 +155,13 @@ class GpuLease:
             if not is_interrupted or self.gap() is not None:
                 self.need()
 
+    def loaded(self, *, has_threads: bool) -> None:
+        """The process has applied a change of the session."""
+        if has_threads:
+            self.arrived()
+        elif VISIBLE.is_on:
+            self.residents.prepare()
+
     def arrived(self) -> None:
         """Tensors may have been loaded into host memory, and code other than a cell with GPUs may find them."""
         if self.residents.has_arrivals():
