@@ -144,11 +144,13 @@ async fn serve(
         threads.add_this_one();
         let outputs: Arc<dyn OutputSource> = app.output_saver.clone();
         let renames: Arc<dyn RenameListener> = app.renames.clone();
+        let shells: Arc<dyn nbos_lab::internal::UserShells> = app.clone();
         actix_web::App::new()
             .app_data(web::Data::from(Arc::clone(&app)))
             .app_data(web::Data::from(Arc::clone(&app.homes)))
             .app_data(web::Data::from(Arc::clone(&app.lab)))
             .app_data(web::Data::from(outputs))
+            .app_data(web::Data::from(shells))
             .app_data(web::Data::from(renames))
             .app_data(BodyLimit::new(app.options.max_body_bytes))
             .app_data(web::QueryConfig::default().error_handler(|error, _| rest::unreadable(error)))

@@ -138,6 +138,7 @@ impl GatewayPlan {
         );
         homes.directory().clone_into(&mut pages.homes);
         pages.terminals = options.terminals;
+        let user_terminals = user_servers.terminals();
         pages.allow_hidden = self.allow_hidden;
         pages.shell_wrapper = self.shell_wrapper;
         self.base_url.prefix().clone_into(&mut pages.prefix);
@@ -175,7 +176,7 @@ impl GatewayPlan {
             rules: self.rules,
             accounts: self.accounts,
             user_servers,
-            lab: Arc::new(Lab::new(pages, cluster.control.clone(), mesh.clone())),
+            lab: Arc::new(Lab::new(pages, cluster.control.clone(), mesh.clone()).with_user_terminals(user_terminals)),
             homes,
             folders,
             files,
@@ -247,7 +248,7 @@ impl GatewayHandle {
 }
 
 /// The children that a gateway always has, in the order of their start. Bridges come and go beside them.
-fn children(mesh: Mesh, http: HttpArguments) -> [ChildSpec; 4] {
+fn children(mesh: Mesh, http: HttpArguments) -> [ChildSpec; 5] {
     let watched = (mesh.clone(), Arc::clone(&http.app.cluster), http.app.feed.clone());
     let registry = Arc::clone(http.app.bridges.registry());
     let endpoint = EndpointArguments { mesh, registry };
@@ -255,6 +256,7 @@ fn children(mesh: Mesh, http: HttpArguments) -> [ChildSpec; 4] {
         ChildSpec::actor("endpoint", "endpoint", Restart::Permanent, || Endpoint, endpoint),
         ChildSpec::task_with("events", watched, events::watch),
         ChildSpec::task_with("renames", Arc::clone(&http.app.renames), Renames::watch),
+        ChildSpec::task_with("tokens", Arc::clone(&http.app.cluster), Cluster::expire_tokens),
         ChildSpec::actor("http", "http", Restart::Permanent, || Http, http),
     ]
 }

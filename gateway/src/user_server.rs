@@ -2,8 +2,10 @@
 //!
 //! A server starts at the first request and ends when it is idle. It holds no kernel, so the next request can simply start another one.
 //! `process` runs one server, `launcher.py` is its program, and `landlock.py` keeps it from the node's secrets.
+//! `shell` starts a user's terminal in the same way.
 
 mod process;
+mod shell;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -44,6 +46,8 @@ pub struct UserServerOptions {
     guard: Guard,
     /// The paths that a server without isolation must not reach. None if it may reach all that the node may.
     closed: Option<Vec<PathBuf>>,
+    /// The directory of the shim, if users may open terminals.
+    shim: Option<PathBuf>,
 }
 
 impl UserServerOptions {
@@ -62,7 +66,15 @@ impl UserServerOptions {
             sockets,
             guard,
             closed: None,
+            shim: None,
         }
+    }
+
+    /// Lets users open terminals, which need the shim in this directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_terminals(self, shim: Option<PathBuf>) -> Self {
+        Self { shim, ..self }
     }
 
     /// Lets servers without isolation use only their user's home and the installed programs, and never these paths.

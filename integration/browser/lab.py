@@ -115,7 +115,7 @@ def status(page: Page, address: str, token: str) -> None:
     refused = notebook.start("%%gpu 99\npass")
     expect(refused.locator(".nbos-stopped")).to_contain_text("NB0")
     mixed = notebook.run("import sys; print('mine\\nnbos: a <b>notice</b>\\nmine too', file=sys.stderr); raise OSError('NB0701: mine')")
-    expect(mixed.locator(".nbos-notice")).to_have_text("nbos: a <b>notice</b>")
+    expect(mixed.locator(".nbos-notice")).to_have_text("[nbos] a <b>notice</b>")
     expect(mixed.locator(".jp-RenderedText:visible")).to_contain_text(["mine", "mine too", "Traceback"])
     cell = notebook.start(HOLDS)
     see_lease(page, "2 GPUs")

@@ -14,6 +14,22 @@ def follow(page: Page, link: str) -> None:
     page.get_by_role("link").click()
 
 
+def own_token(lab: Page) -> None:
+    with lab.context.expect_page() as opened:
+        choose(lab, "Help", "Tokens for Editors and Scripts")
+    page = opened.value
+    page.locator("#note").fill("<b>laptop</b>")
+    page.get_by_role("button", name="Make a Token").click()
+    expect(page.locator("#tokens tbody tr")).to_contain_text("<b>laptop</b>")
+    page.screenshot(path="login-tokens.png")
+    me = page.locator("#editor").inner_text().replace("/?", "/api/me?")
+    assert page.request.get(me).json()["identity"]["username"] == "ada"
+    page.get_by_role("button", name="Revoke").click()
+    expect(page.locator("#tokens tbody tr")).to_have_count(0)
+    assert page.request.get(me).status == 401
+    page.close()
+
+
 def two_users(page: Page, address: str, token: str) -> None:
     headers = {"Authorization": f"token {token}"}
     made = (page.request.post(f"{address}/api/cluster/tokens", headers=headers, data={"user": name}) for name in ("ada", "bob"))
@@ -28,6 +44,7 @@ def two_users(page: Page, address: str, token: str) -> None:
     expect(user.locator("b")).to_have_text("ada")
     Notebook(page).says("print('her edit')", "her edit")
     page.screenshot(path="login-lab.png")
+    own_token(page)
 
     other = page.context.new_page()
     other.set_viewport_size({"width": 1000, "height": 600})

@@ -181,6 +181,9 @@ def history(page: Page, address: str, token: str) -> None:
 
     choose("Kernel", "Undo Last Cell")
     expect(page.locator(".jp-toast-message")).to_contain_text("Changed: rate")
+    expect(page.locator(".jp-toast-message")).to_contain_text("Your variables are as they were before cell")
+    expect(panel).to_contain_text("before an undo or redo")
+    expect(panel).to_contain_text("Modules: np")
     expect(variable("rate")).to_have_text("0.1")
     expect(undone).to_have_count(1)
     second.locator(".jp-InputPrompt").click(button="right")

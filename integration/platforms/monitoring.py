@@ -150,7 +150,8 @@ with browser() as new_page:
     for kernel, (*_, gpus) in zip(kernels, work):
         held.append(kernel.send(f"%%gpu {gpus}\nimport time; time.sleep(600)"))
         until("the cell holds or waits", lambda it=kernel: any(it.record()["resources"][key] for key in ("leased", "awaited")))
-    press("3", then=r"ada +sweep.ipynb +1 +1\. on")
+    press("3", then=r"ada +sweep.ipynb +1 +no\. 1 on")
+    press("5", then=r"leased .*\d s +bob +finetune.ipynb")
     Path("top.txt").write_text(screen())
     expect(page.locator("#line")).to_contain_text("sweep.ipynb")
     expect(page.locator("#gpus")).to_contain_text("6 of 6")
@@ -165,6 +166,9 @@ with browser() as new_page:
     expect(own.locator("#kernels")).to_contain_text("finetune.ipynb")
     expect(own.locator("#legend")).to_have_text("bob")
     seen = json.dumps([http("GET", f"{nodes.url}/api/cluster/{it}", token=tokens["bob"]) for it in ("overview", "timeline")])
+    # A lease names its user, as the notice of a waiting cell does. Nothing else names her.
+    expect(own.locator("#hosts")).to_contain_text("ada")
+    seen = seen.replace('"user": "ada"', "")
     assert not any(text in seen for text in ('"ada"', "resnet", kernels[0].id)), seen
 
     many = new_page(viewport={"width": 1400, "height": 1500})

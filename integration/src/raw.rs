@@ -151,8 +151,10 @@ fn parse(answer: &[u8]) -> Answer {
     let json = body.find('{').and_then(|start| Some(&body[start..=body.rfind('}')?]));
     Answer {
         status,
-        body: json
-            .and_then(|json| serde_json::from_str(json).ok())
+        body: [body]
+            .into_iter()
+            .chain(json)
+            .find_map(|json| serde_json::from_str(json).ok())
             .unwrap_or_default(),
     }
 }

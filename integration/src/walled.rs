@@ -55,6 +55,11 @@ impl Walled {
         Self::with(hosts, level, "[gateway]").await
     }
 
+    /// One host whose users may open terminals.
+    pub async fn with_terminals(level: &str) -> Option<Self> {
+        Self::with(1, level, "[gateway]\nlab = false\nuser_terminals = true").await
+    }
+
     /// `kernel` ends in the table `[gateway]`.
     async fn with(hosts: usize, level: &str, kernel: &str) -> Option<Self> {
         let (dir, mark) = marked_dir();

@@ -11,6 +11,7 @@ use nbos_protocol::{KernelId, Level, NodeName};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::Fact;
+use crate::standing::UserFact;
 use crate::{
     ControlState, Duty, Learned, Outcome, PeopleCommand, ScaleCommand, SessionChange, SessionRecord, Step, Why,
 };
@@ -131,6 +132,10 @@ impl ControlCommand {
     /// The lowest level at which all nodes can read the command.
     pub(crate) fn level(&self) -> Level {
         match self {
+            Self::Record {
+                fact: Fact::User(_, UserFact::Token(..) | UserFact::Groups(_)),
+                ..
+            } => Level::GAPS,
             Self::Batch(commands) => commands.iter().map(|it| it.0.level()).fold(Level::RULES, Level::max),
             Self::Respecify { .. } | Self::ChangeRules { .. } => Level::RULES,
             _ => Level::FIRST,

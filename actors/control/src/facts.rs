@@ -65,16 +65,18 @@ impl Facts {
             Fact::AwaitsCells(host, false) => _ = self.awaiting_cells.remove(&host),
             Fact::JoinRoles(id, Some(roles)) => _ = self.join_roles.insert(id, (roles, at_us)),
             Fact::JoinRoles(id, None) => _ = self.join_roles.remove(&id),
-            Fact::User(user, fact) => {
-                let mut kept = self.users.remove(&user).unwrap_or_default();
-                Arc::make_mut(&mut kept.0).set(fact, at_us);
-                self.users
-                    .extend((kept != Extensible::default()).then_some((user, kept)));
-            }
+            Fact::User(user, fact) => self.change_user(user, |facts| facts.set(fact, at_us)),
             Fact::Restoring(backup) => self.restoring = backup,
             Fact::Restored(backup) => self.restored = backup,
             Fact::Barrier(mark) => self.barrier = (mark, self.barrier.1.max(at_us)),
         }
+    }
+
+    pub(crate) fn change_user(&mut self, user: String, change: impl FnOnce(&mut UserFacts)) {
+        let mut kept = self.users.remove(&user).unwrap_or_default();
+        change(Arc::make_mut(&mut kept.0));
+        self.users
+            .extend((kept != Extensible::default()).then_some((user, kept)));
     }
 
     /// Whether setting the fact would change nothing.
@@ -105,6 +107,11 @@ impl ControlState {
     pub(crate) fn record(&mut self, fact: Fact, at_us: u64) -> Outcome {
         if let Fact::Membership(new) = &fact
             && let Some(outcome) = self.prepare_membership(new)
+        {
+            return outcome;
+        }
+        if let Fact::User(user, fact) = &fact
+            && let Some(outcome) = self.prepare_tokens(user, fact, at_us)
         {
             return outcome;
         }

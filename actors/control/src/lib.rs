@@ -19,6 +19,7 @@ mod membership;
 mod migrate;
 mod moves;
 mod operating;
+mod own_tokens;
 mod patient_drain;
 mod people;
 mod released;
@@ -57,6 +58,7 @@ pub use view::Extent;
 pub mod internal {
     pub use crate::command::ControlCommand;
     pub use crate::membership::open_tokens::{JoinRole, OpenToken, open_tokens, restrict_token, withdraw_token};
+    pub use crate::own_tokens::{Terms, expired_tokens};
     pub use crate::patient_drain::LongCells;
     pub use crate::request::{CONTROL_PATH, ControlRequest, propose, watch};
     pub use crate::restore::Backup;

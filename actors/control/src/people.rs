@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::{ControlState, KernelRecord, Outcome, SessionRecord, no_kernel, refused};
 
 /// Every node holds these, so each has a bound: tokens of a cluster, users of one kernel, sessions of one user.
-const MAX_TOKENS: usize = 10_000;
+pub(crate) const MAX_TOKENS: usize = 10_000;
 const MAX_SHARES: usize = 512;
 const MAX_SESSIONS: usize = 1_024;
 
@@ -131,11 +131,7 @@ impl ControlState {
             PeopleCommand::AddToken { hash, record } => {
                 Arc::make_mut(&mut self.people).tokens.insert(hash, record);
             }
-            PeopleCommand::RemoveTokens(hashes) => {
-                Arc::make_mut(&mut self.people)
-                    .tokens
-                    .retain(|hash, _| !hashes.contains(hash));
-            }
+            PeopleCommand::RemoveTokens(hashes) => self.remove_tokens(hashes),
             PeopleCommand::Share { kernel, .. }
             | PeopleCommand::PutSession {
                 session: SessionRecord { kernel, .. },

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbos_consensus::stored;
+use nbos_mesh::internal::Extensible;
 use nbos_protocol::internal::{CodedError, ErrorCode};
 use nbos_protocol::{KernelId, Refusal};
 use tokio::time::Instant;
@@ -16,6 +17,7 @@ use crate::error::Error;
 use crate::facts::Fact;
 use crate::handle::ControlHandle;
 use crate::people::PeopleCommand;
+use crate::standing::{Standing, UserFact};
 use crate::state::ControlState;
 
 /// The longest wait for one command. It hides an election.
@@ -79,21 +81,31 @@ impl Backup {
 
     /// The limits and prices that commands have set, and the named tokens. They come last, because they open the cluster to its users.
     pub fn people(&self, state: &ControlState) -> Vec<ControlCommand> {
-        let tokens = self
-            .0
-            .people
-            .tokens
-            .iter()
-            .map(|(hash, record)| PeopleCommand::AddToken {
-                hash: *hash,
-                record: record.clone(),
-            });
+        let (mut given, mut own) = (Vec::new(), Vec::new());
+        for (&hash, record) in &self.0.people.tokens {
+            match Standing::of(&self.0, &record.user).terms(&hash) {
+                None => given.push(PeopleCommand::AddToken {
+                    hash,
+                    record: record.clone(),
+                }),
+                // A backup may have been taken between the two steps of a block.
+                Some(_) if Standing::of(state, &record.user).is_blocked() => {}
+                Some(terms) => own.push(ControlCommand::Record {
+                    at_us: record.created_us,
+                    fact: Fact::User(record.user.clone(), UserFact::Token(hash, Extensible(terms.clone()))),
+                }),
+            }
+        }
         let rules = self.0.facts.rules.clone().filter(|_| state.facts.rules.is_none());
         let rules = rules.map(|rules| ControlCommand::Record {
             at_us: 0,
             fact: Fact::Rules(rules.0),
         });
-        rules.into_iter().chain(missing(state, tokens)).collect()
+        rules
+            .into_iter()
+            .chain(missing(state, given.into_iter()))
+            .chain(own)
+            .collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use nbos_mesh::internal::Extensible;
 use nbos_protocol::Level;
 use nbos_protocol::internal::ErrorCode;
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::facts::Fact;
 use crate::handle::ControlHandle;
+use crate::own_tokens::Terms;
+use crate::people::TokenHash;
 use crate::state::ControlState;
 
 /// The longest wait for one change. It hides an election.
@@ -32,6 +35,7 @@ pub(crate) struct UserFacts {
     subjects: BTreeSet<Subject>,
     /// The id of each ended login, with the time of its end.
     ended: BTreeMap<String, u64>,
+    pub(crate) tokens: BTreeMap<TokenHash, Extensible<Terms>>,
 }
 
 /// Each change concerns one fact, so that two changes at once do not overwrite each other.
@@ -41,6 +45,9 @@ pub enum UserFact {
     Generation(String),
     Claims(Subject, bool),
     Ended(String),
+    Token(TokenHash, Extensible<Terms>),
+    /// The groups of the newest login at a provider.
+    Groups(Vec<String>),
 }
 
 /// Reads the standing of one user. Pure.
@@ -63,6 +70,11 @@ impl UserFacts {
             UserFact::Generation(generation) => self.generation = generation,
             UserFact::Claims(subject, true) => _ = self.subjects.insert(subject),
             UserFact::Claims(subject, false) => _ = self.subjects.remove(&subject),
+            UserFact::Token(hash, terms) => _ = self.tokens.insert(hash, terms),
+            UserFact::Groups(groups) => {
+                let of_logins = self.tokens.values_mut().filter(|terms| terms.0.maker.is_none());
+                of_logins.for_each(|terms| terms.0.groups.clone_from(&groups));
+            }
             UserFact::Ended(login) => {
                 let ended_us = self.ended.entry(login).or_default();
                 *ended_us = at_us.max(*ended_us);
@@ -75,7 +87,7 @@ impl UserFacts {
         }
     }
 
-    /// The changes that lead here, each with its time where that counts.
+    /// The changes that lead here, each with its time where that counts. Tokens are restored with the other named tokens.
     pub(crate) fn changes(&self) -> impl Iterator<Item = (UserFact, u64)> {
         let claims = self.subjects.iter().map(|it| UserFact::Claims(it.clone(), true));
         let blocked = self.is_blocked.then_some(UserFact::Blocked(true));
@@ -121,6 +133,19 @@ impl<'a> Standing<'a> {
         self.facts().iter().flat_map(|it| &it.subjects).cloned().collect()
     }
 
+    /// The tokens that the user has made for themselves.
+    pub fn tokens(self) -> impl Iterator<Item = (&'a TokenHash, &'a Terms)> {
+        self.facts()
+            .into_iter()
+            .flat_map(|it| &it.tokens)
+            .map(|(hash, terms)| (hash, &terms.0))
+    }
+
+    /// None for a token that an admin has given to the user.
+    pub fn terms(self, token: &TokenHash) -> Option<&'a Terms> {
+        Some(&self.facts()?.tokens.get(token)?.0)
+    }
+
     fn facts(self) -> Option<&'a UserFacts> {
         Some(&self.state.facts.users.get(self.user)?.0)
     }
@@ -137,6 +162,24 @@ impl Registrar<'_> {
 
     pub async fn unblock(&self) -> Result<(), Error> {
         self.record(UserFact::Blocked(false)).await
+    }
+
+    /// # Errors
+    /// `NB0240` while an older gateway would take the token for ever.
+    pub async fn add_token(&self, hash: TokenHash, terms: Terms) -> Result<(), Error> {
+        self.record(UserFact::Token(hash, Extensible(terms))).await
+    }
+
+    /// Gives the groups of a new login to the tokens that earlier logins have made.
+    pub async fn regroup(&self, groups: &[String]) -> Result<(), Error> {
+        let state = self.control.view();
+        let differ = Standing::of(&state, self.user)
+            .tokens()
+            .any(|(_, terms)| terms.maker.is_none() && terms.groups != groups);
+        match differ {
+            true => self.record(UserFact::Groups(groups.to_vec())).await,
+            false => Ok(()),
+        }
     }
 
     pub async fn end_login(&self, login: &str) -> Result<(), Error> {

@@ -110,7 +110,8 @@ impl Enclosure {
     }
 
     /// The node keeps the shim closed to other accounts.
-    pub(crate) fn show_shim(&mut self, dir: &Path) {
+    #[doc(hidden)]
+    pub fn show_shim(&mut self, dir: &Path) {
         self.view.insert(dir.to_owned(), Access::ReadAsNode);
     }
 

@@ -7,6 +7,13 @@
   const MAX_ROWS = 2000;
   const CHANGES = { added: 'added', removed: 'removed', changed: 'changed', maybe_changed: 'may have changed' };
 
+  // The kernel's texts speak of magics and of the names of points, which the menu and the panel do not use.
+  const in_menu_words = text =>
+    text
+      .replace(/^The session is at v\d+, /, 'Your variables are as they were ')
+      .replace('before a checkout', 'before an undo or redo')
+      .replace(/`%redo` returns to v\d+\./, 'Kernel > Redo Undone Cell takes this back.');
+
   const STYLE = `
     .nbos-undone .jp-InputArea-editor, .nbos-undone .jp-OutputArea { opacity: 0.45; }
     .nbos-undone .jp-InputPrompt, .nbos-point.nbos-undone .nbos-text { text-decoration: line-through; }
@@ -155,8 +162,10 @@
         variables_list.title.label = what ? `Variables ${what}` : 'Variables';
         if (!variables.length) return say(variables_list, 'There are no variables.');
         const changes = new Map(later.map(({ name, change }) => [name, change]));
-        const body = variables.slice(0, MAX_ROWS).map(variable => variable_row(variable, changes.get(variable.name)));
+        const modules = variables.filter(({ type }) => type === 'module').map(({ name }) => name);
+        const body = variables.filter(({ type }) => type !== 'module').slice(0, MAX_ROWS).map(variable => variable_row(variable, changes.get(variable.name)));
         const rest = variables.length > MAX_ROWS ? [element('p', {}, '%vars lists the others.')] : [];
+        if (modules.length) rest.push(element('p', {}, `Modules: ${modules.join(', ')}`));
         variables_list.node.replaceChildren(element('div', { role: 'list' }, ...body), ...rest);
       } catch (error) {
         if (turn === drawing) say(variables_list, error.message);
@@ -185,7 +194,8 @@
       const turn = ++state.turn;
       const answer = await (kernel ? ask(kernel, 'history').catch(trouble => ({ trouble })) : {});
       if (turn !== state.turn || notebook.isDisposed) return;
-      const points = answer.points ?? (state.kernel === kernel ? state.points : []);
+      const named = answer.points?.map(point => ({ ...point, what: in_menu_words(point.what) }));
+      const points = named ?? (state.kernel === kernel ? state.points : []);
       const chosen = state.kernel === kernel ? points.find(({ id }) => id === state.chosen)?.id : undefined;
       Object.assign(state, { kernel, points, chosen, trouble: answer.trouble });
       dim(notebook);
@@ -236,12 +246,12 @@
       state_of(notebook).chosen = undefined;
       refresh(notebook);
       if (notice) Notification.dismiss(notice);
-      const details = () => showDialog({ title: 'Undo', body: report(answer.text), buttons: [Dialog.okButton()] });
+      const details = () => showDialog({ title: 'Undo', body: report(in_menu_words(answer.text)), buttons: [Dialog.okButton()] });
       // A notice is too short and too brief for things that could not go back.
       const { kept, lost, packages, files } = answer.details ?? {};
       if (kept?.length || lost?.length || packages?.length || files) return details();
       const actions = [{ label: 'Details', callback: details }];
-      notice = Notification.success(answer.text.trim(), { autoClose: 5000, actions });
+      notice = Notification.success(in_menu_words(answer.text).trim(), { autoClose: 5000, actions });
     };
 
     const fork = async (notebook, point) => {

@@ -16,12 +16,19 @@ mod shell;
 mod small;
 mod state;
 mod terminals;
+mod user_shell;
 mod workspaces;
 
 pub use installed::LabFiles;
 pub use server_parts::ServerParts;
 pub use shell::ShellWrapper;
 pub use state::{Lab, Options};
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::user_shell::{UserShell, UserShells, UserTerminals};
+}
 
 nbos_web::routes! {
     first = page::first,

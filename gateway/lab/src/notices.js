@@ -42,7 +42,8 @@
         if (at % 2 === 0) return part.widget.renderModel(new rendermime.MimeModel({ trusted: model.trusted, data: { ...model.data, [STDERR]: text } }));
         part.widget.addClass('nbos-notice');
         part.widget.toggleClass('nbos-stopped', Boolean(model.data[ERROR]) || text.startsWith('UsageError'));
-        part.widget.node.textContent = text;
+        // Programs read the released forms in the file, and people see one form.
+        part.widget.node.textContent = text.replace(/^nbos: (?:(NB\d{4}): )?/, (_, code) => `[${code ?? 'nbos'}] `);
       };
       panel.renderModel = async model => {
         const parts = parts_of(model);

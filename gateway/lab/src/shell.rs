@@ -1,19 +1,25 @@
 //! Shells on the gateway's machine, for JupyterLab's terminals. They outlive pages, and end with the HTTP server.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nbos_control::TokenHash;
+use nbos_control::internal::Standing;
 use nbos_protocol::time::now_us;
-use nbos_web::Error;
+use nbos_web::{Caller, ControlView, Error, Proof};
 use parking_lot::{Mutex, MutexGuard};
 use pty_process::{Command, Pty, Size};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use serde_json::json;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 use tokio::sync::{Notify, broadcast, mpsc};
 
+use crate::user_shell::UserShell;
+
+/// The terminals of one user.
 const MOST: usize = 64;
 
 /// Bytes of one read, and reads that are kept for a new page or wait for a slow one.
@@ -43,6 +49,13 @@ pub(crate) struct Terminal {
     /// The last outputs, each with its time.
     kept: Mutex<VecDeque<(u64, Arc<str>)>>,
     hang_up: Notify,
+    /// The named tokens that have used it. Any of them may have started programs in it, so it ends with each.
+    tokens: Mutex<BTreeSet<TokenHash>>,
+}
+
+pub(crate) enum Shell {
+    OfNode(Pty, Box<Child>),
+    OfUser(UserShell),
 }
 
 pub(crate) enum Input {
@@ -61,15 +74,32 @@ impl Terminals {
     }
 
     /// The terminal of this name, which is started if need be; without a name a new one.
-    pub(crate) fn open(
+    pub(crate) async fn open(
         &self,
         name: Option<String>,
-        dir: &Path,
-        wrapper: Vec<OsString>,
+        caller: &Caller,
+        control: &ControlView,
+        start: impl Future<Output = Result<Shell, Error>>,
     ) -> Result<Arc<Terminal>, Error> {
+        let (terminal, inputs) = self.reserve(name)?;
+        terminal.used_by(caller);
+        let Some(mut inputs) = inputs else { return Ok(terminal) };
+        let (served, revoked) = (Arc::clone(&terminal), Arc::clone(&terminal).revoked(caller, control));
+        let shell = start.await?;
+        actix_web::rt::spawn(async move {
+            match shell {
+                Shell::OfNode(pty, shell) => served.serve(pty, *shell, &mut inputs).await,
+                Shell::OfUser(shell) => served.relay(shell, &mut inputs, revoked).await,
+            }
+        });
+        Ok(terminal)
+    }
+
+    /// A new terminal comes with the receiver of its inputs, and has its name until that is dropped.
+    fn reserve(&self, name: Option<String>) -> Result<(Arc<Terminal>, Option<mpsc::Receiver<Input>>), Error> {
         let mut all = self.running();
         if let Some(open) = name.as_ref().and_then(|name| all.get(name)) {
-            return Ok(Arc::clone(open));
+            return Ok((Arc::clone(open), None));
         }
         let free = || {
             (1..=MOST)
@@ -78,28 +108,33 @@ impl Terminals {
         };
         let name = name.or_else(free).filter(|_| all.len() < MOST);
         let name = name.ok_or_else(|| Error::BadRequest(format!("{MOST} terminals are open already")))?;
-        let (pty, shell) = start(dir, wrapper).map_err(|error| Error::FileFailed {
-            path: "a terminal's shell".to_owned(),
-            source: std::io::Error::other(error),
-        })?;
-        let (input, mut inputs) = mpsc::channel(WAITING_INPUTS);
+        let (input, inputs) = mpsc::channel(WAITING_INPUTS);
         let terminal = Arc::new(Terminal {
             name: name.clone(),
             input,
             output: broadcast::Sender::new(KEPT_READS),
             kept: Mutex::default(),
             hang_up: Notify::new(),
+            tokens: Mutex::default(),
         });
         all.insert(name, Arc::clone(&terminal));
-        let served = Arc::clone(&terminal);
-        actix_web::rt::spawn(async move { served.serve(pty, shell, &mut inputs).await });
-        Ok(terminal)
+        Ok((terminal, Some(inputs)))
     }
 
     fn running(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Terminal>>> {
         let mut all = self.0.lock();
         all.retain(|_, terminal| !terminal.input.is_closed());
         all
+    }
+}
+
+impl Shell {
+    pub(crate) fn of_node(dir: &Path, wrapper: Vec<OsString>) -> Result<Self, Error> {
+        let (pty, shell) = start(dir, wrapper).map_err(|error| Error::FileFailed {
+            path: "a terminal's shell".to_owned(),
+            source: std::io::Error::other(error),
+        })?;
+        Ok(Self::OfNode(pty, Box::new(shell)))
     }
 }
 
@@ -134,19 +169,49 @@ impl Terminal {
         self.input.closed().await;
     }
 
-    async fn serve(&self, mut pty: Pty, mut shell: Child, inputs: &mut mpsc::Receiver<Input>) {
-        let (mut reader, mut writer) = pty.split();
-        let reads = async {
-            let (mut bytes, mut decoder) = (
-                vec![0; READ_BYTES],
-                encoding_rs::UTF_8.new_decoder_without_bom_handling(),
-            );
-            while let Ok(count @ 1..) = reader.read(&mut bytes).await {
-                let mut text = String::with_capacity(decoder.max_utf8_buffer_length(count).unwrap_or_default());
-                let _ = decoder.decode_to_string(&bytes[..count], &mut text, false);
-                self.show(text.into());
+    pub(crate) fn used_by(&self, caller: &Caller) {
+        if let Proof::Named(hash) | Proof::Proxy(hash) = caller.proof {
+            self.tokens.lock().insert(hash);
+        }
+    }
+
+    /// Returns when the user is shut out, or a token that has used the terminal is gone.
+    fn revoked(self: Arc<Self>, caller: &Caller, control: &ControlView) -> impl Future<Output = ()> + use<> {
+        let (user, mut states) = (caller.name().to_owned(), control.watch());
+        let generation = Standing::of(&control.view(), &user).generation().to_owned();
+        async move {
+            let revoked = states.wait_for(|state| {
+                let standing = Standing::of(state, &user);
+                let is_gone = |hash: &TokenHash| !state.people.tokens.contains_key(hash);
+                standing.is_blocked() || standing.generation() != generation || self.tokens.lock().iter().any(is_gone)
+            });
+            drop(revoked.await);
+        }
+    }
+
+    async fn relay(&self, mut shell: UserShell, inputs: &mut mpsc::Receiver<Input>, revoked: impl Future<Output = ()>) {
+        let (reader, mut writer) = shell.stream.split();
+        let writes = async {
+            while let Some(input) = inputs.recv().await {
+                let message = match input {
+                    Input::Text(text) => json!(["stdin", text]),
+                    Input::Size { rows, columns } => json!(["set_size", rows, columns]),
+                };
+                let _ = writer.write_all(format!("{message}\n").as_bytes()).await;
             }
         };
+        tokio::select! {
+            () = self.read(reader) => {}
+            () = writes => {}
+            () = self.hang_up.notified() => {}
+            () = revoked => {}
+        }
+        drop(shell.stream);
+        shell.end.await;
+    }
+
+    async fn serve(&self, mut pty: Pty, mut shell: Child, inputs: &mut mpsc::Receiver<Input>) {
+        let (reader, mut writer) = pty.split();
         let writes = async {
             // A write fails only when the shell has gone, which ends the reads.
             while let Some(input) = inputs.recv().await {
@@ -157,7 +222,7 @@ impl Terminal {
             }
         };
         tokio::select! {
-            () = reads => {}
+            () = self.read(reader) => {}
             () = writes => {}
             () = self.hang_up.notified() => {}
             _ = shell.wait() => {}
@@ -165,6 +230,18 @@ impl Terminal {
         // This sends SIGHUP to the shell, which passes it on to its jobs.
         drop(pty);
         let _ = tokio::time::timeout(ENDS_WITHIN, shell.wait()).await;
+    }
+
+    async fn read(&self, mut reader: impl AsyncRead + Unpin) {
+        let (mut bytes, mut decoder) = (
+            vec![0; READ_BYTES],
+            encoding_rs::UTF_8.new_decoder_without_bom_handling(),
+        );
+        while let Ok(count @ 1..) = reader.read(&mut bytes).await {
+            let mut text = String::with_capacity(decoder.max_utf8_buffer_length(count).unwrap_or_default());
+            let _ = decoder.decode_to_string(&bytes[..count], &mut text, false);
+            self.show(text.into());
+        }
     }
 
     fn show(&self, text: Arc<str>) {

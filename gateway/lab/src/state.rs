@@ -1,15 +1,18 @@
 //! The state that the handlers of this crate share.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nbos_mesh::Mesh;
 use nbos_web::{Caller, ControlView, Error};
+use parking_lot::Mutex;
 
 use crate::LabFiles;
 use crate::installed::Installed;
 use crate::shell::Terminals;
+use crate::user_shell::UserTerminals;
 
 #[derive(Default)]
 #[non_exhaustive]
@@ -34,7 +37,9 @@ pub struct Lab {
     pub(crate) options: Options,
     pub(crate) control: ControlView,
     pub(crate) mesh: Mesh,
-    terminals: Terminals,
+    /// The terminals by their users. Those of the cluster's token have no user.
+    terminals: Mutex<BTreeMap<Option<String>, Arc<Terminals>>>,
+    user_terminals: UserTerminals,
     found: OnceLock<Installed>,
 }
 
@@ -44,9 +49,16 @@ impl Lab {
             options,
             control,
             mesh,
-            terminals: Terminals::default(),
+            terminals: Mutex::default(),
+            user_terminals: UserTerminals::Refused,
             found: OnceLock::new(),
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_user_terminals(self, user_terminals: UserTerminals) -> Self {
+        Self { user_terminals, ..self }
     }
 
     pub fn is_served(&self) -> bool {
@@ -67,10 +79,17 @@ impl Lab {
         Ok(self.found.get_or_init(|| found))
     }
 
-    /// A shell runs under the node's account and can read the cluster's secrets, so only the holder of the cluster's token gets one.
-    pub(crate) fn terminals_for(&self, caller: &Caller) -> Result<&Terminals, Error> {
-        let why = "terminals need `[gateway] terminals = true` and the cluster's own token";
-        let terminals = (self.options.terminals && caller.has_cluster_token()).then_some(&self.terminals);
-        terminals.ok_or_else(|| Error::Forbidden(why.to_owned()))
+    /// The shells of the cluster's token can read the cluster's secrets, so not even another token of the user `admin` finds them.
+    pub(crate) fn terminals_for(&self, caller: &Caller) -> Result<Arc<Terminals>, Error> {
+        let (is_allowed, key, user) = match caller.has_cluster_token() {
+            true => (self.options.terminals, "terminals", None),
+            false => (
+                self.user_terminals == UserTerminals::Allowed,
+                "user_terminals",
+                Some(caller.name().to_owned()),
+            ),
+        };
+        let terminals = is_allowed.then(|| Arc::clone(self.terminals.lock().entry(user).or_default()));
+        terminals.ok_or_else(|| Error::Forbidden(format!("your terminals need `[gateway] {key} = true`")))
     }
 }

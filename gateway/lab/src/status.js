@@ -36,6 +36,7 @@ const choice_of = notebook => {
     .nbos-status .nbos-warning { box-shadow: inset 0 0 0 1.5px var(--jp-warn-color1); }
     .nbos-gpus { width: 420px; }
     .nbos-gpus p { margin: 6px 0 12px; color: var(--jp-ui-font-color2); }
+    .nbos-gpus a { color: var(--jp-content-link-color); }
     .nbos-gpus table { width: 100%; border-collapse: collapse; margin-bottom: 12px; }
     .nbos-gpus :is(th, td) { padding: 4px 0 4px 12px; text-align: right; border-bottom: var(--jp-border-width) solid var(--jp-border-color2); }
     .nbos-gpus :is(th, td):first-child { padding-left: 0; text-align: left; }
@@ -50,14 +51,14 @@ const choice_of = notebook => {
   };
 
   // `safe_cell` comes with a reply that has not waited for the other hosts.
-  const safety = ({ replicas, replicating, pinned, unchecked }, safe_cell) => {
+  const safety = ({ replicas, replicating, pinned, unchecked }, safe_cell, is_stored) => {
     const doubts = [pinned.length && `${pinned.length} pinned`, unchecked.length && `${unchecked.length} not yet checked`];
     const with_doubts = text => [[text, ...doubts].filter(Boolean).join(', '), ...(pinned.length ? ['nbos-warning'] : [])];
     const whole = replicas.filter(({ role, lacks }) => role !== 'joining' && !lacks).length;
-    if (replicas.length < 2) return with_doubts('not replicated');
+    if (!is_stored) return with_doubts('not replicated');
     if (replicating) return [`saving ${Math.floor((100 * replicating.done) / (replicating.total || 1))}%`];
-    if (whole < 2) return [`${whole} of ${replicas.length} replicas ready`, 'nbos-warning'];
-    const where = `on ${whole < replicas.length ? `${whole} of ` : ''}${replicas.length} hosts`;
+    if (whole < Math.min(2, replicas.length)) return [`${whole} of ${replicas.length} replicas ready`, 'nbos-warning'];
+    const where = replicas.length < 2 ? 'on disk' : `on ${whole < replicas.length ? `${whole} of ` : ''}${replicas.length} hosts`;
     const text = safe_cell === undefined ? `safe ${where}` : `safe up to [${safe_cell}] ${where}`;
     return with_doubts(text);
   };
@@ -84,7 +85,7 @@ const choice_of = notebook => {
     ]);
     const use = (label, { rows, currency }, name) => {
       const { gpu_seconds = 0, cost = 0 } = rows.find(row => row.name === name) ?? {};
-      return [label, duration(gpu_seconds), `${cost.toFixed(2)} ${currency}`];
+      return [label, duration(gpu_seconds), cost || currency ? `${cost.toFixed(2)} ${currency}` : '-'];
     };
     const limit = ({ whose, resource, used, most }) => {
       const [label, amount] = UNITS[resource] ?? [resource, String];
@@ -121,7 +122,8 @@ const choice_of = notebook => {
       if (record) {
         const host = record.executor ? [[record.executor]] : [];
         const is_new = record.state === 'starting' && !record.cells;
-        parts = [...host, lease(record, choice_of(shown())), ...(is_new ? [] : [safety(record, safe_cells.get(kernel))])];
+        const is_stored = app.serviceManager.kernelspecs.specs?.kernelspecs[kernel.name]?.metadata?.nbos?.replicated !== false;
+        parts = [...host, lease(record, choice_of(shown())), ...(is_new ? [] : [safety(record, safe_cells.get(kernel), is_stored)])];
       }
       const spans = parts.map(([text, look]) => element('span', { class: `jp-StatusBar-TextItem ${look ?? ''}` }, text));
       node.replaceChildren(...spans.flatMap(span => [element('span', {}, '·'), span]).slice(1));
@@ -211,7 +213,8 @@ const choice_of = notebook => {
         error => use.replaceChildren(element('p', {}, error.message))
       );
       const help = 'Each cell that may use a GPU gets them while it runs. The choice is saved with the notebook. %gpu and %%gpu come first.';
-      const body = new widgets.Widget({ node: element('div', { class: 'nbos-gpus' }, select, element('p', {}, help), use) });
+      const link = element('a', { href: `${app.serviceManager.serverSettings.baseUrl}cluster`, target: '_blank' }, 'See who has the GPUs now');
+      const body = new widgets.Widget({ node: element('div', { class: 'nbos-gpus' }, select, element('p', {}, help), use, link) });
       const { button } = await showDialog({ title: `GPUs of ${notebook.title.label}`, body, buttons: [Dialog.cancelButton(), Dialog.okButton()] });
       if (!button.accept || select.value === String(before ?? '')) return;
       const { gpus: _, ...saved } = notebook.model.getMetadata('nbos') ?? {};

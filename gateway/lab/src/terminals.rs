@@ -9,7 +9,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::shell::{Input, Terminal, Terminals};
+use crate::shell::{Input, Shell, Terminal};
+use crate::user_shell::UserShells;
 use crate::{Lab, Options};
 
 /// Of one message, such as a pasted text.
@@ -29,7 +30,7 @@ fn model(terminal: &Terminal) -> Value {
 
 /// `GET /api/terminals`
 pub(crate) async fn list(lab: web::Data<Lab>, caller: Caller) -> HttpResponse {
-    let all = lab.terminals_for(&caller).map(Terminals::all).unwrap_or_default();
+    let all = lab.terminals_for(&caller).map(|own| own.all()).unwrap_or_default();
     HttpResponse::Ok().json(all.iter().map(|terminal| model(terminal)).collect::<Value>())
 }
 
@@ -37,6 +38,7 @@ pub(crate) async fn list(lab: web::Data<Lab>, caller: Caller) -> HttpResponse {
 pub(crate) async fn create(
     lab: web::Data<Lab>,
     renames: web::Data<dyn RenameListener>,
+    request: HttpRequest,
     caller: Caller,
     disk: Disk,
     body: Body,
@@ -50,20 +52,27 @@ pub(crate) async fn create(
             "a terminal's name is a word of up to 64 letters and digits".to_owned(),
         ));
     }
-    let dir = disk
-        .contents
-        .working_directory(&ApiPath::parse(&cwd.unwrap_or_default())?);
+    let cwd = ApiPath::parse(&cwd.unwrap_or_default())?;
+    // The first work in a home makes it.
+    let dir = disk.run(move |contents| Ok(contents.working_directory(&cwd))).await?;
     let dir = dir.as_deref().unwrap_or_else(|| disk.root());
     let project = renames
         .project_of(caller.name(), dir)
         .await
         .or_else(|| dir.canonicalize().ok());
-    let wrapper = lab
-        .options
-        .shell_wrapper
-        .as_ref()
-        .map(|wrapper| wrapper(project.as_deref().unwrap_or(dir)));
-    let terminal = terminals.open(name, dir, wrapper.unwrap_or_default())?;
+    let project = project.as_deref().unwrap_or(dir);
+    let start = async {
+        if caller.has_cluster_token() {
+            let wrapper = lab.options.shell_wrapper.as_ref().map(|wrapper| wrapper(project));
+            return Shell::of_node(dir, wrapper.unwrap_or_default());
+        }
+        // A program that serves these routes itself has no shells for users.
+        let shells = request
+            .app_data::<web::Data<dyn UserShells>>()
+            .ok_or(Error::Unauthorized)?;
+        shells.start(&caller, dir, project).await.map(Shell::OfUser)
+    };
+    let terminal = terminals.open(name, &caller, &lab.control, start).await?;
     Ok(HttpResponse::Ok().json(model(&terminal)))
 }
 
@@ -92,6 +101,7 @@ pub(crate) async fn connect(
     payload: web::Payload,
 ) -> Result<HttpResponse, Error> {
     let terminal = lab.terminals_for(&caller)?.get(&name)?;
+    terminal.used_by(&caller);
     let (response, session, stream) =
         actix_ws::handle(&request, payload).map_err(|error| Error::NotWebSocket(error.to_string()))?;
     let stream = stream

@@ -1,4 +1,4 @@
-// The user's name at the top of the page, Log Out, and a warning for as long as the browser has lost this page's login.
+// The user's name at the top of the page, Log Out, our pages in the Help menu, and a warning for as long as the browser has lost this page's login.
 (() => {
   const ASKED_EVERY = 2000;
   const STYLE = `
@@ -27,6 +27,13 @@
       menu?.fileMenu.addGroup([{ command: 'nbos:log-out' }], 1000);
       palette?.addItem({ command: 'nbos:log-out', category: 'Main Area' });
     }
+    const pages = Object.entries({ cluster: 'nbos Cluster and GPUs', tokens: 'Tokens for Editors and Scripts' }).map(([page, label]) => {
+      const command = `nbos:open-${page}`;
+      app.commands.addCommand(command, { label, execute: () => void window.open(baseUrl + page, '_blank', 'noopener') });
+      palette?.addItem({ command, category: 'Help' });
+      return { command };
+    });
+    menu?.helpMenu.addGroup(pages, 0.5);
     const node = element('div', { id: 'nbos-user' }, ...usual);
     document.head.append(element('style', {}, STYLE));
     app.shell.add(new widgets.Widget({ node }), 'top', { rank: 100000 });

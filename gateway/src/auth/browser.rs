@@ -245,6 +245,7 @@ fn is_page(path: &str) -> bool {
         "/edit",
         "/consoles",
         "/terminals",
+        "/tokens",
         "/proxy",
     ];
     path == "/" || pages.into_iter().any(below) || below("/lab") && !below("/lab/api") && !below("/lab/extensions")

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use nbos_control::TokenHash;
+use nbos_control::internal::Standing;
 use nbos_protocol::internal::TokenRole;
+use nbos_protocol::time::now_us;
 use nbos_protocol::users::Users;
 use nbos_web::{Error, Proof};
 use tokio::sync::watch;
@@ -40,14 +42,25 @@ impl Authenticator for NamedTokens {
                 return Ok(None);
             };
             request.require_protection()?;
-            let identity = self.cluster.token(&hash).await?.map(|record| match record.holder().1 {
-                TokenRole::Proxy => self.forwarded_user(request, hash),
-                role @ (TokenRole::User | TokenRole::Admin | TokenRole::Metrics) => Ok(Identity {
-                    is_admin: role == TokenRole::Admin,
-                    token_role: Some(role),
-                    ..Identity::by_token(&record.user, Proof::Named(hash))
-                }),
-            });
+            let record = self.cluster.token(&hash).await?;
+            // One view must show both the token and its terms, which are removed together.
+            let state = self.cluster.view();
+            let terms = record
+                .as_ref()
+                .and_then(|it| Standing::of(&state, &it.user).terms(&hash));
+            let is_valid = state.people.tokens.contains_key(&hash) && terms.is_none_or(|it| it.expires_us > now_us());
+            let identity = record
+                .as_ref()
+                .filter(|_| is_valid)
+                .map(|record| match record.holder().1 {
+                    TokenRole::Proxy => self.forwarded_user(request, hash),
+                    role @ (TokenRole::User | TokenRole::Admin | TokenRole::Metrics) => Ok(Identity {
+                        is_admin: role == TokenRole::Admin,
+                        token_role: Some(role),
+                        groups: terms.map(|it| it.groups.clone()).unwrap_or_default(),
+                        ..Identity::by_token(&record.user, Proof::Named(hash))
+                    }),
+                });
             identity.transpose()
         })
     }

@@ -1,10 +1,12 @@
 //! Named tokens and shares.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use nbos_control::internal::Registrar;
+use nbos_control::internal::{Registrar, expired_tokens};
 use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
 use nbos_protocol::internal::{ErrorCode, TokenRole};
+use nbos_protocol::time::now_us;
 use nbos_web::Error;
 
 use super::kernels::VIEW_WITHIN;
@@ -14,7 +16,23 @@ use super::{CONTROL_WITHIN, Cluster};
 /// a node and a short outage of the network.
 const TRUSTED_ALONE: Duration = Duration::from_secs(15);
 
+/// The connections and terminals of an expired token last this much longer at most.
+const EXPIRE_EVERY: Duration = Duration::from_secs(2);
+
 impl Cluster {
+    /// The loop that removes expired tokens, which ends all that they have opened. Requests do not depend on it.
+    pub(crate) async fn expire_tokens(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(EXPIRE_EVERY).await;
+            let expired = expired_tokens(&self.view(), now_us());
+            if !expired.is_empty()
+                && let Err(error) = self.change_people(PeopleCommand::RemoveTokens(expired)).await
+            {
+                tracing::debug!(%error, "expired tokens are not removed yet");
+            }
+        }
+    }
+
     /// Waits a moment for a token that this node has not heard of yet.
     pub(crate) async fn token(&self, hash: &TokenHash) -> Result<Option<TokenRecord>, Error> {
         // Prometheus has to read on while the control nodes are away, because that is what it must report.

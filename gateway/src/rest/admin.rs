@@ -12,7 +12,7 @@ use nbos_protocol::admin::Host;
 use nbos_protocol::{GpuFault, GpuInfo, KernelId};
 use nbos_web::{Body, Caller, Error};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::notebook;
@@ -81,11 +81,37 @@ pub(super) async fn tree(app: web::Data<App>) -> HttpResponse {
 }
 
 pub(super) async fn hosts(app: web::Data<App>, caller: Caller) -> HttpResponse {
-    HttpResponse::Ok().json(as_seen_by(&caller, app.cluster.hosts().await, &app.cluster.view()))
+    HttpResponse::Ok().json(as_seen_by(&caller, &app.cluster.hosts().await, &app.cluster.view()))
+}
+
+/// Each lease gets its `user`, whom a waiting cell is told too, and its `notebook` for those who may read the kernel.
+pub(super) fn as_seen_by(caller: &Caller, hosts: &[Host<GpuInfo>], view: &ControlState) -> Value {
+    let (mut seen, notebooks) = (
+        json!(without_others(caller, hosts.to_vec(), view)),
+        notebook::Index::of(view),
+    );
+    for (row, host) in hosts.iter().enumerate() {
+        for (place, gpu) in host.gpus.iter().enumerate() {
+            if let Some(kernel) = gpu
+                .lease
+                .as_ref()
+                .and_then(|it| view.kernels.get(&KernelId::parse(&it.holder)?))
+            {
+                let lease = &mut seen[row]["gpus"][place]["lease"];
+                lease["user"] = json!(kernel.spec.owner());
+                lease["notebook"] = json!(
+                    caller
+                        .access(view, kernel)
+                        .and_then(|_| Some(notebooks.get(kernel)?.path))
+                );
+            }
+        }
+    }
+    seen
 }
 
 /// Users see which GPUs are free, but neither processes nor the ids of others' kernels.
-pub(super) fn as_seen_by(caller: &Caller, mut hosts: Vec<Host<GpuInfo>>, view: &ControlState) -> Vec<Host<GpuInfo>> {
+fn without_others(caller: &Caller, mut hosts: Vec<Host<GpuInfo>>, view: &ControlState) -> Vec<Host<GpuInfo>> {
     for gpu in hosts
         .iter_mut()
         .flat_map(|host| &mut host.gpus)

@@ -46,7 +46,7 @@
     const line = ({ cause, advice, critical }) => html('p', {}, html('strong', { class: critical ? 'bad' : 'warn' }, cause), ` ${advice}`);
     at('problems').replaceChildren(...problems.map(line));
     const broken = (gpus.failed ?? 0) + (gpus.quarantined ?? 0);
-    figure('gpus', `${gpus.leased ?? 0} of ${sum(Object.values(gpus))}`, `on ${overview.hosts.length} hosts${broken ? `; ${broken} out of order` : ''}`);
+    figure('gpus', `${gpus.leased ?? 0} of ${sum(Object.values(gpus))}`, `on ${overview.hosts.length} host${overview.hosts.length === 1 ? '' : 's'}${broken ? `; ${broken} out of order` : ''}`);
     const states = RANKS.filter(state => kernels[state]).map(state => `${kernels[state]} ${state}`);
     figure('sessions', `${overview.kernels.length}`, states.join(', ') || 'none is open');
   };
@@ -55,13 +55,14 @@
     const kernels = new Map(overview.kernels.map(kernel => [kernel.id, kernel]));
     const square = ({ index, name, state, lease }) => {
       const kernel = kernels.get(lease?.holder);
-      const title = `GPU ${index}, ${name}: ${kernel ? `${kernel.owner}, ${name_of(kernel)}` : state}`;
+      const title = `GPU ${index}, ${name}: ${kernel ? `${kernel.owner}, ${name_of(kernel)}` : (lease?.user ?? state)}`;
       return html('span', { class: `gpu ${state}`, title, style: lease ? `background: ${colour_of(kernel?.owner)}; border: 0` : '' });
     };
     const tile = ({ name, status, gpus, replicas, waiting }) => {
       const level = status === 'up' ? 'faint' : ['down', 'suspected'].includes(status) ? 'bad' : 'warn';
-      const detail = status !== 'up' ? status : waiting ? `${waiting} waiting` : `${replicas} replicas`;
-      return html('div', { class: 'host' }, html('div', { title: name }, html('strong', {}, name)), html('div', { class: level }, detail), ...gpus.map(square));
+      const detail = status !== 'up' ? status : waiting ? `${waiting} waiting` : `${replicas} replica${replicas === 1 ? '' : 's'}`;
+      const users = [...new Set(gpus.map(({ lease }) => kernels.get(lease?.holder)?.owner ?? lease?.user).filter(Boolean))].join(', ');
+      return html('div', { class: 'host' }, html('div', { title: name }, html('strong', {}, name)), html('div', { class: level }, detail), ...gpus.map(square), html('div', { title: users }, users));
     };
     const order = (a, b) => (a.status === 'up') - (b.status === 'up') || a.name.localeCompare(b.name, 'en', { numeric: true });
     at('hosts').replaceChildren(...overview.hosts.toSorted(order).map(tile));
@@ -70,7 +71,7 @@
   const draw_line = () => {
     const waited = kernel => Math.max(0, overview.now_ms - Date.parse(kernel.awaited.since)) / 1000;
     const line = overview.kernels.filter(({ awaited }) => awaited).sort((a, b) => waited(b) - waited(a));
-    const place = ({ host, position }) => (host ? `${position}. on ${host}` : '');
+    const place = ({ host, position }) => (host ? `no. ${position} on ${host}` : '');
     const rows = line.map(it => [it.owner, name_of(it), `${it.awaited.gpus}`, place(it.awaited), span(waited(it))]);
     at('line').replaceChildren(...table({ User: 20, Notebook: 36, GPUs: 10, Place: 20, For: 14 }, rows, 'No cell waits.'));
     figure('waits', `${line.length}`, line.length ? `the longest for ${span(waited(line[0]))}` : 'GPUs are lent at once');

@@ -53,7 +53,12 @@ pub(super) async fn overview(app: web::Data<App>, caller: Caller) -> HttpRespons
     let picture = app.observer.picture(&app).await;
     match caller.is_admin {
         true => HttpResponse::Ok().content_type("application/json").body(picture.json()),
-        false => HttpResponse::Ok().json(part_of(&caller, &picture.overview, &app.cluster.view())),
+        false => {
+            let view = app.cluster.view();
+            let mut part = serde_json::json!(part_of(&caller, &picture.overview, &view));
+            (part["hosts"], part["partial"]) = (as_seen_by(&caller, &picture.overview.hosts, &view), true.into());
+            HttpResponse::Ok().json(part)
+        }
     }
 }
 
@@ -86,7 +91,7 @@ pub(super) async fn logs(query: web::Query<LogQuery>, app: web::Data<App>) -> Re
     Ok(HttpResponse::Ok().json(app.cluster.log(&request, node.as_deref()).await))
 }
 
-/// A user sees the hosts, their own kernels and those shared with them, and the problems that stop these.
+/// A user sees their own kernels and those shared with them, and the problems that stop these.
 fn part_of(caller: &Caller, all: &Overview, view: &ControlState) -> Overview {
     let is_seen = |row: &&KernelRow| {
         let kernel = KernelId::parse(&row.id).and_then(|id| view.kernels.get(&id));
@@ -102,7 +107,7 @@ fn part_of(caller: &Caller, all: &Overview, view: &ControlState) -> Overview {
     summary.kernels = count(kernels.iter().map(|kernel| kernel.state.as_str()));
     Overview {
         summary,
-        hosts: as_seen_by(caller, all.hosts.clone(), view),
+        hosts: Vec::new(),
         kernels,
         ..*all
     }

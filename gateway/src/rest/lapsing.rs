@@ -50,8 +50,10 @@ async fn until_lapsed(caller: Caller, request: HttpRequest) {
             .is_ok()
     };
     let ended = async {
-        // An admin watches the cluster's events most of all while the control nodes are away.
-        while let Error::Refused(_) = app.authenticators.lapsed(&caller, &request).await {
+        // An admin watches the cluster's events most of all while the control nodes are away. A shell must not outlast its token so.
+        while let Error::Refused(_) = app.authenticators.lapsed(&caller, &request).await
+            && !request.path().starts_with("/terminals/")
+        {
             tokio::time::sleep(PAUSE).await;
         }
     };

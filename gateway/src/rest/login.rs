@@ -215,6 +215,12 @@ async fn admit(verifier: &str, query: &Callback, request: &HttpRequest, app: &Ap
         let claimed = app.cluster.registrar(caller.name()).claim(subject).await;
         claimed.map_err(|error| error.to_string())?;
     }
+    let regrouped = app
+        .cluster
+        .registrar(caller.name())
+        .regroup(&caller.person.groups)
+        .await;
+    regrouped.map_err(|error| error.to_string())?;
     Ok((caller, token))
 }
 

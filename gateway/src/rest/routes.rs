@@ -13,7 +13,7 @@ use super::{
     admin, environments, exports, forks, history, imports, kernels, kernelspecs, login, members, middleware, operation,
     sessions, shares, status, tokens, usage,
 };
-use super::{backup, extensions, health, metrics, proxy, recover, resource_usage, timeline, users};
+use super::{backup, extensions, health, metrics, own_tokens, proxy, recover, resource_usage, timeline, users};
 use crate::socket;
 
 /// One row of the table; tests walk it.
@@ -144,6 +144,10 @@ pub(crate) fn routes() -> Vec<Route> {
         row(Admin,        Method::GET,    "/api/cluster/tokens",                  web::to(tokens::list)),
         row(Admin,        Method::POST,   "/api/cluster/tokens",                  web::to(tokens::add)),
         row(Admin,        Method::DELETE, "/api/cluster/tokens/{name}",           web::to(tokens::remove)),
+        row(User,         Method::GET,    "/api/me/tokens",                       web::to(own_tokens::list)),
+        row(User,         Method::POST,   "/api/me/tokens",                       web::to(own_tokens::add)),
+        row(User,         Method::DELETE, "/api/me/tokens/{name}",                web::to(own_tokens::remove)),
+        row(User,         Method::GET,    "/tokens",                              web::to(own_tokens::page)),
         row(Admin,        Method::GET,    "/api/cluster/users",                   web::to(users::list)),
         row(Admin,        Method::PUT,    "/api/cluster/users/{name}/block",      web::to(users::block)),
         row(Admin,        Method::DELETE, "/api/cluster/users/{name}/block",      web::to(users::unblock)),
@@ -204,10 +208,10 @@ pub(crate) fn routes() -> Vec<Route> {
         row(User,         Method::GET,    "/api/metrics/v1",                      web::to(resource_usage::total)),
         row(Kernel(Read), Method::GET,    "/api/metrics/v1/kernel_usage/get_usage/{id}", web::to(resource_usage::of_kernel)),
         row(User,         Method::GET,    "/api/terminals",                       nbos_lab::list_terminals()),
-        row(Admin,        Method::POST,   "/api/terminals",                       nbos_lab::create_terminal()),
-        row(Admin,        Method::GET,    "/api/terminals/{name}",                nbos_lab::get_terminal()),
-        row(Admin,        Method::DELETE, "/api/terminals/{name}",                nbos_lab::delete_terminal()),
-        row(Admin,        Method::GET,    "/terminals/websocket/{name}",          nbos_lab::connect_terminal()),
+        row(User,         Method::POST,   "/api/terminals",                       nbos_lab::create_terminal()),
+        row(User,         Method::GET,    "/api/terminals/{name}",                nbos_lab::get_terminal()),
+        row(User,         Method::DELETE, "/api/terminals/{name}",                nbos_lab::delete_terminal()),
+        row(User,         Method::GET,    "/terminals/websocket/{name}",          nbos_lab::connect_terminal()),
         row(User,         Method::GET,    "/{page:terminals}/{path}",             nbos_lab::document()),
         row(User,         Method::GET,    "/api/events/subscribe",                nbos_lab::subscribe()),
     ]

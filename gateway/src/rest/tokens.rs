@@ -2,14 +2,15 @@
 
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpRequest, HttpResponse, web};
-use nbos_control::{PeopleCommand, TokenHash, TokenRecord};
+use nbos_control::internal::Standing;
+use nbos_control::{ControlState, PeopleCommand, TokenHash, TokenRecord};
 use nbos_protocol::internal::{ADMIN, ErrorCode, TokenRole};
 use nbos_protocol::time::{iso8601, now_us};
 use nbos_protocol::usage::NamedToken;
 use nbos_protocol::users::{NAME_RULE, is_user_name};
 use nbos_web::{Body, Error, token_id};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::app::App;
 use crate::audit;
@@ -27,9 +28,23 @@ struct Wanted {
 
 pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
     let view = app.cluster.current_view().await?;
-    let mut tokens: Vec<NamedToken> = view.people.tokens.iter().map(describe).collect();
-    tokens.sort_by(|one, other| (&one.user, &one.created).cmp(&(&other.user, &other.created)));
-    Ok(HttpResponse::Ok().json(tokens))
+    Ok(HttpResponse::Ok().json(listed(&view, view.people.tokens.keys())))
+}
+
+/// Describes tokens by user and age, each with its terms if it has any.
+pub(super) fn listed<'a>(state: &ControlState, hashes: impl Iterator<Item = &'a TokenHash>) -> Vec<Value> {
+    let mut tokens: Vec<_> = hashes
+        .filter_map(|hash| state.people.tokens.get_key_value(hash))
+        .collect();
+    tokens.sort_by_key(|(_, record)| (&record.user, record.created_us));
+    let with_terms = |(hash, record): (&TokenHash, &TokenRecord)| {
+        let mut token = json!(describe((hash, record)));
+        if let Some(terms) = Standing::of(state, &record.user).terms(hash) {
+            (token["expires"], token["note"]) = (json!(iso8601(terms.expires_us)), json!(terms.note));
+        }
+        token
+    };
+    tokens.into_iter().map(with_terms).collect()
 }
 
 pub(super) async fn add(request: HttpRequest, app: web::Data<App>, body: Body) -> Result<HttpResponse, Error> {

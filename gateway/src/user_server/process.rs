@@ -19,7 +19,7 @@ use super::{Server, UserServerOptions};
 
 const LAUNCHER: &str = include_str!("launcher.py");
 const LANDLOCK: &str = include_str!("landlock.py");
-const SOCKET: &str = "server";
+pub(super) const SOCKET: &str = "server";
 
 /// A server's imports take seconds, and much longer from a cold file server.
 const START_WITHIN: Duration = Duration::from_secs(180);
@@ -105,24 +105,8 @@ impl Life {
             cwd: socket.parent().map(Path::to_owned),
             store_has_credentials: options.kernels.store_has_credentials,
         };
-        let mut process = Process::start(program, &dir, enclosure.as_ref()).await?;
-        options.guard.watch_process(&process).await;
-        let listening = async {
-            while connect(options, &socket).await.is_err() {
-                sleep(CONNECT_PAUSE).await;
-            }
-        };
-        let why = tokio::select! {
-            status = process.wait() => status,
-            listens = timeout(START_WITHIN, listening) => match listens {
-                Ok(()) => return Ok((enclosure, dir, process)),
-                Err(_) => format!("it did not start within {} s", START_WITHIN.as_secs()),
-            },
-        };
-        let pid = process.id();
-        process.end().await;
-        options.guard.forget(pid).await;
-        Err(dir.above_log(why))
+        let (process, _) = listening(options, program, &dir, enclosure.as_ref()).await?;
+        Ok((enclosure, dir, process))
     }
 
     fn enclosure(&self, home: &Path, packages: Option<&Path>) -> Result<Arc<Enclosure>, String> {
@@ -151,6 +135,36 @@ impl Life {
             }
         }
     }
+}
+
+/// Starts a program, and gives the first connection to its socket.
+pub(super) async fn listening(
+    options: &UserServerOptions,
+    program: Program,
+    dir: &ProcessDir,
+    enclosure: Option<&Arc<Enclosure>>,
+) -> Result<(Process, UnixStream), String> {
+    let mut process = Process::start(program, dir, enclosure).await?;
+    options.guard.watch_process(&process).await;
+    let connected = async {
+        loop {
+            match connect(options, &dir.path(SOCKET)).await {
+                Ok(stream) => return stream,
+                Err(_) => sleep(CONNECT_PAUSE).await,
+            }
+        }
+    };
+    let why = tokio::select! {
+        status = process.wait() => status,
+        stream = timeout(START_WITHIN, connected) => match stream {
+            Ok(stream) => return Ok((process, stream)),
+            Err(_) => format!("it did not start within {} s", START_WITHIN.as_secs()),
+        },
+    };
+    let pid = process.id();
+    process.end().await;
+    options.guard.forget(pid).await;
+    Err(dir.above_log(why))
 }
 
 /// An isolated server can put a link in the place of its socket, which must lead nowhere.

@@ -18,7 +18,7 @@ use self::screen::{Action, Data, List, Screen, Step};
 use crate::client::Client;
 use crate::command::describe;
 use crate::command::logs::Filter;
-use crate::show::understood;
+use crate::show::{Holders, understood};
 use crate::stop::Stop;
 
 /// The pause between two questions, unless the gateway asks for a longer one.
@@ -32,7 +32,11 @@ pub(crate) async fn run(client: Client) -> anyhow::Result<()> {
         return Err(ErrorCode::BadCommandLine.refusal(why).into());
     }
     // A wrong address or token is an error like that of any command.
-    let screen = Screen::new(look(&client, List::Hosts, None).await?);
+    let mut screen = Screen::new(look(&client, List::Hosts, None).await?);
+    // One host is one row, which says little.
+    if matches!(&screen.data.overview.hosts[..], [host] if !host.gpus.is_empty()) {
+        screen.list = List::Gpus;
+    }
     let mut terminal = ratatui::try_init().context("cannot use the terminal")?;
     let outcome = watch(&client, screen, &mut terminal).await;
     ratatui::restore();
@@ -79,13 +83,16 @@ async fn watch(client: &Client, mut screen: Screen, terminal: &mut DefaultTermin
 
 /// Asks only for what is shown, because the tree of a large cluster is work for its nodes.
 async fn look(client: &Client, list: List, log: Option<Filter>) -> anyhow::Result<Data> {
+    let overview = client.admin("overview").await?;
     let mut data = Data {
-        overview: understood(client.admin("overview").await?)?,
+        holders: Holders::of(&overview["hosts"]),
+        is_partial: overview["partial"] == true,
+        overview: understood(overview)?,
         ..Data::default()
     };
     match log {
         Some(filter) => data.log = filter.read(client, 0, LOG_LINES).await?,
-        None if list == List::Tree => data.tree = Some(client.tree().await?),
+        None if list == List::Tree && !data.is_partial => data.tree = Some(client.tree().await?),
         None => {}
     }
     Ok(data)
@@ -97,6 +104,7 @@ async fn act(client: &Client, action: Action) -> String {
         Action::Drain(host) => client.drain(host).await.map(drop),
         Action::EndDrain(host) => client.undo_drain(host).await.map(drop),
         Action::HandOver(kernel) => client.handover(kernel, None).await.map(drop),
+        Action::Interrupt(kernel, _) => client.interrupt(kernel).await,
         Action::Restart(path) => client.restart_path(path).await,
     };
     done.map_or_else(|error| describe(&error.into()), |()| format!("Done: {action}"))

@@ -107,6 +107,25 @@ impl Client {
         }
     }
 
+    /// Makes a directory, unless it exists.
+    #[doc(hidden)]
+    pub async fn make_directory(&self, path: &str) -> Result<(), Error> {
+        self.put(&contents(path), &json!({"type": "directory"}), DISK_WITHIN)
+            .await
+    }
+
+    /// The SHA-256 of a file in hexadecimal digits. None if the gateway doubts that it has the newest version.
+    #[doc(hidden)]
+    pub async fn file_hash(&self, path: &str) -> Result<Option<String>, Error> {
+        let model = self
+            .get(&format!("{}?content=0&hash=1", contents(path)), DISK_WITHIN)
+            .await?;
+        Ok(model["hash"]
+            .as_str()
+            .filter(|_| model["message"].is_null())
+            .map(str::to_owned))
+    }
+
     pub async fn rename_file(&self, from: &str, to: &str) -> Result<FileModel, Error> {
         let body = json!({"path": to});
         self.request(Method::PATCH, &contents(from), Some(&body), DISK_WITHIN)

@@ -38,6 +38,13 @@ impl Client {
             .await
     }
 
+    /// Revokes a token that the caller has made for themselves.
+    #[doc(hidden)]
+    pub async fn remove_own_token(&self, id: &str) -> Result<(), Error> {
+        self.delete(&format!("/api/me/tokens/{}", quoted(id)), ANSWER_WITHIN)
+            .await
+    }
+
     /// Shuts a user out at all gateways. Their kernels and files stay.
     pub async fn block_user(&self, user: &str) -> Result<(), Error> {
         self.put(&of_user(user, "block"), &json!({}), ANSWER_WITHIN).await

@@ -262,6 +262,8 @@ error_codes! {
     LoginOpen = "NB0580" of ConfigBadValue,
     GroupsMissing = "NB0581" of Forbidden,
     UploadOverlapped = "NB0582" of FileExists,
+    TerminalNotStarted = "NB0583" of HttpServerEnded,
+    ScriptCut = "NB0584" of UnknownReason,
     NoControlNode = "NB0601",
     NoSuitableHosts = "NB0602",
     KernelUnknown = "NB0603",

@@ -4,3 +4,4 @@ pub(crate) mod commands;
 mod error_codes;
 mod papermill;
 mod run;
+mod scripts;

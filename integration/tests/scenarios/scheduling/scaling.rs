@@ -108,7 +108,7 @@ async fn heavy_kernels_beyond_the_limit_bring_a_host_and_their_end_takes_it_away
     assert_eq!(shown("auto-1").subscription_limit, Some(0.5));
     let table = cluster.nbos(&["hosts"]).await;
     assert!(
-        table.stdout.contains("auto-1") && table.stdout.contains("subscribed up to 0.50"),
+        table.stdout.contains("auto-1") && table.stdout.contains("new ones up to 0.50"),
         "{}",
         table.stdout
     );

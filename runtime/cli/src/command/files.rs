@@ -1,5 +1,7 @@
 //! `nbos files`.
 
+pub(super) mod folder;
+
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -47,24 +49,24 @@ struct Ls {
     output: Output,
 }
 
-/// Download a file
+/// Download a file, or the changed files of a folder
 #[derive(Debug, clap::Args)]
 struct Get {
-    /// The file on the gateway
+    /// The file or folder on the gateway
     path: String,
-    /// Local path to write, or `-` for standard output
+    /// Local path to write, or `-` for standard output. A folder goes into it if it is `.` or ends with `/`
     #[arg(default_value = ".")]
     to: PathBuf,
     #[command(flatten)]
     target: Target,
 }
 
-/// Upload a file, replacing an existing one
+/// Upload a file, or the changed files of a folder, replacing existing ones
 #[derive(Debug, clap::Args)]
 struct Put {
-    /// The local file
+    /// The local file or folder
     file: PathBuf,
-    /// Directory or new path on the gateway. Default: the top directory
+    /// Directory or new path on the gateway. A folder goes into it only if it ends with `/`. Default: the top directory
     #[arg(default_value = "")]
     to: String,
     #[command(flatten)]
@@ -123,23 +125,36 @@ impl Get {
         if self.to == Path::new("-") {
             return receive(&client, &self.path, &mut io::stdout()).await;
         }
+        if client.file(&self.path).await.is_ok_and(|it| it.is_directory()) {
+            let goes_inside = self.to == Path::new(".") || self.to.to_string_lossy().ends_with('/');
+            let to = if goes_inside {
+                self.to.join(name_of(&self.path))
+            } else {
+                self.to
+            };
+            return folder::get(&client, &self.path, &to).await;
+        }
         let to = match self.to.is_dir() {
             true => self.to.join(name_of(&self.path)),
             false => self.to,
         };
-        let cannot = || format!("cannot write {}", to.display());
-        // A pipe or a terminal stays what it is.
-        if to.exists() && !to.is_file() {
-            let mut open = File::options().write(true).open(&to).with_context(cannot)?;
-            return receive(&client, &self.path, &mut open).await;
-        }
-        let dir = to.parent().filter(|dir| !dir.as_os_str().is_empty());
-        // What breaks off leaves no half of a file.
-        let mut fresh = nbos_notebook::fresh_in(dir.unwrap_or_else(|| Path::new("."))).with_context(cannot)?;
-        receive(&client, &self.path, &mut fresh).await?;
-        fresh.persist(&to).with_context(cannot)?;
-        Ok(())
+        download(&client, &self.path, &to).await
     }
+}
+
+async fn download(client: &Client, path: &str, to: &Path) -> anyhow::Result<()> {
+    let cannot = || format!("cannot write {}", to.display());
+    // A pipe or a terminal stays what it is.
+    if to.exists() && !to.is_file() {
+        let mut open = File::options().write(true).open(to).with_context(cannot)?;
+        return receive(client, path, &mut open).await;
+    }
+    let dir = to.parent().filter(|dir| !dir.as_os_str().is_empty());
+    // What breaks off leaves no half of a file.
+    let mut fresh = nbos_notebook::fresh_in(dir.unwrap_or_else(|| Path::new("."))).with_context(cannot)?;
+    receive(client, path, &mut fresh).await?;
+    fresh.persist(to).with_context(cannot)?;
+    Ok(())
 }
 
 async fn receive(client: &Client, path: &str, to: &mut impl Write) -> anyhow::Result<()> {
@@ -152,36 +167,57 @@ async fn receive(client: &Client, path: &str, to: &mut impl Write) -> anyhow::Re
 
 impl Put {
     async fn run(self) -> anyhow::Result<()> {
-        let cannot = || format!("cannot read {}", self.file.display());
-        let file = File::open(&self.file).with_context(cannot)?;
-        let name = self.file.file_name().and_then(|name| name.to_str());
-        let name = name.ok_or_else(|| {
-            ErrorCode::BadCommandLine.refusal(format!("{} has no file name in UTF-8", self.file.display()))
-        })?;
-        let client = self.target.client()?;
-        let upload = client.begin_upload(&inside(&client, &self.to, name).await?);
-        let next = || {
-            let mut piece = Vec::new();
-            let read = (&file).take(PIECE as u64).read_to_end(&mut piece);
-            read.map(|_| piece).with_context(cannot)
-        };
-        let (mut piece, mut chunk) = (next()?, 1);
-        loop {
-            let after = if piece.len() < PIECE { Vec::new() } else { next()? };
-            let is_last = after.is_empty();
-            let number = match (chunk, is_last) {
-                (1, true) => None,
-                (_, true) => Some(-1),
-                (_, false) => Some(chunk),
-            };
-            if let Some(notice) = upload.send(&BASE64_STANDARD.encode(&piece), number).await? {
-                eprintln!("{notice}");
-            }
-            if is_last {
-                return Ok(());
-            }
-            (piece, chunk) = (after, chunk + 1);
+        let found = self
+            .file
+            .metadata()
+            .with_context(|| format!("cannot read {}", self.file.display()))?;
+        let (name, client) = (local_name(&self.file)?, self.target.client()?);
+        if !found.is_dir() {
+            return upload(&client, &self.file, &inside(&client, &self.to, &name).await?).await;
         }
+        // The place must not depend on whether the folder is there, or the second copy would land inside the first.
+        let goes_inside = self.to.is_empty() || self.to.ends_with('/');
+        let to = if goes_inside { self.to + &name } else { self.to };
+        folder::put(&client, &self.file, &to, &Default::default()).await
+    }
+}
+
+/// The last part of a path, also of `.`.
+pub(super) fn local_name(path: &Path) -> anyhow::Result<String> {
+    let real = path.canonicalize().unwrap_or_default();
+    let name = path
+        .file_name()
+        .or_else(|| real.file_name())
+        .and_then(|name| name.to_str());
+    let unnamed = || ErrorCode::BadCommandLine.refusal(format!("{} has no file name in UTF-8", path.display()));
+    Ok(name.ok_or_else(unnamed)?.to_owned())
+}
+
+async fn upload(client: &Client, from: &Path, to: &str) -> anyhow::Result<()> {
+    let cannot = || format!("cannot read {}", from.display());
+    let file = File::open(from).with_context(cannot)?;
+    let upload = client.begin_upload(to);
+    let next = || {
+        let mut piece = Vec::new();
+        let read = (&file).take(PIECE as u64).read_to_end(&mut piece);
+        read.map(|_| piece).with_context(cannot)
+    };
+    let (mut piece, mut chunk) = (next()?, 1);
+    loop {
+        let after = if piece.len() < PIECE { Vec::new() } else { next()? };
+        let is_last = after.is_empty();
+        let number = match (chunk, is_last) {
+            (1, true) => None,
+            (_, true) => Some(-1),
+            (_, false) => Some(chunk),
+        };
+        if let Some(notice) = upload.send(&BASE64_STANDARD.encode(&piece), number).await? {
+            eprintln!("{notice}");
+        }
+        if is_last {
+            return Ok(());
+        }
+        (piece, chunk) = (after, chunk + 1);
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::Command;
 
 pub(super) const GROUPS: [(&str, &[&str]); 6] = [
-    ("Every day", &["up", "open", "stop", "run", "status", "explain"]),
+    ("Every day", &["up", "open", "stop", "run", "exec", "status", "explain"]),
     (
         "Your kernels",
         &[
@@ -27,7 +27,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Your files and tools",
-        &["files", "usage", "limits", "kernelspec", "completions"],
+        &["files", "token", "usage", "limits", "kernelspec", "completions"],
     ),
     (
         "Watching a cluster",
@@ -45,7 +45,6 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
             "doctor",
             "member",
             "join-token",
-            "token",
             "user",
             "settings",
             "environment",

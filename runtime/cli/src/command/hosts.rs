@@ -21,7 +21,11 @@ impl Hosts {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
         let client = self.target.client()?;
         let (answer, status) = tokio::join!(client.admin("hosts"), client.admin("status"));
-        let shown = self.output.print(answer?, |list: &Vec<Host>| show::hosts(list));
+        let answer = answer?;
+        let holders = show::Holders::of(&answer);
+        let shown = self
+            .output
+            .print(answer, |list: &Vec<Host>| show::hosts(list, &holders));
         // A gateway of an older version has no status.
         let status: Summary = status.ok().and_then(|it| show::understood(it).ok()).unwrap_or_default();
         for problem in status.problems.iter().filter(|problem| problem.critical) {

@@ -7,6 +7,7 @@ mod departure;
 mod doctor;
 mod drain;
 mod environment;
+mod exec;
 mod explain;
 mod export;
 mod files;
@@ -80,6 +81,7 @@ enum Command {
     Node(Box<node::Node>),
     Helper(helper::Helper),
     Run(Box<run::Run>),
+    Exec(Box<exec::Exec>),
     Open(open::Open),
     Stop(stop::Stop),
     Status(status::Status),
@@ -190,6 +192,7 @@ impl Command {
             Self::Up(up) => Box::pin(up.run()).await,
             Self::Node(node) => Box::pin(node.run()).await,
             Self::Run(run) => Box::pin(run.run()).await,
+            Self::Exec(exec) => Box::pin(exec.run()).await,
             Self::Open(open) => open.run(),
             Self::Stop(stop) => Box::pin(stop.run()).await,
             Self::Status(status) => Box::pin(status.run()).await,

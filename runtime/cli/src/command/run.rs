@@ -162,7 +162,12 @@ impl Run {
         let parameters = self.given.parameters()?;
         let named = self.fill_names(&Template::new(&parameters))?;
         let output = stream_or_file(&named, "/dev/stdout").to_owned();
-        let mut notebook = Notebook::read(stream_or_file(&self.notebook, "/dev/stdin"))?;
+        let mut notebook = match Notebook::read(stream_or_file(&self.notebook, "/dev/stdin")) {
+            read if self.notebook.extension().is_some_and(|it| it == "py") => {
+                read.context("`nbos run` takes notebooks, and `nbos exec -- python FILE` runs a script")?
+            }
+            read => read?,
+        };
         if self.help_notebook {
             return Ok(self.list_parameters(&notebook));
         }

@@ -1,12 +1,13 @@
 //! `nbos usage`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use serde_json::json;
 
 use super::target::Target;
-use crate::client::UsageQuery;
-use crate::show;
+use crate::client::{Client, MeasuredUsage, UsageQuery};
+use crate::show::{self, Holder};
 
 /// Show GPU time, waiting time and cost
 ///
@@ -46,16 +47,56 @@ impl Usage {
             until: self.until,
             user: self.user,
         };
-        let table = if self.hours { show::usage_in_hours } else { show::usage };
-        match self.records {
-            true => self
-                .output
-                .print(json!(client.usage_records(&query).await?), |all: &Vec<_>| {
-                    show::records(all)
-                }),
-            false => self
-                .output
-                .print(json!(client.measured_usage(&self.by, &query).await?), table),
+        if self.records {
+            let records = json!(client.usage_records(&query).await?);
+            return self.output.print(records, |all: &Vec<_>| show::records(all));
+        }
+        let usage = client.measured_usage(&self.by, &query).await?;
+        if self.hours {
+            return self.output.print(json!(usage), show::usage_in_hours);
+        }
+        let kernels = if self.by == "kernel" {
+            holders(&client, &usage, &query).await?
+        } else {
+            BTreeMap::new()
+        };
+        self.output.print(json!(usage), |usage: &MeasuredUsage| {
+            let minute = |time: &str| time.get(..16).unwrap_or(time).replace('T', " ");
+            let since = query
+                .since
+                .as_ref()
+                .map_or_else(|| "the cluster's first day".to_owned(), |_| minute(&usage.since));
+            // Scripts expect the table alone on standard output.
+            eprintln!("from {since} until {} UTC", minute(&usage.until));
+            show::usage(usage, &kernels)
+        })
+    }
+}
+
+/// The records of leases still know the user of a kernel that has ended.
+async fn holders(
+    client: &Client,
+    usage: &MeasuredUsage,
+    query: &UsageQuery,
+) -> anyhow::Result<BTreeMap<String, Holder>> {
+    let mut all = BTreeMap::new();
+    for kernel in client.cluster_kernels().await? {
+        let notebook = kernel.notebook.map(|it| it.path).unwrap_or_default();
+        all.insert(
+            kernel.id,
+            Holder {
+                user: kernel.owner,
+                notebook,
+            },
+        );
+    }
+    if usage.rows.iter().any(|row| !all.contains_key(&row.held.name)) {
+        for record in client.usage_records(query).await? {
+            all.entry(record.kernel).or_insert_with(|| Holder {
+                user: record.user,
+                notebook: "(ended)".to_owned(),
+            });
         }
     }
+    Ok(all)
 }

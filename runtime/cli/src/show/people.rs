@@ -3,18 +3,35 @@
 use std::collections::BTreeMap;
 
 use nbos_protocol::internal::TokenRole;
+use serde::Deserialize;
 use serde_json::Value;
 
-use super::table::table;
+use super::Holder;
+use super::table::{printable, table};
 use crate::client::{Access, LimitInUse, MeasuredUsage, NamedToken, Resource, UsageRecord};
 
-pub(crate) fn tokens(tokens: &[NamedToken]) -> String {
-    let rows = tokens.iter().map(|token| {
-        let day = token.created.split('T').next().unwrap_or_default();
+/// A token with the terms that it has if its user has made it.
+#[derive(Deserialize)]
+pub(crate) struct ListedToken {
+    #[serde(flatten)]
+    token: NamedToken,
+    expires: Option<String>,
+    #[serde(default)]
+    note: String,
+}
+
+pub(crate) fn tokens(tokens: &[ListedToken]) -> String {
+    let rows = tokens.iter().map(|ListedToken { token, expires, note }| {
+        let [created, expires] =
+            [&token.created, expires.as_deref().unwrap_or("never")].map(|it| it.split('T').next().unwrap_or_default());
         let (user, role) = TokenRole::of_listed(&token.user, token.role);
-        [&token.id, user, role.name(), day].map(str::to_owned)
+        [&token.id, user, role.name(), created, expires, note].map(printable)
     });
-    table_or("no named tokens", ["ID", "USER", "ROLE", "CREATED"], rows)
+    table_or(
+        "no named tokens",
+        ["ID", "USER", "ROLE", "CREATED", "EXPIRES", "NOTE"],
+        rows,
+    )
 }
 
 pub(crate) fn users(users: &[Value]) -> String {
@@ -47,7 +64,9 @@ pub(crate) fn shares(shares: &BTreeMap<String, Access>) -> String {
     table_or("the kernel is not shared", ["USER", "MAY"], rows)
 }
 
-pub(crate) fn usage(usage: &MeasuredUsage) -> String {
+/// `kernels` has the holders of rows that stand for kernels.
+pub(crate) fn usage(usage: &MeasuredUsage, kernels: &BTreeMap<String, Holder>) -> String {
+    let has_price = !usage.currency.is_empty() || usage.rows.iter().any(|row| row.held.cost > 0.0);
     let rows = usage.rows.iter().map(|measured| {
         let row = &measured.held;
         let cost = format!("{:.2} {}", row.cost, usage.currency);
@@ -57,21 +76,34 @@ pub(crate) fn usage(usage: &MeasuredUsage) -> String {
             time(row.gpu_seconds),
             time(measured.in_use_seconds),
             time(row.waited_seconds),
-            cost,
+            if has_price { cost } else { "-".to_owned() },
         ]
+    });
+    let header = [
+        &usage.by.to_uppercase(),
+        "LEASES",
+        "GPU TIME",
+        "IN USE",
+        "WAITED",
+        "COST",
+    ];
+    if kernels.is_empty() {
+        return table_or("no GPU was lent in this time", header, rows);
+    }
+    let rows = rows.map(|row| {
+        let Holder { user, notebook } = kernels.get(&row[0]).cloned().unwrap_or_default();
+        widened(row, [user, printable(&notebook)])
     });
     table_or(
         "no GPU was lent in this time",
-        [
-            &usage.by.to_uppercase(),
-            "LEASES",
-            "GPU TIME",
-            "IN USE",
-            "WAITED",
-            "COST",
-        ],
+        widened(header, ["USER", "NOTEBOOK"]),
         rows,
     )
+}
+
+fn widened<T: Default>(row: [T; 6], more: [T; 2]) -> [T; 8] {
+    let mut cells = row.into_iter().chain(more);
+    std::array::from_fn(|_| cells.next().unwrap_or_default())
 }
 
 /// Each time is one word, so scripts can cut the table into columns.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use nbos_protocol::internal::{LEASE_ITEM, PROMPT_ITEM};
 use serde_json::Value;
 
+use super::holders::{Holder, Holders};
 use super::notebooks::NamedKernel;
 use super::table::table;
 use crate::client::{Awaited, Gpu, Health, Host, Kernel, Memory, Replica, Resources};
@@ -12,7 +13,7 @@ use crate::client::{Awaited, Gpu, Health, Host, Kernel, Memory, Replica, Resourc
 /// Characters of an id that tell kernels apart.
 const SHORT_ID: usize = 8;
 
-pub(crate) fn hosts(hosts: &[Host]) -> String {
+pub(crate) fn hosts(hosts: &[Host], holders: &Holders) -> String {
     if hosts.is_empty() {
         return "no hosts\n".into();
     }
@@ -28,7 +29,11 @@ pub(crate) fn hosts(hosts: &[Host]) -> String {
                 .map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}")),
             host.memory.map_or_else(|| "-".into(), memory),
             models(&host.gpus),
-            host.gpus.iter().filter_map(lease).collect::<Vec<_>>().join(", "),
+            host.gpus
+                .iter()
+                .filter_map(|gpu| lease(gpu, holders.get(&host.name, gpu.index)))
+                .collect::<Vec<_>>()
+                .join(", "),
         ]
     });
     let header = [
@@ -46,17 +51,30 @@ pub(crate) fn hosts(hosts: &[Host]) -> String {
     let mut text = table(header, &rows.collect::<Vec<_>>());
     let devices: Vec<_> = hosts
         .iter()
-        .flat_map(|host| host.gpus.iter().filter_map(|gpu| device(&host.name, gpu)))
+        .flat_map(|host| {
+            host.gpus
+                .iter()
+                .map(|gpu| device(&host.name, gpu, holders.get(&host.name, gpu.index)))
+        })
         .collect();
     if !devices.is_empty() {
         text.push('\n');
         text.push_str(&table(
-            ["GPU", "STATE", "KERNEL", "MEMORY", "TAKEN BACK", "NOTE"],
+            [
+                "GPU",
+                "STATE",
+                "KERNEL",
+                "MEMORY",
+                "TAKEN BACK",
+                "NOTE",
+                "USER",
+                "NOTEBOOK",
+            ],
             &devices,
         ));
     }
     if let Some(limit) = hosts.iter().find_map(|host| host.subscription_limit) {
-        text.push_str(&format!("\nhosts are subscribed up to {limit:.2} now\n"));
+        text.push_str(&format!("\nSUBSCRIBED says how often the GPUs of a host are promised to kernels; it takes new ones up to {limit:.2}\n"));
     }
     text
 }
@@ -83,8 +101,12 @@ fn models(gpus: &[Gpu]) -> String {
     Vec::from_iter(kinds).join(", ")
 }
 
-/// A GPU that is in use, has a session's memory, or is out of order.
-fn device(host: &str, gpu: &Gpu) -> Option<[String; 6]> {
+/// `10 of 85 GB`, in the unit of a card's label and of `%%gpu --memory`.
+pub(crate) fn gpu_memory(used: u64, total: u64) -> String {
+    format!("{} of {} GB", used / 1_000_000_000, total / 1_000_000_000)
+}
+
+fn device(host: &str, gpu: &Gpu, holder: Holder) -> [String; 8] {
     let short = |holder: &String| holder.chars().take(SHORT_ID).collect::<String>();
     let lent_to = gpu.lease.as_ref().map(|lease| short(&lease.holder));
     let kept_by = gpu
@@ -97,21 +119,20 @@ fn device(host: &str, gpu: &Gpu) -> Option<[String; 6]> {
     };
     let pids: Vec<String> = gpu.strangers.iter().map(u32::to_string).collect();
     let strangers = (!pids.is_empty()).then(|| format!("used without a lease by process {}", pids.join(", ")));
-    if gpu.state == "free" && kept_by.is_none() && strangers.is_none() {
-        return None;
-    }
-    let gib = |bytes: u64| bytes >> 30;
-    Some([
+    [
         format!("{host}:{}", gpu.index),
         gpu.state.clone(),
         lent_to.or(kept_by).unwrap_or_else(|| "-".into()),
-        format!("{} of {} GiB", gib(gpu.memory_used), gib(gpu.memory_total)),
+        gpu_memory(gpu.memory_used, gpu.memory_total),
         match gpu.vacated.last_ms {
+            Some(ms) if gpu.vacated.times == 1 => format!("once, in {ms} ms"),
             Some(ms) => format!("{} times, last in {ms} ms", gpu.vacated.times),
             None => "-".into(),
         },
         [why, strangers].into_iter().flatten().collect::<Vec<_>>().join("; "),
-    ])
+        holder.user,
+        holder.notebook,
+    ]
 }
 
 /// `12 of 64 GiB free`
@@ -167,7 +188,12 @@ pub(crate) fn kernels(kernels: &[NamedKernel]) -> String {
 
 fn state(kernel: &Kernel) -> &str {
     let prompt = kernel.work.iter().find(|work| work.kind == PROMPT_ITEM);
-    prompt.map_or(&kernel.state, |prompt| &prompt.what)
+    let state = if kernel.resources.awaited.is_some() {
+        "waiting"
+    } else {
+        &kernel.state
+    };
+    prompt.map_or(state, |prompt| &prompt.what)
 }
 
 pub(crate) fn kernel(named: &NamedKernel) -> String {
@@ -268,9 +294,14 @@ fn replica(replica: &Replica) -> String {
     }
 }
 
-/// `0:12345678`, the device and the kernel that holds it.
-fn lease(gpu: &Gpu) -> Option<String> {
+/// `0:12345678`, the device and the kernel that holds it. Another user's kernel has only that user's name.
+fn lease(gpu: &Gpu, Holder { user, .. }: Holder) -> Option<String> {
     let holder = gpu.lease.as_ref()?.holder.chars().take(SHORT_ID).collect::<String>();
+    let holder = if holder == "another" && !user.is_empty() {
+        user
+    } else {
+        holder
+    };
     Some(format!("{}:{holder}", gpu.index))
 }
 
@@ -325,7 +356,7 @@ mod tests {
         let answer = json!([
             {"name": "h1", "incarnation": 7, "status": "up", "replicas": 2, "warm": 1, "subscription_ratio": 0.5, "subscription_limit": 6.5,
              "waiting": 3, "memory": {"total": 68_719_476_736_u64, "available": 12_884_901_888_u64}, "gpus": [
-                {"index": 0, "uuid": "u", "name": "sim", "state": "leased", "lease": {"holder": "12345678-aaaa", "epoch": 3, "since": 1},
+                {"index": 0, "uuid": "u", "name": "sim", "state": "leased", "lease": {"holder": "12345678-aaaa", "epoch": 3, "since": 1, "user": "ada", "notebook": "a.ipynb"},
                  "memory_total": 85_000_000_000_u64, "memory_used": 10_000_000_000_u64, "health": "healthy"},
                 {"index": 1, "uuid": "v", "name": "sim", "state": "free", "lease": null, "kept_by": "87654321-bbbb",
                  "memory_total": 85_000_000_000_u64, "memory_used": 43_000_000_000_u64, "vacated": {"times": 2, "last_ms": 14}},
@@ -337,15 +368,19 @@ HOST  STATUS     GPUS                        WAITING  REPLICAS  WARM  SUBSCRIBED
 h1    up         1 free, 1 leased, 1 failed  3        2         1     0.50        12 of 64 GiB free  sim (85 GB)  0:12345678
 h2    suspected  0 free                      -        0         -     -           -
 
-GPU   STATE   KERNEL              MEMORY        TAKEN BACK              NOTE
-h1:0  leased  12345678            9 of 79 GiB   -
-h1:1  free    memory of 87654321  40 of 79 GiB  2 times, last in 14 ms
-h1:2  failed  -                   0 of 0 GiB    -                       xid 79; used without a lease by process 42
+GPU   STATE   KERNEL              MEMORY       TAKEN BACK              NOTE                                        USER  NOTEBOOK
+h1:0  leased  12345678            10 of 85 GB  -                                                                   ada   a.ipynb
+h1:1  free    memory of 87654321  43 of 85 GB  2 times, last in 14 ms
+h1:2  failed  -                   0 of 0 GB    -                       xid 79; used without a lease by process 42
 
-hosts are subscribed up to 6.50 now
+SUBSCRIBED says how often the GPUs of a host are promised to kernels; it takes new ones up to 6.50
 ";
-        assert_eq!(hosts(&serde_json::from_value::<Vec<Host>>(answer).unwrap()), expected);
-        assert_eq!(hosts(&[]), "no hosts\n");
+        let holders = Holders::of(&answer);
+        assert_eq!(
+            hosts(&serde_json::from_value::<Vec<Host>>(answer).unwrap(), &holders),
+            expected
+        );
+        assert_eq!(hosts(&[], &holders), "no hosts\n");
     }
 
     #[test]
@@ -378,6 +413,7 @@ hosts are subscribed up to 6.50 now
             assert!(text.contains(part), "`{part}` is missing in:\n{text}");
         }
         let list = kernels(&[one]);
+        assert!(list.contains(" waiting "), "{list}");
         assert!(list.contains("h1* h2 h3(joining)  1       plan.ipynb"), "{list}");
     }
 }

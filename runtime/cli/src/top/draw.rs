@@ -9,7 +9,7 @@ use ratatui::text::{Line, Text};
 use ratatui::widgets::{Block, Paragraph, Row, Table, TableState, Tabs};
 
 use super::rows;
-use super::screen::{List, Mode, Screen};
+use super::screen::{Action, List, Mode, Screen};
 use crate::show::{counts, verdict};
 
 /// `nbos status` has the others.
@@ -48,7 +48,7 @@ fn head(screen: &Screen) -> Text<'static> {
 }
 
 fn list(frame: &mut Frame<'_>, area: Rect, screen: &Screen) {
-    let ((title, _, columns), (rows, chosen)) = (rows::layout(screen.list), screen.rows());
+    let ((title, columns), (rows, chosen)) = (rows::layout(screen.list), screen.rows());
     let filter = if screen.filter.is_empty() {
         String::new()
     } else {
@@ -90,10 +90,13 @@ fn foot(screen: &Screen) -> Line<'static> {
         Mode::Typing => line(&format!("/{}_", screen.filter)),
         Mode::Moving if !screen.message.is_empty() => line(&screen.message).bold(),
         Mode::Moving if screen.log.is_some() => line("↑↓ scroll   Esc back"),
-        Mode::Moving => line(&format!(
-            "↑↓ choose   {}   l log   / filter   1-4 lists   q quit",
-            rows::layout(screen.list).1
-        )),
+        Mode::Moving => {
+            let (rows, chosen) = screen.rows();
+            let mut keys = vec!["↑↓ choose"];
+            keys.extend(rows.get(chosen).iter().flat_map(|row| &row.actions).map(Action::hint));
+            keys.extend((!screen.data.is_partial).then_some("l log"));
+            line(&format!("{}   / filter   1-5 lists   q quit", keys.join("   ")))
+        }
     }
 }
 

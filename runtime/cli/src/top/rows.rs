@@ -1,6 +1,6 @@
-//! The four lists as rows of text. Pure.
+//! The lists as rows of text. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::UNIX_EPOCH;
 
 use nbos_protocol::admin::Host;
@@ -12,29 +12,28 @@ use ratatui::style::Color;
 use super::screen::{Action, Data, List};
 use crate::client::TreeNode;
 use crate::command::logs::Filter;
-use crate::show::{time, tree_lines};
+use crate::show::{gpu_memory, time, tree_lines};
 
 pub(super) struct Row {
     /// The name by which the row is found again in the next answer.
     pub(super) key: String,
     pub(super) cells: Vec<String>,
     pub(super) colour: Color,
-    pub(super) action: Option<Action>,
+    pub(super) actions: Vec<Action>,
     pub(super) log: Filter,
 }
 
-/// A list's title, the key of its action, and its columns.
-pub(super) fn layout(list: List) -> (&'static str, &'static str, &'static [(&'static str, Constraint)]) {
+/// A list's title and its columns.
+pub(super) fn layout(list: List) -> (&'static str, &'static [(&'static str, Constraint)]) {
     match list {
         List::Hosts => (
             "Hosts",
-            "d drain",
             &[
                 ("HOST", Fill(2)),
                 ("STATE", Length(9)),
                 ("GPUS", Length(12)),
                 ("BUSY", Length(5)),
-                ("GPU MEMORY", Length(12)),
+                ("GPU MEMORY", Length(15)),
                 ("WAIT", Length(4)),
                 ("REPL", Length(4)),
                 ("LENT TO", Fill(4)),
@@ -42,7 +41,6 @@ pub(super) fn layout(list: List) -> (&'static str, &'static str, &'static [(&'st
         ),
         List::Kernels => (
             "Kernels",
-            "h hand over",
             &[
                 ("ID", Length(8)),
                 ("USER", Fill(1)),
@@ -54,26 +52,43 @@ pub(super) fn layout(list: List) -> (&'static str, &'static str, &'static [(&'st
         ),
         List::Line => (
             "Waiting cells",
-            "h hand over",
             &[
                 ("FOR", Length(11)),
                 ("USER", Fill(1)),
                 ("NOTEBOOK", Fill(2)),
                 ("GPUS", Length(4)),
-                ("PLACE", Fill(1)),
+                ("PLACE", Fill(2)),
                 ("WHY", Fill(3)),
             ],
         ),
-        List::Tree => ("Tree", "r restart", &[("ACTOR, RESTARTS, LAST ERROR", Fill(1))]),
+        List::Gpus => (
+            "GPUs",
+            &[
+                ("GPU", Fill(1)),
+                ("STATE", Length(11)),
+                ("BUSY", Length(4)),
+                ("MEMORY", Length(13)),
+                ("FOR", Length(12)),
+                ("USER", Fill(1)),
+                ("NOTEBOOK", Fill(3)),
+            ],
+        ),
+        List::Tree => ("Tree", &[("ACTOR, RESTARTS, LAST ERROR", Fill(1))]),
     }
 }
 
-pub(super) fn of(list: List, Data { overview, tree, .. }: &Data) -> Vec<Row> {
+pub(super) fn of(list: List, data: &Data) -> Vec<Row> {
+    let Data { overview, tree, .. } = data;
     let mut kernels: Vec<_> = overview.kernels.iter().collect();
+    let by_id = kernels.iter().map(|kernel| (kernel.id.as_str(), *kernel)).collect();
     match list {
-        List::Hosts => {
-            let kernels = kernels.into_iter().map(|kernel| (kernel.id.as_str(), kernel)).collect();
-            overview.hosts.iter().map(|it| host(it, &kernels)).collect()
+        List::Hosts => overview.hosts.iter().map(|it| host(it, &by_id, data)).collect(),
+        List::Gpus => {
+            let gpus = overview
+                .hosts
+                .iter()
+                .flat_map(|host| host.gpus.iter().map(|it| gpu(&host.name, it, &by_id, data)));
+            gpus.collect()
         }
         List::Kernels => {
             kernels.sort_by_key(|it| (it.lacking == 0, it.state == "asleep", &it.owner, &it.notebook));
@@ -87,22 +102,66 @@ pub(super) fn of(list: List, Data { overview, tree, .. }: &Data) -> Vec<Row> {
     }
 }
 
-fn host(host: &Host<GpuInfo>, kernels: &BTreeMap<&str, &KernelRow>) -> Row {
+/// The user of a GPU, and their kernel if the viewer may see it.
+fn holder<'a>(
+    host: &str,
+    gpu: &GpuInfo,
+    kernels: &BTreeMap<&str, &'a KernelRow>,
+    data: &Data,
+) -> (String, Option<&'a KernelRow>) {
+    match gpu.lease.as_ref().and_then(|lease| kernels.get(lease.holder.as_str())) {
+        Some(kernel) => (kernel.owner.clone(), Some(*kernel)),
+        None => (data.holders.get(host, gpu.index).user, None),
+    }
+}
+
+fn gpu(host: &str, gpu: &GpuInfo, kernels: &BTreeMap<&str, &KernelRow>, data: &Data) -> Row {
+    let (key, (user, kernel)) = (format!("{host}:{}", gpu.index), holder(host, gpu, kernels, data));
+    let age = gpu
+        .lease
+        .as_ref()
+        .map(|lease| data.overview.now_ms.saturating_sub(lease.since));
+    Row {
+        cells: vec![
+            key.clone(),
+            format!("{:?}", gpu.state).to_lowercase(),
+            gpu.utilisation.map(|percent| format!("{percent}%")).unwrap_or_default(),
+            gpu_memory(gpu.memory_used, gpu.memory_total),
+            age.map(|ms| time(ms as f64 / 1e3)).unwrap_or_default(),
+            user,
+            kernel.map(name).unwrap_or_default().to_owned(),
+        ],
+        key,
+        colour: match gpu.state {
+            DeviceState::Free | DeviceState::Clearing => Color::Reset,
+            DeviceState::Leased => Color::Green,
+            DeviceState::Quarantined | DeviceState::Failed => Color::Red,
+        },
+        actions: kernel.and_then(interrupt).into_iter().collect(),
+        log: Filter {
+            node: Some(host.to_owned()),
+            containing: kernel.map(|it| it.id.clone()).unwrap_or_default(),
+        },
+    }
+}
+
+fn interrupt(kernel: &KernelRow) -> Option<Action> {
+    let has_cell = matches!(kernel.state.as_str(), "busy" | "waiting");
+    has_cell.then(|| Action::Interrupt(kernel.id.clone(), format!("{} of {}", name(kernel), kernel.owner)))
+}
+
+fn host(host: &Host<GpuInfo>, kernels: &BTreeMap<&str, &KernelRow>, data: &Data) -> Row {
     let mark = |gpu: &GpuInfo| match gpu.state {
         DeviceState::Free | DeviceState::Clearing => '·',
         DeviceState::Leased => '■',
         DeviceState::Quarantined | DeviceState::Failed => '✗',
     };
     let marks: String = host.gpus.iter().map(mark).collect();
-    let holders = host
-        .gpus
-        .iter()
-        .filter_map(|gpu| kernels.get(gpu.lease.as_ref()?.holder.as_str()));
-    let mut holders: Vec<_> = holders.map(|it| format!("{} {}", it.owner, name(it))).collect();
-    holders.dedup();
+    let users = host.gpus.iter().map(|gpu| holder(&host.name, gpu, kernels, data).0);
+    let users: BTreeSet<_> = users.filter(|user| !user.is_empty()).collect();
     let busy: Vec<u32> = host.gpus.iter().filter_map(|gpu| gpu.utilisation).collect();
     let busy = busy.iter().sum::<u32>().checked_div(busy.len() as u32);
-    let gib = |bytes: fn(&GpuInfo) -> u64| host.gpus.iter().map(bytes).sum::<u64>() >> 30;
+    let sum = |bytes: fn(&GpuInfo) -> u64| host.gpus.iter().map(bytes).sum::<u64>();
     let action = if host.status == "draining" {
         Action::EndDrain
     } else {
@@ -120,12 +179,12 @@ fn host(host: &Host<GpuInfo>, kernels: &BTreeMap<&str, &KernelRow>) -> Row {
             host.status.clone(),
             marks,
             busy.map(|percent| format!("{percent}%")).unwrap_or_default(),
-            format!("{}/{} GiB", gib(|gpu| gpu.memory_used), gib(|gpu| gpu.memory_total)),
+            gpu_memory(sum(|gpu| gpu.memory_used), sum(|gpu| gpu.memory_total)),
             host.waiting.unwrap_or_default().to_string(),
             host.replicas.to_string(),
-            holders.join(", "),
+            Vec::from_iter(users).join(", "),
         ],
-        action: Some(action(host.name.clone())),
+        actions: Vec::from_iter((!data.is_partial).then(|| action(host.name.clone()))),
         log: Filter {
             node: Some(host.name.clone()),
             ..Filter::default()
@@ -140,6 +199,7 @@ fn kernel(kernel: &KernelRow) -> Row {
         _ if kernel.executor.as_ref() == Some(host) => format!("*{host}"),
         _ => host.clone(),
     };
+    let hand_over = (kernel.hosts.len() > 1).then(|| Action::HandOver(kernel.id.clone()));
     Row {
         key: kernel.id.clone(),
         cells: vec![
@@ -156,7 +216,7 @@ fn kernel(kernel: &KernelRow) -> Row {
             "waiting" => Color::Yellow,
             _ => Color::Reset,
         },
-        action: Some(Action::HandOver(kernel.id.clone())),
+        actions: interrupt(kernel).into_iter().chain(hand_over).collect(),
         log: Filter {
             node: None,
             containing: kernel.id.clone(),
@@ -178,7 +238,7 @@ fn waiting(row: &KernelRow, overview: &Overview) -> Option<Row> {
         name(row).to_owned(),
         awaited.gpus.to_string(),
         place
-            .map(|(position, host)| format!("{position}. on {host}"))
+            .map(|(position, host)| format!("no. {position} on {host}"))
             .unwrap_or_default(),
         awaited.reason.clone().unwrap_or_default(),
     ];
@@ -196,7 +256,7 @@ fn actor((node, line): (&TreeNode, String)) -> Row {
             "failed" | "unreachable" => Color::Red,
             _ => Color::Yellow,
         },
-        action: is_part.then(|| Action::Restart(node.path.clone())),
+        actions: Vec::from_iter(is_part.then(|| Action::Restart(node.path.clone()))),
         log: Filter {
             node: is_part.then(|| node.node.clone()),
             ..Filter::default()

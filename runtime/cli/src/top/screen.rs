@@ -8,6 +8,7 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use super::rows::{self, Row};
 use crate::client::TreeNode;
 use crate::command::logs::Filter;
+use crate::show::Holders;
 
 /// The rows that Page Up and Page Down pass.
 const PAGE: isize = 20;
@@ -19,12 +20,16 @@ pub(super) enum List {
     Kernels,
     Line,
     Tree,
+    Gpus,
 }
 
 /// The cluster's last answers.
 #[derive(Debug, Default)]
 pub(super) struct Data {
     pub(super) overview: Overview,
+    pub(super) holders: Holders,
+    /// The viewer is no admin, and sees only their part.
+    pub(super) is_partial: bool,
     pub(super) tree: Option<TreeNode>,
     pub(super) log: Vec<LogLine>,
 }
@@ -59,6 +64,8 @@ pub(super) enum Action {
     EndDrain(String),
     HandOver(String),
     Restart(String),
+    /// The kernel's id, and its name for people.
+    Interrupt(String, String),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -71,7 +78,7 @@ pub(super) enum Step {
 }
 
 impl List {
-    pub(super) const ALL: [Self; 4] = [Self::Hosts, Self::Kernels, Self::Line, Self::Tree];
+    pub(super) const ALL: [Self; 5] = [Self::Hosts, Self::Kernels, Self::Line, Self::Tree, Self::Gpus];
 }
 
 impl Screen {
@@ -136,7 +143,7 @@ impl Screen {
             KeyCode::Char('q') | KeyCode::Esc if self.log.take().is_some() => return Step::Look,
             KeyCode::Char('q') => return Step::Quit,
             KeyCode::Esc => self.filter.clear(),
-            KeyCode::Char(digit @ '1'..='4') => return self.show(usize::from(digit as u8 - b'1')),
+            KeyCode::Char(digit @ '1'..='5') => return self.show(usize::from(digit as u8 - b'1')),
             KeyCode::Tab => return self.show(self.list as usize + 1),
             KeyCode::Up | KeyCode::Char('k') => self.go(-1),
             KeyCode::Down | KeyCode::Char('j') => self.go(1),
@@ -148,14 +155,15 @@ impl Screen {
             KeyCode::Char(letter) if self.log.is_none() => {
                 let (rows, chosen) = self.rows();
                 match rows.into_iter().nth(chosen) {
-                    Some(row) if letter == 'l' => {
+                    Some(row) if letter == 'l' && !self.data.is_partial => {
                         (self.log, self.scrolled, self.chosen) = (Some(row.log), 0, Some(row.key));
                         return Step::Look;
                     }
-                    Some(Row {
-                        action: Some(action), ..
-                    }) if action.key() == letter => self.mode = Mode::Asking(action),
-                    _ => {}
+                    Some(row) => {
+                        let action = row.actions.into_iter().find(|it| it.hint().starts_with(letter));
+                        self.mode = action.map_or(Mode::Moving, Mode::Asking);
+                    }
+                    None => {}
                 }
             }
             _ => {}
@@ -184,11 +192,14 @@ impl Screen {
 }
 
 impl Action {
-    fn key(&self) -> char {
+    /// The action's key, and its name.
+    pub(super) fn hint(&self) -> &'static str {
         match self {
-            Self::Drain(_) | Self::EndDrain(_) => 'd',
-            Self::HandOver(_) => 'h',
-            Self::Restart(_) => 'r',
+            Self::Drain(_) => "d drain",
+            Self::EndDrain(_) => "d end drain",
+            Self::HandOver(_) => "h hand over",
+            Self::Interrupt(..) => "i interrupt",
+            Self::Restart(_) => "r restart",
         }
     }
 }
@@ -199,6 +210,7 @@ impl fmt::Display for Action {
             Self::Drain(host) => write!(f, "drain {host}"),
             Self::EndDrain(host) => write!(f, "end the drain of {host}"),
             Self::HandOver(kernel) => write!(f, "hand over kernel {kernel}"),
+            Self::Interrupt(_, name) => write!(f, "interrupt {name}"),
             Self::Restart(path) => write!(f, "restart {path}"),
         }
     }
@@ -216,6 +228,7 @@ mod tests {
         let row = |name: &&str| KernelRow {
             id: format!("id-{name}"),
             notebook: (*name).to_owned(),
+            hosts: vec!["h1".to_owned(), "h2".to_owned()],
             ..KernelRow::default()
         };
         let mut data = Data::default();
@@ -244,6 +257,18 @@ mod tests {
         assert_eq!(press(&mut screen, "y"), Step::Act(Action::HandOver("id-c".to_owned())));
         assert_eq!(press(&mut screen, "dy"), Step::Nothing, "a kernel cannot be drained");
         assert_eq!(press(&mut screen, "/q\nhy"), Step::Nothing, "no row has a q");
+    }
+
+    #[test]
+    fn only_a_possible_action_is_offered() {
+        let mut screen = Screen::new(data(&["a"]));
+        screen.data.overview.kernels[0].hosts.pop();
+        assert_eq!(
+            [press(&mut screen, "2hy"), press(&mut screen, "iy")],
+            [Step::Nothing, Step::Nothing]
+        );
+        screen.data.overview.kernels[0].state = "busy".to_owned();
+        assert!(matches!(press(&mut screen, "iy"), Step::Act(Action::Interrupt(id, _)) if id == "id-a"));
     }
 
     #[test]

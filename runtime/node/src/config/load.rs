@@ -138,7 +138,20 @@ fn overridden(text: &str, environment: &BTreeMap<String, String>) -> Result<Tabl
     let overrides = environment
         .iter()
         .filter(|(name, _)| name.starts_with("NBOS_") && name.contains("__"));
-    let overrides = overrides.map(|(name, value)| (name.clone(), value.clone())).collect();
+    let (mut overrides, mut compounds) = (
+        overrides
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect::<config::Map<_, _>>(),
+        String::new(),
+    );
+    // A list or a table is written as in the file. The values of `[kernel.env]` are texts, whatever they look like.
+    overrides.retain(|name: &String, value: &mut String| {
+        let key = name["NBOS_".len()..].to_lowercase().replace("__", ".");
+        let parsed = value.parse::<toml::Value>().ok();
+        let compound = parsed.filter(|it| (it.is_array() || it.is_table()) && !key.starts_with("kernel.env."));
+        compounds.extend(compound.iter().map(|value| format!("{key} = {value}\n")));
+        compound.is_none()
+    });
     let environment = Environment::with_prefix("NBOS")
         .prefix_separator("_")
         .separator("__")
@@ -148,6 +161,7 @@ fn overridden(text: &str, environment: &BTreeMap<String, String>) -> Result<Tabl
         .source(Some(overrides));
     config::Config::builder()
         .add_source(File::from_str(text, FileFormat::Toml))
+        .add_source(File::from_str(&compounds, FileFormat::Toml))
         .add_source(environment)
         .build()
         .and_then(config::Config::try_deserialize)

@@ -85,10 +85,12 @@ fn environment_overrides_a_key() {
         ("NBOS_CLUSTER__NAME", "lab"),
         ("NBOS_PYTHON__PACKAGES", "numpy,polars"),
         ("NBOS_TOKEN", "x"),
+        ("NBOS_KERNEL__VISIBLE", r#"["/usr"]"#),
     ];
     let config = load_text(GOOD, &environment, Ports::AsWritten).unwrap();
     assert_eq!(config.cluster.name, "lab");
     assert_eq!(config.python.packages, ["numpy", "polars"]);
+    assert_eq!(config.kernel.options.visible, [std::path::Path::new("/usr")]);
 }
 
 #[test]

@@ -41,7 +41,7 @@ const PARTS: &[Part] = &[
         (a.scheduler.platform(), &a.slurm, &a.kubernetes) != (b.scheduler.platform(), &b.slurm, &b.kubernetes)
     }),
     ("[login]", Common, fields!(login)),
-    ("[gateway] base_url, allow_hidden and confine_servers", Own, |a, b| {
+    ("[gateway] base_url, allow_hidden, confine_servers and user_terminals", Own, |a, b| {
         a.gateway != GatewaySection { options: a.gateway.options.clone(), ..b.gateway.clone() }
     }),
     ("[idle]", Common, fields!(idle)),

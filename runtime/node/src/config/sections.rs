@@ -171,6 +171,9 @@ pub struct GatewaySection {
     /// Whether the users' servers for exports and extensions can open only their user's home and the installed programs,
     /// where kernels are not isolated. Default: `true` on a node that is no host, because no cell runs beside its secrets.
     pub confine_servers: Option<bool>,
+    /// Whether every user may open terminals on the gateway's machine, isolated as their cells are and without GPUs.
+    /// Default: `false`.
+    pub user_terminals: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]

@@ -41,6 +41,7 @@ impl Boot<'_> {
             guard,
         );
         let (gateway, login) = (&self.config.gateway, self.config.login.as_ref());
+        let options = options.with_terminals(gateway.user_terminals.then(|| self.paths.python.shim_path.clone()));
         if !gateway.confine_servers.unwrap_or_else(|| !self.table.has(Role::Host)) {
             return options;
         }

@@ -126,6 +126,7 @@ impl Settings {
                 base_url: config.gateway.base_url,
                 allow_hidden: config.gateway.allow_hidden,
                 confine_servers: config.gateway.confine_servers,
+                user_terminals: config.gateway.user_terminals,
             },
             slurm: SlurmSettings {
                 options: config.slurm.options,
@@ -174,6 +175,7 @@ impl Settings {
         config.gateway.base_url = self.gateway.base_url;
         config.gateway.allow_hidden = self.gateway.allow_hidden;
         config.gateway.confine_servers = self.gateway.confine_servers;
+        config.gateway.user_terminals = self.gateway.user_terminals;
         config.slurm.options = self.slurm.options;
         config.slurm.prologue = self.slurm.prologue;
         config.slurm.program = self.slurm.program;

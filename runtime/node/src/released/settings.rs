@@ -72,6 +72,9 @@ pub struct GatewaySettings {
     /// Whether the users' servers for exports and extensions can open only their user's home and the installed programs,
     /// where kernels are not isolated. Default: `true` on a node that is no host, because no cell runs beside its secrets.
     pub(crate) confine_servers: Option<bool>,
+    /// Whether every user may open terminals on the gateway's machine, isolated as their cells are and without GPUs.
+    /// Default: `false`.
+    pub(crate) user_terminals: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
