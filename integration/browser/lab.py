@@ -171,12 +171,13 @@ def status(page: Page, address: str, token: str) -> None:
         other.close(run_before_unload=False)
     cell = notebook.start(HOLDS)
     expect(item).to_contain_text("waits for 2 GPUs, no. 1 in line")
-    expect(cell.locator(".nbos-notice").first).to_contain_text("waiting for 2 GPUs")
+    expect(cell).to_contain_text("waiting for 2 GPUs")
     page.screenshot(path="status-waiting.png")
     for session in page.request.get(f"{address}/api/sessions", headers=headers).json():
         if session["path"].startswith("other"):
             assert page.request.delete(f"{address}/api/sessions/{session['id']}", headers=headers).ok
     see_lease(page, "2 GPUs")
+    expect(cell).not_to_contain_text("waiting for 2 GPUs")
     Path("go").touch()
     ended(cell)
 

@@ -175,6 +175,22 @@ impl Cells {
         while !self.next("stream").await["text"].to_string().contains(text) {}
     }
 
+    /// Reads until a display or its update has this text, and gives all of its text.
+    pub async fn until_shown(&mut self, text: &str) -> String {
+        let shown = async {
+            loop {
+                let message = self.connection.recv().await.expect("a message");
+                if let Some(shown) = message.content["data"]["text/plain"]
+                    .as_str()
+                    .filter(|it| it.contains(text))
+                {
+                    return shown.to_owned();
+                }
+            }
+        };
+        within(text, LONG, shown).await
+    }
+
     /// The ends of the next cells: `ok`, `aborted`, or the name of an error.
     pub async fn ends(&mut self, count: usize) -> Vec<String> {
         let mut ends = Vec::new();

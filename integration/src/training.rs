@@ -189,8 +189,9 @@ pub async fn assert_work_was_leased(client: &Client, drivers: &Drivers, gpus: u3
             .await
             .ok()?
             .rows
-            .first()?
-            .leases;
+            .iter()
+            .map(|row| row.leases)
+            .sum::<u64>();
         let ended = client.usage_records(&UsageQuery::default()).await.ok()?;
         (ended.len() as u64 == all && ended.iter().any(|lease| lease.ended >= last)).then_some(ended)
     })

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use crate::book::{Booking, Report, Source, Use};
 use crate::handle::Accounts;
+use crate::sums::{Detail, Selection};
 
 /// A host that is killed takes at most this much of its leases along unreported.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -85,9 +86,24 @@ impl Meter {
         gpus: u32,
         waited: Duration,
     ) -> Result<(Metered, Option<String>), Refusal> {
-        let limits = [Resource::Gpus, Resource::GpuSeconds]
-            .map(|resource| (self.0.users)().limits_of(&person, resource))
-            .concat();
+        self.ask_within(&[Resource::Gpus, Resource::GpuSeconds], person, kernel, gpus, waited)
+            .await
+    }
+
+    /// As [`Self::ask`], and only the limits on these resources count.
+    #[doc(hidden)]
+    pub async fn ask_within(
+        &self,
+        resources: &[Resource],
+        person: Person,
+        kernel: KernelId,
+        gpus: u32,
+        waited: Duration,
+    ) -> Result<(Metered, Option<String>), Refusal> {
+        let limits: Vec<Limit> = resources
+            .iter()
+            .flat_map(|it| (self.0.users)().limits_of(&person, *it))
+            .collect();
         let asked_us = now_us().saturating_sub(waited.as_micros() as u64);
         let wanted = Use {
             person,
@@ -132,6 +148,28 @@ impl Meter {
         claim
             .await
             .map_err(|error| ErrorCode::NoControlNode.refusal(error.to_string()))?
+    }
+
+    #[doc(hidden)]
+    pub fn groups_of(&self, person: &Person) -> Vec<String> {
+        (self.0.users)().groups_of(person)
+    }
+
+    /// The GPU time of each user on the other hosts, within this time before now.
+    #[doc(hidden)]
+    pub async fn used_elsewhere(&self, within: Duration) -> Result<BTreeMap<String, Duration>, Refusal> {
+        let selection = Selection {
+            since_us: now_us().saturating_sub(within.as_micros() as u64),
+            until_us: u64::MAX,
+            user: None,
+        };
+        let (here, mut times) = (self.source().0, BTreeMap::new());
+        for (key, total) in self.0.accounts.totals(selection, Detail::Nothing).await? {
+            if key.host != here {
+                *times.entry(key.person.name).or_default() += Duration::from_micros(total.sum.gpu_us);
+            }
+        }
+        Ok(times)
     }
 
     /// The lowest limit on what this person's kernels store.

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::demand::Demand;
+use crate::handle::turns::Turns;
 use crate::ledger::{Action, Bounds, Event, GpuLedger, Installed, Standing, Ticket, Why};
 use crate::message::LedgerView;
 use crate::{Health, Lease, Refusal, message};
@@ -28,6 +29,7 @@ pub(crate) struct Arguments {
     pub(crate) supervisor: SupervisorHandle,
     /// Tells those who have left something on a device that it must come clear.
     pub(crate) wanted: Arc<watch::Sender<Demand>>,
+    pub(crate) turns: Arc<Turns>,
 }
 
 /// While devices are lent, the ledger looks at the clock this often. A look that is late by as much shows that the node stood still.
@@ -37,6 +39,7 @@ pub(crate) struct State {
     ledger: GpuLedger,
     supervisor: SupervisorHandle,
     wanted: Arc<watch::Sender<Demand>>,
+    turns: Arc<Turns>,
     last_ticket: Ticket,
     owed: BTreeMap<Ticket, Port>,
     timer: Option<Timer>,
@@ -70,6 +73,7 @@ impl Actor for LedgerActor {
             generation,
             supervisor,
             wanted,
+            turns,
         } = args;
         let ledger = match generation {
             0 => GpuLedger::new(devices, bounds),
@@ -82,10 +86,14 @@ impl Actor for LedgerActor {
             ledger,
             supervisor,
             wanted,
+            turns,
             last_ticket: Ticket(0),
             owed: BTreeMap::new(),
             timer: None,
         };
+        if let Some(rules) = state.turns.rules.get().cloned() {
+            state.step(&myself, Event::Rules(rules));
+        }
         state.tell_wanted();
         state.arm(&myself);
         Ok(state)
@@ -108,8 +116,10 @@ impl Actor for LedgerActor {
             } => {
                 let ticket = state.owe(Port::Lease(reply));
                 state.step(&myself, Event::Request { ticket, request, among });
-                if standing == Standing::Occupant {
-                    state.step(&myself, Event::Occupies { ticket });
+                match standing {
+                    Standing::Outside => {}
+                    Standing::Occupant => state.step(&myself, Event::Occupies { ticket }),
+                    Standing::Returning => state.step(&myself, Event::Returns { ticket }),
                 }
             }
             message::Ledger::Risks { holder, loss } => state.step(&myself, Event::Risks { holder, loss }),
@@ -134,6 +144,13 @@ impl Actor for LedgerActor {
             message::Ledger::Place { holder, reply } => {
                 let _ = reply.send(state.ledger.place(&holder));
             }
+            message::Ledger::KeptFor { holder, reply } => {
+                let _ = reply.send(state.ledger.kept_for(&holder, now()));
+            }
+            message::Ledger::IsWon { lease, reply } => {
+                let _ = reply.send(state.ledger.is_won(lease));
+            }
+            message::Ledger::Note(event) => state.step(&myself, event),
             message::Ledger::Health { device, health } => state.step(&myself, Event::Health { device, health }),
             message::Ledger::Cleared { device, lease } => state.step(&myself, Event::Cleared { device, lease }),
             message::Ledger::Tick => {
@@ -278,6 +295,7 @@ impl State {
 
     fn tell_wanted(&self) {
         self.wanted.send_if_modified(|demand| demand.set(self.ledger.wanted()));
+        self.turns.publish(&self.ledger);
     }
 
     /// One timer, for the nearest deadline; an idle ledger has none.

@@ -1,6 +1,7 @@
 //! How others use the host's GPUs.
 
 mod sessions;
+pub(crate) mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -45,6 +46,7 @@ pub struct Gpus {
     context: u64,
     /// Devices that must come clear.
     wanted: Arc<watch::Sender<Demand>>,
+    turns: Arc<turns::Turns>,
 }
 
 fn device(name: String, arguments: device::Arguments) -> ChildSpec {
@@ -56,6 +58,7 @@ fn ledger(
     bounds: Bounds,
     siblings: SupervisorHandle,
     wanted: Arc<watch::Sender<Demand>>,
+    turns: Arc<turns::Turns>,
 ) -> ChildSpec {
     let generations = AtomicU32::new(0);
     ChildSpec::new(LEDGER, "gpu-ledger", Restart::Permanent, move |parent| {
@@ -65,6 +68,7 @@ fn ledger(
             generation: generations.fetch_add(1, Ordering::Relaxed),
             supervisor: siblings.clone(),
             wanted: wanted.clone(),
+            turns: turns.clone(),
         };
         async move {
             let (ledger, _) = Actor::spawn_linked(None, LedgerActor, arguments, parent).await?;
@@ -154,7 +158,8 @@ impl Gpus {
             total: options.max_waiting,
             per_user: options.max_waiting_per_user,
         };
-        let ledger = ledger(devices, bounds, supervisor.clone(), wanted.clone());
+        let turns = Arc::<turns::Turns>::default();
+        let ledger = ledger(devices, bounds, supervisor.clone(), wanted.clone(), turns.clone());
         supervisor.add(ledger).await?;
         Ok(Self {
             supervisor: supervisor.clone(),
@@ -164,6 +169,7 @@ impl Gpus {
             release,
             context: options.context,
             wanted,
+            turns,
         })
     }
 

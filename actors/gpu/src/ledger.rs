@@ -3,7 +3,7 @@
 //! **Invariants** (architecture, number 4): no device is in two leases, no lease holds a device that is not lent to
 //! it, and leases never hold more devices than the host has. A device goes `free → leased → clearing → free`; it is
 //! lent to another holder only after it was seen clear of its last holder, and never while it is failed. Requests wait
-//! in one fair line, see [`line`].
+//! in one fair line, see [`line`], and may have leases [recalled](recall).
 //!
 //! A holder may leave copies of its memory on a device that it gives back. The device is `kept` then: it is as good as free, but only its
 //! last holder gets it as it is. When another holder needs it, it is to be vacated first, and goes on to `clearing`. It is `kept`
@@ -12,13 +12,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use crate::turns::{RunLimit, TurnOptions};
 use crate::{DeviceState, Health, LeaseId, Place, Refusal, Vacated};
 
 mod affinity;
 mod event;
 mod grant;
+mod invariants;
 mod line;
 mod pick;
+mod recall;
+mod shares;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -28,6 +32,8 @@ pub(crate) use event::{Action, Event, HeldView, Ticket, View, Why};
 pub(crate) use line::Bounds;
 pub use line::Standing;
 use line::{Line, Waiting};
+pub(crate) use recall::Recalls;
+use shares::Shares;
 pub(crate) use slot::Installed;
 pub use slot::Loss;
 use slot::{Slot, SlotState};
@@ -59,6 +65,9 @@ pub(crate) struct GpuLedger {
     slots: BTreeMap<u32, Slot>,
     leases: BTreeMap<LeaseId, Held>,
     line: Line,
+    rules: TurnOptions,
+    shares: Shares,
+    review_at: Option<Instant>,
     last_lease: LeaseId,
     /// Leases that a device's failure ended, oldest first: what their holders are told when they renew.
     broken: VecDeque<(LeaseId, Refusal)>,
@@ -69,6 +78,12 @@ pub(crate) struct GpuLedger {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Held {
     holder: String,
+    user: String,
+    /// The holder yields at its next save point when it is asked to.
+    is_offered: bool,
+    is_won: bool,
+    limit: Option<RunLimit>,
+    claim: Option<recall::Claim>,
     epoch: u64,
     devices: Vec<u32>,
     since: Instant,
@@ -96,6 +111,9 @@ impl GpuLedger {
             slots: slots.collect(),
             leases: BTreeMap::new(),
             line: Line::new(bounds),
+            rules: TurnOptions::default(),
+            shares: Shares::new(TurnOptions::default().memory()),
+            review_at: None,
             last_lease: LeaseId(0),
             broken: VecDeque::new(),
             prices: BTreeMap::new(),
@@ -130,20 +148,16 @@ impl GpuLedger {
         match event {
             Event::Request { ticket, request, among } => {
                 let until = now + request.within.clamp(self.least_wait(), MAX_WAIT);
-                self.request(
-                    now,
-                    Waiting {
-                        ticket,
-                        request,
-                        among,
-                        affinity: None,
-                        until,
-                        standing: Standing::Outside,
-                    },
-                    &mut actions,
-                );
+                self.request(now, Waiting::new(ticket, request, among, now, until), &mut actions);
             }
-            Event::Occupies { ticket } => self.line.note_occupant(ticket),
+            Event::Rules(rules) => (self.shares.memory, self.rules) = (rules.memory(), rules),
+            Event::Weighs { user, weight } => self.shares.weigh(&user, weight, now),
+            Event::Elsewhere(times) => self.shares.elsewhere = times,
+            Event::Offers { lease, is_offered } => {
+                self.leases.entry(lease).and_modify(|held| held.is_offered = is_offered);
+            }
+            Event::Returns { ticket } => self.line.set_standing(ticket, Standing::Returning),
+            Event::Occupies { ticket } => self.line.set_standing(ticket, Standing::Occupant),
             Event::Risks { holder, loss } => self.note_loss(&holder, loss),
             Event::Prices { holder, prices } => drop(self.prices.insert(holder, prices)),
             Event::Withdraw { ticket } => drop(self.line.take_out(|it| it.ticket == ticket)),
@@ -174,6 +188,7 @@ impl GpuLedger {
         for slot in self.slots.values_mut() {
             slot.note_need(self.line.iter().any(|waiting| waiting.suits(slot)), now);
         }
+        self.review_at = self.next_review(now);
         debug_assert_eq!(self.violation(), None);
         actions
     }
@@ -202,7 +217,7 @@ impl GpuLedger {
                 (Health::Healthy, SlotState::Free | SlotState::Leased(_) | SlotState::Kept { .. })
                 | (Health::Failed { .. }, _) => None,
             });
-        leases.chain(waiting).chain(looks).min()
+        leases.chain(waiting).chain(looks).chain(self.review_at).min()
     }
 
     pub(crate) fn line(&self) -> crate::Line {
@@ -392,6 +407,11 @@ impl GpuLedger {
     /// was over already.
     fn end(&mut self, now: Instant, id: LeaseId, stays: &[u32], actions: &mut Vec<Action>) -> Option<String> {
         let held = self.leases.remove(&id)?;
+        self.shares.give_back(&held.user, small(held.devices.len()), now);
+        if let Some(claim) = held.claim {
+            self.line.promise(claim.by, now);
+            self.line.iter_mut().for_each(|it| it.is_won |= it.ticket == claim.by);
+        }
         for device in held.devices {
             let slot = self
                 .slots
@@ -539,30 +559,6 @@ impl GpuLedger {
     ) {
         let refused = self.line.take_out(which);
         actions.extend(refused.into_iter().map(|it| Action::Refused(it.ticket, why(it))));
-    }
-
-    /// What breaks an invariant, if anything does.
-    fn violation(&self) -> Option<String> {
-        for (index, slot) in &self.slots {
-            if slot.health != Health::Healthy && !matches!(slot.state, SlotState::Clearing { .. }) {
-                return Some(format!("device {index} has failed and is {:?}", slot.state));
-            }
-            if let SlotState::Leased(id) = slot.state
-                && !self.leases.get(&id).is_some_and(|held| held.devices.contains(index))
-            {
-                return Some(format!("device {index} is lent by lease {id}, which does not hold it"));
-            }
-        }
-        for (id, held) in &self.leases {
-            for device in &held.devices {
-                match self.slots.get(device).map(|slot| &slot.state) {
-                    Some(SlotState::Leased(by)) if by == id => {}
-                    other => return Some(format!("lease {id} holds device {device}, which is {other:?}")),
-                }
-            }
-        }
-        let lent: usize = self.leases.values().map(|held| held.devices.len()).sum();
-        (lent > self.slots.len()).then(|| format!("{lent} devices lent of {}", self.slots.len()))
     }
 }
 

@@ -29,6 +29,7 @@ mod process;
 mod release;
 mod released;
 mod simulated;
+mod turns;
 mod xid;
 
 pub use claim::{Claim, lent_twice};
@@ -52,4 +53,5 @@ pub mod internal {
 
     pub use crate::ledger::{Loss, Prices, Standing};
     pub use crate::nvml::survey::{IdleGpu, Survey};
+    pub use crate::turns::{Recall, RunLimit, TurnOptions, Urge};
 }

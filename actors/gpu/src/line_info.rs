@@ -13,7 +13,7 @@ pub struct Line {
 /// Where a request stands in the line of one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// 1 is next. It can grow: users who were served less lately come before.
+    /// 1 is next. It can grow: users with less recent GPU time come before.
     pub position: u32,
     /// How many requests wait.
     pub waiting: u32,

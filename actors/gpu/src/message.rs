@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ractor::RpcReplyPort;
 
 use crate::hardware::Reading;
-use crate::ledger::{Loss, Standing, View};
+use crate::ledger::{Event, Loss, Standing, View};
 use crate::{Error, Health, Lease, LeaseId, LeaseRequest, Line, Place, Refusal};
 
 /// To the ledger.
@@ -37,6 +37,16 @@ pub(crate) enum Ledger {
         holder: String,
         reply: RpcReplyPort<Option<Place>>,
     },
+    IsWon {
+        lease: LeaseId,
+        reply: RpcReplyPort<bool>,
+    },
+    KeptFor {
+        holder: String,
+        reply: RpcReplyPort<Option<(String, u32)>>,
+    },
+    /// An event that needs no answer.
+    Note(Event),
     /// From a device: it was looked at.
     Health {
         device: u32,

@@ -102,7 +102,7 @@ impl Gpus {
     }
 
     /// A ledger that restarts has forgotten all holders, and needs no news of them.
-    fn tell_ledger(&self, message: message::Ledger) {
+    pub(super) fn tell_ledger(&self, message: message::Ledger) {
         if let Ok(ledger) = self.child(LEDGER) {
             let _ = ledger.cast(message);
         }

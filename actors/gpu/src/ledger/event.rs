@@ -1,8 +1,9 @@
 //! What the ledger hears and what it wants done.
 
-use std::collections::BTreeSet;
-use std::time::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
+use crate::turns::TurnOptions;
 use crate::{DeviceState, Health, Vacated};
 use crate::{Lease, LeaseId, LeaseRequest, Refusal};
 
@@ -22,6 +23,16 @@ pub(crate) enum Event {
         /// The only devices that will do; none where all do that have the memory.
         among: Option<BTreeSet<u32>>,
     },
+    /// The admin's rules, in place of the default ones.
+    Rules(TurnOptions),
+    /// A user's GPU time is to be divided by this weight.
+    Weighs { user: String, weight: u32 },
+    /// The recent GPU time of each user on the other hosts.
+    Elsewhere(BTreeMap<String, Duration>),
+    /// The holder of a lease would yield it at a save point, or no longer would.
+    Offers { lease: LeaseId, is_offered: bool },
+    /// The holder of this request is a training that has yielded.
+    Returns { ticket: Ticket },
     /// The holder of this request is an occupant of the devices that it asks for.
     Occupies { ticket: Ticket },
     /// A holder says what it loses when it has to leave the devices that it has had last.

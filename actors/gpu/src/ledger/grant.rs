@@ -1,31 +1,117 @@
 //! Serves the line with the devices that are free.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::pick::{Pick, pick, pick_occupied};
+use super::recall::RECALL_AFTER;
 use super::{Action, CONDITIONAL_TERM, GpuLedger, Held, LEASE_TERM, Loss, SlotState, Standing, Waiting};
+use crate::turns::seconds;
 use crate::{Lease, LeaseId, LeaseRequest, Terms};
 
+/// Most cells have ended by then. A large request waits for a younger lease with the devices that it has collected.
+const BLOCKS_AFTER: Duration = Duration::from_secs(5);
+
 impl GpuLedger {
-    /// Serves the line from its head until a request must wait.
+    /// Serves the line in its order. A request that must wait reserves the devices that suit it, unless it is blocked.
     pub(super) fn grant(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        while let Some(head) = self.line.head() {
-            match pick(&self.slots, head, &BTreeSet::new(), now) {
-                Pick::Now(devices) => {
-                    let served = self.line.serve_head().expect("invariant: just seen");
-                    self.lend(now, served, devices, actions);
-                }
+        while let Some((served, devices)) = self.next_grant(now) {
+            self.lend(now, served, devices, actions);
+        }
+        if self.line.len() > 0 {
+            // The first look finds a device clear whose last holder is gone.
+            self.look_again(now, actions);
+        }
+    }
+
+    fn next_grant(&mut self, now: Instant) -> Option<(Waiting, Vec<u32>)> {
+        self.line.sort(&self.shares, &self.rules, now);
+        self.recall(now);
+        let mut reserved = BTreeSet::new();
+        for position in 0..self.line.len() {
+            let waiting = self
+                .line
+                .iter()
+                .nth(position)
+                .filter(|_| reserved.len() < self.slots.len())?;
+            match pick(&self.slots, waiting, &reserved, now) {
+                Pick::Now(devices) => return Some((waiting.clone(), devices)),
+                Pick::Later { .. } if self.is_blocked(waiting, now) => {}
                 Pick::Later { vacate } => {
-                    let reserved = self.slots.iter().filter(|(_, slot)| head.suits(slot));
-                    let reserved = reserved.map(|(index, _)| *index).collect();
+                    let coming = self
+                        .suitable(waiting)
+                        .filter(|it| reserved.insert(*it) && self.is_unlent(*it));
+                    if coming.count() >= waiting.request.count as usize {
+                        self.line.promise(waiting.ticket, now);
+                    }
                     self.clear_for_others(now, &vacate);
-                    self.grant_behind(now, reserved, actions);
-                    // The first look finds a device clear whose last holder is gone.
-                    return self.look_again(now, actions);
                 }
             }
         }
+        None
+    }
+
+    /// Whether a request for several devices waits for a long cell or a broken device anyway, so that others may pass it. The leases of
+    /// those who pass count only when they are very long, so the request does not starve.
+    pub(super) fn is_blocked(&self, waiting: &Waiting, now: Instant) -> bool {
+        // The cell to which a training has yielded begins after the training's request.
+        let before = match waiting.standing {
+            Standing::Returning => waiting.urgent_at(&self.rules),
+            Standing::Outside | Standing::Occupant => waiting.since,
+        };
+        let may_come = |device: &u32| match self.slots[device].state {
+            SlotState::Leased(lease) => {
+                let held = &self.leases[&lease];
+                let yields = held
+                    .claim
+                    .map_or_else(|| self.urge(held, waiting, now).is_some(), |it| it.is_fresh(now));
+                // No GPU idles without an end behind a cell that has passed. Each round is longer, so one outlasts the cells.
+                let round = held.since.saturating_duration_since(waiting.since) + 2 * seconds(self.rules.overtake);
+                held.since > before && now < held.since + round || now < held.since + BLOCKS_AFTER || yields
+            }
+            _ => self.is_unlent(*device),
+        };
+        let wanted = waiting.request.count as usize;
+        wanted > 1 && self.suitable(waiting).filter(may_come).count() < wanted
+    }
+
+    /// The holder and the size of the request that keeps free devices from this holder's request.
+    pub(crate) fn kept_for(&self, holder: &str, now: Instant) -> Option<(String, u32)> {
+        let (position, own) = self.line.place(holder)?;
+        let keeps = |other: &&Waiting| {
+            let mut unlent = self.suitable(own).filter(|it| self.is_unlent(*it));
+            other.request.count > 1 && !self.is_blocked(other, now) && unlent.any(|it| other.suits(&self.slots[&it]))
+        };
+        let other = &self.line.iter().take(position - 1).find(keeps)?.request;
+        Some((other.holder.clone(), other.count))
+    }
+
+    /// The next time at which the line may move without an event.
+    pub(super) fn next_review(&self, now: Instant) -> Option<Instant> {
+        let largest = self.line.iter().map(|it| it.request.count).max()?;
+        let blocks = self
+            .leases
+            .values()
+            .filter(|_| largest > 1)
+            .map(|it| it.since + BLOCKS_AFTER);
+        let urgent = self
+            .line
+            .iter()
+            .filter(|_| largest > 1)
+            .map(|it| it.urgent_at(&self.rules));
+        let recalls = self
+            .leases
+            .values()
+            .any(Held::can_be_recalled)
+            .then(|| now + RECALL_AFTER);
+        blocks.chain(urgent).chain(recalls).filter(|at| *at > now).min()
+    }
+
+    pub(super) fn suitable(&self, waiting: &Waiting) -> impl Iterator<Item = u32> {
+        self.slots
+            .iter()
+            .filter(|(_, slot)| waiting.suits(slot))
+            .map(|(index, _)| *index)
     }
 
     /// Serves occupants out of turn where the line would otherwise stand still.
@@ -37,32 +123,9 @@ impl GpuLedger {
                     for (_, slot) in self.slots.iter_mut().filter(|(index, _)| devices.contains(index)) {
                         slot.is_mixed |= matches!(&slot.state, SlotState::Clearing { holder, .. } if holder.as_ref() != Some(&waiting.request.holder));
                     }
-                    self.line.take_out(|it| it.ticket == waiting.ticket);
                     self.lend(now, waiting, devices, actions);
                 }
                 Pick::Later { vacate } => self.clear_for_others(now, &vacate),
-            }
-        }
-    }
-
-    /// Lends the devices that no earlier request can use, so that a cell which waits for one model does not idle the others.
-    fn grant_behind(&mut self, now: Instant, mut reserved: BTreeSet<u32>, actions: &mut Vec<Action>) {
-        if reserved.len() == self.slots.len() {
-            return;
-        }
-        let mut behind: Vec<Waiting> = self.line.iter().cloned().collect();
-        behind.sort_unstable_by_key(|waiting| waiting.ticket);
-        for waiting in behind {
-            match pick(&self.slots, &waiting, &reserved, now) {
-                Pick::Now(devices) => {
-                    self.line.take_out(|it| it.ticket == waiting.ticket);
-                    self.lend(now, waiting, devices, actions);
-                }
-                Pick::Later { vacate } => {
-                    self.clear_for_others(now, &vacate);
-                    let suit = self.slots.iter().filter(|(_, slot)| waiting.suits(slot));
-                    reserved.extend(suit.map(|(index, _)| *index));
-                }
             }
         }
     }
@@ -75,8 +138,14 @@ impl GpuLedger {
     }
 
     fn lend(&mut self, now: Instant, served: Waiting, devices: Vec<u32>, actions: &mut Vec<Action>) {
+        self.line.serve(&served, now);
+        self.shares.take(&served.request.user, served.request.count, now);
         let LeaseRequest {
-            holder, epoch, terms, ..
+            holder,
+            user,
+            epoch,
+            terms,
+            ..
         } = served.request;
         self.last_lease = LeaseId(self.last_lease.0 + 1);
         let id = self.last_lease;
@@ -93,6 +162,11 @@ impl GpuLedger {
         }
         let held = Held {
             holder,
+            user,
+            is_offered: false,
+            is_won: served.is_won,
+            limit: None,
+            claim: None,
             epoch,
             devices,
             since: now,

@@ -6,6 +6,7 @@ mod affinity;
 mod among;
 mod kept;
 mod random;
+mod turns;
 
 const SECOND: Duration = Duration::from_secs(1);
 const GIB: u64 = 1 << 30;
@@ -198,7 +199,7 @@ fn gives_a_holder_its_own_device_back_at_once() {
 }
 
 #[test]
-fn large_request_is_not_overtaken() {
+fn large_request_is_not_overtaken_while_it_waits_for_a_short_cell() {
     let (mut ledger, now) = (ledger(2), Instant::now());
     let first = lend(&mut ledger, now, "a", 1);
     ledger.step(now, request(2, "large", 1, 2, SECOND));
@@ -354,16 +355,17 @@ fn waiting_line_is_bounded() {
 
 #[test]
 fn users_take_turns() {
-    let (mut ledger, now) = (ledger(1), Instant::now());
+    let (mut ledger, mut now) = (ledger(1), Instant::now());
     let mut lease = lend(&mut ledger, now, "0-a", 1);
     for (ticket, holder) in [(1, "1-a"), (2, "2-a"), (3, "1-b"), (4, "2-b"), (5, "1-c")] {
         ledger.step(now, request(ticket, holder, 1, 1, 60 * SECOND));
     }
-    // It was alone as it came, so it is next, and stays so.
-    assert_eq!(ledger.place("1-a").expect("waits").position, 1);
+    // Its user has the device.
+    assert_eq!(ledger.place("1-a").expect("waits").position, 4);
     let mut order = Vec::new();
     while let Some((ticket, next)) = {
         let id = lease.id;
+        now += SECOND;
         ledger.step(
             now,
             Event::Release {
@@ -377,7 +379,7 @@ fn users_take_turns() {
         order.push(ticket);
         lease = next;
     }
-    assert_eq!(order, [1, 3, 5, 2, 4]);
+    assert_eq!(order, [3, 5, 1, 4, 2]);
 }
 
 #[test]

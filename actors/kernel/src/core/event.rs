@@ -104,6 +104,7 @@ pub(crate) enum Event {
     Children(super::ChildUse),
     /// Whether the limits of the session's user let work keep its lease, with a warning where one is near.
     Allowance(Result<Option<String>, CodedError>),
+    Turn(super::TurnNews),
     /// The result of suspending the process, or of resuming it.
     Suspension(Suspension),
     /// The host is short of memory, and this session has not been used for longer than the others there.

@@ -11,6 +11,7 @@
 //! - [`Spare`]: a second process without CUDA, for a cell that gets other GPUs;
 //! - [`Gpus`]: what the cell at hand needs, holds or waits for, and what this host keeps for another replica's cell;
 //! - [`Tenure`]: how long work beside the cells may keep GPUs, and what its user reads about that;
+//! - [`Rotation`], [`WaitNotice`]: when a running cell gives its GPUs to others, and what a waiting cell shows;
 //! - [`Turn`]: the cell at hand and the queue behind it; [`SubshellCells`]: the cells of subshell consoles that pass this queue;
 //! - [`GapWatch`], [`Homes`]: who hears what the state lacks, and what the session has left in other processes;
 //! - [`Saves`]: what the running cell commits on its way, and a cut cell that goes on from there;
@@ -65,7 +66,7 @@ use copies::Copies;
 use facts::Facts;
 use failover::FailoverTimer;
 use gaps::GapWatch;
-use gpus::{Gpus, Tenure};
+use gpus::{Gpus, Rotation, Tenure, WaitNotice};
 use history::{HistoryCells, Retention};
 use lease::ExecutionLease;
 use log::{Change, Log};
@@ -83,7 +84,7 @@ use turn::Turn;
 pub(crate) use action::{Action, ChildCommand, ProposalId, Recipients};
 pub(crate) use durable::Durable;
 pub(crate) use event::{Arrival, Event, Liveness, Suspension, Ticket};
-pub(crate) use gpus::{ChildUse, PREFERENCE_KEY};
+pub(crate) use gpus::{ChildUse, PREFERENCE_KEY, TurnNews, span};
 pub use history::HistoryBounds;
 pub(crate) use process::{GpuResiduePolicy, LONGEST_SUSPENSION_US, SpareRoom};
 pub(crate) use saves::AfterSave;
@@ -133,6 +134,8 @@ pub(crate) struct Core {
     residue: Residue,
     gpus: Gpus,
     tenure: Tenure,
+    rotation: Rotation,
+    notice: WaitNotice,
     /// The number of GPUs in the metadata of the notebook that has run the last cell here.
     notebook_gpus: Option<u32>,
     gaps: GapWatch,
@@ -162,6 +165,8 @@ impl Core {
         Self {
             gpus: Gpus::new(host.clone(), settings.gpu_wait),
             tenure: Tenure::default(),
+            rotation: Rotation::default(),
+            notice: WaitNotice::default(),
             notebook_gpus: None,
             seeding: Seeding::new(&spec),
             spec,
@@ -239,6 +244,7 @@ impl Core {
             Event::Scrubbed { asked, version } => self.handovers.pass_answered(asked, version, self.step.now),
             Event::Moved { msg_id, done, ended } => self.moved(&msg_id, done, ended),
             Event::Leased { msg_id, result } => {
+                self.gpus.is_patient = self.awaits_turn();
                 let outcome = self.gpus.leased(&msg_id, result, &mut self.step);
                 self.gpus_found(outcome);
             }
@@ -247,6 +253,7 @@ impl Core {
             Event::LookingForChildren => self.gpus.work.look_for_children(),
             Event::Children(children) => self.gpus.work.set_children(children),
             Event::Allowance(verdict) => self.allowance(verdict),
+            Event::Turn(news) => self.turn_news(news),
             Event::GpusWanted => self.gpus_wanted(),
             Event::Suspension(aside) => self.note_suspension(aside),
             Event::Unload => self.unload(),
@@ -332,9 +339,11 @@ impl Core {
         self.advance_subshell_cells();
         // The cell may have got or given up a lease, and the process may have ended.
         self.advance_work();
+        self.advance_rotation();
         // A cell that has ended by now needs neither an execution lease nor an interrupt.
         self.advance_lease();
         self.advance_stop();
+        self.advance_wait_notice();
         // The process gets what was left for later only when no cell needs it.
         self.advance_deferred();
         self.spare.advance(facts!(self), self.sleep.asked_at(), &mut self.step);

@@ -5,7 +5,7 @@
 
 mod resume;
 
-use nbos_protocol::internal::{CodedError, Pin};
+use nbos_protocol::internal::{CodedError, ErrorCode, Pin};
 use nbos_python::internal::Capture;
 
 use super::gpus::{code_of, gpu_magics};
@@ -48,6 +48,8 @@ struct UnderWay {
 enum Stop {
     Asked,
     Stands,
+    /// The cell stands, and is cut because it has yielded its GPUs.
+    Yielded,
 }
 
 /// The next step of a cell that has made a save point.
@@ -56,6 +58,8 @@ pub(crate) enum AfterSave {
     GoesOn,
     /// The cell waits for its end, because its host stops.
     Stands,
+    /// The cell gives its GPUs back, and goes on when it has them again.
+    Yields,
     /// The cell goes on without knowing: the log takes nothing now, and may take the save point later.
     Late,
 }
@@ -70,14 +74,22 @@ impl Saves {
     pub(super) fn ask_to_stand(&mut self, turn: &Turn, step: &mut Step) {
         if turn.is_running() && self.stop.is_none() {
             self.stop = Some(Stop::Asked);
-            // A loop takes the order of a full pass for a request to save.
-            step.push(Action::Child(ChildCommand::Scrub { id: UNAWAITED }));
+            ask_to_save(step);
         }
+    }
+
+    /// The running cell is paused at its save point, so a stop needs no other.
+    pub(super) fn stand_if_asked(&mut self) {
+        self.stop = self.stop.map(|_| Stop::Stands);
+    }
+
+    pub(super) fn stand_for_others(&mut self) {
+        self.stop = Some(Stop::Yielded);
     }
 
     /// The save point that was asked for is committed, and the cell has done nothing since.
     pub(super) fn stands(&self, turn: &Turn) -> bool {
-        turn.has_begun() && self.stop == Some(Stop::Stands)
+        turn.has_begun() && matches!(self.stop, Some(Stop::Stands | Stop::Yielded))
     }
 
     /// The chunks of a save point could not be stored. None for any other change.
@@ -160,6 +172,16 @@ impl Saves {
     pub(super) fn is_under_way(&self, change: Arrival) -> bool {
         self.under_way.as_ref().is_some_and(|save| save.arrival == change)
     }
+}
+
+/// A loop takes the order of a full pass for a request to save.
+pub(super) fn ask_to_save(step: &mut Step) {
+    step.push(Action::Child(ChildCommand::Scrub { id: UNAWAITED }));
+}
+
+/// Whether the cell of this save point was cut last because it had yielded its GPUs.
+pub(super) fn has_yielded(point: &SavePoint) -> bool {
+    point.cut_by.starts_with(ErrorCode::Yielded.as_str())
 }
 
 /// The running cell is in `steps` or has a callback, and can go on from the save point that it makes on request.

@@ -34,29 +34,28 @@ pub(super) fn describe(leases: &[LeaseInfo], holders: &Holders, reader: &str, no
     }
     let mut named = Vec::new();
     for ((since, kernel), gpus) in counts.iter().take(MOST_NAMED) {
-        let holder = KernelId::parse(kernel).and_then(|id| holders(id)).unwrap_or_default();
-        let name = match holder.notebook {
-            Some(path) if holder.user == reader => path.rsplit('/').next().unwrap_or_default().to_owned(),
-            _ if holder.user != reader && !holder.user.is_empty() => holder.user,
-            _ => format!("kernel {kernel:.8}"),
-        };
-        let name: String = name
-            .chars()
-            .filter(|letter| !letter.is_control())
-            .take(MAX_NAME)
-            .collect();
+        let name = name_of(kernel, holders, reader);
         let noun = if *gpus == 1 { "GPU" } else { "GPUs" };
-        let time = match now_ms.saturating_sub(*since) / 1_000 {
-            seconds @ ..120 => format!("{seconds} s"),
-            seconds @ 120..7_200 => format!("{} min", seconds / 60),
-            seconds => format!("{} h", seconds / 3_600),
-        };
+        let time = crate::core::span(now_ms.saturating_sub(*since) / 1_000);
         named.push(format!("{name} ({gpus} {noun} for {time})"));
     }
     if counts.len() > MOST_NAMED {
         named.push(format!("{} more", counts.len() - MOST_NAMED));
     }
     named.join(", ")
+}
+
+pub(super) fn name_of(kernel: &str, holders: &Holders, reader: &str) -> String {
+    let holder = KernelId::parse(kernel).and_then(|id| holders(id)).unwrap_or_default();
+    let name = match holder.notebook {
+        Some(path) if holder.user == reader => path.rsplit('/').next().unwrap_or_default().to_owned(),
+        _ if holder.user != reader && !holder.user.is_empty() => holder.user,
+        _ => format!("kernel {kernel:.8}"),
+    };
+    name.chars()
+        .filter(|letter| !letter.is_control())
+        .take(MAX_NAME)
+        .collect()
 }
 
 #[cfg(test)]

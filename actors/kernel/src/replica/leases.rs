@@ -8,19 +8,24 @@ use nbos_accounts::Metered;
 use nbos_gpu::internal::Standing;
 use nbos_gpu::{Device, Gpus, LeaseId, LeaseRequest, Terms};
 use nbos_protocol::internal::{Coded, CodedError, ErrorCode};
+use nbos_protocol::users::Resource;
 use nbos_protocol::{GpuWish, LentDevice, Place};
 use nbos_supervision::{ScopedTask, SpawnTask};
 
 use super::context::{Context, now};
-use super::holders::describe;
+use super::holders::{describe, name_of};
 use super::message::Message;
 use super::supply::ask_other_hosts;
+use super::turns::{follow_recalls, watch_pause};
 use super::usage::GpuUsage;
 use super::waste::Waste;
-use crate::core::{Core, Event, Micros};
+use crate::core::{Core, Event, Micros, TurnNews};
 
 /// Three times within the ledger's term of ten seconds.
 const RENEW_EVERY: Micros = 3_000_000;
+
+/// The ledger recalls no lease for a younger request.
+const WON_AFTER: Micros = 500_000;
 
 /// What this replica has asked of its host's ledger, and what the ledger has lent it.
 #[derive(Default)]
@@ -45,6 +50,8 @@ pub(super) struct Granted {
     devices: Vec<Device>,
     renew_at: Micros,
     waste: Waste,
+    is_offered: bool,
+    _recalls: ScopedTask,
 }
 
 /// The GPUs that will do for a cell.
@@ -135,7 +142,24 @@ impl Leases {
             within: Duration::from_micros(within),
             terms,
         };
-        let standing = core.work_standing().unwrap_or(Standing::Outside);
+        // A running cell goes on to its end when its user's hours are used up, also after it has yielded.
+        let (standing, limited): (_, &[_]) = match core.awaits_turn() {
+            true => (Standing::Returning, &[Resource::Gpus]),
+            false => (Standing::Outside, &[Resource::Gpus, Resource::GpuSeconds]),
+        };
+        let standing = core.work_standing().unwrap_or(standing);
+        let pause = (core.work_standing() == Some(Standing::Returning)).then(|| {
+            watch_pause(
+                myself.clone(),
+                gpus.clone(),
+                count as usize,
+                among.clone(),
+                gpus.of_kind(&wish.kind),
+            )
+        });
+        if core.runs_cell() {
+            self.usage.carry_over();
+        }
         let prices = core.prices();
         self.usage.asked();
         self.asked += 1;
@@ -145,9 +169,10 @@ impl Leases {
         let since = self.cell.insert(again.unwrap_or_else(|| (msg_id.clone(), now()))).1;
         let waited = Duration::from_micros(now() - since);
         let (meter, person, kernel) = (cx.services.meter.clone(), cx.identity.spec.person(), cx.identity.kernel);
+        gpus.weigh(&request.user, || meter.groups_of(&person));
         let waiting = cx.pipe(async move {
             let lease = async {
-                let (mut metered, warning) = meter.ask(person, kernel, count, waited).await?;
+                let (mut metered, warning) = meter.ask_within(limited, person, kernel, count, waited).await?;
                 if let Some(warning) = warning.filter(|_| is_first) {
                     let _ = myself.cast(Message::Event(Event::Warning(warning)));
                 }
@@ -168,6 +193,8 @@ impl Leases {
                 }
                 Ok(Granted {
                     id: lease.id,
+                    is_offered: false,
+                    _recalls: follow_recalls(&myself, gpus.clone(), lease.id),
                     gpus,
                     stays: Vec::new(),
                     metered,
@@ -176,7 +203,16 @@ impl Leases {
                     waste: Waste::new(Instant::now()),
                 })
             };
-            let lease = lease.await;
+            let lease = match pause {
+                Some(pause) => tokio::select! { lease = lease => lease, never = pause => match never {} },
+                None => lease.await,
+            };
+            if let Ok(won) = &lease
+                && now() >= since + WON_AFTER
+                && won.gpus.is_won(won.id).await
+            {
+                let _ = myself.cast(Event::Turn(TurnNews::Won).into());
+            }
             Message::Leased { asked, msg_id, lease }
         });
         self.waiting = Some((asked, ScopedTask::new(waiting)));
@@ -217,6 +253,18 @@ impl Leases {
 
     pub(super) fn all_indices(&self) -> BTreeSet<u32> {
         self.held.keys().flat_map(|lease| self.indices(*lease)).collect()
+    }
+
+    /// Tells the ledger when the lease that the running cell would yield has changed.
+    pub(super) fn offer(&mut self, lease: Option<LeaseId>) {
+        for held in self
+            .held
+            .values_mut()
+            .filter(|held| held.is_offered != (lease == Some(held.id)))
+        {
+            held.is_offered = !held.is_offered;
+            held.gpus.offer(held.id, held.is_offered);
+        }
     }
 
     pub(super) fn leave_queue(&mut self) {
@@ -284,6 +332,12 @@ pub(super) fn place(cx: &Context) -> impl Future<Output = Option<Place>> + use<>
     async move {
         let place = gpus.place(&holder).await.ok()??;
         let mut reason = reason(&place, gpus.installed());
+        if let Some((other, count)) = gpus.kept_for(holder).await {
+            reason = format!(
+                "{reason}; kept for {}, who needs {count} at once",
+                name_of(&other, &holders, &user)
+            );
+        }
         let leases = gpus.leases().await.unwrap_or_default();
         if !leases.is_empty() {
             let now_ms = nbos_protocol::time::now_ms();

@@ -21,6 +21,7 @@ mod spill;
 mod state;
 mod storage;
 mod supply;
+mod turns;
 mod usage;
 mod waste;
 

@@ -102,6 +102,7 @@ impl Process {
             texts: match after {
                 AfterSave::GoesOn => Vec::new(),
                 AfterSave::Stands => vec![b"stands".to_vec()],
+                AfterSave::Yields => vec![b"yields".to_vec()],
                 AfterSave::Late => vec![b"late".to_vec()],
             },
             ..Answer::default()

@@ -245,6 +245,7 @@ impl State {
             self.perform(action);
         }
         self.cuda.note_loss(&self.cx, &self.core);
+        self.leases.offer(self.core.offered_lease());
         self.clients.outbox.note_cell(now(), self.core.cell().is_some());
         self.clients.flush(&self.cx);
         let alarm = self.core.alarm(self.attendance());

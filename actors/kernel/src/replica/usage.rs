@@ -10,6 +10,8 @@ use nbos_protocol::{JupyterMessage, ReplyMeta, histogram};
 pub(super) struct GpuUsage {
     asked: Option<Instant>,
     lent: Option<Lent>,
+    /// The time for which the running cell has waited and held GPUs before its present lease.
+    before: (Duration, Duration),
     /// The start of the cell's code, until its reply is counted.
     began: Cell<Option<Instant>>,
 }
@@ -25,6 +27,20 @@ struct Lent {
 impl GpuUsage {
     pub(super) fn asked(&mut self) {
         self.asked = Some(Instant::now());
+    }
+
+    /// The running cell asks for its GPUs again, after a prompt or a turn of others.
+    pub(super) fn carry_over(&mut self) {
+        if let Some(Lent {
+            waited,
+            since,
+            until: Some(until),
+            ..
+        }) = &mut self.lent
+        {
+            self.before.0 += std::mem::take(waited);
+            self.before.1 += *until - std::mem::replace(since, *until);
+        }
     }
 
     pub(super) fn lent(&mut self, gpus: usize) {
@@ -46,6 +62,7 @@ impl GpuUsage {
     }
 
     pub(super) fn code_begins(&mut self) {
+        self.before = Default::default();
         self.began.set(Some(Instant::now()));
     }
 
@@ -73,9 +90,9 @@ impl GpuUsage {
         let mut meta = ReplyMeta::default();
         meta.host = host.to_owned();
         if let Some(lent) = &self.lent {
-            let held = lent.until.unwrap_or_else(Instant::now) - lent.since;
+            let held = lent.until.unwrap_or_else(Instant::now) - lent.since + self.before.1;
             meta.gpus = lent.gpus;
-            meta.waited_us = lent.waited.as_micros().try_into().ok();
+            meta.waited_us = (lent.waited + self.before.0).as_micros().try_into().ok();
             meta.held_us = held.as_micros().try_into().ok();
         }
         Some(meta)

@@ -29,6 +29,8 @@ pub(crate) struct SavePoint {
     pub is_in_loop: bool,
     /// The user has said `resume=True`.
     pub resumes_unasked: bool,
+    /// The cell may give its GPUs to others here.
+    pub yields: bool,
 
     // The executor adds these.
     /// Unix time in microseconds. No two save points of a session have the same.

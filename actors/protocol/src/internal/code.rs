@@ -201,6 +201,8 @@ error_codes! {
     SessionWentBack = "NB0480" of ExecutorLost,
     MagicNotUnderstood = "NB0481" of BadRequest,
     StateHasGaps = "NB0482" of StateNotStored,
+    Yielded = "NB0486" of GpusNotHeld,
+    RanTooLong = "NB0487" of LimitReached,
     GatewayAddressUnusable = "NB0501",
     Unauthorized = "NB0502",
     ForeignOrigin = "NB0503",

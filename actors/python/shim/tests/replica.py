@@ -239,7 +239,7 @@ class Child:
         # Files that the process has told of.
         self.files: list[str] = []
         self.written: list[dict[str, Any]] = []
-        # Each save point, with all deltas up to it; and what becomes of the next ones: "saved", "late", or why they fail.
+        # Each save point, with all deltas up to it; and what becomes of the next ones: "saved", "late", "yields", or why they fail.
         self.saves: list[tuple[dict[str, Any], Deltas]] = []
         self.fates: list[str] = []
         # What the cluster has of its project: folders, and packages by name.
@@ -316,11 +316,11 @@ class Child:
         *groups, record = header["groups"]
         cut = len(body) - record["size"]
         fate = self.fates.pop(0) if self.fates else "saved"
-        if fate in ("saved", "late"):
+        if fate in ("saved", "late", "yields"):
             self.found.append(({**header, "groups": groups}, body[:cut]))
             self.saves.append(({**json.loads(body[cut:]), "files": list(self.files)}, list(self.found)))
-        why = None if fate in ("saved", "late") else fate
-        self.send({"t": "answer", "need": header["save"], "why": why, "texts": ["late"] if fate == "late" else []})
+        why = None if fate in ("saved", "late", "yields") else fate
+        self.send({"t": "answer", "need": header["save"], "why": why, "texts": [fate] if fate in ("late", "yields") else []})
 
     def _answer(self, need: int, question: dict[str, Any]) -> None:
         if question["for"] == "shelving":

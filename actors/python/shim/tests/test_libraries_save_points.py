@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import importlib.util
 import os
+from pathlib import Path
 
 import pytest
+from bed import Machine, Notebook
 from moving import moving
 from saving import EAGER, run_and_cut
 from test_libraries_training import _BERT, _TEXTS, LIGHTNING
@@ -71,3 +73,25 @@ def test_a_training_goes_on_to_the_same_weights(library: str, cells: tuple[str, 
         assert (point["place"], point["resumes_unasked"]) == (place, True)
         assert weights(session.run(point["rest"])) == plain
         assert session.notices == []
+
+
+def test_lightning_yields_its_gpu_and_comes_to_the_same_weights(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+    if importlib.util.find_spec("lightning") is None:
+        pytest.skip("its libraries are not installed")
+    imports, training, _ = OF_LIGHTNING
+    training = "torch.manual_seed(0)" + training.replace('"cpu"', '"gpu"') + DIGEST
+    notebook = Notebook(Machine(tmp_path_factory.mktemp("drivers"), 1), tmp_path)
+    here, grant = notebook.here, notebook.here.grant
+
+    def after_others(devices: list[dict[str, object]]) -> None:
+        here.vacate([0])
+        grant(devices)
+
+    try:
+        notebook.run(f"{imports}\n{EAGER}")
+        plain = weights(notebook.run(training.replace(", SavePoints(resume=True)", "")).text)
+        vars(here).update(fates=["yields"] * 3, grant=after_others)
+        assert weights(notebook.run(training).text) == plain
+        assert (len(here.vacated), notebook.trespasses()) == (3, [])
+    finally:
+        notebook.end()

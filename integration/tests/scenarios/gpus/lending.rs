@@ -79,8 +79,14 @@ async fn first_output(cells: &mut Cells) -> (String, bool) {
     loop {
         let message = cells.connection.recv().await.expect("the gateway stays");
         busy |= message.status() == Some("busy");
-        if message.msg_type() == "stream" {
-            return (message.content["text"].as_str().unwrap_or_default().to_owned(), busy);
+        if message.msg_type() == "display_data" {
+            return (
+                message.content["data"]["text/plain"]
+                    .as_str()
+                    .unwrap_or_default()
+                    .to_owned(),
+                busy,
+            );
         }
     }
 }
@@ -181,7 +187,7 @@ async fn heavy_a_cell_waits_for_its_turn_and_can_be_interrupted() {
     let shown: Vec<&str> = shown
         .iter()
         .map(String::as_str)
-        .filter(|what| !what.contains("[nbos]"))
+        .filter(|what| *what != "update_display_data")
         .collect();
     assert_eq!(
         shown,

@@ -6,6 +6,7 @@ mod choice;
 mod doctor;
 mod drivers;
 mod failures;
+mod fairness;
 mod leases;
 mod lending;
 mod lent_once;

@@ -23,9 +23,13 @@ const CONTEXT: u64 = 540 << 20;
 
 /// One node whose kernels get one of so many GPUs.
 async fn machine(gpus: u32, shape: Shape) -> Option<(Drivers, Cluster)> {
-    let python = python_with_torch("python-tests")?;
+    machine_with("python-tests", gpus, "", shape).await
+}
+
+pub(super) async fn machine_with(python: &str, gpus: u32, extra: &str, shape: Shape) -> Option<(Drivers, Cluster)> {
+    let python = python_with_torch(python)?;
     let drivers = Drivers::with_gpus(gpus, &this_test())?;
-    let extra = format!("[cluster]\nreplicas = 1\n[gpu]\ncontext = {CONTEXT}\n");
+    let extra = format!("[cluster]\nreplicas = 1\n[gpu]\ncontext = {CONTEXT}\n{extra}");
     let mut cluster = Cluster::prepared(&Shape {
         nodes: 1,
         gpus: 1,
@@ -76,7 +80,7 @@ while not seen: time.sleep(0.01)";
     let told = ada.run(&Execute::new(start)).await.stderr();
     assert_eq!(told.matches("NB0424").count(), 1, "{told}");
     bob.send_together(&["%%gpu 1\npass"]).await;
-    bob.until_printed("waiting for 1 GPU").await;
+    bob.until_shown("waiting for 1 GPU").await;
     let view = shown(&cluster, &hers).await;
     assert!(view.contains("trainer") && view.contains("holds 1 GPU"), "{view}");
     assert_eq!(ada.ok("print(ask(1), seen)").await, "4096 {8192}\n");
@@ -94,7 +98,7 @@ while not seen: time.sleep(0.01)";
     ada.until_printed("12288").await;
     bob.send_together(&[&format!("%%gpu 1\nimport os; os.remove({flag:?})")])
         .await;
-    bob.until_printed("waiting for 1 GPU").await;
+    bob.until_shown("waiting for 1 GPU").await;
     std::fs::write(&flag, "").expect("the flag");
     assert_eq!(ada.ends(2).await, ["ok", "ok"], "his cell has run between hers");
     assert_eq!(ada.ok("print(os.getpid())").await, process);
@@ -125,7 +129,7 @@ async fn heavy_a_prompt_gives_its_gpu_away_and_queues_again_with_the_answer() {
             json!({"value": value}),
         );
         ada.connection.send(&answer).await.expect("sent");
-        ada.until_printed("waiting for 1 GPU").await;
+        ada.until_shown("waiting for 1 GPU").await;
         his.interrupt().await;
         assert_eq!(bob.ends(1).await, ["KeyboardInterrupt"]);
         ada.until_printed("8192").await;
@@ -151,7 +155,7 @@ async fn heavy_a_training_after_nohup_has_a_lease_from_its_start_to_its_end() {
     let (child, told) = start_script(&cluster, &mut ada, &format!("{MODEL}\nwhile ask(1): time.sleep(0.2)")).await;
     assert!(told.contains("NB0424") && told.contains("train.py"), "{told}");
     bob.send_together(&["%%gpu 1\npass"]).await;
-    bob.until_printed("waiting for 1 GPU").await;
+    bob.until_shown("waiting for 1 GPU").await;
     holds("the script trains", LONG, async || !drivers.work(0).is_empty()).await;
     stays("he waits for it", A_WHILE, async || {
         is_alive(child) && waits(&his).await
@@ -193,7 +197,7 @@ async fn heavy_a_cell_that_waits_for_its_own_gpu_names_the_variable_that_ties_it
     has_gpus(&third, 0).await;
 
     ada.send_together(&["ask(next(it))"]).await;
-    let told = ada.next("stream").await["text"].to_string();
+    let told = ada.until_shown("waiting for 1 GPU").await;
     let parts = ["why it needs a GPU", "`it`", "cannot leave", "`del`", "%%gpu 0"];
     assert!(parts.iter().all(|part| told.contains(part)), "{told}");
     hers.interrupt().await;

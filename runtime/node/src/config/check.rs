@@ -31,6 +31,9 @@ pub(super) fn check(config: &Config) -> Vec<Problem> {
     if !config.has_joined() {
         check_counts(config, &mut problems);
     }
+    for key in config.turns.zeros() {
+        problems.add(ConfigBadValue, format!("[turns], key `{key}`"), "it must be at least 1");
+    }
     check_scaling(config, &mut problems);
     check_gateway(config, &mut problems);
     check_isolation(config, &mut problems);

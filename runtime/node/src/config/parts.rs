@@ -53,6 +53,7 @@ const PARTS: &[Part] = &[
     ("[python] and [environments]", Own, fields!(python, environments)),
     ("[[node]]", Own, fields!(nodes)),
     ("[kernel] and [gpu]", Own, fields!(kernel, gpu)),
+    ("[turns]", Own, fields!(turns)),
     ("[objects]", Own, fields!(objects)),
     ("[mesh]", Own, fields!(mesh)),
     ("[gateway] and [audit]", Own, fields!(gateway.options, audit)),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use nbos_gateway::{KernelDefaults, LoginOptions};
+use nbos_gpu::internal::TurnOptions;
 use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::rules::Rules;
 use nbos_protocol::{GpuOptions, Level, NodeName, Refusal};
@@ -36,6 +37,8 @@ pub struct Config {
     pub kernel: KernelSection,
     /// How hosts lend their GPUs to cells.
     pub gpu: GpuSection,
+    /// Who gets GPUs when there are too few.
+    pub turns: TurnOptions,
     /// How hosts store and exchange large variables and files.
     pub objects: ObjectsSection,
     /// Where replicas are placed, and when hosts are added and removed.

@@ -1,6 +1,7 @@
 //! The parts of a node with the role `host`.
 
 use std::path::Path;
+use std::time::Duration;
 
 use nbos_accounts::Meter;
 use nbos_consensus::Groups;
@@ -20,6 +21,9 @@ use crate::membership::{Belongings, RosterCopy};
 
 /// Restarts of replicas that a host tolerates in a window: one bad kernel must not take the host down.
 const REPLICA_RESTARTS: u32 = 200;
+
+/// While cells wait, a host asks this often how much GPU time their users have had on other hosts.
+const SHARES_EVERY: Duration = Duration::from_secs(20);
 
 impl Boot<'_> {
     pub(super) async fn host(
@@ -100,6 +104,14 @@ impl Boot<'_> {
             warm,
             options: self.kernels(),
         };
+        let mut turns = self.config.turns.clone();
+        // A cell has to become urgent well before it gives up.
+        turns.overtake = turns
+            .overtake
+            .min(u32::try_from(services.options.gpu_wait / 2).unwrap_or(u32::MAX));
+        let shares = (services.gpus.clone(), services.meter.clone(), turns.memory());
+        services.gpus.set_rules(turns);
+        host.add(ChildSpec::task_with("shares", shares, follow_shares)).await?;
         let lender = Lender::check(mesh, control, &services.gpus, self.config.kernel.options.is_isolated()).await?;
         let foreign_services = nbos_foreign::Services {
             host: services.clone(),
@@ -117,5 +129,16 @@ impl Boot<'_> {
         };
         host.add(Host::child(arguments)).await?;
         Ok((files, lender, stops))
+    }
+}
+
+/// No cell waits for this loop. Without control nodes, the ledger goes by the times that it has heard last.
+async fn follow_shares((gpus, meter, within): (Gpus, Meter, Duration)) {
+    loop {
+        gpus.contended().await;
+        if let Ok(times) = meter.used_elsewhere(within).await {
+            gpus.note_elsewhere(times);
+        }
+        tokio::time::sleep(SHARES_EVERY).await;
     }
 }

@@ -69,8 +69,8 @@ struct Observer {
     owed: BTreeMap<Ticket, (String, Instant)>,
     /// What was asked on condition.
     conditional: BTreeSet<Ticket>,
-    /// User → the last ticket that was served.
-    last_granted: BTreeMap<String, Ticket>,
+    /// The last ticket that was served, for each user and number of devices.
+    last_granted: BTreeMap<(String, usize), Ticket>,
     failed: BTreeSet<u32>,
     leases: Vec<LeaseId>,
 }
@@ -135,8 +135,14 @@ impl Observer {
             .owed
             .remove(&ticket)
             .expect("granted to somebody who is owed an answer");
-        let before = self.last_granted.insert(user_of(&holder), ticket);
-        assert!(before < Some(ticket), "first come, first served within a user");
+        let before = self
+            .last_granted
+            .insert((user_of(&holder), lease.devices.len()), ticket);
+        // A holder may have its own quarantined device back, which blocks the large requests of others.
+        assert!(
+            before < Some(ticket) || lease.devices.len() > 1,
+            "first come, first served within a user"
+        );
         assert!(!self.holders.contains_key(&lease.id), "lease ids are not reused");
         let term = if self.conditional.contains(&ticket) {
             CONDITIONAL_TERM
@@ -292,7 +298,11 @@ fn run(installed: u32, ops: Vec<Op>) {
             );
             let waits = Pick::Later { vacate: Vec::new() };
             let picked = |it: &Waiting| pick(&ledger.slots, it, &BTreeSet::new(), now);
-            let head = ledger.line.head().map_or_else(|| waits.clone(), picked);
+            let head = ledger
+                .line
+                .iter()
+                .find(|it| !ledger.is_blocked(it, now))
+                .map_or_else(|| waits.clone(), picked);
             assert_eq!(head, waits, "nobody waits for what is there, or could be vacated");
             let mut places: Vec<u32> = ledger
                 .line

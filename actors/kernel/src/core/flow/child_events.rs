@@ -70,6 +70,7 @@ impl Core {
             ProcessEvent::ReleasedAtPrompt(released) => {
                 self.tenure.note_yielded(&released.msg_id);
                 self.released(&released);
+                self.note_pause();
             }
             ProcessEvent::GpuWork { id, what } => self.work_asks(id, &what),
             ProcessEvent::GpuRest { left, waits } => {
@@ -77,6 +78,11 @@ impl Core {
                     self.tenure.note_yielded(cell.msg_id());
                 }
                 self.work_rests(&left);
+                if waits {
+                    self.note_pause()
+                } else {
+                    self.rotation.end_pause()
+                }
             }
             ProcessEvent::Cuda { shown } => self.residue.cuda_started(&shown, &self.process),
             // The shell has heard it: it tells the host's ledger, or brings files to other hosts.
@@ -460,7 +466,9 @@ impl Core {
 
     pub(in crate::core) fn answer_save(&mut self, (need, result): Saved) {
         self.clients.end_progress(&mut self.turn, &mut self.step);
-        self.step.push(Action::Child(ChildCommand::Saved { need, result }));
+        if let Some(result) = self.after_save(result) {
+            self.step.push(Action::Child(ChildCommand::Saved { need, result }));
+        }
     }
 
     /// The session has been idle for long, or the host is short of memory: the process ends, and its state stays in the log.

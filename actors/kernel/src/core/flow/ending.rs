@@ -61,6 +61,7 @@ impl Core {
 
     /// The session was restarted under a cell: its clients learn that it has no effect.
     pub(in crate::core) fn void_cell(&mut self, cell: &Cell) {
+        self.hide_wait_notice();
         self.gpus.give_back(&mut self.step);
         let header = cell.header().clone();
         let reply = self.clients.aborted_reply(header.clone(), self.step.now);
@@ -268,6 +269,7 @@ impl Core {
 
     /// Ends the cell at hand, which never started, with an error.
     pub(super) fn refuse_cell(&mut self, ename: &str, evalue: &str) {
+        self.hide_wait_notice();
         if let Some(cell) = self.turn.take() {
             self.gpus.give_back(&mut self.step);
             self.turn

@@ -61,7 +61,7 @@ impl Core {
     /// Whether a cell gives its GPUs back while its process loads. After a long wait it keeps them, because the next cell in line may hold
     /// them for hours.
     pub(super) fn may_ask_again(&self) -> bool {
-        self.gpus.waited(self.step.now) <= 2 * (self.replacement_takes() + LEAST_US)
+        !self.gpus.are_won() && self.gpus.waited(self.step.now) <= 2 * (self.replacement_takes() + LEAST_US)
     }
 
     /// A cell that is handed to this replica would hold its GPUs while the process loads.

@@ -33,7 +33,7 @@ impl Core {
             .gpus
             .work
             .limit()
-            .filter(|_| !is_lent && self.gpus.lease().is_none())
+            .filter(|_| !is_lent && self.gpus.lease().is_none() && !self.rotation.is_paused())
         {
             let why = limit.to_string();
             self.gpus.work.refuse(&why, &mut self.step);
@@ -128,7 +128,7 @@ impl Core {
         self.gpus
             .advance_work(self.turn.cell().map(Cell::needs), &mut self.step);
         self.process.follow_gpu_work(&self.gpus);
-        if let Some(words) = self.gpus.work_words(self.step.now) {
+        if let Some(words) = self.gpus.work_words(&self.turn, self.step.now) {
             self.tenure
                 .show(&words, &mut self.turn, &mut self.clients, &mut self.step);
         }
@@ -137,9 +137,13 @@ impl Core {
         let lasts = matches!(work.holder(), Some((Holder::Children | Holder::Memory, _))) && !work.is_looking();
         let is_alone = self.gpus.lease().is_none() && !work.is_in_process();
         let keeps = (lasts && is_alone).then(|| self.tenure.keeps(work)).flatten();
-        let ends = self
-            .tenure
-            .advance(work, self.residue.policy(), &self.turn, &mut self.step);
+        let ends = self.tenure.advance(
+            work,
+            self.rotation.overtime(),
+            self.residue.policy(),
+            &self.turn,
+            &mut self.step,
+        );
         keeps
             .into_iter()
             .chain(ends)
@@ -266,6 +270,8 @@ impl Core {
         work.is_searching().then(|| {
             if work.is_occupant() {
                 Standing::Occupant
+            } else if self.rotation.is_paused() {
+                Standing::Returning
             } else {
                 Standing::Outside
             }

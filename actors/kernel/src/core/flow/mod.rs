@@ -12,3 +12,4 @@ mod requests;
 mod routing;
 mod snapshot;
 mod takeover;
+mod turns;

@@ -190,6 +190,7 @@ impl Core {
         match cell.phase() {
             Phase::Running { .. } | Phase::Storing { .. } | Phase::Committing { .. } => {
                 self.tenure.set_prompt(None);
+                self.rotation.interrupted();
                 self.step.push(Action::Child(ChildCommand::Interrupt));
             }
             Phase::AwaitingGpus => {

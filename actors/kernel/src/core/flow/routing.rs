@@ -183,8 +183,8 @@ impl Core {
             self.tell_busy();
             self.pass_early();
         }
-        if let Some(mut words) = self.gpus.words(self.step.now) {
-            words.extend(self.gpus.owes_explanation().then(|| self.explain_wait()).flatten());
+        if let Some(mut words) = self.gpus.limit_words(self.step.now) {
+            words.extend(self.explain_wait());
             self.tell(&words);
         }
     }

@@ -6,8 +6,10 @@
 
 mod magics;
 mod needs;
+mod notice;
 mod preference;
 mod reservation;
+mod rotation;
 mod search;
 mod tenure;
 #[cfg(test)]
@@ -26,8 +28,13 @@ use work::{Parked, Work};
 
 pub(super) use magics::{gpu_magics, nbos_magics};
 pub(super) use needs::{Needs, code_of, for_python};
+pub(super) use notice::WaitNotice;
+pub(crate) use notice::span;
 pub(crate) use preference::KEY as PREFERENCE_KEY;
 pub(super) use preference::Preference;
+pub(crate) use rotation::TurnNews;
+pub(super) use rotation::{Rotation, TurnOrder};
+pub(super) use search::TELL_AFTER_US;
 pub(super) use tenure::{Tenure, ended};
 pub(crate) use work::ChildUse;
 pub(super) use work::Holder;
@@ -45,6 +52,7 @@ pub(super) struct Gpus {
     search: Option<Search>,
     /// The time at which the last search or reservation began.
     asked_at: Micros,
+    pub(super) won_at: Micros,
     /// The GPUs of the cell at hand.
     own: Option<Own>,
     /// GPUs of this host for a cell that another replica still has.
@@ -58,8 +66,8 @@ pub(super) struct Gpus {
     /// The lease whose GPUs CUDA does not show to the process, and whether the next lease is such a one.
     foreign: Option<LeaseId>,
     is_next_foreign: bool,
-    /// The user of the cell at hand has read why it needs GPUs.
-    is_explained: bool,
+    /// The search is that of a training which has yielded, and does not give up.
+    pub(super) is_patient: bool,
 }
 
 enum Own {
@@ -115,6 +123,7 @@ impl Gpus {
             searches: 0,
             search: None,
             asked_at: 0,
+            won_at: 0,
             own: None,
             reservation: None,
             cancelled: GpuRequestId::default(),
@@ -123,7 +132,7 @@ impl Gpus {
             parked: None,
             foreign: None,
             is_next_foreign: false,
-            is_explained: false,
+            is_patient: false,
         }
     }
 
@@ -140,6 +149,11 @@ impl Gpus {
 
     pub(super) fn waited(&self, now: Micros) -> Micros {
         now - self.asked_at
+    }
+
+    /// Another session has left these GPUs for the cell, and would take them back for a whole turn.
+    pub(super) fn are_won(&self) -> bool {
+        self.won_at > self.asked_at
     }
 
     pub(super) fn expect_foreign(&mut self) {
@@ -165,6 +179,7 @@ impl Gpus {
             self.work_leased(result, step);
             return None;
         }
+        let patience = self.patience();
         let Some(search) = self.search.as_mut().filter(|search| search.is_for(msg_id)) else {
             self.reserved(msg_id, result, step);
             return None;
@@ -177,7 +192,7 @@ impl Gpus {
                 Some(Outcome::Granted)
             }
             Err(why) => {
-                search.refused_here(step.now, self.timeout, why);
+                search.refused_here(step.now, patience, why);
                 None
             }
         }
@@ -228,14 +243,28 @@ impl Gpus {
         Some(Outcome::Refused(refusal))
     }
 
-    /// What the client of the waiting cell is to read now, if anything.
-    pub(super) fn words(&mut self, now: Micros) -> Option<String> {
-        self.parked_words(now).or_else(|| self.search.as_mut()?.words(now))
+    /// The line about a limit for which the cell at hand waits, once.
+    pub(super) fn limit_words(&mut self, now: Micros) -> Option<String> {
+        self.search.as_mut()?.limit_words(now)
     }
 
-    /// Whether the user of the waiting cell has yet to read why it needs GPUs.
-    pub(super) fn owes_explanation(&mut self) -> bool {
-        !std::mem::replace(&mut self.is_explained, true)
+    /// The reason why the cell at hand or the work waits, when that is worth a word.
+    pub(super) fn notice(&self, now: Micros) -> Option<String> {
+        let of_work = self.work.search.as_ref().map(|(search, _)| search);
+        self.parked_notice()
+            .or_else(|| self.search.as_ref().or(of_work)?.notice(now))
+    }
+
+    pub(super) fn timeout(&self) -> Micros {
+        self.timeout
+    }
+
+    fn patience(&self) -> Micros {
+        if self.is_patient {
+            super::micros(std::time::Duration::MAX)
+        } else {
+            self.timeout
+        }
     }
 
     pub(super) fn is_parked(&self) -> bool {
@@ -297,7 +326,7 @@ impl Gpus {
     /// The cell at hand needs no GPUs any more, whether it has them or still waits for them.
     pub(super) fn give_back(&mut self, step: &mut Step) {
         self.end_search(None, step);
-        (self.parked, self.is_explained) = (None, false);
+        self.parked = None;
         if let Some(Own::Lent(lease)) = self.own.take()
             && self.work.lease() != Some(lease)
         {

@@ -36,10 +36,7 @@ const RELOCATE_AGAIN_US: Micros = 10_000_000;
 const ANSWER_US: Micros = 600_000_000;
 
 /// Shorter waits are not worth a word.
-pub(super) const TELL_AFTER_US: Micros = 2_000_000;
-
-/// A queue moves a few times a minute; a front end keeps every word.
-const TELL_AGAIN_US: Micros = 5_000_000;
+pub(in crate::core) const TELL_AFTER_US: Micros = 2_000_000;
 
 /// Early enough for the hosts' answers to be part of the first word.
 const ASK_PLACES_AFTER_US: Micros = 1_500_000;
@@ -89,13 +86,6 @@ enum Queue {
 struct Standing {
     places: BTreeMap<NodeName, Place>,
     asked_at: Option<Micros>,
-    told: Option<Told>,
-}
-
-/// What the cell's client has read last.
-struct Told {
-    at: Micros,
-    place: Option<(NodeName, u32)>,
 }
 
 impl Search {
@@ -196,7 +186,6 @@ impl Search {
         }
         let left = queues.until.saturating_sub(now);
         step.wake_at(since + TELL_AFTER_US);
-        step.wake_at(queues.standing.told.as_ref().map_or(0, |told| told.at + TELL_AGAIN_US));
         if step.reached(queues.until) {
             return Some(too_late(gpus, timeout, &queues.here));
         }
@@ -248,12 +237,15 @@ impl Search {
         }
     }
 
-    pub(super) fn words(&mut self, now: Micros) -> Option<String> {
-        if let Some(limit) = self.limit.as_ref().map(Coded::refusal) {
-            let is_due = now >= self.since + TELL_AFTER_US && !std::mem::replace(&mut self.has_told_limit, true);
-            return is_due.then(|| format!("[{}] waiting for GPUs: {}\n", limit.code, limit.message));
-        }
-        self.queues.as_mut()?.standing.words(self.wish.count, self.since, now)
+    pub(super) fn limit_words(&mut self, now: Micros) -> Option<String> {
+        let limit = self.limit.as_ref()?.refusal();
+        let is_due = now >= self.since + TELL_AFTER_US && !std::mem::replace(&mut self.has_told_limit, true);
+        is_due.then(|| format!("[{}] waiting for GPUs: {}\n", limit.code, limit.message))
+    }
+
+    pub(super) fn notice(&self, now: Micros) -> Option<String> {
+        let is_due = self.limit.is_none() && now >= self.since + TELL_AFTER_US;
+        Some(self.queues.as_ref().filter(|_| is_due)?.standing.words(self.wish.count))
     }
 
     pub(super) fn awaited(&self) -> Awaited {
@@ -353,24 +345,13 @@ impl Standing {
         self.places.iter().min_by_key(|(_, place)| place.position)
     }
 
-    /// What to tell the client now, if anything.
-    fn words(&mut self, gpus: u32, since: Micros, now: Micros) -> Option<String> {
-        let nearest = self.nearest();
-        let place = nearest.map(|(host, place)| (host.clone(), place.position));
-        let due = match &self.told {
-            None => now >= since + TELL_AFTER_US,
-            Some(told) => told.place != place && now >= told.at + TELL_AGAIN_US,
-        };
-        if !due {
-            return None;
-        }
+    fn words(&self, gpus: u32) -> String {
         let noun = if gpus == 1 { "GPU" } else { "GPUs" };
-        let what = match nearest {
+        let what = match self.nearest() {
             Some((host, place)) => format!("{} in line on {host}; {}", ordinal(place.position), place.reason),
             None => "others use those of this notebook's hosts".to_owned(),
         };
-        self.told = Some(Told { at: now, place });
-        Some(format!("[nbos] waiting for {gpus} {noun}: {what}\n"))
+        format!("[nbos] waiting for {gpus} {noun}: {what}")
     }
 }
 
@@ -427,21 +408,16 @@ mod tests {
     }
 
     #[test]
-    fn a_client_hears_of_a_wait_once_and_then_of_each_new_place_but_not_too_often() {
+    fn a_client_reads_the_place_that_is_nearest_to_the_front() {
         let mut standing = Standing::default();
-        assert_eq!(standing.words(2, 0, TELL_AFTER_US - 1), None, "not worth a word yet");
         standing.places.insert(NodeName::from("h3"), place(3));
         standing.places.insert(NodeName::from("h2"), place(3));
         assert_eq!(
-            standing.words(2, 0, TELL_AFTER_US).as_deref(),
-            Some("[nbos] waiting for 2 GPUs: 3rd in line on h2; all 4 GPUs lent\n")
+            standing.words(2),
+            "[nbos] waiting for 2 GPUs: 3rd in line on h2; all 4 GPUs lent"
         );
-        assert_eq!(standing.words(2, 0, TELL_AFTER_US * 10), None, "nothing new");
         standing.places.insert(NodeName::from("h3"), place(1));
-        let soon = TELL_AFTER_US + TELL_AGAIN_US - 1;
-        assert_eq!(standing.words(2, 0, soon), None, "not yet");
-        let words = standing.words(2, 0, soon + 1).expect("a new place");
-        assert!(words.contains("1st in line on h3"), "{words}");
+        assert!(standing.words(2).contains("1st in line on h3"));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! How long work may keep GPUs beside the cells, and what its user reads about that.
 //!
-//! Only the admin's settings end work: a limit of its user, or `release = "respawn"`. The user is warned a minute before.
+//! Only the admin's settings end work: a limit of its user or of a lease's length, or `release = "respawn"`. The user is warned a minute before.
 
 use std::collections::BTreeSet;
 
@@ -138,6 +138,7 @@ impl Tenure {
     pub(in crate::core) fn advance(
         &mut self,
         work: &Work,
+        overtime: Option<String>,
         policy: GpuResiduePolicy,
         turn: &Turn,
         step: &mut Step,
@@ -151,8 +152,8 @@ impl Tenure {
         }
         let is_bounded = policy == GpuResiduePolicy::Ends && work.lease().is_some();
         let brief_until = is_bounded.then(|| *term.alone_since.get_or_insert(step.now) + BRIEF_US);
-        let why = match work.limit() {
-            Some(limit) => limit.to_string(),
+        let why = match work.limit().map(ToString::to_string).or(overtime) {
+            Some(why) => why,
             None if brief_until.is_some_and(|until| step.reached(until)) => {
                 "this host ends each process that has used a GPU".to_owned()
             }

@@ -10,7 +10,7 @@ use nbos_protocol::internal::{Coded, CodedError, ErrorCode, GpuRequestId};
 
 use super::search::{IMPOSSIBLE, Search, TELL_AFTER_US};
 use super::{Gpus, NOT_READY, Needs, Outcome, Own};
-use crate::core::{Action, ChildCommand, Micros, Step};
+use crate::core::{Action, ChildCommand, Micros, Step, Turn};
 
 /// A shim has one question open at a time, and one more for each new name of the work.
 const MAX_ASKS: usize = 64;
@@ -50,6 +50,10 @@ pub(in crate::core) struct Work {
     pub(super) lease: Option<(LeaseId, GpuWish)>,
     pub(super) search: Option<(Search, Origin)>,
     ask_at: Micros,
+    /// The last search of which the user has read outside a cell.
+    told: Option<GpuRequestId>,
+    /// The lease that the process has yielded. It may last while the shell looks for child processes, and must not be joined again.
+    yielded: Option<LeaseId>,
     /// The limit that the session's user has reached.
     limit: Option<CodedError>,
 }
@@ -68,7 +72,6 @@ pub(super) enum Origin {
 pub(super) struct Parked {
     pub(super) since: Micros,
     pub(super) gpus: u32,
-    is_told: bool,
 }
 
 /// The reason why work keeps a lease.
@@ -124,6 +127,27 @@ impl Work {
 
     pub(in crate::core) fn is_in_process(&self) -> bool {
         self.own.is_some()
+    }
+
+    /// The process has got the GPUs that it has asked for.
+    pub(super) fn has_answered(&self) -> bool {
+        self.own.is_some() && self.asks.is_empty()
+    }
+
+    pub(super) fn has_memory(&self) -> bool {
+        self.memory.is_some()
+    }
+
+    pub(in crate::core) fn yield_lease(&mut self) {
+        self.yielded = self.lease();
+    }
+
+    /// The end of a sentence about the wait of the work.
+    pub(in crate::core) fn outlook(&self) -> String {
+        match self.children {
+            ChildUse::Stopped(..) => format!("{} is stopped until then", self.name()),
+            _ => format!("{} goes on then", self.name()),
+        }
     }
 
     pub(in crate::core) fn has_children(&self) -> bool {
@@ -221,6 +245,13 @@ impl Gpus {
 
     /// Lets the work join, leave or ask for the session's lease. `cell` has the needs of the cell at hand.
     pub(in crate::core) fn advance_work(&mut self, cell: Option<&Needs>, step: &mut Step) {
+        if self.work.yielded.is_some() && self.work.yielded == self.work.lease() {
+            match self.work.children {
+                _ if self.work.is_looking => return,
+                ChildUse::Starting(_) | ChildUse::Working(_) => self.work.yielded = None,
+                ChildUse::None | ChildUse::Stopped(..) => self.leave_lease(step),
+            }
+        }
         let of_cell = || Some((self.lease()?, cell?.wish().clone()));
         if let Some((lease, wish)) = self.work.lease.clone().or_else(of_cell) {
             let (work, reaches) = (&mut self.work, self.foreign != Some(lease));
@@ -294,6 +325,7 @@ impl Gpus {
 
     /// The ledger has answered the request of the work.
     pub(super) fn work_leased(&mut self, result: Result<LeaseId, CodedError>, step: &mut Step) {
+        let patience = self.patience();
         let Some((search, origin)) = &mut self.work.search else {
             return;
         };
@@ -310,7 +342,7 @@ impl Gpus {
                 self.work.search = None;
             }
             Err(why) if why.has_code(IMPOSSIBLE) || why.has_code(NOT_READY) => self.refuse_work(&why.to_string(), step),
-            Err(why) => search.refused_here(step.now, self.timeout, why),
+            Err(why) => search.refused_here(step.now, patience, why),
         }
     }
 
@@ -331,23 +363,18 @@ impl Gpus {
         step.extend(last.map(|(lease, _)| Action::ReleaseLease(lease)));
     }
 
-    /// The line for the user of work that waits, if one is due.
-    pub(in crate::core) fn work_words(&mut self, now: Micros) -> Option<String> {
-        let words = self.work.search.as_mut()?.0.words(now)?;
-        let stands = if matches!(self.work.children, ChildUse::Stopped(..)) {
-            "is stopped until then"
-        } else {
-            "goes on then"
-        };
-        Some(format!("{}; {} {stands}\n", words.trim_end(), self.work.name()))
+    /// The line for the user of work that waits, if one is due. A cell at hand shows the place in its own notice.
+    pub(in crate::core) fn work_words(&mut self, turn: &Turn, now: Micros) -> Option<String> {
+        let (search, _) = self.work.search.as_mut()?;
+        let words = search.limit_words(now).or_else(|| {
+            let words = search.notice(now).filter(|_| turn.cell().is_none())?;
+            (self.work.told.replace(search.id()) != Some(search.id())).then_some(words)
+        })?;
+        Some(format!("{}; {}\n", words.trim_end(), self.work.outlook()))
     }
 
     pub(in crate::core) fn park(&mut self, gpus: u32, since: Micros) {
-        self.parked = Some(Parked {
-            since,
-            gpus,
-            is_told: false,
-        });
+        self.parked = Some(Parked { since, gpus });
     }
 
     /// Whether the cell at hand was parked behind work that is over now. The cell has to begin a search then.
@@ -388,15 +415,12 @@ impl Gpus {
         Some(outcome)
     }
 
-    /// Tells a parked cell once that the lease of the work is of no use to it.
-    pub(super) fn parked_words(&mut self, now: Micros) -> Option<String> {
-        let (parked, (_, held)) = self.parked.as_mut().zip(self.work.lease.as_ref())?;
-        let is_due = now >= parked.since + TELL_AFTER_US
-            && !self.work.is_looking
-            && !std::mem::replace(&mut parked.is_told, true);
-        is_due.then(|| {
-            let (asked, name) = (GpuWish::any(parked.gpus), self.work.name());
-            format!("[nbos] waiting for {asked}: this session has {held} for {name}, and can get others when that has ended\n")
-        })
+    /// The lease of the work is of no use to the parked cell.
+    pub(super) fn parked_notice(&self) -> Option<String> {
+        let (parked, (_, held)) = self.parked.as_ref().zip(self.work.lease.as_ref())?;
+        let (asked, (_, name)) = (GpuWish::any(parked.gpus), self.work.holder()?);
+        Some(format!(
+            "[nbos] waiting for {asked}: this session has {held} for {name}, and can get others when that has ended"
+        ))
     }
 }

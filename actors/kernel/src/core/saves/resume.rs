@@ -44,7 +44,12 @@ impl Saves {
                 seq,
                 epoch: facts.log.state().epoch().next(),
                 executor: facts.members.me(),
-                why: why.to_owned(),
+                why: match self.stop {
+                    Some(super::Stop::Yielded) if is_planned => {
+                        format!("{}: others had a turn on its GPUs", ErrorCode::Yielded)
+                    }
+                    _ => why.to_owned(),
+                },
                 is_planned,
             })
         })
@@ -74,7 +79,7 @@ impl Saves {
         if self.resuming == Resuming::Refused(epoch) {
             return None;
         }
-        self.resuming = Resuming::Queued(epoch);
+        (self.resuming, self.stop) = (Resuming::Queued(epoch), None);
         Some(point)
     }
 }

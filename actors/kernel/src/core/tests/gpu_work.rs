@@ -1,6 +1,7 @@
 //! Leases of threads, callbacks, prompts and child processes. `schedules` tries them in any order.
 
 mod schedules;
+mod turns;
 
 use nbos_gpu::internal::Loss;
 use nbos_protocol::Channel;

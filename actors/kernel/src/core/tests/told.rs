@@ -162,7 +162,7 @@ fn what_a_waiting_cell_is_told_is_none_of_its_outputs() {
     kernel.leased("a", Err(ErrorCode::NoRoomForGpus));
     kernel.wait(20);
     assert!(
-        kernel.heard().contains(&"stream a".to_owned()),
+        kernel.heard().contains(&"display_data a".to_owned()),
         "it is told that it waits"
     );
     assert_eq!(kernel.numbered, [0; 0]);

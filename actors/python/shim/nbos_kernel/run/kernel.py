@@ -116,7 +116,7 @@ class Kernel(TurnKernel):
         self._side = side
         self._watch = CudaWatch(side)
         self._saver = Saver(self._state, self._capture, self._capture_lock, self._shield, self._calls, side, self._header)
-        self._saver.note = self._check.ledger.note
+        self._saver.note, self._saver.yield_gpus = self._check.ledger.note, self._lease.yield_turn
         self._courier = Courier(self._state.project, self._capture_lock, self._send_written, warn)
         self._state.ready()
         self._state.chunks.send = side.send_chunk
@@ -518,7 +518,9 @@ class Kernel(TurnKernel):
             self._enqueue({**header, "t": "read"}, bodies)
             return
         if header["t"] == "scrub" and (cell := Cell.running) is not None:
-            cell.is_wanted = True  # the session is about to move
+            cell.is_wanted = True  # the session is about to move, or others need its GPUs
+            if header.get("id") == 0:
+                return  # `UNAWAITED` in `actors/kernel/src/core/saves.rs` asks only for the save point
         if header["t"] not in ("apply", "scrub", "begin", "standby"):
             self._side.die(EXIT_PROTOCOL, f"NB0903: a frame of unknown type {header['t']!r:.80}")
         self._enqueue(header, bodies)

@@ -47,6 +47,8 @@ class Saver:
     audit: Audit | None = None
     # Tells the check of copies which groups were saved.
     note: Callable[[Delta], None] = lambda _: None
+    # Lets others have the GPUs, and says whether they could be given back.
+    yield_gpus: Callable[[], bool] = lambda: False
     # The number of the cell after the running one. Versions of IPython differ in when they count a cell.
     _next_number = 0
 
@@ -89,6 +91,13 @@ class Saver:
         if said == b"stands":
             warn("NB0936: the cell has made a save point and waits there, because its host is being stopped")
             time.sleep(_STANDS)
+        elif said == b"yields" and (cell := Cell.running) is not None:
+            since = time.monotonic()
+            if self.yield_gpus():
+                pages.code_runs()
+            else:
+                self._commit(point)  # tells the replica that only the end of this process frees the GPUs
+            cell.yielded = time.monotonic() - since
         return outcome
 
     def _look(self, delta: Delta, number: int) -> None:

@@ -62,9 +62,9 @@ class Checkpoints:
             self._remove([folder])
             return
         try:
-            point = Point(place, self._rest(cell, trainer, checkpoint), is_in_loop=True, resumes_unasked=self._resume)
+            point = Point(place, self._rest(cell, trainer, checkpoint), is_in_loop=True, resumes_unasked=self._resume, yields=True)
         except Obstacle as obstacle:
-            point = Point(place, None, f"{obstacle}; the checkpoint is {checkpoint!r}", is_in_loop=True)
+            point = Point(place, None, f"{obstacle}; the checkpoint is {checkpoint!r}", is_in_loop=True, yields=True)
         outcome = cell.save(point, since=since, is_inside=True)
         if outcome is not Outcome.UNDECIDED:
             self._remove(self._kept[:-1] if outcome is Outcome.SAVED else [folder])

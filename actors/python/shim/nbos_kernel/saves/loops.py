@@ -56,6 +56,8 @@ def steps(iterable: Iterable[Item], resume: bool = False) -> Iterable[Item]:
 
     If the cell is cut, ``%resume`` goes on from the last save point. With `resume` that happens by itself, three times at most. Either
     needs a ``for`` at the top level of the cell, and an iterator that can be replicated, such as that of a range or a list.
+
+    With `resume` the loop also pauses at a save point while others have a turn on its GPUs.
     """
     cell = Cell.current()
     if cell is None:
@@ -73,7 +75,7 @@ def steps(iterable: Iterable[Item], resume: bool = False) -> Iterable[Item]:
     except Obstacle as obstacle:
         cannot_resume(str(obstacle), resume=resume)
         return _Steps(cell, iterator, name, Point("", None, str(obstacle), is_in_loop=True))
-    return _Steps(cell, iterator, name, Point("", code, is_in_loop=True, resumes_unasked=bool(resume)))
+    return _Steps(cell, iterator, name, Point("", code, is_in_loop=True, resumes_unasked=bool(resume), yields=bool(resume)))
 
 
 def _rest_of_loop(cell: Cell, caller: FrameType, resume: bool) -> tuple[str, str]:

@@ -30,6 +30,7 @@ class Point:
     obstacle: str = ""
     is_in_loop: bool = False
     resumes_unasked: bool = False
+    yields: bool = False
 
 
 class Outcome(enum.Enum):
@@ -52,6 +53,8 @@ class Cell:
         self.is_wanted = False
         # These are called when its code has ended.
         self.at_end: list[Callable[[], None]] = []
+        # The seconds of the last save point in which others had the GPUs. They do not put the next one off.
+        self.yielded = 0.0
         self._commit = commit
         self._due = 0.0
         self._pid = os.getpid()
@@ -79,7 +82,8 @@ class Cell:
             return self._commit(point)
         finally:
             sys.stdout, sys.stderr = streams
-            self.paused(since)
+            self.paused(since + self.yielded)
+            self.yielded = 0.0
 
     def paused(self, since: float) -> None:
         now = time.monotonic()

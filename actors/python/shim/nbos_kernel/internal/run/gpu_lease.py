@@ -162,6 +162,13 @@ class GpuLease:
         elif VISIBLE.is_on:
             self.residents.prepare()
 
+    def yield_turn(self) -> bool:
+        """Gives the lease back and waits for the next one. False if the session cannot leave its GPUs."""
+        with self.paused():
+            has_left = not devices.gpus()
+            self.need()
+        return has_left
+
     def arrived(self) -> None:
         """Tensors may have been loaded into host memory, and code other than a cell with GPUs may find them."""
         if self.residents.has_arrivals():
