@@ -87,7 +87,7 @@ impl OutputSaver {
     }
 
     async fn add_outputs(&self, path: &ApiPath, kernel: &KernelRecord) -> Result<(), Error> {
-        let disk = self.homes.of(kernel.spec.owner());
+        let disk = self.homes.of_person(&kernel.spec.person());
         // Its user may have saved it through another gateway, which has another disk.
         disk.bring(CELLS_WITHIN).await;
         match disk.saved_at(path).await? {

@@ -14,6 +14,7 @@ use nbos_mesh::Mesh;
 use nbos_protocol::internal::Coded;
 use nbos_protocol::time::now_us;
 use nbos_protocol::users::Users;
+use nbos_python::internal::SharedFolders;
 use nbos_supervision::{ChildSpec, Restart, SupervisorHandle};
 use nbos_web::Error;
 use parking_lot::Mutex;
@@ -70,6 +71,7 @@ pub struct GatewayPlan {
     pub authenticators: Vec<Arc<dyn Authenticator>>,
     /// The node's directories that a backup has beside the notebooks, each with its name there.
     pub backed_up: Vec<(&'static str, PathBuf)>,
+    pub shared: SharedFolders,
     pub rules: LiveRules,
     /// The command that gives a terminal the Python of its folder's notebooks.
     pub shell_wrapper: Option<nbos_lab::ShellWrapper>,
@@ -98,7 +100,7 @@ impl GatewayPlan {
     /// # Errors
     /// [`Error::Bind`] when the port cannot be used, [`Error::Refused`] when supervision fails.
     pub async fn start(
-        self,
+        mut self,
         mesh: Mesh,
         control: ControlHandle,
         parent: &SupervisorHandle,
@@ -128,7 +130,10 @@ impl GatewayPlan {
         contents.allow_hidden = self.allow_hidden;
         contents.token.clone_from(&token);
         let folders = crate::rest::folders(&contents, self.backed_up);
-        let homes = Arc::new(Homes::new(contents));
+        let homes = Arc::new(Homes::new(contents).with_folders(self.shared.clone()));
+        if let Some(servers) = &mut self.user_servers {
+            servers.folders = self.shared;
+        }
         let mut pages = nbos_lab::Options::default();
         pages.files = if options.lab { self.lab } else { LabFiles::default() };
         let user_servers = UserServers::new(

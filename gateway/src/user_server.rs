@@ -18,6 +18,7 @@ use nbos_control::TokenHash;
 use nbos_lab::ServerParts;
 use nbos_protocol::internal::{ErrorCode, Specification};
 use nbos_python::Guard;
+use nbos_python::internal::SharedFolders;
 use nbos_web::{Caller, ControlView, Error, Proof};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -48,6 +49,7 @@ pub struct UserServerOptions {
     closed: Option<Vec<PathBuf>>,
     /// The directory of the shim, if users may open terminals.
     shim: Option<PathBuf>,
+    pub(crate) folders: SharedFolders,
 }
 
 impl UserServerOptions {
@@ -67,6 +69,7 @@ impl UserServerOptions {
             guard,
             closed: None,
             shim: None,
+            folders: SharedFolders::default(),
         }
     }
 

@@ -27,11 +27,32 @@ impl Person {
         }
     }
 
+    /// Saves a text file, after making its folders. Gives the status.
+    pub async fn saves(&self, path: &str, text: &str) -> u16 {
+        for (end, _) in path.match_indices('/') {
+            let folder = format!("/api/contents/{}", &path[..end]);
+            self.http.send("PUT", &folder, br#"{"type": "directory"}"#).await;
+        }
+        let body = json!({"type": "file", "format": "text", "content": text}).to_string();
+        self.http
+            .send("PUT", &format!("/api/contents/{path}"), body.as_bytes())
+            .await
+            .status
+    }
+
     /// Opens a notebook as JupyterLab does, by its path.
     pub async fn opens(&self, path: &str) -> (Kernel, Cells) {
+        self.opens_with(path, "python3").await
+    }
+
+    pub async fn opens_with(&self, path: &str, kernelspec: &str) -> (Kernel, Cells) {
         let session = self
             .client
-            .post("/api/sessions", &json!({"path": path}), LONG)
+            .post(
+                "/api/sessions",
+                &json!({"path": path, "kernel": {"name": kernelspec}}),
+                LONG,
+            )
             .await
             .expect("a session");
         let kernel = Kernel::new(

@@ -21,7 +21,9 @@ use crate::client::{Cells, Kernel};
 use crate::cluster::{free_ports, marked_dir, program};
 use crate::disk::small_disks_work;
 use crate::oracle::whole;
+use crate::person::Person;
 use crate::process::{MARK, Process, marked, signal};
+use crate::raw::Http;
 use crate::wait::{LONG, SHORT, eventually, holds};
 
 const TOKEN: &str = "the token of the admin";
@@ -62,13 +64,18 @@ impl Walled {
 
     /// `kernel` ends in the table `[gateway]`.
     async fn with(hosts: usize, level: &str, kernel: &str) -> Option<Self> {
+        Self::with_packages(hosts, level, kernel, &[]).await
+    }
+
+    /// The cluster's Python has these packages. `kernel` ends in the table `[gateway]`.
+    pub async fn with_packages(hosts: usize, level: &str, kernel: &str, packages: &[String]) -> Option<Self> {
         let (dir, mark) = marked_dir();
         if level == "sandbox" && Command::new("bwrap").arg("--version").output().is_err() {
             println!("skipped: a sandbox needs bubblewrap");
             return None;
         }
         let state = StateDir::open(&dir.path().join("python")).expect("a state directory");
-        let python = PythonEnv::prepare(&state, None, &[], &mut |_| {})
+        let python = PythonEnv::prepare(&state, None, packages, &mut |_| {})
             .expect("a Python")
             .interpreter;
         let cap = small_disks_work().then(|| cap(&mark))??;
@@ -87,6 +94,22 @@ impl Walled {
         }
         whole(&walled.admin(), hosts).await;
         Some(walled)
+    }
+
+    /// The lines of `[kernel]` with which isolated users reach package indexes as the test does. uv downloads no Python.
+    pub fn index_variables() -> String {
+        let is_needed = |name: &str| {
+            ["PIP_", "UV_", "SSL_CERT_", "CURL_CA_"]
+                .iter()
+                .any(|it| name.starts_with(it))
+                || name.to_lowercase().ends_with("_proxy")
+        };
+        let mut variables: BTreeMap<_, _> = std::env::vars().filter(|(name, _)| is_needed(name)).collect();
+        variables.insert("UV_PYTHON_DOWNLOADS".to_owned(), "never".to_owned());
+        variables
+            .iter()
+            .map(|(name, value)| format!("env.{name} = {value:?}\n"))
+            .collect()
     }
 
     /// Whether notebooks are on ext4. Without loop devices they are in memory, where Linux does not count what a process writes.
@@ -116,6 +139,17 @@ impl Walled {
             .post("/api/cluster/tokens", &json!({"user": name}), SHORT)
             .await;
         self.client(made.expect("a token")["token"].as_str().expect("its text"))
+    }
+
+    /// The same, with plain HTTP at the first gateway.
+    pub async fn person(&self, name: &str) -> Person {
+        let made = self.admin().add_token(name, nbos::client::UserRole::User).await;
+        let token = made.expect("a token").token.expect("its secret");
+        Person {
+            client: self.client(&token),
+            http: Http::new(self.entrance().0, &token),
+            token,
+        }
     }
 
     /// A new kernel of the client's user, which the admin looks after, and the user's connection to it.

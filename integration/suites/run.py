@@ -1,4 +1,4 @@
-"""Runs one of Jupyter's public suites against a gateway: `run.py server|client|kernel|programs [PYTEST-ARGUMENTS…]`.
+"""Runs one of Jupyter's public suites against a gateway: `run.py server|client|kernel|programs|clients [PYTEST-ARGUMENTS…]`.
 
 The tests of jupyter_server and jupyter_client are those of their source archives, unchanged. Only their fixtures are replaced.
 """

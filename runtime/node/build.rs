@@ -17,7 +17,8 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={}", package.display());
     println!("cargo::rerun-if-changed={}", python.join("requirements.txt").display());
 
-    let mut files = Vec::new();
+    // The builder of projects' environments reads the requirements.
+    let mut files = vec![python.join("requirements.txt")];
     collect(&package, &mut files)?;
     // Directory order is the file system's; the hash of the shim must not depend on it.
     files.sort();

@@ -24,6 +24,13 @@ impl Files {
             .collect()
     }
 
+    /// Whether the index has a file that is not deleted.
+    #[doc(hidden)]
+    pub fn has(&self, path: &Path) -> bool {
+        let (entry, _) = self.known(&self.name(path));
+        entry.is_some_and(|entry| entry.kind != crate::entry::Kind::Gone)
+    }
+
     /// Whether the index has a file.
     pub fn knows(&self, path: &Path) -> bool {
         self.0.index.mirror.read().get(&self.name(path)).is_some()

@@ -85,6 +85,10 @@ fn environment_of(host: &Arguments, kernel: KernelId, not_below: Option<&Path>) 
     let cwd = options.working_directory(kernel, spec, Path::is_dir);
     let mut environments = options.environments_of(&Owner::of_spec(spec, cwd.as_deref()))?;
     let project = cwd.or_else(|| std::env::current_dir().ok())?.canonicalize().ok()?;
+    // The admin's packages of a shared folder are within the reach of its writers.
+    if spec.home().is_none() && host.services.pythons.folders().around(&project).is_some() {
+        return None;
+    }
     // A folder that was moved out of there has brought its packages along.
     let is_below = |dir: &Path| project.starts_with(dir) || spec.project().is_some_and(|it| it.starts_with(dir));
     if not_below.is_some_and(|dir| is_below(dir.canonicalize().as_deref().unwrap_or(dir))) {

@@ -12,6 +12,7 @@ pub mod lineage;
 mod links;
 mod listener;
 mod protocol;
+mod shared;
 mod sys;
 pub mod uvm;
 
@@ -25,4 +26,5 @@ pub use protocol::{Access, Ended, Level, Limits, Offence, OutOfMemory, Start, Te
 #[doc(hidden)]
 pub mod internal {
     pub use crate::family::{Family, Pace};
+    pub use crate::shared::{Grant, Right, SharedFolder, SharedFolders};
 }

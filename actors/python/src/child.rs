@@ -16,6 +16,7 @@ use crate::driver::{ChildId, Driver, EventSink, Outlet, ProcessHandle};
 use crate::event::ProcessEvent;
 use crate::known::Known;
 use crate::launch::KernelEnv;
+use crate::project::Project;
 use crate::pythons::Pythons;
 use crate::question::Question;
 use crate::side::{self, Frame, ShimOrder};
@@ -36,11 +37,11 @@ pub struct Start {
     pub chunks: Chunks,
 }
 
-/// Starts a process in the background. Its first event is `Ready` or `Exited`; its last is always `Exited`.
-pub fn start_python(start: Start, sink: EventSink) -> ProcessHandle {
+/// Starts a process in the background. After any `Building`, its first event is `Ready` or `Exited`; its last is always `Exited`.
+pub fn start_python(start: Start, project: Option<Project>, sink: EventSink) -> ProcessHandle {
     let (orders, inbox) = mpsc::channel(MAX_ORDERS);
     let answers = orders.clone();
-    let mut handle = Driver::start(start.id, sink, |driver| live(driver, start, inbox, answers));
+    let mut handle = Driver::start(start.id, sink, |driver| live(driver, start, project, inbox, answers));
     handle.side = orders;
     handle
 }
@@ -49,6 +50,7 @@ pub fn start_python(start: Start, sink: EventSink) -> ProcessHandle {
 async fn live(
     driver: Driver,
     start: Start,
+    project: Option<Project>,
     orders: mpsc::Receiver<ShimOrder>,
     answers: mpsc::Sender<ShimOrder>,
 ) -> Result<String, String> {
@@ -60,7 +62,10 @@ async fn live(
         stream,
         sockets,
         guard,
-    } = pool.take_or_boot(&start.given, &driver.killed).await?;
+    } = match project {
+        Some(project) => Box::pin(project.boot(pool.launcher_of(&start.given.owner)?, start.given, &driver)).await?,
+        None => pool.take_or_boot(&start.given, &driver.killed).await?,
+    };
     nbos_protocol::histogram::STARTS.record(began.elapsed());
     tracing::debug!(pid = process.id(), took = ?began.elapsed(), "python process ready");
     let (read, write) = stream.into_split();

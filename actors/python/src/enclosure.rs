@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use nbos_isolation::internal::{Grant, SharedFolders};
 use nbos_isolation::{Access, Helper, Job, Level, Links, Start, Tenant, View};
 use nbos_protocol::internal::{ErrorCode, Specification};
 
@@ -27,6 +28,7 @@ pub struct Owner {
     /// The home is one of many in the directory of homes. That of the admin's kernel is its working directory.
     is_among_users: bool,
     memory: Option<u64>,
+    shared: Vec<Grant>,
 }
 
 /// Where isolated processes of one owner run.
@@ -50,7 +52,15 @@ impl Owner {
             home: home.or_else(|| std::env::current_dir().ok()).unwrap_or_default(),
             is_among_users: spec.home().is_some(),
             memory: spec.memory_limit,
+            shared: Vec::new(),
         }
+    }
+
+    /// Adds the rights that the kernel's owner has to shared folders now.
+    #[doc(hidden)]
+    pub fn with_folders(self, folders: &SharedFolders, spec: &Specification) -> Self {
+        let shared = folders.grants(&spec.person());
+        Self { shared, ..self }
     }
 }
 
@@ -179,6 +189,7 @@ fn view_of(options: &Options, owner: &Owner) -> io::Result<View> {
         return Err(io::Error::other("a kernel cannot work in the state directory"));
     }
     view.extend(options.visible.iter().map(|dir| (dir.clone(), Access::Read)));
+    view.extend(owner.shared.iter().map(|grant| (grant.path.clone(), grant.access())));
     view.extend([(options.state.clone(), Access::Hidden), (home.clone(), Access::Own)]);
     Ok(view)
 }

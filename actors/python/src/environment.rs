@@ -31,6 +31,7 @@ impl Environments {
     /// The environment of a kernel that works in this directory, which may have been renamed.
     #[doc(hidden)]
     pub fn of_spec(&self, spec: &Specification, directory: &Path, python: Option<&str>) -> PathBuf {
+        let python = python.or_else(|| spec.has_project_python().then_some(Specification::OF_PROJECT));
         match spec.project() {
             Some(project) => self.of_project(project, python),
             None => self.of(directory, python),

@@ -13,6 +13,10 @@ use crate::question::Question;
 /// What the Python child does.
 #[derive(Clone, Debug)]
 pub enum ProcessEvent {
+    /// The project's environment is still being built for it. The text has the builder's new lines, if any.
+    Building {
+        text: String,
+    },
     /// It serves requests.
     Ready {
         pid: u32,

@@ -24,6 +24,7 @@ mod options;
 mod pool_refill;
 mod process;
 mod process_dir;
+mod project;
 mod pythons;
 mod question;
 mod released;
@@ -70,9 +71,12 @@ pub use wire::{Error as WireError, Signer};
 /// Items for the other crates of nbos. They are no part of a release.
 #[doc(hidden)]
 pub mod internal {
+    pub use nbos_isolation::internal::{Right, SharedFolder, SharedFolders};
+
     pub use crate::change::{Capture, ReportedPin, Update};
     pub use crate::child::start_python;
     pub use crate::driver::{Envelope, EventSink, ProcessHandle};
     pub use crate::event::ProcessEvent;
+    pub use crate::project::{Project, Task};
     pub use crate::side::ShimOrder;
 }

@@ -67,10 +67,14 @@ impl ProcessDir {
 
     /// The ZeroMQ endpoint of a socket that the process has made.
     pub fn endpoint(&self, name: &str) -> io::Result<String> {
-        let socket = self.links.existing(&self.path(name))?;
+        let socket = self.existing(name)?;
         let endpoint = format!("ipc://{}", socket.display());
         self.sockets.lock().push(socket);
         Ok(endpoint)
+    }
+
+    pub(crate) fn existing(&self, name: &str) -> io::Result<Anchored> {
+        self.links.existing(&self.path(name))
     }
 
     pub(crate) fn log(&self) -> io::Result<File> {

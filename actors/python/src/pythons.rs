@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use nbos_isolation::internal::{Right, SharedFolders};
+use nbos_protocol::internal::Specification;
 use nbos_protocol::{EnvironmentInfo, EnvironmentState};
 use nbos_supervision::Tree;
 use parking_lot::Mutex;
@@ -32,6 +34,7 @@ pub type Recipes = Arc<dyn Fn(&str) -> Option<Recipe> + Send + Sync>;
 #[derive(Clone)]
 pub struct Pythons {
     shared: Arc<Shared>,
+    folders: SharedFolders,
 }
 
 struct Shared {
@@ -65,7 +68,35 @@ impl Pythons {
                 tree: tree.clone(),
                 path: path.to_owned(),
             }),
+            folders: SharedFolders::default(),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn with_folders(self, folders: SharedFolders) -> Self {
+        Self { folders, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn folders(&self) -> &SharedFolders {
+        &self.folders
+    }
+
+    /// Links the shared folders of a kernel's owner into their home. Gives the kernel's directory without links, if it is in one of them.
+    #[doc(hidden)]
+    pub fn enter_folders(&self, spec: &Specification) -> Option<PathBuf> {
+        let (grants, options) = (self.folders.grants(&spec.person()), &self.shared.options);
+        grants.first()?;
+        let home = spec
+            .home()
+            .map(PathBuf::from)
+            .or_else(|| options.notebooks.canonicalize().ok())?;
+        grants.iter().for_each(|grant| grant.link(&home, options.links()));
+        let real = spec.directory()?.canonicalize().ok()?;
+        let is_shared = grants
+            .iter()
+            .any(|grant| grant.right > Right::None && real.starts_with(&grant.path));
+        is_shared.then_some(real)
     }
 
     /// Makes the Python of a kernelspec if it is missing, so that no cell has to wait for it.

@@ -225,11 +225,18 @@ impl WarmPool {
 
     /// A kernel's process: from here if one waits and the kernel allows it, else a new one.
     pub(crate) async fn take_or_boot(&self, given: &KernelEnv, killed: &CancellationToken) -> Result<Booted, String> {
-        let pool = match &self.shared.tenants {
-            Some(tenants) => tenants.pool(self, &given.owner)?,
-            None => self.clone(),
-        };
-        pool.provide(given, killed).await
+        self.of(&given.owner)?.provide(given, killed).await
+    }
+
+    pub(crate) fn launcher_of(&self, owner: &Owner) -> Result<Launcher, String> {
+        Ok(self.of(owner)?.shared.launcher.clone())
+    }
+
+    fn of(&self, owner: &Owner) -> Result<Self, String> {
+        match &self.shared.tenants {
+            Some(tenants) => tenants.pool(self, owner),
+            None => Ok(self.clone()),
+        }
     }
 
     async fn provide(&self, given: &KernelEnv, killed: &CancellationToken) -> Result<Booted, String> {

@@ -35,7 +35,9 @@ impl Contents {
         fs::symlink_metadata(&old).map_err(failed(from))?;
         self.refuse_state(from, &old)?;
         self.existing_directory(&to.parent())?;
-        rename_to_free(&old, &new).map_err(failed(to))?;
+        self.refuse_read_only(&from.parent())?;
+        self.refuse_read_only(&to.parent())?;
+        rename_to_free(self, &old, &new).map_err(failed(to))?;
         self.move_kept(from, Some(to))?;
         self.get(to, ReadOptions::default())
     }
@@ -44,6 +46,7 @@ impl Contents {
     pub(crate) fn copy(&self, from: &ApiPath, to: &ApiPath) -> Result<Model, Error> {
         self.refuse_hidden("copy", from)?;
         self.refuse_hidden("copy", to)?;
+        self.refuse_read_only(to)?;
         let source = self.place(from)?;
         let known = fs::metadata(&source).map_err(failed(from))?;
         self.refuse_state(from, &source)?;
@@ -91,7 +94,7 @@ impl Contents {
         let copied = match known.is_dir() {
             true => self
                 .claim_space(&path, &target, bytes)
-                .and_then(|()| copy_tree(&source, &target).map_err(failed(&path))),
+                .and_then(|()| copy_tree(self, &source, &target).map_err(failed(&path))),
             false => self.copy_file(&path, &source, &target),
         };
         // Half a copy is of no use.
@@ -111,10 +114,13 @@ impl Contents {
             return Err(Error::FileDenied(path.to_string()));
         }
         self.refuse_state(path, &place)?;
+        self.refuse_read_only(&path.parent())?;
         if self.trash {
-            let discarded = match self.home.is_some() {
-                true => trash::discard_to(&self.place(&ApiPath::parse(".Trash")?)?, &place),
-                false => trash::discard(&place),
+            let discarded = match self.folder_of(&path.parent()) {
+                // The home may be on another disk, and the other writers may want the file back.
+                Some(folder) => trash::discard_to(&folder.path.join(".Trash"), &place),
+                None if self.home.is_some() => trash::discard_to(&self.place(&ApiPath::parse(".Trash")?)?, &place),
+                None => trash::discard(&place),
             };
             discarded.map_err(|error| Error::NotDiscarded {
                 path: path.to_string(),
@@ -158,7 +164,7 @@ fn remove(place: &Path) -> io::Result<()> {
 }
 
 /// Renames unless something has the new name, also when it gets it at this moment. Between disks it copies.
-fn rename_to_free(old: &Path, new: &Path) -> io::Result<()> {
+fn rename_to_free(contents: &Contents, old: &Path, new: &Path) -> io::Result<()> {
     match renameat2(AT_FDCWD, old, AT_FDCWD, new, RenameFlags::RENAME_NOREPLACE) {
         Ok(()) => Ok(()),
         // Some file systems cannot promise it, NFS for one.
@@ -168,7 +174,9 @@ fn rename_to_free(old: &Path, new: &Path) -> io::Result<()> {
         },
         Err(Errno::EXDEV) => {
             let copied = match fs::metadata(old)?.is_dir() {
-                true => DirBuilder::new().create(new).and_then(|()| copy_tree(old, new)),
+                true => DirBuilder::new()
+                    .create(new)
+                    .and_then(|()| copy_tree(contents, old, new)),
                 false => fs::File::create_new(new).and_then(|_| copy(old, new)),
             };
             copied.and_then(|()| remove(old))
@@ -178,7 +186,7 @@ fn rename_to_free(old: &Path, new: &Path) -> io::Result<()> {
 }
 
 /// Fills an empty directory. Links stay links.
-fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_tree(contents: &Contents, from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (source, target, kind) = (entry.path(), to.join(entry.file_name()), entry.file_type()?);
@@ -186,12 +194,12 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
             std::os::unix::fs::symlink(fs::read_link(&source)?, &target)?;
         } else if kind.is_dir() {
             DirBuilder::new().create(&target)?;
-            copy_tree(&source, &target)?;
+            copy_tree(contents, &source, &target)?;
         } else if kind.is_file() {
             fs::copy(&source, &target)?;
         }
     }
-    crate::resolve::set_mode(to, fs::metadata(from)?.permissions())
+    contents.set_mode(to, fs::metadata(from)?.permissions())
 }
 
 /// Bytes of all files in it.

@@ -187,6 +187,10 @@ impl FromRequest for Disk {
 
     fn from_request(request: &HttpRequest, _: &mut dev::Payload) -> Self::Future {
         let homes: &web::Data<Homes> = request.app_data().expect("invariant: the server has the homes");
-        ready(Caller::extract(request).into_inner().map(|user| homes.of(user.name())))
+        ready(
+            Caller::extract(request)
+                .into_inner()
+                .map(|user| homes.of_person(&user.person)),
+        )
     }
 }

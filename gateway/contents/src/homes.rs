@@ -1,4 +1,5 @@
-//! The directory that each user sees. The user `admin` sees all notebooks; every other user sees a directory of their own and nothing else.
+//! The directory that each user sees. The user `admin` sees all notebooks; every other user sees a directory of their own, with
+//! links to their shared folders.
 
 use std::collections::HashMap;
 use std::fs::DirBuilder;
@@ -8,7 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use nbos_files::Files;
+use nbos_isolation::Links;
+use nbos_isolation::internal::{Grant, Right, SharedFolders};
 use nbos_protocol::internal::ADMIN;
+use nbos_protocol::users::Person;
 use nbos_web::Error;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -45,13 +49,17 @@ pub struct Options {
     pub files: Option<Files>,
 }
 
+/// A user with the shared folders that their login may use.
+type Visitor = (String, Vec<Grant>);
+
 /// The files of all users.
 pub struct Homes {
     pub(crate) options: Options,
     /// For the files that are shown and saved at this moment.
     pub(crate) memory: MemoryBudget,
     /// The homes in which work goes on.
-    entered: Mutex<HashMap<String, Weak<Contents>>>,
+    entered: Mutex<HashMap<Visitor, Weak<Contents>>>,
+    shared: SharedFolders,
     all: Arc<Contents>,
     below: PathBuf,
     reserve: Option<Arc<Reserve>>,
@@ -64,11 +72,21 @@ impl Homes {
         Self {
             memory: MemoryBudget::new(options.max_bytes),
             entered: Mutex::default(),
+            shared: SharedFolders::default(),
             below: real(&all.root.join(below)),
             all,
             reserve: (options.reserve > 0).then(|| Arc::new(Reserve::new(options.reserve))),
             options,
         }
+    }
+
+    #[doc(hidden)]
+    pub fn with_folders(self, shared: SharedFolders) -> Self {
+        let all = Arc::new(Contents {
+            shared: shared.grants(&without_groups(ADMIN)),
+            ..Contents::new(&self.options)
+        });
+        Self { shared, all, ..self }
     }
 
     /// The directory that has all homes.
@@ -77,8 +95,14 @@ impl Homes {
     }
 
     pub fn of(&self, user: &str) -> Disk {
+        self.of_person(&without_groups(user))
+    }
+
+    /// As [`Self::of`], with the shared folders of the groups that a login has named.
+    #[doc(hidden)]
+    pub fn of_person(&self, person: &Person) -> Disk {
         Disk {
-            contents: self.contents(user),
+            contents: self.contents(person),
             files: self.options.files.clone(),
             caught_up: Arc::default(),
             is_late: Arc::default(),
@@ -94,12 +118,16 @@ impl Homes {
         home.and_then(|name| name.to_str()).unwrap_or(ADMIN)
     }
 
-    fn contents(&self, user: &str) -> Arc<Contents> {
+    fn contents(&self, person: &Person) -> Arc<Contents> {
+        let user = &person.name;
         if user == ADMIN {
             return Arc::clone(&self.all);
         }
+        let mut shared = self.shared.grants(person);
+        shared.retain(|grant| grant.right > Right::None);
+        let visitor = (user.clone(), shared.clone());
         let mut entered = self.entered.lock();
-        if let Some(home) = entered.get(user).and_then(Weak::upgrade) {
+        if let Some(home) = entered.get(&visitor).and_then(Weak::upgrade) {
             return home;
         }
         let home = Arc::new(Contents {
@@ -107,12 +135,13 @@ impl Homes {
             home: Some(Semaphore::new(AT_ONCE)),
             reserve: self.reserve.clone(),
             closed: self.all.closed.clone(),
+            shared,
             // Scripts in a notebook that one user trusts must not run in another user's page.
             signer: Signer::new(&format!("{user}/{}", self.options.token)),
             ..*self.all
         });
         entered.retain(|_, home| home.strong_count() > 0);
-        entered.insert(user.to_owned(), Arc::downgrade(&home));
+        entered.insert(visitor, Arc::downgrade(&home));
         home
     }
 }
@@ -123,6 +152,12 @@ impl Contents {
     /// A user's cell can replace a directory by a link between the look at a path and its use. So work in a home has a thread of its own,
     /// which the system keeps inside that home.
     pub(crate) fn enter<T: Send>(&self, work: impl FnOnce(&Self) -> Result<T, Error> + Send) -> Result<T, Error> {
+        let work = |contents: &Self| {
+            self.shared
+                .iter()
+                .for_each(|grant| grant.link(&real(&self.root), Links::Refused));
+            work(contents)
+        };
         let Some(turns) = &self.home else { return work(self) };
         let _turn = turns.try_acquire().map_err(|_| Error::NoRoom)?;
         let unusable = |error: io::Error| Error::NoNotebooks(format!("{}: {error}", self.root.display()));
@@ -132,7 +167,11 @@ impl Contents {
             .create(&self.root)
             .map_err(unusable)?;
         std::thread::scope(|scope| {
-            let confined = || confine(&self.root).map_err(unusable).and_then(|()| work(self));
+            let confined = || {
+                confine(&self.root, &self.shared)
+                    .map_err(unusable)
+                    .and_then(|()| work(self))
+            };
             let thread = std::thread::Builder::new()
                 .spawn_scoped(scope, confined)
                 .map_err(unusable)?;
@@ -141,11 +180,18 @@ impl Contents {
     }
 }
 
+fn without_groups(user: &str) -> Person {
+    Person {
+        name: user.to_owned(),
+        groups: Vec::new(),
+    }
+}
+
 /// Landlock, from Linux 5.19 on; its first version would forbid moving files between directories. Without it the look at each path remains.
 #[cfg(target_os = "linux")]
-fn confine(home: &Path) -> io::Result<()> {
+fn confine(home: &Path, shared: &[Grant]) -> io::Result<()> {
     use landlock::{
-        ABI, Access, AccessFs, CompatLevel, Compatible, PathBeneath, Ruleset, RulesetAttr, RulesetCreatedAttr,
+        ABI, Access, AccessFs, CompatLevel, Compatible, PathBeneath, PathFd, Ruleset, RulesetAttr, RulesetCreatedAttr,
     };
 
     let all = AccessFs::from_all(ABI::V2);
@@ -156,12 +202,25 @@ fn confine(home: &Path) -> io::Result<()> {
         return Ok(());
     };
     let home = PathBeneath::new(std::fs::File::open(home)?, all);
-    let confined = rules.create().and_then(|rules| rules.add_rule(home)?.restrict_self());
+    let confined = rules.create().and_then(|mut rules| {
+        for grant in shared {
+            let rights = if grant.right == Right::Write {
+                all
+            } else {
+                AccessFs::from_read(ABI::V2)
+            };
+            // A folder that is missing must not close the home.
+            if let Ok(folder) = PathFd::new(grant.path.join(".")) {
+                rules = rules.add_rule(PathBeneath::new(folder, rights))?;
+            }
+        }
+        rules.add_rule(home)?.restrict_self()
+    });
     confined.map(drop).map_err(io::Error::other)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn confine(_: &Path) -> io::Result<()> {
+fn confine(_: &Path, _: &[Grant]) -> io::Result<()> {
     Ok(())
 }
 
@@ -189,7 +248,7 @@ mod tests {
             root: Some(dir.path().to_owned()),
             ..Options::default()
         };
-        let home = Homes::new(options).contents("ada");
+        let home = Homes::new(options).of("ada").contents;
         let read = home.enter(|home| {
             let place = home.place(&crate::ApiPath::parse("a")?)?;
             std::os::unix::fs::symlink(&secret, &place).unwrap();

@@ -21,6 +21,7 @@ mod read;
 mod reserve;
 mod resolve;
 mod save;
+mod shared;
 mod tags;
 mod trash;
 mod trust;

@@ -92,7 +92,7 @@ impl Contents {
                 has_new |= nbos_notebook::show_by_source(&mut notebook, is_its, cell.execution_count, &cell.outputs);
             }
         }
-        if !has_new {
+        if !has_new || self.is_read_only(path) {
             return Ok(false);
         }
         let text = nbos_notebook::write(&notebook).map_err(|error| unreadable(error.to_string()))?;

@@ -35,6 +35,12 @@ pub(crate) struct ReadOptions {
 impl Contents {
     /// The model of a file or directory.
     pub(crate) fn get(&self, path: &ApiPath, asked: ReadOptions) -> Result<Model, Error> {
+        let mut model = self.model(path, asked)?;
+        model.writable &= !self.is_read_only(path);
+        Ok(model)
+    }
+
+    fn model(&self, path: &ApiPath, asked: ReadOptions) -> Result<Model, Error> {
         let place = self.visible_place(path)?;
         let known = match fs::metadata(&place) {
             Err(error) if path.is_root() => return Err(Error::NoNotebooks(format!("{}: {error}", place.display()))),

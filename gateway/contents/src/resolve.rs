@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use nbos_isolation::internal::Grant;
 use nbos_web::Error;
 use tokio::sync::Semaphore;
 
@@ -22,6 +23,8 @@ pub struct Contents {
     pub(crate) closed: Vec<PathBuf>,
     /// Where it is one user's, that user's turns at the disk. No link leads out of such a home, and it has a trash of its own.
     pub(crate) home: Option<Semaphore>,
+    /// The shared folders to which links may lead all the same.
+    pub(crate) shared: Vec<Grant>,
     /// The last room on the disk, which all homes share.
     pub(crate) reserve: Option<Arc<Reserve>>,
     /// Largest file that is shown or taken in one piece, in bytes.
@@ -49,6 +52,7 @@ impl Contents {
             root,
             closed,
             home: None,
+            shared: Vec::new(),
             reserve: None,
             max_bytes: options.max_bytes as u64,
             trash: options.trash,
@@ -122,8 +126,11 @@ impl Contents {
         }
     }
 
-    /// The file of a path, with what is kept of it beside it.
+    /// The file of a path, with what is kept of it beside it. A file of a shared folder has none, because it does not travel.
     pub(crate) fn traces(&self, path: &ApiPath) -> Vec<PathBuf> {
+        if self.folder_of(&path.parent()).is_some() {
+            return Vec::new();
+        }
         let sidecars = SIDECARS.map(|sidecar| self.place_of(sidecar, path));
         self.place(path)
             .into_iter()
@@ -159,7 +166,9 @@ impl Contents {
 
     pub(crate) fn is_closed(&self, place: &Path) -> bool {
         let found = real(place);
-        let leaves_home = self.home.is_some() && !found.starts_with(real(&self.root));
+        let leaves_home = self.home.is_some()
+            && !found.starts_with(real(&self.root))
+            && !self.shared.iter().any(|it| found.starts_with(&it.path));
         leaves_home || self.closed.iter().any(|dir| found.starts_with(dir))
     }
 }
@@ -193,11 +202,6 @@ pub(crate) fn open(place: &Path) -> io::Result<fs::File> {
         .read(true)
         .custom_flags(nix::libc::O_NONBLOCK)
         .open(place)
-}
-
-/// Through the open file: Landlock does not keep a change of modes by path from following a link out of a home.
-pub(crate) fn set_mode(place: &Path, mode: fs::Permissions) -> io::Result<()> {
-    open(place)?.set_permissions(mode)
 }
 
 /// An error of the system at a path, in the words of the API.

@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
+use nbos_protocol::internal::Specification;
 use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,9 @@ const MAX_TAG: usize = 4_096;
 
 /// A search reads so many names, which takes some tenths of a second.
 const MOST_READ: usize = 200_000;
+
+/// Every open page asks for the kernelspecs once a minute.
+const MOST_READ_OFTEN: usize = 5_000;
 
 /// The keeper of all that follows a renamed file. Handlers find it among the server's app data.
 pub trait RenameListener: Send + Sync {
@@ -68,14 +72,29 @@ impl Contents {
     pub fn find_folder(&self, was: &ApiPath, project: &Path) -> Option<ApiPath> {
         let place = self.real_place(was);
         let is_meant = |tag: FolderTag| tag.place == place && tag.project == project;
-        self.find(|path, kind| kind.is_dir() && self.folder_tag(path).is_some_and(is_meant))
+        self.find(ApiPath::default(), MOST_READ, |path, kind| {
+            kind.is_dir() && self.folder_tag(path).is_some_and(is_meant)
+        })
     }
 
     /// The notebook that has the tag of this session.
     pub fn find_notebook(&self, session: &str) -> Option<ApiPath> {
-        self.find(|path, kind| {
+        self.find(ApiPath::default(), MOST_READ, |path, kind| {
             kind.is_file() && path.is_notebook() && self.tag::<String>(path).is_some_and(|tag| tag == session)
         })
+    }
+
+    /// Whether one of the upper folders describes a Python environment, here or in a shared folder.
+    #[doc(hidden)]
+    pub fn has_project(&self) -> bool {
+        let shared = self
+            .shared
+            .iter()
+            .filter_map(|grant| ApiPath::parse(grant.in_home().to_str()?).ok());
+        let is_meant = |path: &ApiPath, _| Specification::PROJECT_FILES.contains(&path.name());
+        std::iter::once(ApiPath::default())
+            .chain(shared)
+            .any(|top| self.find(top, MOST_READ_OFTEN, is_meant).is_some())
     }
 
     /// Whether a folder may have packages: a kernel has worked in it, or it has content. New folders are renamed while they are empty.
@@ -85,11 +104,11 @@ impl Contents {
     }
 
     /// Searches the upper folders first. Links and hidden folders, such as the trash, are left out.
-    fn find(&self, is_meant: impl Fn(&ApiPath, fs::FileType) -> bool) -> Option<ApiPath> {
-        let (mut folders, mut read) = (VecDeque::from([ApiPath::default()]), 0);
-        while let Some(folder) = folders.pop_front().filter(|_| read < MOST_READ) {
+    fn find(&self, top: ApiPath, most: usize, is_meant: impl Fn(&ApiPath, fs::FileType) -> bool) -> Option<ApiPath> {
+        let (mut folders, mut read) = (VecDeque::from([top]), 0);
+        while let Some(folder) = folders.pop_front().filter(|_| read < most) {
             let entries = self.place(&folder).ok().and_then(|place| fs::read_dir(place).ok());
-            for entry in entries.into_iter().flatten().flatten().take(MOST_READ - read) {
+            for entry in entries.into_iter().flatten().flatten().take(most - read) {
                 read += 1;
                 let (Ok(name), Ok(kind)) = (entry.file_name().into_string(), entry.file_type()) else {
                     continue;
@@ -114,8 +133,15 @@ impl Contents {
         known.is_dir().then(|| known.ino())
     }
 
+    /// A file of a shared folder has no tag, because one user's tag would lead the sessions and packages of the others.
+    fn open_own(&self, path: &ApiPath) -> Option<fs::File> {
+        open(&self.place(path).ok()?)
+            .ok()
+            .filter(|file| self.folder_of_open(file).is_none())
+    }
+
     fn tag<T: DeserializeOwned>(&self, path: &ApiPath) -> Option<T> {
-        let (file, mut text) = (open(&self.place(path).ok()?).ok()?, [0; MAX_TAG]);
+        let (file, mut text) = (self.open_own(path)?, [0; MAX_TAG]);
         let length = fgetxattr(&file, ATTRIBUTE, &mut text[..]).ok()?;
         serde_json::from_slice(&text[..length]).ok()
     }
@@ -123,7 +149,7 @@ impl Contents {
     /// Goes through the open file, because Landlock does not keep a change by path from following a link out of a home.
     fn set_tag<T: Serialize + DeserializeOwned + PartialEq>(&self, path: &ApiPath, tag: &T) -> bool {
         let write = || {
-            let (file, text) = (open(&self.place(path).ok()?).ok()?, serde_json::to_vec(tag).ok()?);
+            let (file, text) = (self.open_own(path)?, serde_json::to_vec(tag).ok()?);
             fsetxattr(&file, ATTRIBUTE, &text, XattrFlags::empty()).ok()
         };
         self.tag::<T>(path).as_ref() == Some(tag) || write().is_some()

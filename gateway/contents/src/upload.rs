@@ -112,7 +112,11 @@ impl Disk {
     /// `None` for a whole file, and where all gateways have one disk.
     async fn route(&self, path: &ApiPath, upload: &Upload) -> Result<Option<Route>, Error> {
         let is_piece = upload.chunk.is_some() && upload.kind != Some(Kind::Directory);
-        match self.files.as_ref().filter(|_| is_piece) {
+        match self
+            .files
+            .as_ref()
+            .filter(|_| is_piece && self.contents.folder_of(path).is_none())
+        {
             Some(_) if !self.catch_up().await => Err(stuck(path, "the control nodes do not answer")),
             files => Ok(files.map(|files| Route::to(files, &path.below(self.root())))),
         }

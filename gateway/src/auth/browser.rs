@@ -240,6 +240,8 @@ fn is_page(path: &str) -> bool {
     let pages = [
         "/cluster",
         "/doc",
+        "/git-pull",
+        "/hub/user-redirect/git-pull",
         "/tree",
         "/notebooks",
         "/edit",

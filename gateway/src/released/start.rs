@@ -112,6 +112,7 @@ impl Gateway {
             kernel_defaults: extras.kernel_defaults,
             authenticators: extras.authenticators,
             backed_up: extras.backed_up,
+            shared: nbos_python::internal::SharedFolders::default(),
             shell_wrapper: extras.shell_wrapper,
             base_url: extras.base_url,
             allow_hidden: extras.allow_hidden,

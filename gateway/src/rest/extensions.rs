@@ -1,5 +1,6 @@
 //! The requests that go to the caller's own Jupyter server: exports, the routes of extensions, and notebooks that need jupytext.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix_web::body::BoxBody;
@@ -16,7 +17,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
 use super::permission::Permission;
-use super::{middleware, owner};
+use super::{login_page, middleware, owner};
 use crate::app::App;
 
 /// The formats that need no program beside nbconvert, with their media types. A page asks for them at each load, which starts no server.
@@ -26,13 +27,14 @@ const FORMATS: [(&str, &str); 3] = [("html", "text/html"), ("markdown", "text/ma
 const PYTHON: &str = "python";
 
 /// The beginnings of paths that are the gateway's own, also where it has no route.
-const OWN_PATHS: [&str; 10] = [
+const OWN_PATHS: [&str; 11] = [
     "/api/cluster",
     "/api/config",
     "/api/contents",
     "/api/kernel",
     "/api/sessions",
     "/favicon",
+    "/git-pull",
     "/lab/",
     "/nbconvert",
     "/proxy",
@@ -89,6 +91,37 @@ pub(super) async fn export(
     forward(&request, payload, &app, &caller, &disk).await
 }
 
+/// `GET /git-pull`, where the links of nbgitpuller lead.
+pub(super) async fn ask_to_pull(request: HttpRequest, app: web::Data<App>) -> Result<HttpResponse, Error> {
+    // Each name goes on once, so that the user's server acts on the values that the page has shown.
+    let pairs = form_urlencoded::parse(request.query_string().as_bytes());
+    let link: BTreeMap<String, String> = pairs.map(|(name, value)| (name.to_lowercase(), value.into())).collect();
+    let repository = link
+        .get("repo")
+        .ok_or_else(|| Error::BadRequest("the link has no `repo`".to_owned()))?;
+    let query = form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(&link)
+        .finish();
+    Ok(login_page::pull_question(
+        &app,
+        repository,
+        link.get("targetpath").map(String::as_str),
+        &query,
+    ))
+}
+
+/// `POST /api/git-pull`, which `user_server/pull.py` answers.
+pub(super) async fn pull(
+    request: HttpRequest,
+    payload: web::Payload,
+    app: web::Data<App>,
+    caller: Caller,
+    disk: Disk,
+) -> Result<HttpResponse, Error> {
+    disk.share_changes_of(forward(&request, payload, &app, &caller, &disk))
+        .await
+}
+
 /// JupyterLab asks at each load, also without jupyterlab-lsp.
 pub(super) async fn language_servers(
     request: HttpRequest,
@@ -116,7 +149,7 @@ pub(super) async fn other(
     }
     Permission::User.check(&request, &app).await?;
     let caller = Caller::extract(&request).await?;
-    let disk = app.homes.of(caller.name());
+    let disk = app.homes.of_person(&caller.person);
     let is_git_query =
         path.starts_with("/git/") && GIT_QUERIES.iter().any(|end| path.ends_with(end)) || path == "/nbdime/api/isgit";
     let answer = forward(&request, payload, &app, &caller, &disk);
@@ -155,7 +188,7 @@ async fn by_jupytext(request: &mut ServiceRequest, app: &App) -> Result<Option<H
     };
     let unreadable = |error: actix_web::Error| Error::BadRequest(error.to_string());
     let caller = Caller::extract(request.request()).await?;
-    let (disk, is_read) = (app.homes.of(caller.name()), request.method() == Method::GET);
+    let (disk, is_read) = (app.homes.of_person(&caller.person), request.method() == Method::GET);
     let mut body = Bytes::new();
     if !is_read {
         let unread = request.extract::<Body>().await.map_err(unreadable)?;

@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use actix_web::{HttpResponse, web};
+use nbos_contents::Disk;
 use nbos_control::ControlState;
+use nbos_protocol::Level;
+use nbos_protocol::internal::Specification;
 use nbos_web::Error;
 use serde_json::{Value, json};
 
@@ -18,6 +21,9 @@ pub(super) const DEFAULT: &str = "python3";
 
 /// An environment that was added through another gateway shows up here within a heartbeat of the control group.
 const SHOWN_WITHIN: Duration = Duration::from_millis(300);
+
+/// A longer search for a project counts as a find.
+const SEARCH_WITHIN: Duration = Duration::from_secs(3);
 
 /// Pictures of kernelspecs, by what front ends call them, with their types.
 const LOGOS: [(&str, &str, &str); 3] = [
@@ -43,7 +49,7 @@ pub(super) struct Own {
     pub(super) gpus: u32,
 }
 
-pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
+pub(super) async fn list(app: web::Data<App>, disk: Disk) -> Result<HttpResponse, Error> {
     let view = app.cluster.current_view().await?;
     let installed = app.cluster.installed().await;
     let installed = installed
@@ -55,7 +61,15 @@ pub(super) async fn list(app: web::Data<App>) -> Result<HttpResponse, Error> {
     let added = view.environments().map(|(name, _)| name.to_owned());
     let configured = app.options.kernelspecs.keys().cloned();
     let others = app.defaults.others(most_gpus(&view)).map(|(name, _)| name);
-    for name in added.chain(configured).chain(others).chain([DEFAULT.to_owned()]) {
+    // JupyterLab has one list for all folders. A disk that is slow must not hold it up.
+    let has_project = tokio::time::timeout(SEARCH_WITHIN, disk.run(|contents| Ok(contents.has_project()))).await;
+    let project = (!matches!(has_project, Ok(Ok(false) | Err(_)))).then(|| Specification::OF_PROJECT.to_owned());
+    for name in added
+        .chain(configured)
+        .chain(others)
+        .chain(project)
+        .chain([DEFAULT.to_owned()])
+    {
         let spec = find_own(&app, &view, &name).map(|found| own(&app, &name, &found));
         specs.extend(spec.map(|spec| (name, spec)));
     }
@@ -126,6 +140,13 @@ pub(super) fn find_own(app: &App, view: &ControlState, name: &str) -> Option<Own
     }
     let configured = app.options.kernelspecs.get(name).cloned();
     let Some(display_name) = configured.or_else(|| Some(view.environment(name)?.shown_as(name))) else {
+        // An older host would run the kernel in the cluster's Python.
+        if name == Specification::OF_PROJECT && view.level() >= Level::GAPS {
+            return Some(Own {
+                display_name: "Python (this project)".to_owned(),
+                ..common(app.defaults.gpus)
+            });
+        }
         let other = app.defaults.others(most_gpus(view)).find(|(other, _)| other == name);
         return other.map(|(_, gpus)| common(gpus));
     };

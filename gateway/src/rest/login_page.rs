@@ -67,6 +67,23 @@ pub(super) fn logout_question(app: &App, user: &str) -> HttpResponse {
     page(StatusCode::OK, &body)
 }
 
+/// Asks before a link of nbgitpuller is followed, because any site can make a browser open one. `link` is its query.
+pub(super) fn pull_question(app: &App, repository: &str, folder: Option<&str>, link: &str) -> HttpResponse {
+    let (action, back) = (address(app, &format!("/api/git-pull?{link}")), first_page(app));
+    let folder = folder.map_or_else(
+        || "your files".to_owned(),
+        |it| format!("your folder <b>{}</b>", escaped(it)),
+    );
+    let repository = escaped(repository);
+    let body = format!(
+        r#"<h1>Fetch these files?</h1>
+    <p>This link copies <b>{repository}</b> into {folder}. If you have fetched it before, you get what is new, and your changes stay.</p>
+    <p>Go on only if you trust its author: opening a project's notebook can run its code.</p>
+    <form method="post" action="{action}"><button>Fetch and Open</button><a href="{back}">Cancel</a></form>"#
+    );
+    page(StatusCode::OK, &body)
+}
+
 /// Leads to a page, or without one to itself. After a redirect the browser would still count the request as one from another site.
 pub(super) fn onward(app: &App, next: Option<&str>) -> HttpResponse {
     let target = next

@@ -177,7 +177,7 @@ pub(super) async fn patch(
     }
     let session = app.cluster.change_session(&before.id, change).await?;
     if session.path != before.path {
-        let (_, mut env) = beside(&app.homes.of(caller.name()), &session.path).await;
+        let (_, mut env) = beside(&app.homes.of_person(&caller.person), &session.path).await;
         // A console may share the kernel of a notebook.
         let file = env.remove(notebook::SESSION_NAME).filter(|_| session.kind != "console");
         app.renames.session_is_at(caller.name(), &session, file).await;
@@ -275,7 +275,7 @@ async fn new_kernel(
     if kernelspecs::find(app, &name).await.is_err() {
         return Ok(None);
     }
-    let (path, env) = beside(&app.homes.of(caller.name()), notebook).await;
+    let (path, env) = beside(&app.homes.of_person(&caller.person), notebook).await;
     let spec = Specification {
         had_directory: path.is_some(),
         name,

@@ -40,10 +40,12 @@ def confine() -> bool:
         return False
     closed += [] if settings["is_admin"] else [home.parent]
     programs = [sys.prefix, sys.base_prefix, *sys.path, *os.get_exec_path(), *paths.jupyter_path(), *paths.jupyter_config_path()]
+    readable = SYSTEM + programs + settings["visible"] + settings["readable"]
+    closed += map(Path, settings["hidden"])
     landlock: dict[str, Any] = {}
     exec(settings["landlock"], landlock)
     try:
-        landlock["confine"]([*map(Path, SYSTEM + programs + settings["visible"])], [home, *map(Path, [own, *DEVICES])], closed)
+        landlock["confine"]([*map(Path, readable)], [home, *map(Path, [own, *DEVICES, *settings["writable"]])], closed)
     except OSError as error:
         if settings["extensions"]:
             sys.exit(f"extensions need isolation or Landlock on this gateway ({error}); see [gateway] confine_servers")
@@ -103,6 +105,12 @@ class UserServer(ServerApp):  # type: ignore[misc]
         # The token is no option, because every account can read a command line.
         self.config.IdentityProvider.token = os.environ.pop("JUPYTER_TOKEN")
         super().init_configurables()
+
+    def init_webapp(self) -> None:
+        super().init_webapp()
+        pull: dict[str, Any] = {"__name__": "pull"}
+        exec(settings["pull"], pull)
+        self.web_app.add_handlers(".*", [("/api/git-pull", pull["Pull"])])
 
 
 # These options count more than the user's configuration files.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nbos_control::internal::Standing;
 use nbos_protocol::internal::{ErrorCode, Specification};
+use nbos_python::internal::Right;
 use nbos_python::{Enclosure, Owner, Process, ProcessDir, Program};
 use nbos_web::ControlView;
 use serde_json::json;
@@ -20,6 +21,7 @@ use super::{Server, UserServerOptions};
 const LAUNCHER: &str = include_str!("launcher.py");
 const LANDLOCK: &str = include_str!("landlock.py");
 pub(super) const SOCKET: &str = "server";
+const PULL: &str = include_str!("pull.py");
 
 /// A server's imports take seconds, and much longer from a cold file server.
 const START_WITHIN: Duration = Duration::from_secs(180);
@@ -86,8 +88,11 @@ impl Life {
                 .collect()
         };
         let closed = options.closed.as_deref().filter(|_| enclosure.is_none()).map(texts);
+        let grants = options.folders.grants(&self.owner.person());
+        let shared = |right| Vec::from_iter(grants.iter().filter(|it| it.right == right).map(|it| text(&it.path)));
         let settings = json!({
             "landlock": LANDLOCK, "closed": closed, "visible": texts(&options.kernels.visible), "is_admin": self.owner.home().is_none(),
+            "readable": shared(Right::Read), "writable": shared(Right::Write), "hidden": shared(Right::None), "pull": PULL,
             "socket": text(&socket), "root": text(&home), "extensions": self.modules, "packages": packages.as_deref().map(text),
         });
         let arguments = ["-c".to_owned(), LAUNCHER.to_owned(), settings.to_string()].map(OsString::from);
@@ -110,7 +115,7 @@ impl Life {
     }
 
     fn enclosure(&self, home: &Path, packages: Option<&Path>) -> Result<Arc<Enclosure>, String> {
-        let owner = Owner::of(&(&self.owner).into(), Some(home));
+        let owner = Owner::of(&(&self.owner).into(), Some(home)).with_folders(&self.options.folders, &self.owner);
         let mut enclosure = Enclosure::new(&self.options.kernels, &owner, &self.options.sockets)?;
         enclosure.show_program(&self.options.interpreter);
         if let Some(packages) = packages {

@@ -36,7 +36,10 @@ impl UserServers {
     ) -> Result<UserShell, String> {
         let allowed = self.options.as_ref().and_then(|it| Some((it, it.shim.as_ref()?)));
         let (options, shim) = allowed.ok_or("users have no terminals here")?;
-        let (kernels, owner) = (&options.kernels, Owner::of_spec(spec, Some(home)));
+        let (kernels, owner) = (
+            &options.kernels,
+            Owner::of_spec(spec, Some(home)).with_folders(&options.folders, spec),
+        );
         let environment = kernels.environments_of(&owner).map(|all| all.of_project(project, None));
         let enclosure = if kernels.is_isolated() {
             let mut enclosure = Enclosure::new(kernels, &owner, &options.sockets)?;

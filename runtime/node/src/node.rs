@@ -11,6 +11,7 @@ mod operation;
 mod plugins;
 mod pythons;
 mod services;
+mod shared;
 
 use std::path::{Path, PathBuf};
 

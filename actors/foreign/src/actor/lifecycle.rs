@@ -41,15 +41,16 @@ impl State {
             within: Duration::from_secs(host.options.gpu_wait),
             terms: Terms::Firm,
         };
-        let cwd = host
-            .options
-            .working_directory(identity.kernel, spec, std::path::Path::is_dir);
+        let cwd = host.pythons.enter_folders(spec).or_else(|| {
+            host.options
+                .working_directory(identity.kernel, spec, std::path::Path::is_dir)
+        });
         let start = Start {
             name,
             kernel,
             options: host.options.clone(),
             own_env: spec.variables(),
-            owner: nbos_python::Owner::of_spec(spec, cwd.as_deref()),
+            owner: nbos_python::Owner::of_spec(spec, cwd.as_deref()).with_folders(host.pythons.folders(), spec),
             cwd,
             gpus: (spec.gpus > 0).then(|| Wanted {
                 gpus: host.gpus.clone(),

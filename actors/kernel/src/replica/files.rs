@@ -2,10 +2,12 @@
 //! needs it, and they hear of what cells write.
 
 mod environment;
+mod project;
 mod renamed;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use nbos_files::internal::publish_after_cell;
@@ -36,6 +38,10 @@ const MAX_HELD: usize = 1_024;
 pub(super) struct WorkingDirectory {
     /// Where the process works.
     folder: Option<PathBuf>,
+    /// The project whose Python the process has lies so many folders above. All of that project's files travel.
+    depth: usize,
+    /// The process is needed, so its build waits for no other host's lock.
+    is_awaited: Arc<AtomicBool>,
     /// The packages of its project.
     shelf: Option<Shelf>,
     /// The task that answers its last question.
@@ -63,13 +69,17 @@ impl WorkingDirectory {
     /// Begins anew for a new process, and gives the environment of that process.
     pub(super) fn enter(&mut self, cx: &Context) -> KernelEnv {
         let cwd = working_dir(cx);
-        let owner = Owner::of_spec(&cx.identity.spec, cwd.as_deref());
+        let (spec, depth) = (&cx.identity.spec, project::depth(cx, cwd.as_deref()));
+        let top = cwd.as_deref().and_then(|cwd| cwd.ancestors().nth(depth));
+        let owner = Owner::of_spec(spec, top).with_folders(cx.services.pythons.folders(), spec);
         // A folder that is gone may be found again, and the process then needs that folder's packages.
         let gone = renamed::missing_directory(cx);
-        let env = variables(cx, gone.as_ref().or(cwd.as_ref()).map(PathBuf::as_path), &owner);
+        let mut env = variables(cx, gone.as_ref().or(cwd.as_ref()).map(PathBuf::as_path), &owner);
+        env.extend((depth > 0).then(|| ("NBOS_PROJECT_DEPTH".to_owned(), depth.to_string())));
         let project = cwd.as_deref().zip(env.get("NBOS_ENVIRONMENT"));
         *self = Self {
             folder: cwd.clone(),
+            depth,
             shelf: project.and_then(|(folder, environment)| Self::shelf(cx, folder, Path::new(environment))),
             told: cx.services.files.as_ref().map_or(0, Files::version),
             notice: gone.as_deref().map(renamed::notice),
@@ -112,6 +122,7 @@ impl WorkingDirectory {
     /// The process works in another folder from now on, with the same packages.
     fn change_folder(&mut self, cx: &Context, process: &Process, folder: PathBuf) {
         if self.folder.as_ref() != Some(&folder) {
+            self.depth = project::depth(cx, Some(&folder));
             (self.folder, self.notice) = (Some(folder), None);
             if let Some(pid) = process.pid() {
                 self.has_entered(cx, pid);
@@ -126,7 +137,12 @@ impl WorkingDirectory {
     }
 
     pub(super) fn files(&self, cx: &Context) -> Option<(Files, PathBuf)> {
-        cx.services.files.clone().zip(self.folder.clone())
+        let (files, top) = (
+            cx.services.files.as_ref()?,
+            self.folder.as_ref()?.ancestors().nth(self.depth)?,
+        );
+        let is_shared = cx.services.pythons.folders().around(top).is_some();
+        (!is_shared).then(|| (files.clone(), top.to_owned()))
     }
 
     /// Sends a cell to the process, once its directory has what other hosts have.

@@ -12,7 +12,9 @@ use nbos_files::Files;
 use nbos_objects::{BlobId, Chunks};
 use nbos_protocol::internal::{Gaps, set_meta};
 use nbos_protocol::{Channel, JupyterMessage, Level};
-use nbos_python::internal::{Envelope, EventSink, ProcessEvent, ProcessHandle, ShimOrder, Update, start_python};
+use nbos_python::internal::{
+    Envelope, EventSink, ProcessEvent, ProcessHandle, Project, ShimOrder, Update, start_python,
+};
 use nbos_python::{Answer, ChildId, Group, KernelEnv, Start};
 use nbos_supervision::SpawnTask;
 use serde_json::json;
@@ -210,7 +212,7 @@ impl Process {
         }
     }
 
-    pub(super) fn start(&mut self, cx: &Context, given: KernelEnv, chunks: Chunks) {
+    pub(super) fn start(&mut self, cx: &Context, given: KernelEnv, project: Option<Project>, chunks: Chunks) {
         // A replica's process and its spare must have different ids.
         static STARTS: AtomicU64 = AtomicU64::new(1);
         let number = STARTS.fetch_add(1, Ordering::Relaxed);
@@ -227,7 +229,7 @@ impl Process {
         });
         // The process outlives the cell that it is started for.
         let span = tracing::info_span!(parent: None, "python", kernel = %cx.identity.kernel, process = number);
-        self.child = Some(span.in_scope(|| start_python(start, sink)));
+        self.child = Some(span.in_scope(|| start_python(start, project, sink)));
     }
 
     /// Comes before the actions of each step, so that the guard knows of a cell before its process does.

@@ -164,7 +164,8 @@ impl Spare {
         match command {
             ChildCommand::Start => {
                 note(cx, Status::Starting);
-                self.process.start(cx, self.directory.enter(cx), chunks);
+                let given = self.directory.enter(cx);
+                self.process.start(cx, given, self.directory.project(cx, core), chunks);
             }
             ChildCommand::Apply(update) => {
                 self.process.apply(cx, core, chunks, self.directory.files(cx), *update);

@@ -302,6 +302,7 @@ impl State {
                 }
                 self.directory.name_files(cx, delta);
             }
+            ProcessEvent::Building { .. } => self.directory.note_demand(&self.core),
             ProcessEvent::Ready { pid } => {
                 self.directory.has_entered(cx, *pid);
                 cx.note_python(Status::Running, None);

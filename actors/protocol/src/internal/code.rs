@@ -266,6 +266,8 @@ error_codes! {
     UploadOverlapped = "NB0582" of FileExists,
     TerminalNotStarted = "NB0583" of HttpServerEnded,
     ScriptCut = "NB0584" of UnknownReason,
+    SharedFolderUnusable = "NB0590" of ConfigBadValue,
+    NotPulled = "NB0591" of BadRequest,
     NoControlNode = "NB0601",
     NoSuitableHosts = "NB0602",
     KernelUnknown = "NB0603",
@@ -359,6 +361,8 @@ error_codes! {
     OpenFileChanged = "NB0939" of FileExists,
     SetReordered = "NB0948" of AuditDiffers,
     PluginNotLoaded = "NB0949" of PythonLacksPackages,
+    ProjectNotBuilt = "NB0950" of PythonLacksPackages,
+    ProjectNeedsRestart = "NB0951" of PythonLacksPackages,
 }
 
 impl ErrorCode {

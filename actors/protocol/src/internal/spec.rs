@@ -52,6 +52,16 @@ pub struct Specification {
 }
 
 impl Specification {
+    /// The kernelspec whose Python is built from the files of its project.
+    pub const OF_PROJECT: &str = "python3-project";
+
+    /// One of these files makes a folder such a project.
+    pub const PROJECT_FILES: [&str; 3] = ["pyproject.toml", "environment.yml", "environment.yaml"];
+
+    pub fn has_project_python(&self) -> bool {
+        self.kernelspec.as_deref() == Some(Self::OF_PROJECT)
+    }
+
     /// The working directory that the client has asked for.
     pub fn directory(&self) -> Option<&Path> {
         self.env.get("KERNEL_WORKING_DIR").or(self.path.as_ref()).map(Path::new)

@@ -95,6 +95,7 @@ The folders. Each imports from those above it only; a test compares the imports 
 A folder in ``internal/`` has the place of its namesake in that order:
 
 - ``project/``   ``identity``  which file a path or an object means; ``renames``  where the files of stored objects are after a rename
+- ``packages/``  ``builder``  builds a project's own Python with uv or micromamba; ``own``  keeps a process in step with it
 - ``objects/``   ``plugins``  the entry points by which kinds are found
 - ``settings/``  ``opened``  the files that stored objects have open, so that each gets its own again
 - ``graph/``     ``stale``  the variables whose capture has failed

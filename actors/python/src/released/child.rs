@@ -43,7 +43,7 @@ pub fn spawn(start: Start, sink: Sink) -> ChildHandle {
         }
         _ => sink(envelope),
     };
-    let process = start_python(start, Arc::new(answering));
+    let process = start_python(start, None, Arc::new(answering));
     orders.get_or_init(|| process.orders());
     ChildHandle::new(process)
 }

@@ -158,7 +158,7 @@ impl ChildEvent {
     /// None for an event that the releases do not have.
     pub(super) fn of(event: ProcessEvent) -> Option<Self> {
         Some(match event {
-            ProcessEvent::GpuWork { .. } | ProcessEvent::GpuRest { .. } => return None,
+            ProcessEvent::Building { .. } | ProcessEvent::GpuWork { .. } | ProcessEvent::GpuRest { .. } => return None,
             ProcessEvent::Delta(capture) => Self::Delta(capture.into()),
             ProcessEvent::ChunkWaits(error) => Self::ChunkWaits(error.into()),
             ProcessEvent::ChunkLost(error) => Self::ChunkLost(error.into()),

@@ -5,4 +5,5 @@ mod contents;
 mod copies;
 mod renaming;
 pub(crate) mod replication;
+mod shared;
 mod unusual;

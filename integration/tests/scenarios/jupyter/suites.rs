@@ -11,8 +11,17 @@ const SUITE_WITHIN: Duration = Duration::from_secs(500);
 
 #[tokio::test]
 async fn heavy_the_public_suites_pass() {
+    pass("python-suites", &["server", "kernel", "client", "programs"]).await;
+}
+
+#[tokio::test]
+async fn heavy_the_clients_of_agents_dashboards_and_books_work() {
+    pass("python-clients", &["clients"]).await;
+}
+
+async fn pass(environment: &str, suites: &[&str]) {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    let python = root.join("../target/python-suites/bin/python");
+    let python = root.join(format!("../target/{environment}/bin/python"));
     if !python.exists() {
         println!("skipped: it needs the environment that `.ci/python --for-scenarios` makes");
         return;
@@ -40,7 +49,7 @@ async fn heavy_the_public_suites_pass() {
         .await;
     assert_eq!(installed.code, Some(0), "{installed:?}");
     let mut failed = Vec::new();
-    for suite in ["server", "kernel", "client", "programs"] {
+    for &suite in suites {
         let kernelspecs = if suite == "server" {
             "jupyter"
         } else {

@@ -4,6 +4,7 @@ mod environments;
 mod foreign;
 mod hibernation;
 pub(crate) mod packages;
+mod projects;
 mod python_upgrade;
 mod sleep;
 mod start;

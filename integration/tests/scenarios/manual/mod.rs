@@ -2,5 +2,6 @@
 
 mod admin_pages;
 mod guide;
+mod lab;
 mod pages;
 mod protocol_page;

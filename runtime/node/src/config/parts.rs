@@ -54,6 +54,7 @@ const PARTS: &[Part] = &[
     ("[[node]]", Own, fields!(nodes)),
     ("[kernel] and [gpu]", Own, fields!(kernel, gpu)),
     ("[turns]", Own, fields!(turns)),
+    ("[shared]", Own, fields!(shared)),
     ("[objects]", Own, fields!(objects)),
     ("[mesh]", Own, fields!(mesh)),
     ("[gateway] and [audit]", Own, fields!(gateway.options, audit)),

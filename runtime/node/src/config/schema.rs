@@ -8,6 +8,7 @@ use nbos_gpu::internal::TurnOptions;
 use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::rules::Rules;
 use nbos_protocol::{GpuOptions, Level, NodeName, Refusal};
+use nbos_python::internal::SharedFolder;
 use serde::Deserialize;
 
 use super::node::{NodeSection, Role};
@@ -49,6 +50,8 @@ pub struct Config {
     pub gateway: GatewaySection,
     /// Logins, groups and limits, for a cluster with several users. `nbos token add` works without this table.
     pub users: UsersSection,
+    /// Folders that groups of users share. Each appears as `shared/NAME` in their homes.
+    pub shared: BTreeMap<String, SharedFolder>,
     /// The prices that `nbos usage` and the metrics use.
     pub prices: PricesSection,
     /// The audit log of each gateway.

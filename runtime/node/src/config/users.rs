@@ -1,7 +1,8 @@
-//! What serde cannot see in `[users]` and `[prices]`.
+//! What serde cannot see in `[users]`, `[shared]` and `[prices]`.
 
 use nbos_protocol::internal::{Coded, ErrorCode, GROUP_RULE, is_group_name};
 use nbos_protocol::users::{NAME_RULE, Users, is_user_name};
+use nbos_python::internal::SharedFolder;
 
 use super::error::Problems;
 use super::schema::Config;
@@ -34,6 +35,24 @@ pub(super) fn check(config: &Config, problems: &mut Problems) {
         }
         if !table.gpu_hours.iter().all(is_amount) {
             bad(&place, "`gpu_hours` must be a number of at least 0".to_owned());
+        }
+    }
+    for (name, folder) in &config.shared {
+        let place = format!("[shared.{name}]");
+        if !nbos_protocol::is_name(name) {
+            bad(
+                &place,
+                "a folder's name consists of letters, digits, `-` and `_`".to_owned(),
+            );
+        }
+        if !folder.path.is_absolute() || folder.path.iter().any(|step| step == "..") {
+            bad(&place, "`path` must be an absolute path without `..`".to_owned());
+        }
+        // A group may be unknown here, because commands and logins bring groups too.
+        for group in folder.read.iter().chain(&folder.write) {
+            if group != SharedFolder::EVERYONE && !is_group_name(group) {
+                bad(&place, format!("`{group}` is not a name: {GROUP_RULE}"));
+            }
         }
     }
     let prices = &config.prices.options;

@@ -87,6 +87,7 @@ impl Boot<'_> {
             kernel_defaults: self.config.kernel_defaults(),
             authenticators: self.plugins.authenticators.clone(),
             backed_up,
+            shared: self.shared_folders(control)?,
             rules: self.rules(control),
             shell_wrapper: crate::python::terminal::wrapper(&self.paths.python, &self.kernels()),
             base_url: base_url.parse().map_err(anyhow::Error::msg)?,

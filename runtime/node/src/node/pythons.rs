@@ -39,7 +39,8 @@ impl Boot<'_> {
             guard.clone(),
             self.tree,
             &path,
-        );
+        )
+        .with_folders(self.shared_folders(control)?);
         let follow = |(catalogue, pythons)| Catalogue::follow(catalogue, pythons);
         let tidy = |(control, options, pythons, common)| environments::tidy(control, options, pythons, common);
         let to_tidy = (

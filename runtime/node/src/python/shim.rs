@@ -142,7 +142,7 @@ fn digest_beside(target: &Path) -> io::Result<Vec<u8>> {
             let entry = entry?;
             let (name, path) = (entry.file_name(), entry.path());
             if name == COMPILED
-                || [BESIDE, files::SCANNER, "nbos_kernel"]
+                || [BESIDE, files::SCANNER, "nbos_kernel", "requirements.txt"]
                     .iter()
                     .any(|own| path == target.join(own))
             {

@@ -40,6 +40,13 @@ impl Core {
     pub(in crate::core) fn child_event(&mut self, event: ProcessEvent) {
         let now = self.step.now;
         match event {
+            ProcessEvent::Building { text } => {
+                self.process.note_building(now);
+                if !text.is_empty() {
+                    self.tell_busy();
+                    self.tell(&text);
+                }
+            }
             ProcessEvent::Ready { pid } => self.process.came_up(pid),
             ProcessEvent::Message { channel, message } => self.pass_on(channel, message, None),
             ProcessEvent::Delta(delta) => self.captured(delta),

@@ -28,7 +28,12 @@ impl Core {
 
     /// The process loads a change, and no cell, hand-over or move waits for that.
     pub(crate) fn gives_way(&self) -> bool {
-        self.process.is_loading() && !self.acting_here() && !self.handovers.are_waiting() && !self.members.is_joining()
+        self.process.is_loading() && !self.awaits_process()
+    }
+
+    /// Clients, a hand-over or a move need this replica's process.
+    pub(crate) fn awaits_process(&self) -> bool {
+        self.acting_here() || self.handovers.are_waiting() || self.members.is_joining()
     }
 
     /// Chunks of the session that this host is not known to have.

@@ -290,6 +290,13 @@ impl Process {
         }
     }
 
+    /// The time for a start counts from the end of a build, which has its own deadline.
+    pub(super) fn note_building(&mut self, now: Micros) {
+        if let Child::Starting { since, .. } = &mut self.child {
+            *since = now;
+        }
+    }
+
     /// Sends a client's message to the process.
     pub(super) fn send(channel: Channel, message: JupyterMessage, step: &mut Step) {
         step.push(Action::Child(ChildCommand::Send { channel, message }));

@@ -84,6 +84,7 @@ impl Spare {
     pub(in crate::core) fn hear(&mut self, event: ProcessEvent, log: &Log, step: &mut Step) {
         let process = &mut self.process;
         match event {
+            ProcessEvent::Building { .. } => process.note_building(step.now),
             ProcessEvent::Ready { pid } => process.came_up(pid),
             ProcessEvent::Applying { id, left } => process.apply_leaves(id, &left, log, step.now),
             ProcessEvent::Applied { id, failed } if failed.is_empty() => process.has_applied(id, step.now),

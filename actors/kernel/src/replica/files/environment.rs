@@ -20,7 +20,7 @@ pub(super) fn variables(cx: &Context, cwd: Option<&Path>, owner: &Owner) -> BTre
         .map(|(name, path)| format!("{name}={}", path.display()))
         .collect();
     say("NBOS_PYTHONS", pythons.join("\n"));
-    if options.projects.is_some() {
+    if options.projects.is_some() && cwd.and_then(|cwd| cx.services.pythons.folders().around(cwd)).is_none() {
         say("NBOS_SEPARATE_HOSTS", "1".to_owned());
     }
     if let Some(environments) = options.environments_of(owner) {
@@ -44,5 +44,6 @@ pub(super) fn variables(cx: &Context, cwd: Option<&Path>, owner: &Owner) -> BTre
 pub(super) fn working_dir(cx: &Context) -> Option<PathBuf> {
     let options = &cx.services.options;
     let made = |path: &Path| (path.is_absolute() || path.is_dir()) && options.links().make_dir(path).is_ok();
-    options.working_directory(cx.identity.kernel, &cx.identity.spec, made)
+    let shared = cx.services.pythons.enter_folders(&cx.identity.spec);
+    shared.or_else(|| options.working_directory(cx.identity.kernel, &cx.identity.spec, made))
 }

@@ -53,10 +53,11 @@ impl WorkingDirectory {
         let renames = &cx.identity.spec.renames;
         let renames = (!renames.is_empty()).then(|| json!(renames).to_string());
         let path = directory.as_ref().and_then(|it| it.to_str());
-        let told = json!({"directory": path, "notebook": notebook, "renames": renames});
+        let mut told = json!({"directory": path, "notebook": notebook, "renames": renames});
         if let Some(directory) = directory.clone() {
             self.change_folder(cx, process, directory);
         }
+        told["depth"] = self.depth.into();
         Some(told)
     }
 }

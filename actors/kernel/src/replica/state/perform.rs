@@ -102,7 +102,8 @@ impl State {
                 self.cuda.lose_process(cx, &self.leases);
                 let chunks = chunks.limited(self.storage.limit.clone());
                 cx.note_python(Status::Starting, None);
-                self.process.start(cx, self.directory.enter(cx), chunks);
+                let given = self.directory.enter(cx);
+                self.process.start(cx, given, self.directory.project(cx, core), chunks);
             }
             ChildCommand::Kill => self.end_process("ended on purpose: it did not hold the session's state"),
             ChildCommand::Interrupt => process.handle().into_iter().for_each(ProcessHandle::interrupt),

@@ -182,6 +182,8 @@ class Apply:
         """Before all else: modules are imported from packages. Other files are here already."""
         deferred, failures = self._session.deferred, list[Failure]()
         try:
+            has_variables = any(group.get("names") for group, _ in parts.values())
+            self._session.python.follow(self._session.project.top(self._session.shell.starting_dir), has_variables)
             self._session.packages.take(parts, lambda key, error: failures.append(Failure(parts[key][0], error)))
             if any(key.startswith(imports.KEY_PREFIX) for key in parts):
                 self._session.packages.restock()  # another session of the project may have installed what this one imports

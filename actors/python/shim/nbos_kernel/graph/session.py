@@ -18,6 +18,7 @@ from nbos_kernel.graph.walk import Walker
 from nbos_kernel.graph.work import Work
 from nbos_kernel.internal.graph.costs import Costs
 from nbos_kernel.internal.graph.stale import Stale
+from nbos_kernel.internal.packages.own import OwnPython
 from nbos_kernel.internal.settings.keras_seed import KerasSeed
 from nbos_kernel.kinds.cython_cells import CythonCells
 from nbos_kernel.kinds.figures import Pyplot
@@ -80,6 +81,7 @@ class Session:
         self.may_scan = False
         self.project = Project()
         self.packages = Baggage(self.chunks)
+        self.python = OwnPython()
         self.deferred = Deferred()
         self.work = Work()
         self.bindings = Bindings(shell, self.history)

@@ -53,6 +53,8 @@ class Project:
         self._begun: Tree = {}
         # When this host began to run cells (ns), and whether all files have been seen since: else a file that comes into sight may be old.
         self._since, self._complete = 0, True
+        # A kernel with its project's own Python may work so many folders below the project, whose files all travel.
+        self.depth = int(os.environ.pop("NBOS_PROJECT_DEPTH", 0))
         # In a directory with many files.
         self._watch: Watch | None = None
         self._watchable = True
@@ -77,6 +79,9 @@ class Project:
         """Whether the last look has left changes on this host that are to go to others."""
         return bool(self._unsent)
 
+    def top(self, directory: str) -> str:
+        return os.path.normpath(os.path.join(directory, *[os.pardir] * self.depth)) if self.depth else directory
+
     def renamed(self, here: str) -> None:
         """The directory has another path, where this host may have a copy of it."""
         if self._root is not None and os.path.samestat(os.stat(here), os.fstat(self._root)):
@@ -93,7 +98,7 @@ class Project:
         self._unwatch()
         if "NBOS_SEPARATE_HOSTS" not in os.environ:
             return
-        here = here or os.getcwd()
+        here = here or self.top(os.getcwd())
         try:
             self._root = os.open(here, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError:

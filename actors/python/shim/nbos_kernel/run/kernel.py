@@ -212,10 +212,10 @@ class Kernel(TurnKernel):
         code, self._asking = self._asking, ""
         wanted = script.found(code) if code else None
         is_first, self._is_first = self._is_first, False
-        installed = False
+        installed = self._state.python.provide(self._state.project.top(self.shell.starting_dir), self._numbered)
         if is_first:
             with suppress(OSError):  # another kernel of the project is still at it
-                installed = renewal.take_over(self._state.packages.of_other_pythons())
+                installed |= renewal.take_over(self._state.packages.of_other_pythons())
         if wanted is not None:
             installed |= script.provide(wanted)
         if installed:

@@ -35,6 +35,7 @@ class Renames:
         if (notebook := told.get("notebook")) is not None:
             os.environ[_NOTEBOOK] = self._session.shell.user_ns["__session__"] = notebook
         if (directory := told.get("directory")) is not None and os.path.isdir(directory):
+            self._session.project.depth = told.get("depth", 0)
             with suppress(OSError):
                 self._move(os.path.realpath(directory))
 
@@ -49,5 +50,5 @@ class Renames:
         for setting in self._session.ambient:
             if isinstance(setting, (Directory, SearchPath)):
                 setting.renamed(directory)
-        self._session.project.renamed(directory)
+        self._session.project.renamed(self._session.project.top(directory))
         OPENED.root = directory

@@ -1,0 +1,50 @@
+//! Paths that lead into shared folders. Landlock has the last word on writes; these checks give the clear answer before half of a change.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::path::Path;
+
+use nbos_isolation::internal::{Grant, Right};
+use nbos_web::Error;
+
+use crate::resolve::{open, real};
+use crate::{ApiPath, Contents};
+
+impl Contents {
+    /// The shared folder that a path leads into, by whichever links.
+    pub(crate) fn folder_of(&self, path: &ApiPath) -> Option<&Grant> {
+        self.folder_around(&path.below(&self.root))
+    }
+
+    pub(crate) fn folder_of_open(&self, file: &File) -> Option<&Grant> {
+        self.folder_around(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd())))
+    }
+
+    pub(crate) fn is_read_only(&self, path: &ApiPath) -> bool {
+        self.folder_of(path).is_some_and(|grant| grant.right < Right::Write)
+    }
+
+    pub(crate) fn refuse_read_only(&self, path: &ApiPath) -> Result<(), Error> {
+        match self.is_read_only(path) {
+            true => Err(Error::FileDenied(format!(
+                "{path} (you may only read this shared folder)"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Goes through the open file, because Landlock does not restrict a change of modes.
+    pub(crate) fn set_mode(&self, place: &Path, mode: fs::Permissions) -> io::Result<()> {
+        let file = open(place)?;
+        match self.folder_of_open(&file) {
+            Some(grant) if grant.right < Right::Write => Err(io::ErrorKind::PermissionDenied.into()),
+            Some(_) | None => file.set_permissions(mode),
+        }
+    }
+
+    fn folder_around(&self, place: &Path) -> Option<&Grant> {
+        let found = (!self.shared.is_empty()).then(|| real(place))?;
+        self.shared.iter().find(|grant| found.starts_with(&grant.path))
+    }
+}
