@@ -77,6 +77,8 @@ async fn a_project_offers_a_kernel_and_a_broken_file_fails_only_its_cells() {
     fails(&ada, &kernel, &["NB0950", "pyproject.toml", "line 2"]).await;
     ada.saves("work/pyproject.toml", &pyproject("<3.9", "")).await;
     fails(&ada, &kernel, &["NB0950", "<3.9"]).await;
+    ada.saves("work/pyproject.toml", "[tool.poetry.dependencies]\n").await;
+    fails(&ada, &kernel, &["NB0950", "Poetry"]).await;
     assert_eq!(ada.opens("work/b.ipynb").await.1.value("6 * 7").await, 42);
     let (kernel, _) = bob.opens_with("a.ipynb", KERNELSPEC).await;
     fails(&bob, &kernel, &["there is no pyproject.toml"]).await;

@@ -60,6 +60,9 @@ class Builder:
         return {"interpreter": str(prefix / "bin/python"), "shim": str(_add_kernel(prefix)), "variables": variables}
 
     def _uv(self) -> Path:
+        text = _text(Path("pyproject.toml"))
+        if re.search(r"(?m)^\[tool\.poetry\b", text) and not re.search(r"(?m)^\[project\]", text):
+            raise BuildError("pyproject.toml has only Poetry's tables, which uv does not read; list the dependencies in [project]")
         version = _version_for_uv()
         prefix = self._store / f"build-{version}" / "env"
         os.environ["UV_PROJECT_ENVIRONMENT"] = str(prefix)
