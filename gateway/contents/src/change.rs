@@ -118,7 +118,10 @@ impl Contents {
         if self.trash {
             let discarded = match self.folder_of(&path.parent()) {
                 // The home may be on another disk, and the other writers may want the file back.
-                Some(folder) => trash::discard_to(&folder.path.join(".Trash"), &place),
+                Some(folder) => trash::discard_to(
+                    &self.place(&ApiPath::parse(&format!("{}/.Trash", folder.in_home().display()))?)?,
+                    &place,
+                ),
                 None if self.home.is_some() => trash::discard_to(&self.place(&ApiPath::parse(".Trash")?)?, &place),
                 None => trash::discard(&place),
             };

@@ -169,7 +169,7 @@ impl Contents {
         let leaves_home = self.home.is_some()
             && !found.starts_with(real(&self.root))
             && !self.shared.iter().any(|it| found.starts_with(&it.path));
-        leaves_home || self.closed.iter().any(|dir| found.starts_with(dir))
+        leaves_home || self.leaves_folder(place, &found) || self.closed.iter().any(|dir| found.starts_with(dir))
     }
 }
 

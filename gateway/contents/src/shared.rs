@@ -34,6 +34,17 @@ impl Contents {
         }
     }
 
+    /// Another user may have made a link in a shared folder, as for a checkpoint. It must not lead a save to this user's other files.
+    pub(crate) fn leaves_folder(&self, place: &Path, found: &Path) -> bool {
+        let is_left = |above| self.folder_around(above).is_some_and(|it| !found.starts_with(&it.path));
+        place != found
+            && place
+                .ancestors()
+                .skip(1)
+                .take_while(|above| *above != self.root)
+                .any(is_left)
+    }
+
     /// Goes through the open file, because Landlock does not restrict a change of modes.
     pub(crate) fn set_mode(&self, place: &Path, mode: fs::Permissions) -> io::Result<()> {
         let file = open(place)?;

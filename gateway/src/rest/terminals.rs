@@ -21,7 +21,7 @@ impl UserShells for App {
         project: &'a Path,
     ) -> LocalBoxFuture<'a, Result<UserShell, Error>> {
         Box::pin(async move {
-            let (disk, mut spec) = (self.homes.of(caller.name()), Specification::default());
+            let (disk, mut spec) = (self.homes.of_person(&caller.person), Specification::default());
             owner::assign(&mut spec, &caller.person, disk.root(), &self.rules.get().users);
             let greeting = if self.files.is_some() { SEPARATE_DISKS } else { "" };
             let shell = self

@@ -177,6 +177,11 @@ async fn isolated_users_have_their_rights(level: &str) {
         json!(["second", false])
     );
     assert_eq!(ask(&bob, "GET", "mine/diary", Value::Null).await.status, 404);
+    assert_eq!(
+        ada.saves("shared/data/diary", "a link there may be another user's")
+            .await,
+        404
+    );
     let change = json!({"group": {"name": "staff", "members": ["bob"]}});
     walled
         .admin()

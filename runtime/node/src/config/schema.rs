@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use nbos_gateway::{KernelDefaults, LoginOptions};
 use nbos_gpu::internal::TurnOptions;
+use nbos_isolation::internal::SharedFolder;
 use nbos_protocol::internal::ErrorCode;
 use nbos_protocol::rules::Rules;
 use nbos_protocol::{GpuOptions, Level, NodeName, Refusal};
-use nbos_python::internal::SharedFolder;
 use serde::Deserialize;
 
 use super::node::{NodeSection, Role};

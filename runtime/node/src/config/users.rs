@@ -1,8 +1,8 @@
 //! What serde cannot see in `[users]`, `[shared]` and `[prices]`.
 
+use nbos_isolation::internal::SharedFolder;
 use nbos_protocol::internal::{Coded, ErrorCode, GROUP_RULE, is_group_name};
 use nbos_protocol::users::{NAME_RULE, Users, is_user_name};
-use nbos_python::internal::SharedFolder;
 
 use super::error::Problems;
 use super::schema::Config;

@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use nbos_control::ControlHandle;
+use nbos_isolation::internal::{SharedFolder, SharedFolders};
 use nbos_protocol::Refusal;
 use nbos_protocol::internal::ErrorCode;
-use nbos_python::internal::{SharedFolder, SharedFolders};
 
 use super::Boot;
 
