@@ -19,14 +19,16 @@ use crate::{Access, Links};
 const LINKS: &str = "shared";
 
 /// A folder that appears as `shared/NAME` in the homes of its users.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SharedFolder {
     /// The directory's absolute path. All hosts and gateways must have it, because nbos never copies it.
     pub path: PathBuf,
-    /// The groups that may read it. `"*"` means all users.
+    /// The groups that may read it. `"*"` means all users. Default: `[]`.
+    #[serde(default)]
     pub read: Vec<String>,
-    /// The groups that may read and change it. `"*"` means all users.
+    /// The groups that may read and change it. `"*"` means all users. Default: `[]`.
+    #[serde(default)]
     pub write: Vec<String>,
 }
 
