@@ -43,6 +43,7 @@ def two_users(page: Page, address: str, token: str) -> None:
     user = page.locator("#nbos-user")
     expect(user.locator("b")).to_have_text("ada")
     Notebook(page).says("print('her edit')", "her edit")
+    expect(page.locator("#nbos-status")).to_contain_text("safe on disk")
     page.screenshot(path="login-lab.png")
     own_token(page)
 
@@ -54,6 +55,8 @@ def two_users(page: Page, address: str, token: str) -> None:
     other.screenshot(path="login-question.png")
     other.get_by_role("button", name="Log in as bob").click()
     expect(other.locator("#user")).to_have_text("bob")
+    expect(other.locator("#gpus p")).to_have_text("on 1 host")
+    expect(other.locator("#hosts")).to_contain_text("h1")
     other.screenshot(path="login-cluster.png")
 
     page.bring_to_front()
