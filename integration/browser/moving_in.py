@@ -50,7 +50,7 @@ def work(page: Page, user: str) -> None:
     with page.context.expect_page() as opened:
         choose(page, "Help", "Tokens for Editors and Scripts")
     opened.value.get_by_role("button", name="Make a Token").click()
-    line = opened.value.locator("#shell", has_text="NBOS_TOKEN").inner_text()
+    line = opened.value.locator("#shell", has_text="NBOS_TOKEN").inner_text().splitlines()[0]
     opened.value.close()
     ended = subprocess.run(["bash", "-ec", f"{line}\n{SCRIPT}"], capture_output=True, text=True, check=False)
     assert ended.returncode == 0 and "| trained |" in ended.stdout, ended
