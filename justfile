@@ -167,10 +167,11 @@ bench-first-page earlier:
 bench-policy:
     cargo bench -p nbos-integration --bench policy
 
-# simulates the tables and charts of docs/internals/results/scheduling.md again, from AdobeTrace's sensei_june_60sec.csv; seconds
+# simulates the tables and charts of docs/internals/results/scheduling.md and savings.md again, from AdobeTrace's sensei_june_60sec.csv; a minute
 bench-scheduling trace:
     cargo build --release -p nbos
     python3 integration/benches/scheduling.py target/release/nbos {{trace}}
+    python3 -B integration/benches/sessions/savings.py target/release/nbos {{trace}}
 
 # every sequence of the corpus on real clusters, in every way: half an hour and more
 corpus filter="":
@@ -202,10 +203,17 @@ load-18 start="38880" speed="360":
 seeds count="10000":
     NBOS_SEEDS={{count}} cargo test --release -p nbos-sim hosts_fail -- --nocapture
 
-# a load and its simulation side by side, ten minutes: do they hold as many GPUs, and do their cells wait as long?
+# real torch on stand-in GPUs beside its simulation, four minutes; writes docs/internals/results/calibration.md
 calibrate:
+    .ci/python --environments suites libraries
     cargo build --release -p nbos
-    python3 integration/benches/calibrate.py
+    target/python-suites/bin/python -B integration/benches/sessions/calibrate.py target/release/nbos
+
+# the busy day on real nodes under both policies, beside its simulation, 12 minutes; takes --speed, --share, --hosts and --kib; writes docs/internals/results/live.md
+bench-live trace *options:
+    .ci/python --environments suites
+    cargo build --release -p nbos
+    target/python-suites/bin/python -B integration/benches/sessions/live.py target/release/nbos {{trace}} {{options}}
 
 # builds `deb`, `image` or `wheel` into target/packages, with the Python packages for a host without an index; the image needs root
 package kind:

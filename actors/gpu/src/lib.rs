@@ -20,6 +20,7 @@ mod handle;
 mod hardware;
 mod lease;
 mod ledger;
+mod lender;
 mod line_info;
 pub mod memory;
 mod message;
@@ -52,6 +53,7 @@ pub mod internal {
     pub use nbos_isolation::internal::{Family, Pace};
 
     pub use crate::ledger::{Loss, Prices, Standing};
+    pub use crate::lender::{Answer, Lender, Wish};
     pub use crate::nvml::survey::{IdleGpu, Survey};
     pub use crate::turns::{Recall, RunLimit, TurnOptions, Urge};
 }

@@ -1,9 +1,10 @@
 //! The state that every policy keeps: hosts, kernels, and an index of the hosts by their free GPUs.
 
 mod absent;
+mod claims;
 mod open;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::event::{Capacity, Event, HostId, Hosts, KernelNo, Micros, Need, Origin};
 use crate::ratio::Ratio;
@@ -32,7 +33,7 @@ pub(crate) struct Host {
     pub(crate) capacity: Capacity,
     /// GPUs that cells hold.
     pub(crate) held: u32,
-    /// GPUs promised to waiting cells whose replicas are on their way here.
+    /// GPUs promised to waiting cells whose replicas are on their way here, or about to start them.
     pub(crate) promised: u32,
     /// Kernels with a replica here or on its way here.
     pub(crate) kernels: Vec<KernelNo>,
@@ -122,11 +123,12 @@ pub(crate) struct Board {
     /// All hosts, ordered ones on their way included.
     pub(crate) count: u32,
     pub(crate) coming: BTreeSet<HostId>,
+    /// The host and the GPUs that each of these waiting cells is about to take.
+    claims: BTreeMap<KernelNo, (HostId, u32)>,
 }
 
 impl Board {
-    /// Applies an event. True when some host has more room than before.
-    pub(crate) fn note(&mut self, now: Micros, event: &Event) -> bool {
+    fn apply(&mut self, now: Micros, event: &Event) -> bool {
         match event {
             Event::HostComing { host } => {
                 if self.host(*host).is_none() {
@@ -365,7 +367,12 @@ impl Board {
             .kernel(kernel)
             .is_some_and(|record| record.executor.is_none_or(|seat| !record.hosts.contains(&seat)))
         {
-            self.seat(kernel, hosts.first().copied());
+            self.seat(
+                kernel,
+                target
+                    .filter(|to| hosts.contains(to))
+                    .or_else(|| hosts.first().copied()),
+            );
         }
         match (moving, on_its_way) {
             (true, None) => {

@@ -11,9 +11,6 @@ pub(crate) const WHOLE: u32 = 256;
 /// Each new cell takes over an eighth of the weights, so about the last dozen cells count.
 const SHARE: u16 = 8;
 
-/// A size counts as plausible if one cell in sixteen wants it.
-const PLAUSIBLE: u16 = WHOLE as u16 / 16;
-
 /// The most GPUs of a size.
 pub(crate) fn gpus_of(size: usize) -> u32 {
     1 << size
@@ -47,9 +44,9 @@ impl Demand {
         demand
     }
 
-    /// The smallest size that cells want now and then.
-    pub(crate) fn least(&self) -> u32 {
-        let size = self.weights.iter().position(|weight| *weight >= PLAUSIBLE);
+    /// The size that cells want most often.
+    pub(crate) fn usual(&self) -> u32 {
+        let size = (0..SIZES).max_by_key(|size| self.weights[*size]);
         size.map_or(0, |size| gpus_of(size).min(self.largest))
     }
 

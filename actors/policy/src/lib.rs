@@ -5,6 +5,7 @@
 //! scheduler and the simulator are two shells around the same code, and a [`Journal`] of one runs in the other.
 
 mod board;
+mod budget;
 mod caution;
 mod demand;
 mod documented;
@@ -13,6 +14,7 @@ mod experience;
 mod journal;
 mod limit;
 mod own;
+mod pace;
 mod patience;
 mod poisson;
 mod ratio;
@@ -31,6 +33,12 @@ pub use own::{Own, OwnOptions};
 pub use ratio::Ratio;
 pub use refusal::{NotPlaced, Reason};
 pub use vrams::Vrams;
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::budget::Budget;
+}
 
 /// Decides only by the events: the same events at the same times give the same orders.
 ///

@@ -15,7 +15,8 @@ pub struct Options {
     pub max_subscription: Ratio,
     /// The policy that places and moves replicas, and decides the number of hosts.
     pub policy: Policy,
-    /// For how many seconds a host must be unneeded before the policy `"own"` drains it.
+    /// For how many seconds a host must be unneeded before the policy `"own"` drains it. With 0, the time follows
+    /// from how long hosts take to start and sessions to move, and is at most 15 minutes.
     pub cool_down: u64,
     /// Hosts that the scheduler adds when they are needed. They are called `auto-1`, `auto-2` and so on, and have only
     /// the role `host`.

@@ -11,7 +11,7 @@ use crate::costs::Costs;
 use crate::first_fit::FirstFit;
 use crate::fleet::Fleet;
 use crate::gpus::{Gpus, PARTS, Taken};
-use crate::run::{Ended, Run};
+use crate::run::{AT_ONCE_US, Ended, Run};
 use crate::workload::{Task, Workload};
 
 /// In what such policies differ.
@@ -29,8 +29,8 @@ pub(crate) struct Rules {
 pub(crate) enum Life {
     /// For one cell, which waits for the session's state at its start and keeps its user waiting for the state to be saved at its end.
     Cell,
-    /// Until the session has asked for nothing for so long; it holds the GPUs of its largest cell all the time. A notebook is opened before
-    /// its first cell is asked for, so that one waits for nothing; one that comes after the container has gone waits for a new one.
+    /// Until the session has asked for nothing for so long; it holds the GPUs of its largest cell all the time. A cell that comes after the
+    /// container has gone waits for a new one.
     Idle { after_us: u64 },
 }
 
@@ -156,15 +156,14 @@ impl Shell<'_> {
         };
         session.gpus = self.costs.fitting(gpus);
         session.parts = parts.clamp(1, PARTS);
-        let opened_before = is_first && matches!(self.rules.life, Life::Idle { .. });
-        if !self.queue.is_empty() || !self.place(now, number, opened_before) {
+        if !self.queue.is_empty() || !self.place(now, number) {
             self.queue.push_back(number);
             self.expect(now, number);
         }
     }
 
     /// Finds a session a host and begins its cell there.
-    fn place(&mut self, now: u64, number: u32, opened_before: bool) -> bool {
+    fn place(&mut self, now: u64, number: u32) -> bool {
         let Session { gpus, parts, .. } = self.sessions[number as usize];
         if gpus == 0 {
             self.sessions[number as usize].holds = Some((Taken::default(), now));
@@ -173,21 +172,12 @@ impl Shell<'_> {
             } else {
                 Start::Cold
             };
-            self.begin(now, number, if opened_before { Start::Kept } else { start });
+            self.begin(now, number, start);
             return true;
         }
         let kind = usize::from(parts) - 1;
         let warm = self.warm.first(kind, gpus);
-        let found = warm.or_else(|| self.any.first(kind, gpus)).or_else(|| {
-            let host = if opened_before {
-                self.fleet.ready_made(now)
-            } else {
-                None
-            }?;
-            self.add_host(host);
-            self.hosts[host as usize].gpus = Gpus::new(self.costs.host_gpus());
-            Some(host as usize)
-        });
+        let found = warm.or_else(|| self.any.first(kind, gpus));
         let Some(place) = found else {
             return false;
         };
@@ -206,7 +196,7 @@ impl Shell<'_> {
         session.host = Some(place as u32);
         session.holds = Some((taken, now));
         let start = if warm.is_some() { Start::Warm } else { Start::Cold };
-        self.begin(now, number, if opened_before { Start::Kept } else { start });
+        self.begin(now, number, start);
         true
     }
 
@@ -215,20 +205,32 @@ impl Shell<'_> {
         let session = &mut self.sessions[number as usize];
         let is_first = session.at == self.workload.range(number as usize).start;
         self.run.followers += u64::from(!is_first);
+        let (rates, tasks) = (&self.workload.habits.rates, self.workload.tasks());
+        // A first cell has nothing to load, and imports in its own time.
+        let revival_us = match is_first {
+            true => 0,
+            false => rates.revival_us(&rates.tolls(costs, &tasks[session.at - 1])),
+        };
+        let tolls = rates.tolls(costs, &tasks[session.at]);
+        // A notebook service starts its kernels from a pool, as nbos does.
+        let start = match (start, self.rules.life) {
+            (Start::Cold, Life::Idle { .. }) if is_first => Start::Warm,
+            _ => start,
+        };
         let takes = match start {
             Start::Kept => {
                 self.run.reused += u64::from(!is_first);
                 0
             }
-            Start::Warm => costs.warm_start_us + costs.load_us,
+            Start::Warm => costs.warm_start_us + revival_us,
             Start::Cold => {
                 self.run.cold_us += costs.cold_start_us;
-                costs.cold_start_us + costs.load_us
+                costs.cold_start_us + revival_us
             }
         };
-        self.run.at_once += u64::from(start != Start::Cold && session.ready_us == now);
+        self.run.at_once += u64::from(start != Start::Cold && session.ready_us == now && takes <= AT_ONCE_US);
         let saves = match self.rules.life {
-            Life::Cell => costs.save_us,
+            Life::Cell => costs.save_us + tolls.download_us + tolls.replicate_us,
             Life::Idle { .. } => 0,
         };
         session.began_us = now + takes;
@@ -285,7 +287,7 @@ impl Shell<'_> {
 
     fn serve(&mut self, now: u64) {
         while let Some(number) = self.queue.front().copied() {
-            if !self.place(now, number, false) {
+            if !self.place(now, number) {
                 break;
             }
             self.queue.pop_front();

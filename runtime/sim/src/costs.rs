@@ -54,7 +54,7 @@ pub enum Preset {
 /// What is wrong with a cost.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("no cost is called `{name}`; there are {}", NAMES.join(", "))]
+    #[error("no cost is called `{name}`; there are {}, and for `nbos sim` {}", NAMES.join(", "), crate::rates::NAMES.join(", "))]
     Unknown { name: String },
     #[error("{name} is `{value}`, not {wanted}")]
     Value {
@@ -134,7 +134,8 @@ impl Costs {
             bind_us: 11 * MS,
             // Not measured yet: the GPUs of load.md are simulated, and nothing has to come back to them.
             restore_us: 0,
-            transfer_us: 0,
+            // An estimate: 9 GB/s, since most of a large session is in pageable memory.
+            transfer_us: 120 * MS,
             // Assumed from what `gpus::lending` prints: a cell whose host is full starts some 50 ms later at another replica.
             takeover_us: 50 * MS,
             // migration.md: the median of a small session.
@@ -145,6 +146,8 @@ impl Costs {
             // state.md: 185 MB at the speed of a large step.
             load_us: 487 * MS,
             save_us: 487 * MS,
+            // The smaller of the usual sizes of a host with eight GPUs.
+            host_memory: 1_024,
             ..Self::documented()
         }
     }

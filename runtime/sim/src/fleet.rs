@@ -64,16 +64,6 @@ impl Fleet {
         })
     }
 
-    /// A host that has been there already for someone who comes now, if there may be one more.
-    pub(crate) fn ready_made(&mut self, now_us: u64) -> Option<u32> {
-        if self.here + self.coming >= self.most {
-            return None;
-        }
-        self.here += 1;
-        self.hosts.push(Some(now_us));
-        Some(self.hosts.len() as u32 - 1)
-    }
-
     /// A host that was ordered is there.
     pub(crate) fn came(&mut self) {
         self.coming -= 1;

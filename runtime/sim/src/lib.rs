@@ -14,6 +14,7 @@ mod live;
 mod packing;
 mod policies;
 mod price;
+mod rates;
 mod replay;
 mod report;
 mod run;
@@ -32,3 +33,11 @@ pub use run::{Ended, Provisioned, Run, gpu_hours};
 pub use sweep::{Outcome, Sweep, Times};
 pub use workload::{Task, Workload};
 pub use world::{Declares, Election, Faults, Rules, SessionView, View, World, simulate};
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::rates::{Rates, UNCONFIRMED};
+    pub use crate::run::Traffic;
+    pub use crate::workload::Habits;
+}

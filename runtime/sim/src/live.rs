@@ -3,9 +3,9 @@
 use nbos_policy::{Bounds, Documented, DocumentedOptions, Own, OwnOptions};
 
 use crate::costs::Costs;
-use crate::run::Run;
+use crate::run::{Run, Traffic};
 use crate::workload::Workload;
-use crate::world::{Declares, Election, Rules, simulate};
+use crate::world::{Declares, Election, Rules, World};
 
 /// Replicas of a kernel.
 const REPLICAS: u32 = 3;
@@ -18,17 +18,27 @@ const START_WITHIN_US: u64 = 360_000_000;
 
 /// The live default.
 pub(crate) fn nbos(workload: &Workload, costs: &Costs, hosts_max: u32, seed: u64) -> Run {
+    own(workload, costs, hosts_max, seed).0
+}
+
+pub(crate) fn own(workload: &Workload, costs: &Costs, hosts_max: u32, seed: u64) -> (Run, Traffic) {
     let rules = Rules {
         declares: Declares::First,
         election: Election::First,
         configured: REPLICAS.min(hosts_max),
     };
     let mut policy = Own::new(bounds(costs, REPLICAS, hosts_max), OwnOptions::default());
-    simulate(workload, *costs, rules, &mut policy, seed)
+    World::new(workload, *costs, rules, &mut policy, seed)
+        .with_budget()
+        .run_with_traffic()
 }
 
 /// The original system.
 pub(crate) fn notebookos(workload: &Workload, costs: &Costs, hosts_max: u32, seed: u64) -> Run {
+    documented(workload, costs, hosts_max, seed).0
+}
+
+pub(crate) fn documented(workload: &Workload, costs: &Costs, hosts_max: u32, seed: u64) -> (Run, Traffic) {
     let rules = Rules {
         declares: Declares::Largest,
         election: Election::MostIdle,
@@ -39,7 +49,7 @@ pub(crate) fn notebookos(workload: &Workload, costs: &Costs, hosts_max: u32, see
         ..DocumentedOptions::default()
     };
     let mut policy = Documented::new(bounds(costs, DOCUMENTED_HOSTS, hosts_max), options);
-    simulate(workload, *costs, rules, &mut policy, seed)
+    World::new(workload, *costs, rules, &mut policy, seed).run_with_traffic()
 }
 
 fn bounds(costs: &Costs, min: u32, max: u32) -> Bounds {

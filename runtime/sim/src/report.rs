@@ -23,7 +23,8 @@ pub struct Report {
     pub saved_vs_reservation: f64,
     /// The same in percent of what `oracle-host` saves; none when that saves nothing.
     pub saved_pct_of_oracle: Option<f64>,
-    /// Percentage of the cells that got their GPUs at once: nothing had to be started, moved or waited for.
+    /// Percentage of the cells that got their GPUs at once: nothing had to be started, moved or waited for, and their code ran
+    /// within a second.
     pub immediate_commit: Option<f64>,
     /// Percentage of the cells that ran where their session's cell before did, of those that had one.
     pub executor_reuse: Option<f64>,

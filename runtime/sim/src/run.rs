@@ -1,5 +1,21 @@
 //! What came of a simulation.
 
+use serde::Serialize;
+
+/// A cell whose code runs later than this did not start at once, even if its GPUs were free.
+pub(crate) const AT_ONCE_US: u64 = 1_000_000;
+
+/// The work of a cluster with replicas, beside its cells.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub struct Traffic {
+    /// The sessions of all replicas that moved.
+    pub moved_bytes: f64,
+    /// The changes of cells, once for each standby.
+    pub replicated_bytes: f64,
+    /// Processes that were replaced because a cell got other devices.
+    pub new_processes: u64,
+}
+
 /// What one policy made of a workload. Times are microseconds from the start of the window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Run {
@@ -7,7 +23,7 @@ pub struct Run {
     pub delays_us: Vec<u64>,
     /// The same until its reply.
     pub completions_us: Vec<u64>,
-    /// Cells that got their GPUs at once: nothing had to be started, moved or waited for.
+    /// Cells that got their GPUs at once: nothing had to be started, moved or waited for, and their code ran within a second.
     pub at_once: u64,
     /// Cells that ran where the cell of their session before them did, and all that had one before them.
     pub reused: u64,

@@ -7,12 +7,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::bounds::{oracle_gpu, oracle_host, reservation};
 use crate::curves::Curves;
 use crate::jitter::jitter;
+use crate::live::{documented, own};
 use crate::policies::Policy;
 use crate::report::{Report, Scale, Setting};
+use crate::run::{Run, Traffic};
 use crate::workload::Workload;
 
 /// Cells of which two runs at once take more than a GB.
 const MANY_CELLS: usize = 5_000_000;
+
+type Runner<'a> = dyn Fn(&Policy, &Workload, u64) -> (Run, Option<Traffic>) + Sync + 'a;
 
 /// What is to be run.
 #[derive(Clone, Debug)]
@@ -43,6 +47,33 @@ impl Sweep<'_> {
     /// Runs everything on so many threads. The results are in the order of the policies and then of the seeds, however long each took.
     /// `done` is told of every run that has ended.
     pub fn run(&self, threads: usize, done: &(dyn Fn() + Sync)) -> Vec<Outcome> {
+        let Setting { costs, hosts_max, .. } = &self.setting;
+        let runs = self.run_by(threads, done, &|policy, workload, seed| {
+            ((policy.simulate)(workload, costs, *hosts_max, seed), None)
+        });
+        runs.into_iter().map(|(outcome, _)| outcome).collect()
+    }
+
+    /// As [`Self::run`] for policies of [`crate::POLICIES`], with the traffic of those that have replicas.
+    #[doc(hidden)]
+    pub fn run_with_traffic(&self, threads: usize, done: &(dyn Fn() + Sync)) -> Vec<(Outcome, Option<Traffic>)> {
+        let Setting { costs, hosts_max, .. } = &self.setting;
+        self.run_by(threads, done, &|policy, workload, seed| {
+            let (run, traffic) = match policy.name {
+                "nbos" => own(workload, costs, *hosts_max, seed),
+                "notebookos" => documented(workload, costs, *hosts_max, seed),
+                _ => return ((policy.simulate)(workload, costs, *hosts_max, seed), None),
+            };
+            (run, Some(traffic))
+        })
+    }
+
+    fn run_by(
+        &self,
+        threads: usize,
+        done: &(dyn Fn() + Sync),
+        simulate: &Runner<'_>,
+    ) -> Vec<(Outcome, Option<Traffic>)> {
         let threads = if self.workload.cells() > MANY_CELLS { 1 } else { threads };
         let scales = match self.times {
             Times::AsRecorded => vec![self.scale(0)],
@@ -51,9 +82,19 @@ impl Sweep<'_> {
         each(self.policies.len() * self.seeds.len(), threads, &|job| {
             let (policy, seed) = (&self.policies[job / self.seeds.len()], job % self.seeds.len());
             let scale = scales.get(seed).unwrap_or(&scales[0]);
-            let outcome = self.outcome(policy, self.seeds[seed], *scale);
+            let seed = self.seeds[seed];
+            let (mut run, traffic) = simulate(policy, &self.workload(seed), seed);
+            let report = Report::new(
+                policy.name,
+                seed,
+                self.workload.sessions(),
+                &mut run,
+                &self.setting,
+                *scale,
+            );
+            let curves = Curves::new(&run);
             done();
-            outcome
+            (Outcome { report, curves }, traffic)
         })
     }
 
@@ -62,17 +103,6 @@ impl Sweep<'_> {
         let seed = self.seeds.first().copied().unwrap_or_default();
         let Setting { costs, hosts_max, .. } = &self.setting;
         Curves::new(&oracle_gpu(&self.workload(seed), costs, *hosts_max, seed)).provisioned
-    }
-
-    fn outcome(&self, policy: &Policy, seed: u64, scale: Scale) -> Outcome {
-        let Setting { costs, hosts_max, .. } = &self.setting;
-        let workload = self.workload(seed);
-        let mut run = (policy.simulate)(&workload, costs, *hosts_max, seed);
-        let report = Report::new(policy.name, seed, workload.sessions(), &mut run, &self.setting, scale);
-        Outcome {
-            report,
-            curves: Curves::new(&run),
-        }
     }
 
     fn scale(&self, seed: u64) -> Scale {

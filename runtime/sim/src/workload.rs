@@ -1,8 +1,11 @@
 //! What a simulation runs: the cells of a trace's window, sixteen bytes each, so that a hundred thousand sessions of three months fit.
 
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 use nbos_trace::{Idle, Session, Window, excerpt};
+
+use crate::rates::Rates;
 
 /// What guesses at usage depend on, found once for all of them.
 const USAGE_SEED: u64 = 0;
@@ -37,9 +40,25 @@ pub struct Workload {
     tasks: Vec<Task>,
     /// Where each session's tasks end.
     ends: Vec<usize>,
+    pub(crate) habits: Habits,
+}
+
+/// The facts about sessions that a trace does not have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Habits {
+    pub rates: Rates,
+    /// Sessions belong to so many users, in turns. By default each has a user of its own.
+    pub users: Option<NonZeroU32>,
+    /// Kernels start as those of `nbos load` do: ahead of their first cell, and with the GPUs of their largest.
+    pub is_load: bool,
 }
 
 impl Workload {
+    #[doc(hidden)]
+    pub fn habits(&mut self) -> &mut Habits {
+        &mut self.habits
+    }
+
     /// Sessions without cells are left out: they use no GPU.
     pub fn new<'a>(sessions: impl IntoIterator<Item = &'a Session>) -> Self {
         let mut workload = Self::default();

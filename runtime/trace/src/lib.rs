@@ -9,6 +9,7 @@ mod busy;
 mod distribution;
 mod error;
 mod event;
+mod group;
 mod habits;
 mod normal;
 mod quantiles;
@@ -30,3 +31,9 @@ pub use summary::Summary;
 pub use synth::{Check, Finding, Options, Profile, Synth, check, synth};
 pub use usage::Usage;
 pub use window::{Idle, Window, excerpt, spread};
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::group::Group;
+}

@@ -76,7 +76,7 @@ impl Documented {
             let Activity::Waits { gpus, .. } = kernel.activity else {
                 continue;
             };
-            if kernel.transit.is_some() || kernel.hosts.is_empty() || now < kernel.stuck_until {
+            if self.board.is_served(number) || kernel.hosts.is_empty() || now < kernel.stuck_until {
                 continue;
             }
             let rooms = (gpus..=self.board.open.most_room()).flat_map(|idle| self.board.open.with_room(idle));

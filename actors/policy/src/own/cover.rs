@@ -3,15 +3,14 @@
 use super::{MOVE_WITHIN, Own};
 use crate::board::{Activity, Kernel, Stage};
 use crate::demand::{gpus_of, size_of};
-use crate::event::{Action, HostId, KernelNo, Micros, Why};
+use crate::event::{Action, HostId, KernelNo, Micros, Origin, Why};
 
-/// Most hosts with room that a kernel is to have: one, and a second for the case that another cell takes the GPUs of the first.
-const COVERS: usize = 2;
+/// A replica moves to get a cover if the kernel's next cell has a chance of one in so many to be among the cells that take the rooms that
+/// are free now. With a smaller chance the room would be gone by then.
+const CHANCE: u64 = 100;
 
-/// A replica moves to get a first cover if the kernel's next cell has a chance of one in `FIRST` to be among the cells that take the rooms
-/// that are free now. With a smaller chance the room would be gone by then. For a second cover the chance must be one in `SECOND`.
-const FIRST: u64 = 100;
-const SECOND: u64 = 2;
+/// After a move has failed, as one beyond the budget does, the kernel gets no cover for this long.
+const AFTER_FAILURE: Micros = 30_000_000;
 
 /// One kernel a second is checked although nothing has happened to it; after a pause, at most so many at once.
 const PATROL: u64 = 16;
@@ -45,7 +44,7 @@ impl Own {
         if !self.is_elastic() || !matches!(kernel.activity, Activity::Rests { .. }) {
             return;
         }
-        let gpus = self.rest.demand(number).least();
+        let gpus = self.rest.demand(number).usual();
         if gpus == 0 {
             return;
         }
@@ -61,9 +60,17 @@ impl Own {
         let Some(best) = best.filter(|best| Some(*best) != seat) else {
             return;
         };
-        // A seat without room costs the cell a hand-over. A seat on a host that is otherwise empty costs the whole host.
-        let stays = seat.is_some_and(|seat| !quiet(&seat) || quiet(&best));
-        if !stays {
+        // A seat without room makes the cell wait while its session loads. A seat on a host that is otherwise empty costs the whole host.
+        let stays = seat.is_some_and(|seat| self.has_room(seat, gpus) && (!quiet(&seat) || quiet(&best)));
+        // Among short cells every host is now full and now empty, so a seat serves only to leave an added host for one with ample room.
+        let is_added = |host| self.board.host(host).is_some_and(|host| host.origin == Origin::Ordered);
+        let gathers = seat.is_none_or(|seat| {
+            is_added(seat)
+                && quiet(&seat)
+                && (is_added(best), best) < (true, seat)
+                && 2 * idle(&best) > self.bounds.gpus
+        });
+        if !stays && (gathers || !self.pace.is_brisk()) {
             self.board.seat(number, Some(best));
             actions.push(Action::Seat {
                 kernel: number,
@@ -117,7 +124,7 @@ impl Own {
             let ends = self
                 .board
                 .tightest(number, gpus)
-                .and_then(|to| Some((self.spare(number, kernel, gpus)?, to)));
+                .and_then(|to| Some((self.spare(number, kernel)?, to)));
             match ends {
                 Some(ends) => self.order_move(now, number, ends, Why::Foresight, actions),
                 None if self.board.open.most_room() < gpus => drop(self.starved.insert((gpus, number))),
@@ -127,44 +134,17 @@ impl Own {
         }
     }
 
-    /// The GPUs for which the kernel needs a cover. None if it has enough covers.
+    /// The GPUs for which the kernel needs a cover. None if it has one, or is unlikely to use it.
     fn lacks(&self, number: KernelNo) -> Option<u32> {
         let kernel = self.board.kernel(number)?;
-        let stuck = kernel.transit.is_some() || self.now < kernel.stuck_until;
-        if !matches!(kernel.activity, Activity::Rests { .. }) || stuck {
+        let stuck =
+            kernel.transit.is_some() || (kernel.stuck_until > 0 && self.now < kernel.stuck_until + AFTER_FAILURE);
+        if !matches!(kernel.activity, Activity::Rests { .. }) || stuck || self.pace.is_brisk() {
             return None;
         }
-        let demand = self.rest.demand(number);
-        if demand.largest == 0 {
-            return None;
-        }
-        let covers = kernel
-            .hosts
-            .iter()
-            .filter(|host| self.has_room(**host, demand.largest))
-            .count();
-        if covers < self.wanted(number, demand.largest).min(kernel.hosts.len()) {
-            return Some(demand.largest);
-        }
-        let least = demand.least();
-        let packs = || {
-            kernel
-                .hosts
-                .iter()
-                .any(|host| self.has_room(*host, least) && self.is_busy(*host))
-        };
-        let could = || {
-            self.board
-                .tightest(number, least)
-                .is_some_and(|host| self.is_busy(host))
-        };
-        (self.is_elastic() && kernel.likely && least < self.bounds.gpus && !packs() && could()).then_some(least)
-    }
-
-    /// How many covers a kernel is to have.
-    fn wanted(&self, number: KernelNo, gpus: u32) -> usize {
-        let (rate, rush) = (self.rest.rate(number), size_of(gpus).map_or(0, |size| self.rush[size]));
-        usize::from(rate * FIRST >= rush) + usize::from(rate * SECOND >= rush)
+        let gpus = self.rest.demand(number).largest;
+        let is_likely = self.rest.rate(number) * CHANCE >= self.rush[size_of(gpus)?];
+        (is_likely && !kernel.hosts.iter().any(|host| self.has_room(*host, gpus))).then_some(gpus)
     }
 
     /// Updates the rush: how fast the free rooms of each size are taken.
@@ -176,28 +156,11 @@ impl Own {
         }
     }
 
-    /// The kernel's least useful replica. None if the kernel needs all of them where they are.
-    fn spare(&self, number: KernelNo, kernel: &Kernel, gpus: u32) -> Option<HostId> {
-        let demand = self.rest.demand(number);
-        let least = demand.least();
-        let covers = kernel
-            .hosts
-            .iter()
-            .filter(|host| self.has_room(**host, demand.largest))
-            .count();
-        let rank = |id: &&HostId| {
-            let packs = self.has_room(**id, least) && self.is_busy(**id);
-            let large = self.has_room(**id, demand.largest);
-            (packs, large, kernel.executor == Some(**id), **id)
-        };
-        let spare = kernel.hosts.iter().min_by_key(rank).copied()?;
-        let covers = self.has_room(spare, demand.largest) && covers <= COVERS;
-        let packs = gpus == least && self.has_room(spare, least) && self.is_busy(spare);
-        (!covers && !packs).then_some(spare)
-    }
-
-    fn is_busy(&self, host: HostId) -> bool {
-        self.board.host(host).is_some_and(|host| !host.is_quiet())
+    /// The least useful replica of a kernel without a cover.
+    fn spare(&self, number: KernelNo, kernel: &Kernel) -> Option<HostId> {
+        let usual = self.rest.demand(number).usual();
+        let rank = |id: &&HostId| (self.has_room(**id, usual), kernel.executor == Some(**id), **id);
+        kernel.hosts.iter().min_by_key(rank).copied()
     }
 
     fn has_room(&self, host: HostId, gpus: u32) -> bool {

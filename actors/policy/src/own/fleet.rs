@@ -10,10 +10,27 @@ use crate::poisson::PPM;
 /// control group.
 const ORDER_KEPT: Micros = 10 * SECOND;
 
-/// A running host is kept at half the probability of need at which one is added, because starting it again would cost too.
-const RELUCTANCE: u64 = 2;
+/// A running host is kept at an eighth of the probability of need at which one is added, because starting it again would cost too.
+const RELUCTANCE: u64 = 8;
 
-/// Hosts that are kept whole, of each thousand: hosts are added below the first number, and dismissed above the second. In between nothing
+/// A spare host is ordered only if it is needed with this probability, in millionths. A second that a cell waits is thus worth a hundred
+/// seconds of a host at most.
+const LEAST_RISK: u64 = 10_000;
+
+/// Spare hosts are for the cells of this time at most, and of one move. During a longer start about as many cells end as begin, and room for
+/// all that begin would cost more than reserved GPUs do.
+const BRIDGED: Micros = 8 * SECOND;
+
+/// A host that goes and comes again causes about so many moves.
+const MOVES_OF_A_HOST: u64 = 40;
+
+/// A provider's queue can make a start take days, for which an empty host must not be paid.
+const KEPT_AT_MOST: Micros = 900 * SECOND;
+
+/// A cluster of up to so many hosts keeps no fixed share of them whole.
+const SMALL: u32 = 30;
+
+/// Hosts that are kept whole, of each thousand beyond [`SMALL`]: hosts are added below the first number, and dismissed above the second. In between nothing
 /// happens, so that hosts do not come and go with every cell.
 const SPARE: (u32, u32) = (70, 110);
 
@@ -94,7 +111,7 @@ impl Own {
         // Hosts that are away are expected back, and count.
         let leaving = u32::try_from(self.leaving.len()).unwrap_or(u32::MAX);
         let there = self.total().saturating_sub(leaving);
-        let risk = self.caution.risk();
+        let risk = self.caution.risk().max(LEAST_RISK);
         let lacking = (queued + self.likely(&rooms, risk).0).max(self.bounds.floor().saturating_sub(there));
         if lacking > 0 {
             self.add(now, lacking, actions);
@@ -105,18 +122,17 @@ impl Own {
 
     /// Hosts that are missing for waiting cells that no host can take.
     fn queued(&self, rooms: &mut Rooms) -> u32 {
-        let waits = self.waiting.iter().filter_map(|(_, kernel)| {
-            let kernel = self.board.kernel(*kernel)?;
-            match kernel.activity {
-                // If a replica is on its way, the cell has its GPUs at the target.
-                Activity::Waits { gpus, .. } if kernel.transit.is_none() => Some(gpus),
+        let waits = self
+            .waiting
+            .iter()
+            .filter_map(|(_, number)| match self.board.kernel(*number)?.activity {
+                Activity::Waits { gpus, .. } if !self.board.is_served(*number) => Some(gpus),
                 _ => None,
-            }
-        });
+            });
         waits.map(|gpus| rooms.take(gpus.min(self.bounds.gpus))).sum()
     }
 
-    /// How many hosts are missing for the cells that may come while another host starts, as far as their probability is above the accepted
+    /// How many hosts are missing for the cells that may come before other room is found, as far as their probability is above the accepted
     /// risk; and how many whole hosts are not needed for these cells. Each size is looked at alone, because two sizes rarely come at once.
     ///
     /// Large clusters keep a share of their hosts whole besides. Every kernel that may need an empty host has a replica there, and has to
@@ -127,7 +143,9 @@ impl Own {
         let rates = self.rest.rates();
         for (size, (rate, openings)) in rates.into_iter().zip(self.openings).enumerate() {
             let rate = rate + openings / OPENINGS_FOR;
-            let mean = rate.saturating_mul((self.host_start + SECOND) / 1_000) / 1_000;
+            let mean = rate
+                .saturating_mul((self.host_start.min(BRIDGED) + self.move_takes.min(4 * BRIDGED) + SECOND) / 1_000)
+                / 1_000;
             let cells = self.worth.worth_having(mean, risk);
             let (lacks, left) = rooms.hold(cells, gpus_of(size).min(self.bounds.gpus));
             lacking = lacking.max(lacks);
@@ -137,7 +155,7 @@ impl Own {
     }
 
     fn kept(&self, per_thousand: u32) -> u32 {
-        self.board.open.count() * per_thousand / 1_000
+        self.board.open.count().saturating_sub(SMALL) * per_thousand / 1_000
     }
 
     /// All hosts, ordered ones included. This number counts against the maximum.
@@ -167,10 +185,19 @@ impl Own {
 
     /// Has a host emptied that is not needed.
     fn dismiss(&mut self, now: Micros, actions: &mut Vec<Action>) {
-        if self.board.open.count() <= self.bounds.floor() {
+        // Hosts on their way count as room, but are no substitute for a host that is up. One that is stuck in a queue holds up nothing.
+        let is_due = |id: &HostId| {
+            let stage = self.board.host(*id).map(|host| host.stage);
+            matches!(stage, Some(Stage::Coming { since }) if now < since + KEPT_AT_MOST)
+        };
+        if self.board.open.count() <= self.bounds.floor() || self.board.coming.iter().any(is_due) {
             return;
         }
-        let patience = self.options.cool_down;
+        let patience = match self.options.cool_down {
+            // An empty host is kept until it has cost about as much as its return would.
+            0 => (self.host_start * 3 / 2 + self.move_takes * MOVES_OF_A_HOST).min(KEPT_AT_MOST),
+            chosen => chosen,
+        };
         let limit = self.options.max_subscription;
         let unneeded = |id: &HostId| {
             let others = self.board.can_do_without(*id, self.bounds.replicas, limit);

@@ -19,6 +19,7 @@ use crate::caution::Caution;
 use crate::demand::SIZES;
 use crate::event::{Action, Bounds, Event, HostId, KernelNo, Micros, Why};
 use crate::experience::{Experience, Manner};
+use crate::pace::Pace;
 use crate::patience::Patience;
 use crate::poisson::Answers;
 use crate::ratio::Ratio;
@@ -31,9 +32,11 @@ const MOVE_WITHIN: Micros = 900 * SECOND;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnOptions {
-    /// The share of cells, in millionths, that may find all hosts full and wait for another host.
+    /// The share of cells, in millionths, that may find all hosts full and wait for another host. More do so where the spare hosts for
+    /// this share would cost too much.
     pub full: u64,
-    /// How long at least no cell must have run on a host before the host is emptied.
+    /// How long at least no cell must have run on a host before the host is emptied. With 0, the time follows from the prices of a
+    /// start and of moves.
     pub cool_down: Micros,
     /// How long hosts take to start, before one was seen to start.
     pub host_start: Micros,
@@ -80,6 +83,9 @@ pub struct Own {
     ordered: VecDeque<Micros>,
     /// How long hosts take to start.
     host_start: Micros,
+    /// How long moves take.
+    move_takes: Micros,
+    pace: Pace,
     ticked: Micros,
     patience: Patience,
     now: Micros,
@@ -107,6 +113,8 @@ impl Own {
             dismissed: BTreeMap::new(),
             ordered: VecDeque::new(),
             host_start: options.host_start,
+            move_takes: 0,
+            pace: Pace::default(),
             ticked: 0,
             patience: Patience::default(),
             now: 0,
@@ -151,6 +159,15 @@ impl Own {
             Event::KernelAt { kernel, need, .. } if self.board.kernel(*kernel).is_none() => {
                 self.rest.enter(now, *kernel, need.gpus);
                 self.opened(need.gpus);
+            }
+            Event::KernelAt {
+                kernel, moving: false, ..
+            } => {
+                if let Some(transit) = self.board.kernel(*kernel).and_then(|kernel| kernel.transit) {
+                    // A move that waited for the end of a long cell says little about the next one.
+                    let took = now.saturating_sub(transit.since).min(2 * self.move_takes + SECOND);
+                    self.move_takes = (7 * self.move_takes + took) / 8;
+                }
             }
             Event::KernelClosed { kernel } => {
                 self.rest.wake(*kernel);
@@ -202,6 +219,7 @@ impl Policy for Own {
             _ => {}
         }
         self.learn(now, event);
+        self.pace.note(now, event);
         if let Event::CellStarted { kernel, .. } | Event::CellGaveUp { kernel } = event {
             self.stop_waiting(*kernel);
         }

@@ -13,6 +13,9 @@ use crate::refusal::{NotPlaced, Reason};
 /// Hosts that are checked for one that runs cells. After that, the first of them will do.
 const TRIES: usize = 16;
 
+/// New kernels are packed on a host up to so many executors for each GPU. Between short cells a host seems to have room for all.
+const SEATS: u32 = 3;
+
 impl Own {
     /// Places a kernel. Hosts beyond the limit of subscription take no replica as long as there are others or others can come; the kernel
     /// waits for those, but only for a while.
@@ -142,7 +145,12 @@ impl Own {
             return None;
         }
         let enough = (need.gpus..=self.board.open.most_room()).flat_map(|idle| self.board.open.with_room(idle));
-        let mut enough = enough.filter(|host| self.takes(*host, need, taken, limit));
+        let has_seat = |host: &HostId| {
+            self.board
+                .host(*host)
+                .is_some_and(|it| it.seats < SEATS * it.capacity.gpus)
+        };
+        let mut enough = enough.filter(|host| has_seat(host) && self.takes(*host, need, taken, limit));
         enough.next()
     }
 

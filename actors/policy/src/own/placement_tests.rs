@@ -274,3 +274,43 @@ fn a_kernel_starts_while_one_of_three_hosts_is_drained_or_lost() {
         assert!(matches!(scene.want(1).last(), Some(Action::Refuse { .. })));
     }
 }
+
+#[test]
+fn a_cell_whose_replica_has_arrived_causes_no_second_move_until_it_says_again_that_it_waits() {
+    let mut scene = Scene::new(5, 5, 7_000);
+    let mut homes: Hosts = hosts(&scene.want(0)).into_iter().map(HostId).collect();
+    let (kernel, gpus) = (KernelNo(0), 1);
+    let [Action::Move { from, to, .. }] = scene.step(&Event::CellWaits { kernel, gpus })[..] else {
+        panic!("no move");
+    };
+    homes.retain(|host| *host != from);
+    homes.push(to);
+    let need = Need {
+        gpus,
+        ..Need::default()
+    };
+    let arrived = Event::KernelAt {
+        kernel,
+        need,
+        hosts: homes,
+        moving: false,
+    };
+    assert_eq!([scene.step(&arrived), scene.step(&Event::Tick)], [[], []]);
+    assert!(matches!(
+        scene.step(&Event::CellWaits { kernel, gpus })[..],
+        [Action::Move { .. }]
+    ));
+}
+
+#[test]
+fn an_empty_host_is_kept_the_longer_the_slower_it_started_but_not_without_end() {
+    let kept_seconds = |start_seconds: u64| {
+        let (mut scene, host) = (Scene::new(3, 4, 7_000), HostId(3));
+        scene.step(&Event::HostComing { host });
+        scene.now += start_seconds * 1_000_000;
+        scene.up(3, Origin::Ordered);
+        let ticks = (0..10_000).position(|_| scene.step(&Event::Tick) == [Action::DrainHost { host }]);
+        ticks.map(|ticks| (ticks + 1) / 10)
+    };
+    assert_eq!([15, 305, 86_400].map(kept_seconds), [22, 240, 900].map(Some));
+}

@@ -18,7 +18,7 @@ impl Own {
             let Activity::Waits { gpus, .. } = kernel.activity else {
                 continue;
             };
-            if kernel.transit.is_some()
+            if self.board.is_served(number)
                 || now < kernel.stuck_until
                 || gpus > self.board.open.most_room()
                 || !self.may_move(Why::Room)

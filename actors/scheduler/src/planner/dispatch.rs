@@ -1,5 +1,6 @@
 //! The loop that has the policy's orders carried out, on the control group's leader.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -7,9 +8,12 @@ use nbos_control::internal::ControlCommand;
 use nbos_control::{Duty, KernelRecord, Outcome, ScaleCommand};
 use nbos_mesh::NodeName;
 use nbos_policy::Why;
+use nbos_policy::internal::Budget;
+use nbos_protocol::history::{Variable, VariablesQuery};
 use nbos_protocol::internal::{KernelReply, KernelRequest};
 use nbos_protocol::{KernelId, ReplicaInfo};
 use nbos_supervision::SpawnTask as _;
+use parking_lot::Mutex;
 use ractor::ActorCell;
 
 use super::orders::Order;
@@ -102,6 +106,10 @@ async fn carry_out(scheduler: &Arguments, actor: &ActorCell, order: Order) {
 
 /// Beside the loop: the replicas are asked who runs the cells, and what they hold that cannot move.
 async fn move_replica(scheduler: Arguments, kernel: KernelId, (from, to): (NodeName, NodeName), why: Why) {
+    if why == Why::Foresight && !can_afford(&scheduler, &scheduler.planner.0.move_budget, kernel, &from).await {
+        tracing::info!(%kernel, "move ahead of need skipped: beyond the budget, or of unknown size");
+        return scheduler.planner.failed(&kernel);
+    }
     // For a cell that waits, whichever replica can go best: only the replicas know what they hold.
     let (from, when) = match why {
         Why::Room => (None, When::Now),
@@ -114,6 +122,28 @@ async fn move_replica(scheduler: Arguments, kernel: KernelId, (from, to): (NodeN
             scheduler.planner.failed(&kernel);
         }
     }
+}
+
+/// Takes a session's bytes from the budget. A session whose replica does not tell its size stays where it is.
+async fn can_afford(scheduler: &Arguments, budget: &Mutex<Budget>, kernel: KernelId, host: &NodeName) -> bool {
+    if !scheduler.planner.0.is_own {
+        return true;
+    }
+    let request = KernelRequest::Variables(VariablesQuery::default());
+    let Some(KernelReply::Variables(variables)) = mover::ask(scheduler, kernel, host, &request, INFO_WITHIN).await
+    else {
+        return false;
+    };
+    let (now, hosts) = (scheduler.planner.now(), scheduler.state().hosts.len());
+    budget.lock().spend(now, hosts, stored_bytes(&variables))
+}
+
+/// Each variable of a group names the size of the whole group.
+fn stored_bytes(variables: &[Variable]) -> u64 {
+    let groups = variables
+        .iter()
+        .map(|it| (it.group.as_ref().unwrap_or(&it.name), it.bytes));
+    BTreeMap::from_iter(groups).into_values().fold(0, u64::saturating_add)
 }
 
 /// Empties a host that is not needed, unless a session has something there that cannot leave it. The policy orders another one, or this one
@@ -139,8 +169,31 @@ async fn dismiss(scheduler: Arguments, host: NodeName) {
 
 /// An executor that runs a cell, has something at work beside its cells, or cannot give up its role, keeps it: the next cell runs where it is.
 async fn hand_over(scheduler: Arguments, kernel: KernelId, host: NodeName) {
+    if !can_afford(&scheduler, &scheduler.planner.0.seat_budget, kernel, &host).await {
+        return;
+    }
     let asked = mover::ask(&scheduler, kernel, &host, &KernelRequest::Seat, HANDOVER_WITHIN).await;
     if let Some(KernelReply::Refused(refusal)) = asked {
         tracing::debug!(%kernel, %host, %refusal, "executor's role stays");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_that_are_stored_together_count_once() {
+        let variables = [
+            ("data", None, 5),
+            ("model", Some("model"), 100),
+            ("optimizer", Some("model"), 100),
+        ]
+        .map(|(name, group, bytes)| {
+            let mut variable = Variable::default();
+            (variable.name, variable.group, variable.bytes) = (name.to_owned(), group.map(str::to_owned), bytes);
+            variable
+        });
+        assert_eq!(stored_bytes(&variables), 105);
     }
 }

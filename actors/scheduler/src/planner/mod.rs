@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use nbos_control::{ControlState, HostLoad, JournalPage, JournalRequest, Learned, LiveRules, Provider, ScalingInfo};
 use nbos_mesh::{Mesh, NodeName};
+use nbos_policy::internal::Budget;
 use nbos_policy::{
     Action, Bounds, Documented, DocumentedOptions, Event, HostId, KernelNo, Micros, NotPlaced, Own, OwnOptions, Policy,
 };
@@ -66,8 +67,10 @@ struct Shared {
     bounds: Bounds,
     rules: OnceLock<LiveRules>,
     policy: PolicyFactory,
-    /// A journal can be replayed only with the policy `"own"`.
-    keeps_journal: bool,
+    /// Only the policy `"own"` has a journal, and budgets for its moves ahead of need and its seats.
+    is_own: bool,
+    move_budget: Mutex<Budget>,
+    seat_budget: Mutex<Budget>,
     /// This provider replaces that of the options.
     provider: Option<Arc<dyn HostProvider>>,
     began: Instant,
@@ -109,7 +112,7 @@ impl Planner {
         if provider.is_some() {
             options.hosts.provider = Provider::Command;
         }
-        let keeps_journal = policy.is_none() && options.policy == nbos_control::Policy::Own;
+        let is_own = policy.is_none() && options.policy == nbos_control::Policy::Own;
         let policy = policy.unwrap_or_else(|| configured_policy(&options));
         let mut bounds = bounds(&options, &configured, replicas);
         if provider.as_ref().is_some_and(|provider| provider.has_queue()) {
@@ -122,7 +125,9 @@ impl Planner {
             bounds,
             rules: OnceLock::new(),
             policy,
-            keeps_journal,
+            is_own,
+            move_budget: Mutex::default(),
+            seat_budget: Mutex::default(),
             provider,
             began: Instant::now(),
             state: Mutex::new(state),
@@ -301,7 +306,7 @@ impl Planner {
     /// Begins a journal, or goes on with one.
     pub(crate) fn journal(&self, request: &JournalRequest) -> JournalPage {
         let mut state = self.0.state.lock();
-        if *request == JournalRequest::Begin && self.0.keeps_journal {
+        if *request == JournalRequest::Begin && self.0.is_own {
             // A policy that knows nothing yet, so that another one can follow it from the first step.
             *state = PlannerState::new(&self.0.policy, state.bounds);
             state.recorder = Some(Recorder::new(state.bounds, own_options(&self.0.options), now_us()));
@@ -341,9 +346,13 @@ impl Planner {
         }
     }
 
+    fn now(&self) -> Micros {
+        Micros::try_from(self.0.began.elapsed().as_micros()).unwrap_or(Micros::MAX)
+    }
+
     /// One step; what it orders is put on the list. Gives the answer to a question for a kernel's place.
     fn step(&self, state: &mut PlannerState, event: &Event) -> Option<Result<Vec<NodeName>, NotPlaced>> {
-        let now = Micros::try_from(self.0.began.elapsed().as_micros()).unwrap_or(Micros::MAX);
+        let now = self.now();
         let mut actions = Vec::new();
         state.policy.step(now, event, &mut actions);
         if let Some(recorder) = &mut state.recorder {

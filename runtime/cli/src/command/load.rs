@@ -12,7 +12,7 @@ use nbos_trace::{Idle, Session, Window, excerpt, read, spread};
 use super::start::log_to_stderr;
 use super::target::Target;
 use crate::client::{Client, Host};
-use crate::load::{Error, Journal, Limits, Live, Outcome, Plan, Report, Speed, drive, write};
+use crate::load::{Error, Journal, Limits, Live, Outcome, Plan, Report, STATE_KIB, Speed, drive_with_state, write};
 use crate::show::{self, Output};
 use crate::stop::Stop;
 
@@ -55,6 +55,9 @@ pub(super) struct Load {
     /// Memory that a cell takes on each of its simulated GPUs
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     gpu_memory: u64,
+    /// Size of each session's variables. Every cell checks and rewrites all of them
+    #[arg(long, value_name = "KIB", default_value_t = STATE_KIB, value_parser = clap::value_parser!(u32).range(1..=262_144))]
+    session_size: u32,
     /// Number of users among whom the sessions are divided
     #[arg(long, value_name = "N", default_value_t = 4)]
     users: usize,
@@ -139,11 +142,12 @@ impl Load {
             plan.lasts().as_secs_f64()
         );
         let gpu_bytes = self.gpu_memory.saturating_mul(1 << 20);
-        let work = drive(
+        let work = drive_with_state(
             client,
             plan,
             self.kernels_max.max(1),
             gpu_bytes,
+            self.session_size,
             Arc::clone(&live),
             stop.clone(),
         );

@@ -1,5 +1,6 @@
 //! `nbos sim`.
 
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread::available_parallelism;
@@ -8,7 +9,7 @@ use anyhow::Context;
 use nbos_sim::{Preset, Times};
 
 use crate::show::{self, Output};
-use crate::sim::{Plan, Seeds, Wanted, replay, write};
+use crate::sim::{Plan, Record, Seeds, Wanted, replay, write_records};
 
 /// Compare scheduling policies on a trace, without a cluster
 ///
@@ -59,6 +60,12 @@ pub(super) struct Sim {
     /// Spread start and end times randomly within their minute, for traces that were recorded by the minute
     #[arg(long)]
     jitter: bool,
+    /// Number of users among whom the sessions are divided. Default: one for each session
+    #[arg(long, value_name = "N")]
+    users: Option<NonZeroU32>,
+    /// Start kernels as `nbos load` does: two seconds before their first cell, and with the GPUs of their largest
+    #[arg(long)]
+    as_load: bool,
     /// Costs to start from: those measured for nbos, or those that the original NotebookOS documents
     #[arg(long, value_enum, default_value_t = Costs::Measured)]
     costs: Costs,
@@ -101,16 +108,25 @@ impl Sim {
     }
 
     fn simulate(&self, trace: &Path) -> anyhow::Result<ExitCode> {
-        let plan = Plan::computing(&self.wanted(trace), f64::from(self.busy.unwrap_or(100)) / 100.0)?;
+        let mut plan = Plan::computing(&self.wanted(trace), f64::from(self.busy.unwrap_or(100)) / 100.0)?;
+        let habits = plan.habits();
+        (habits.users, habits.is_load) = (self.users, self.as_load);
+        let rates = habits.rates;
         let sweep = plan.sweep();
         let threads = available_parallelism().map_or(1, usize::from);
         let bar = show::runs(plan.runs());
-        let outcomes = sweep.run(threads, &|| bar.inc(1));
+        let (outcomes, traffic): (Vec<_>, Vec<_>) = sweep.run_with_traffic(threads, &|| bar.inc(1)).into_iter().unzip();
         bar.finish_and_clear();
         let reports: Vec<_> = outcomes.iter().map(|outcome| &outcome.report).collect();
-        let json = serde_json::to_value(&reports).context("the reports are no JSON")?;
-        self.output
-            .print(json, |_: &serde_json::Value| show::simulation(&reports, plan.limited))?;
+        let records = reports
+            .iter()
+            .zip(traffic)
+            .map(|(report, traffic)| Record { report, rates, traffic });
+        let records: Vec<_> = records.collect();
+        let json = serde_json::to_value(&records).context("the reports are no JSON")?;
+        self.output.print(json, |_: &serde_json::Value| {
+            show::simulation(&reports, rates, plan.limited)
+        })?;
         match self.busy {
             Some(percent) => {
                 eprintln!("assumed: jobs computed for {percent} % of their time, in cells and pauses that are made up")
@@ -121,7 +137,7 @@ impl Sim {
             None => {}
         }
         if let Some(dir) = &self.out {
-            write(dir, &outcomes, sweep.active())?;
+            write_records(dir, &records, &outcomes, sweep.active())?;
             eprintln!("wrote {}", dir.display());
         }
         Ok(ExitCode::SUCCESS)

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use nbos_trace::internal::Group;
 use nbos_trace::{Options, Profile, Summary, check, read, synth};
 
 use crate::show::{self, Output};
@@ -33,6 +34,10 @@ struct Synth {
     /// minute. bursty: crowds open notebooks together. adversarial: whole classes use eight GPUs a cell
     #[arg(long, value_name = "PROFILE", default_value = "adobe-fine", value_parser = profiles())]
     profile: Profile,
+    /// Make up the days of a group instead. lab: short cells on models of 16 GB, for eight hours a day. course: students
+    /// who begin each exercise together, for 90 minutes a day
+    #[arg(long, value_name = "GROUP", value_parser = groups(), conflicts_with_all = ["profile", "check"])]
+    group: Option<Group>,
     /// Number of sessions
     #[arg(long, value_name = "N", default_value_t = 340, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     sessions: u32,
@@ -76,10 +81,7 @@ impl Synth {
         match &self.output {
             Some(file) => self.write_to(file)?,
             None if self.check => {}
-            None => self
-                .trace()
-                .write(std::io::stdout())
-                .context("cannot write the trace")?,
+            None => self.write(std::io::stdout()).context("cannot write the trace")?,
         }
         match self.check {
             true => self.compare(),
@@ -90,20 +92,29 @@ impl Synth {
     fn write_to(&self, file: &Path) -> anyhow::Result<()> {
         let shown = file.display();
         let out = File::create(file).with_context(|| format!("cannot write {shown}"))?;
-        self.trace()
-            .write(out)
-            .with_context(|| format!("cannot write {shown}"))?;
+        self.write(out).with_context(|| format!("cannot write {shown}"))?;
         eprintln!("wrote {shown}");
         Ok(())
     }
 
-    fn trace(&self) -> nbos_trace::Synth {
-        synth(Options {
-            profile: self.profile,
-            sessions: self.sessions,
-            days: self.days,
-            seed: self.seed,
-        })
+    fn write(&self, out: impl std::io::Write) -> std::io::Result<()> {
+        let Self {
+            profile,
+            sessions,
+            days,
+            seed,
+            ..
+        } = *self;
+        match self.group {
+            Some(group) => group.write(sessions, days, seed, out),
+            None => synth(Options {
+                profile,
+                sessions,
+                days,
+                seed,
+            })
+            .write(out),
+        }
     }
 
     fn compare(&self) -> anyhow::Result<ExitCode> {
@@ -128,4 +139,9 @@ impl Show {
 fn profiles() -> impl TypedValueParser<Value = Profile> {
     let named = |name: String| Profile::ALL.into_iter().find(|profile| profile.name() == name);
     PossibleValuesParser::new(Profile::ALL.map(Profile::name)).try_map(move |name| named(name).ok_or("not a profile"))
+}
+
+fn groups() -> impl TypedValueParser<Value = Group> {
+    let named = |name: String| Group::ALL.into_iter().find(|group| group.name() == name);
+    PossibleValuesParser::new(Group::ALL.map(Group::name)).try_map(move |name| named(name).ok_or("not a group"))
 }

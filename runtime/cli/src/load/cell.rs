@@ -37,8 +37,11 @@ pub(super) struct ReplicaReport {
 }
 
 /// A session's first cell, which needs no GPU; `seed` makes its weights its own.
-pub(super) fn definitions(seed: usize) -> Execute {
-    on(0, format!("NBOS_LOAD_SEED = {seed}\n{DEFINITIONS}"))
+pub(super) fn definitions(seed: usize, state_kib: u32) -> Execute {
+    on(
+        0,
+        format!("NBOS_LOAD_SEED = {seed}\nNBOS_LOAD_KIB = {state_kib}\n{DEFINITIONS}"),
+    )
 }
 
 /// A task; `step` counts those that ended well before it.

@@ -20,6 +20,9 @@ use crate::stop::Stop;
 /// Kernels that start at once: a start is three Python processes, and more would only slow each other down.
 const STARTS: usize = 3;
 
+/// The default size of a session: a small head of a model.
+pub(crate) const STATE_KIB: u32 = 16;
+
 /// Everything that is known after a load.
 #[derive(Debug, Default)]
 pub struct Outcome {
@@ -40,6 +43,19 @@ pub async fn drive(
     live: Arc<Live>,
     stop: Stop,
 ) -> Outcome {
+    drive_with_state(client, plan, kernels, gpu_bytes, STATE_KIB, live, stop).await
+}
+
+/// As [`drive`], with sessions of so many KiB.
+pub(crate) async fn drive_with_state(
+    client: Client,
+    plan: &Plan,
+    kernels: usize,
+    gpu_bytes: u64,
+    state_kib: u32,
+    live: Arc<Live>,
+    stop: Stop,
+) -> Outcome {
     let (begin, clock) = watch::channel(None);
     let shared = Arc::new(Shared {
         client,
@@ -49,6 +65,7 @@ pub async fn drive(
         kernels: Semaphore::new(kernels),
         starts: Semaphore::new(STARTS),
         gpu_bytes,
+        state_kib,
         ours: Mutex::default(),
     });
     let (mut tasks, mut first) = (JoinSet::new(), Vec::new());

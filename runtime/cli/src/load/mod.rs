@@ -17,6 +17,7 @@ mod session;
 mod watch;
 
 pub use self::drive::{Outcome, drive};
+pub(crate) use self::drive::{STATE_KIB, drive_with_state};
 pub use self::error::Error;
 pub use self::files::write;
 pub use self::journal::Journal;

@@ -15,8 +15,7 @@ except ImportError:
 
 
 def nbos_load_weights(seed, step):
-    blocks = (hashlib.sha256(f"{seed} {step} {block}".encode()).digest() for block in range(NBOS_LOAD_BLOCKS))
-    return b"".join(blocks)
+    return hashlib.shake_128(f"{seed} {step}".encode()).digest(1024 * NBOS_LOAD_KIB)
 
 
 def nbos_load_loss(seed, step):
@@ -49,7 +48,6 @@ def nbos_load_cell(seed, step, seconds, gpu_bytes):
     print("nbos-load " + json.dumps({"trained": trained, "wrong": wrong, "gpus": len(gpus)}))
 
 
-# 16 KiB: a small head of a model, all of it changed by every cell.
-NBOS_LOAD_BLOCKS = 512
+# Every cell changes all weights.
 nbos_load_losses = []
 nbos_load_model = {"step": 0, "losses": nbos_load_losses, "weights": bytearray(nbos_load_weights(NBOS_LOAD_SEED, 0))}

@@ -39,6 +39,7 @@ pub(super) struct Shared {
     /// Kernels that may be starting at once.
     pub(super) starts: Semaphore,
     pub(super) gpu_bytes: u64,
+    pub(super) state_kib: u32,
     /// Ids of the kernels that are there.
     pub(super) ours: Mutex<BTreeMap<String, usize>>,
 }
@@ -176,7 +177,7 @@ async fn work(
     done: &mut Done,
 ) -> Result<(), (String, String)> {
     let mut notebook = KernelSession::new(shared.client.clone(), kernel, Framing::V1);
-    let definitions = cell::definitions(session.number);
+    let definitions = cell::definitions(session.number, shared.state_kib);
     let defined = tokio::select! {
         defined = timeout(PATIENCE, notebook.execute(&definitions)) => defined,
         () = shared.stop.wait() => return Ok(()),

@@ -2,6 +2,7 @@
 
 use indicatif::{ProgressBar, ProgressStyle};
 use nbos_sim::Report;
+use nbos_sim::internal::{Rates, UNCONFIRMED};
 
 use super::table::table;
 use crate::sim::{Difference, Replayed};
@@ -13,7 +14,7 @@ pub(crate) fn runs(count: usize) -> ProgressBar {
 }
 
 /// A line for each policy with its means over the seeds, and what they were found with. Reports of a policy follow each other.
-pub(crate) fn simulation(reports: &[&Report], limited: usize) -> String {
+pub(crate) fn simulation(reports: &[&Report], rates: Rates, limited: usize) -> String {
     let policies: Vec<&[&Report]> = reports.chunk_by(|one, other| one.policy == other.policy).collect();
     let Some(first) = reports.first() else {
         return String::new();
@@ -55,6 +56,8 @@ pub(crate) fn simulation(reports: &[&Report], limited: usize) -> String {
         text += &format!("{limited} cells ask for more GPUs than a host has, and got as many.\n");
     }
     text += &format!("costs, s: {}\n", named(&first.costs.figures()));
+    text += &format!("costs of sessions: {}\n", named(&rates.figures()));
+    text += &format!("not confirmed on a machine with GPUs: {}\n", UNCONFIRMED.join(", "));
     text += &format!("prices, per GPU-hour's cost: {}\n", named(&first.prices.figures()));
     text
 }

@@ -3,21 +3,41 @@
 use std::fs;
 use std::path::Path;
 
+use nbos_sim::internal::{Rates, Traffic};
 use nbos_sim::{Outcome, Report};
+use serde::Serialize;
 
 use super::error::Error;
 use crate::chart::{Chart, Line, draw_both};
 use crate::charts::{cumulative, linear};
 
+/// One run, as `nbos sim` prints it.
+#[derive(Debug, Serialize)]
+pub(crate) struct Record<'a> {
+    #[serde(flatten)]
+    pub(crate) report: &'a Report,
+    pub(crate) rates: Rates,
+    pub(crate) traffic: Option<Traffic>,
+}
+
 /// Writes everything into a directory, which is made if need be. `active` is how many GPUs computed when.
 pub fn write(dir: &Path, outcomes: &[Outcome], active: Vec<(f64, f64)>) -> Result<(), Error> {
+    let reports: Vec<&Report> = outcomes.iter().map(|outcome| &outcome.report).collect();
+    write_records(dir, &reports, outcomes, active)
+}
+
+pub(crate) fn write_records(
+    dir: &Path,
+    records: &[impl Serialize],
+    outcomes: &[Outcome],
+    active: Vec<(f64, f64)>,
+) -> Result<(), Error> {
     let unwritable = |path: &Path, source| Error::Unwritable {
         path: path.to_owned(),
         source,
     };
     fs::create_dir_all(dir).map_err(|source| unwritable(dir, source))?;
-    let reports: Vec<&Report> = outcomes.iter().map(|outcome| &outcome.report).collect();
-    let json = serde_json::to_string_pretty(&reports).expect("invariant: numbers and texts are JSON");
+    let json = serde_json::to_string_pretty(records).expect("invariant: numbers and texts are JSON");
     let path = dir.join("sim.json");
     fs::write(&path, json + "\n").map_err(|source| unwritable(&path, source))?;
     for (name, chart) in charts(outcomes, active) {

@@ -7,5 +7,6 @@ mod replay;
 
 pub use self::error::Error;
 pub use self::files::write;
+pub(crate) use self::files::{Record, write_records};
 pub use self::plan::{Plan, Seeds, Wanted};
 pub use self::replay::{Difference, Replayed, replay};

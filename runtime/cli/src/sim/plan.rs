@@ -4,6 +4,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
+use nbos_sim::internal::{Habits, Rates};
 use nbos_sim::{Costs, Policy, Preset, Prices, Setting, Sweep, Times, Workload, find};
 use nbos_trace::{Session, Window, read};
 
@@ -73,9 +74,10 @@ impl Plan {
             costs: Costs::new(wanted.preset),
             prices: Prices::default(),
         };
+        let mut rates = Rates::new(wanted.preset);
         for text in wanted.costs {
             let (name, value) = named(text)?;
-            setting.costs.set(name, value).map_err(Error::from)?;
+            rates.set(&mut setting.costs, name, value).map_err(Error::from)?;
         }
         for text in wanted.prices {
             let (name, value) = named(text)?;
@@ -92,6 +94,7 @@ impl Plan {
         if workload.cells() == 0 {
             return Err(Error::NothingToDo { last_min }.into());
         }
+        workload.habits().rates = rates;
         workload.speed_up(wanted.speed);
         let lasts = wanted.hours.map(|hours| hours / wanted.speed);
         setting.hours = lasts.unwrap_or_else(|| workload.lasts_ms() as f64 / 3.6e6);
@@ -103,6 +106,10 @@ impl Plan {
             times: wanted.times,
             setting,
         })
+    }
+
+    pub(crate) fn habits(&mut self) -> &mut Habits {
+        self.workload.habits()
     }
 
     pub fn sweep(&self) -> Sweep<'_> {

@@ -6,7 +6,7 @@ use crate::calendar::Calendar;
 use crate::costs::Costs;
 use crate::first_fit::FirstFit;
 use crate::fleet::Fleet;
-use crate::run::{Ended, Run};
+use crate::run::{AT_ONCE_US, Ended, Run};
 use crate::workload::Workload;
 
 /// How long a turn lasts.
@@ -159,12 +159,19 @@ impl Shell<'_> {
             None => now + SLICE_US - (now - host.came_us) % SLICE_US,
         };
         let moves = last.is_some_and(|last| last != place);
-        let wakes = self.costs.restore_us + if moves { self.costs.migration_us } else { 0 };
+        let rates = &self.workload.habits.rates;
+        let before = last.map(|_| &self.workload.tasks()[self.sessions[number as usize].at - 1]);
+        let tolls = before.map(|cell| rates.tolls(self.costs, cell)).unwrap_or_default();
+        let wakes = self.costs.restore_us
+            + match moves {
+                true => self.costs.migration_us + rates.revival_us(&tolls),
+                false => tolls.upload_us,
+            };
         self.run.migrations += u64::from(moves);
         self.run.reused += u64::from(last == Some(place));
         let session = &mut self.sessions[number as usize];
         session.host = Some(place);
-        self.run.at_once += u64::from(free.is_some() && !moves && session.ready_us == now);
+        self.run.at_once += u64::from(free.is_some() && !moves && session.ready_us == now && wakes <= AT_ONCE_US);
         self.calendar.add(turn.max(now + wakes), Event::Turn, number);
         self.show_room(place);
         true
@@ -232,7 +239,13 @@ impl Shell<'_> {
         if asked <= capacity {
             return (1, 1);
         }
-        let useful = SLICE_US.saturating_sub(self.costs.restore_us).max(1);
+        let swaps = self.hosts[place as usize].computing.iter().map(|cell| {
+            let task = &self.workload.tasks()[self.sessions[cell.0 as usize].at];
+            let tolls = self.workload.habits.rates.tolls(self.costs, task);
+            tolls.download_us + tolls.upload_us
+        });
+        let swap_us = swaps.sum::<u64>() / self.hosts[place as usize].computing.len() as u64;
+        let useful = SLICE_US.saturating_sub(self.costs.restore_us + swap_us).max(1);
         (u128::from(capacity * useful), u128::from(asked * SLICE_US))
     }
 

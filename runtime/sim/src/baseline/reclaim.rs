@@ -11,7 +11,7 @@ const IDLE_US: u64 = 30 * 60 * 1_000_000;
 /// A reservation that is taken back after 30 minutes without a cell: `delay = 0` while the session has it, else
 /// `queue + host start + cold start + load`.
 ///
-/// A session holds the GPUs of its largest cell. It is opened before its first cell is asked for, so that this one waits for nothing. What the
+/// A session holds the GPUs of its largest cell. Its first cell waits for a host if none has room, as under every other policy. What the
 /// user has to run again by hand after a reclaim is not counted: the state is taken to be saved and loaded.
 pub(crate) fn reservation_reclaim(workload: &Workload, costs: &Costs, hosts_max: u32, seed: u64) -> Run {
     let rules = Rules {

@@ -10,6 +10,14 @@ const MINUTE: u32 = 26;
 pub(super) enum Kind {
     /// A session's next cell is there.
     Ready,
+    /// A session's kernel is asked for ahead of its first cell.
+    Open,
+    /// A session's search for GPUs goes on.
+    Search,
+    /// The policy hears of a session's lease.
+    Report,
+    /// A host's ledger wants a tick.
+    Ledger,
     /// A session's cell has ended.
     End,
     /// A session's replica has arrived.

@@ -1,8 +1,9 @@
 //! Hosts that fail.
 
+use nbos_gpu::internal::Lender;
 use nbos_policy::{Event, HostId, Origin};
 
-use super::{Kind, Memory, State, World, kernel};
+use super::{Kind, Search, State, World};
 
 /// Failures of hosts, at random. Those that fail come back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +34,8 @@ impl World<'_> {
         let failed = HostId(up[self.random.below(up.len() as u64) as usize]);
         let gpus = self.costs.gpus_per_host;
         let Some(host) = self.host_mut(failed) else { return };
-        (host.up, host.idle, host.memory) = (false, gpus, Memory::new(gpus));
+        (host.up, host.idle, host.lender) = (false, gpus, Lender::new(gpus));
+        host.processes.clear();
         let life = host.life;
         let away = self.random.below(faults.away_us) + 1;
         self.at(self.now + away, Kind::HostReturns, failed.0, life);
@@ -47,9 +49,14 @@ impl World<'_> {
             session.attempt += 1;
             session.state = State::Rests;
             self.run.cut += 1;
-            self.tell(Event::CellEnded { kernel: kernel(*id) });
+            self.report(*id);
         }
         self.tell(Event::HostLost { host: failed });
+        for id in 0..self.sessions.len() as u32 {
+            if self.search(id) == Some(Search::AtHome) && self.sessions[id as usize].executor == Some(failed) {
+                self.seek(id);
+            }
+        }
         for id in cut {
             self.ready(id);
         }
@@ -64,7 +71,7 @@ impl World<'_> {
                 Origin::Ordered
             };
             self.tell_up(host, origin);
-            self.serve_line(host);
+            (0..self.sessions.len() as u32).for_each(|id| self.join_lines(id));
         }
     }
 }

@@ -1,10 +1,9 @@
 //! Hosts that come and go.
 
-use std::collections::VecDeque;
-
+use nbos_gpu::internal::Lender;
 use nbos_policy::{Capacity, Event, HostId, Origin};
 
-use super::{Host, Kind, Memory, World};
+use super::{Host, Kind, Pipe, World};
 use crate::run::Provisioned;
 
 impl World<'_> {
@@ -75,8 +74,12 @@ impl World<'_> {
             life: self.lives,
             up,
             idle: self.costs.gpus_per_host,
-            memory: Memory::new(self.costs.gpus_per_host),
-            line: VecDeque::new(),
+            lender: Lender::new(self.costs.gpus_per_host),
+            tick_us: 0,
+            processes: Vec::new(),
+            disk: Pipe::default(),
+            spares: Pipe::default(),
+            link: Pipe::default(),
         });
         HostId(number)
     }

@@ -1,32 +1,39 @@
 //! A cluster that exists in numbers alone: the shell around a scheduling policy that the live scheduler is too.
 //!
-//! Hosts lend GPUs and kernels elect executors by the rules of the live system; what takes time there takes its [`Costs`] here. Whatever
+//! Hosts lend GPUs with the real ledger, and kernels elect executors by the live rules; what takes time there takes its [`Costs`] here. Whatever
 //! the live scheduler would hear of, the policy hears, and its orders are carried out.
 
 mod agenda;
 mod cells;
 mod faults;
 mod hosts;
-mod memory;
 mod moves;
+mod processes;
+mod search;
 
 use std::collections::{BTreeSet, VecDeque};
 
+use nbos_gpu::internal::Lender;
+use nbos_policy::internal::Budget;
 use nbos_policy::{Action, Event, HostId, Hosts, KernelNo, Need, Policy};
 use nbos_trace::Random;
 
 use crate::costs::Costs;
-use crate::run::Run;
+use crate::rates::{Rates, Tolls};
+use crate::run::{Run, Traffic};
 use crate::workload::{Task, Workload};
 
 use self::agenda::{Agenda, Due, Kind};
 pub use self::faults::Faults;
-use self::memory::Memory;
+use self::processes::{Pipe, Process};
 
 const SECOND_US: u64 = 1_000_000;
 
 /// The longest pause between two looks around.
 const QUIET_US: u64 = 16 * SECOND_US;
+
+/// `nbos load` asks for a kernel this long before its first cell.
+const LEAD_US: u64 = 2 * SECOND_US;
 
 /// What differs between the systems that a policy belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,9 +68,16 @@ struct Host {
     life: u32,
     up: bool,
     idle: u32,
-    memory: Memory,
-    /// Sessions that wait for its GPUs, in the order in which they came.
-    line: VecDeque<u32>,
+    lender: Lender,
+    /// The time of the ledger's next tick.
+    tick_us: u64,
+    /// The process that was used least lately comes first.
+    processes: Vec<Process>,
+    disk: Pipe,
+    /// The reads of spare processes.
+    spares: Pipe,
+    /// The link on which bytes come in.
+    link: Pipe,
 }
 
 #[derive(Clone, Default)]
@@ -80,7 +94,14 @@ struct Session {
     ran: Option<HostId>,
     state: State,
     moving: Option<(HostId, HostId, u32)>,
-    /// Raised when a cell is cut short, so that its end is void.
+    /// The session as its last cell left it.
+    tolls: Tolls,
+    /// The beginning of the present search, and whether the cell has gone to another host before.
+    asked_us: u64,
+    was_routed: bool,
+    /// The lease that the policy knows of.
+    reported: Option<(HostId, u32)>,
+    /// Each plan for the session's cell raises this number, which voids the plan before.
     attempt: u32,
     opened_us: u64,
 }
@@ -101,7 +122,7 @@ enum State {
     /// A cell is there since then, and has no GPUs yet.
     Waits {
         ready_us: u64,
-        at_once: bool,
+        search: Search,
     },
     Runs {
         host: HostId,
@@ -112,9 +133,24 @@ enum State {
     Closed,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Search {
+    Unplaced,
+    AtHome,
+    Everywhere,
+    /// The cell waits for its process, without a lease.
+    Loads,
+}
+
 pub struct World<'a> {
     workload: &'a Workload,
     costs: Costs,
+    rates: Rates,
+    move_budget: Option<Budget>,
+    seat_budget: Option<Budget>,
+    traffic: Traffic,
+    /// Hosts whose ledgers may have answers.
+    touched: VecDeque<HostId>,
     rules: Rules,
     faults: Option<Faults>,
     policy: &'a mut dyn Policy,
@@ -162,6 +198,11 @@ impl<'a> World<'a> {
         Self {
             workload,
             costs,
+            rates: workload.habits.rates,
+            move_budget: None,
+            seat_budget: None,
+            traffic: Traffic::default(),
+            touched: VecDeque::new(),
             rules,
             faults: None,
             policy,
@@ -194,19 +235,38 @@ impl<'a> World<'a> {
         self
     }
 
-    pub fn run(mut self) -> Run {
+    /// Moves ahead of need and seats have the budgets that the live scheduler gives to its own policy.
+    pub(crate) fn with_budget(mut self) -> Self {
+        [self.move_budget, self.seat_budget] = [Some(Budget::default()); 2];
+        self
+    }
+
+    pub fn run(self) -> Run {
+        self.run_with_traffic().0
+    }
+
+    pub(crate) fn run_with_traffic(mut self) -> (Run, Traffic) {
+        let is_load = self.workload.habits.is_load;
         for _ in 0..self.rules.configured {
             self.add_configured();
         }
         for session in 0..self.workload.sessions() {
             let tasks = self.workload.of(session);
             let gpus = match self.rules.declares {
-                Declares::First => tasks[0].gpus,
-                Declares::Largest => tasks.iter().map(|task| task.gpus).max().unwrap_or_default(),
+                Declares::First if !is_load => tasks[0].gpus,
+                Declares::First | Declares::Largest => tasks.iter().map(|task| task.gpus).max().unwrap_or_default(),
             };
             self.sessions[session].task = self.workload.range(session).start;
             self.sessions[session].cell = tasks[0];
             self.sessions[session].gpus = u32::from(gpus).min(self.costs.gpus_per_host);
+            if is_load {
+                self.at(
+                    tasks[0].submit_us().saturating_sub(LEAD_US),
+                    Kind::Open,
+                    session as u32,
+                    0,
+                );
+            }
             self.at(tasks[0].submit_us(), Kind::Ready, session as u32, 0);
         }
         self.at(SECOND_US, Kind::Tick, 0, 0);
@@ -221,27 +281,34 @@ impl<'a> World<'a> {
             }) = self.agenda.next()
         {
             self.now = time_us;
-            if kind != Kind::Tick && self.quiet_us > SECOND_US {
+            if !matches!(kind, Kind::Tick | Kind::Search | Kind::Ledger) && self.quiet_us > SECOND_US {
                 self.quiet_us = SECOND_US;
                 self.beat += 1;
                 self.at(time_us + SECOND_US, Kind::Tick, 0, self.beat);
             }
             match kind {
                 Kind::Ready => self.ready(id),
-                Kind::End => self.end(id, life),
-                Kind::Arrive => self.arrive(id, life),
+                Kind::Open => self.want_kernel(id),
+                Kind::End | Kind::Search if life != self.sessions[id as usize].attempt => continue,
+                Kind::End => self.end(id),
+                Kind::Search => self.go_on(id),
+                Kind::Report => self.report(id),
+                Kind::Ledger => self.lender(HostId(id), |lender| lender.tick(time_us)),
+                Kind::Arrive => self.arrive(id),
                 Kind::HostStarts => self.host_starts(HostId(id), life),
                 Kind::Tick if life == self.beat => self.tick(),
                 Kind::Tick => continue,
                 Kind::Fault => self.fail(),
                 Kind::HostReturns => self.host_returns(HostId(id), life),
             }
+            self.settle();
             self.show();
         }
+        self.now = self.now.max(self.run.ended_us);
         for number in 0..self.hosts.len() {
             self.end_host(HostId(number as u32));
         }
-        self.run
+        (self.run, self.traffic)
     }
 
     /// The live scheduler looks around once a second. Here it does so less often the longer nothing has happened.
@@ -254,6 +321,12 @@ impl<'a> World<'a> {
 
     fn at(&mut self, time_us: u64, kind: Kind, id: u32, life: u32) {
         self.agenda.add(time_us, kind, id, life);
+    }
+
+    /// Plans the next step of a session's cell.
+    fn plan(&mut self, id: u32, time_us: u64, kind: Kind) {
+        self.sessions[id as usize].attempt += 1;
+        self.at(time_us, kind, id, self.sessions[id as usize].attempt);
     }
 
     /// Tells the policy, and carries out what it orders.
@@ -307,6 +380,10 @@ impl<'a> World<'a> {
         });
     }
 
+    fn is_up(&self, host: HostId) -> bool {
+        self.host(host).is_some_and(|host| host.up)
+    }
+
     fn host(&self, host: HostId) -> Option<&Host> {
         self.hosts.get(host.0 as usize)?.as_ref()
     }
@@ -322,5 +399,7 @@ fn kernel(session: u32) -> KernelNo {
 
 #[cfg(test)]
 mod guard;
+#[cfg(test)]
+mod prices_tests;
 #[cfg(test)]
 mod tests;

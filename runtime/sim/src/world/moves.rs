@@ -1,8 +1,8 @@
 //! Replicas on their way.
 
-use nbos_policy::{HostId, Why};
+use nbos_policy::{Event, HostId, Why};
 
-use super::{Kind, State, World};
+use super::{Kind, Search, State, World, kernel};
 
 impl World<'_> {
     pub(super) fn move_replica(&mut self, id: u32, from: HostId, to: HostId, why: Why) {
@@ -13,15 +13,28 @@ impl World<'_> {
             // Out of date: the policy hears how things are.
             return self.tell_of(id);
         };
+        let (now, tolls, hosts) = (self.now, session.tolls, self.hosts.len() - self.free_numbers.len());
+        if why == Why::Foresight
+            && self
+                .move_budget
+                .as_mut()
+                .is_some_and(|it| !it.spend(now, hosts, tolls.bytes))
+        {
+            return self.tell(Event::MoveFailed { kernel: kernel(id) });
+        }
+        // A session that has run no cell has imported nothing.
+        let imported_us = now + self.rates.imports_us * u64::from(session.ran.is_some());
+        self.traffic.moved_bytes += tolls.bytes as f64;
         session.moving = Some((from, to, life));
         match why {
             Why::Room => self.run.migrations += 1,
             Why::Repair | Why::Foresight | Why::Drain => self.run.background_migrations += 1,
         }
-        self.at(self.now + self.costs.migration_us, Kind::Arrive, id, 0);
+        let sent_us = self.host_mut(to).map_or(now, |host| host.link.take(now, tolls.send_us));
+        self.at(sent_us.max(imported_us) + self.costs.migration_us, Kind::Arrive, id, 0);
     }
 
-    pub(super) fn arrive(&mut self, id: u32, _: u32) {
+    pub(super) fn arrive(&mut self, id: u32) {
         let Some((from, to, life)) = self.sessions[id as usize].moving else {
             return;
         };
@@ -38,17 +51,18 @@ impl World<'_> {
         }
         if is_there && let Some(place) = session.hosts.iter_mut().find(|host| **host == from) {
             *place = to;
-            if let Some(host) = self.host_mut(from) {
-                host.line.retain(|other| *other != id);
+            let (now, was_executor) = (self.now, session.executor == Some(from));
+            self.lender(from, |lender| lender.leave(now, id));
+            self.end_process(id, from);
+            if was_executor {
+                self.sessions[id as usize].executor = Some(to);
+                self.prepare(id, to, 0);
+                if matches!(self.search(id), Some(Search::AtHome | Search::Loads)) {
+                    self.seek(id);
+                }
             }
         }
         self.tell_of(id);
-        if matches!(self.sessions[id as usize].state, State::Waits { .. }) && !self.try_to_start(id) {
-            self.join_lines(id);
-        }
-        // Another cell may be first there now, and on all its hosts if its cell has begun.
-        for host in self.sessions[id as usize].hosts.clone().into_iter().chain([from]) {
-            self.serve_line(host);
-        }
+        self.join_lines(id);
     }
 }

@@ -34,8 +34,13 @@ fn workload(random: &mut Random) -> Workload {
 
 fn check(seed: u64) -> Run {
     let mut random = Random::new(seed);
-    let workload = workload(&mut random);
-    let costs = Costs::default();
+    let mut workload = workload(&mut random);
+    let mut costs = Costs::default();
+    if seed % 2 == 1 {
+        let rates = &mut workload.habits.rates;
+        *rates = Rates::new(crate::Preset::Measured);
+        rates.set(&mut costs, "state", &(seed % 40).to_string()).unwrap();
+    }
     let max = 5 + random.below(12) as u32;
     let bounds = Bounds {
         min: 3,
@@ -189,7 +194,7 @@ fn hosts_go_without_hurting_anybody() {
 fn replicas_do_not_chase_gpus_that_others_wait_for() {
     let mut random = Random::new(3);
     let mut workload = Workload::default();
-    for _ in 0..60 {
+    for _ in 0..66 {
         let gpus = 1 << random.below(4);
         workload.push((0..20).map(|cell| Task {
             submit_ms: cell * 10 * MINUTE_MS + random.below(10 * MINUTE_MS),
