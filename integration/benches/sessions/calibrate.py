@@ -60,7 +60,7 @@ def measure_costs(server: Server) -> dict[str, float]:
     probe, rival = Session(server), Kernel(server)
 
     def rested(gpus: int) -> float:
-        server.rest(2, longest=60)
+        server.rest(2, longest=14)
         return probe.delay(gpus)
 
     bind, sums = median(rested(1) for _ in range(3)), probe.after
@@ -103,7 +103,7 @@ def main() -> None:
         with server, ThreadPoolExecutor(SESSIONS) as threads:
             costs = measure_costs(server)
             sessions = [Session(server) for _ in plans]
-            server.rest(2, longest=120)
+            server.rest(2, longest=30)
             delays = sorted(sum(threads.map(Session.follow, sessions, plans), [0.0] * SESSIONS))
         run = simulate(nbos, Path(folder, "trace"), plans, costs)
     figures = [

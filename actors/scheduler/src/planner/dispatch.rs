@@ -130,8 +130,11 @@ async fn can_afford(scheduler: &Arguments, budget: &Mutex<Budget>, kernel: Kerne
         return true;
     }
     let request = KernelRequest::Variables(VariablesQuery::default());
-    let Some(KernelReply::Variables(variables)) = mover::ask(scheduler, kernel, host, &request, INFO_WITHIN).await
-    else {
+    let mut reply = mover::ask(scheduler, kernel, host, &request, INFO_WITHIN).await;
+    if let Some(KernelReply::Redirect { executor }) = reply {
+        reply = mover::ask(scheduler, kernel, &executor, &request, INFO_WITHIN).await;
+    }
+    let Some(KernelReply::Variables(variables)) = reply else {
         return false;
     };
     let (now, hosts) = (scheduler.planner.now(), scheduler.state().hosts.len());

@@ -195,6 +195,32 @@ async fn a_cell_that_waits_brings_a_host() {
 }
 
 #[tokio::test]
+async fn a_small_session_whose_hosts_have_no_room_gets_a_replica_elsewhere_ahead_of_need() {
+    let cluster = Cluster::shaped(shape("provider = \"process\", min = 4, max = 4")).await;
+    is_up(&cluster, "auto-1").await;
+    let kernel = kernel_of_one_gpu(&cluster).await;
+    kernel.open(Framing::V1).await.ok("kept = 'here'").await;
+    kernel.settled().await;
+    let before = homes(&kernel).await;
+    for host in &before {
+        let (path, fault) = (
+            format!("/api/cluster/hosts/{host}/gpus/0/fault"),
+            json!({"fault": "fall_off"}),
+        );
+        cluster.client().post(&path, &fault, LONG).await.expect("the GPU fails");
+    }
+    holds("a replica is on the fourth host", LONG, async || {
+        kernel
+            .record()
+            .await
+            .replicas
+            .iter()
+            .any(|it| !before.contains(&it.host))
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn heavy_a_command_starts_and_stops_hosts() {
     let mut cluster = Cluster::prepared(&Shape::default());
     let (start, stop) = (cluster.path("start.sh"), cluster.path("stop.sh"));
