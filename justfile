@@ -203,7 +203,7 @@ load-18 start="38880" speed="360":
 seeds count="10000":
     NBOS_SEEDS={{count}} cargo test --release -p nbos-sim hosts_fail -- --nocapture
 
-# real torch on stand-in GPUs beside its simulation, four minutes; writes docs/internals/results/calibration.md
+# real torch on stand-in GPUs beside its simulation, five minutes; writes docs/internals/results/calibration.md
 calibrate:
     .ci/python --environments suites libraries
     cargo build --release -p nbos

@@ -15,8 +15,8 @@ from statistics import fmean, median
 from typing import Any
 
 from page import ROOT, facts, table, write
-from servers import Kernel, Server, stand_in
-from sharing import SETUP, nodes
+from servers import HOSTS, NODE, Kernel, Server, cluster, stand_in
+from sharing import SETUP
 
 INTRODUCTION = """# How close the simulator comes to real torch
 
@@ -98,7 +98,8 @@ def main() -> None:
     head = f"{INTRODUCTION}\n{facts('calibrate').replace('release build', f'{nbos.parent.name} build')}"
     plans = [plan(random.Random(seed)) for seed in range(SESSIONS)]
     with tempfile.TemporaryDirectory() as folder:
-        server = nodes(nbos, python, Path(folder, "cluster"), ["0,1"], "")
+        node = NODE + "gpus = {{ nvml = true }}\n"
+        server = cluster(nbos, python, Path(folder, "cluster"), "[cluster]\nreplicas = 1\n", hosts=HOSTS[:1], node=node)
         server.variables |= stand_in(python, Path(folder, "machine"), 2)
         with server, ThreadPoolExecutor(SESSIONS) as threads:
             costs = measure_costs(server)

@@ -59,6 +59,12 @@ class Watched:
         return sum(hosts * (until - at) for (at, hosts), (until, _) in zip(samples, samples[1:], strict=False))
 
 
+class Nodes(Server):
+    def rest(self, quiet: float = 0.6, longest: float = 8) -> None:
+        """Four idle nodes may never be as quiet as the other benchmarks ask."""
+        super().rest(quiet, longest)
+
+
 def cluster(options: argparse.Namespace, policy: str, folder: Path) -> Server:
     fixed, gpus = POLICIES[policy][1], f"gpus = {{ simulated = {GPUS} }}"
     text = f'[python]\npackages = []\n[scheduler]\npolicy = "{policy}"\n[scheduler.hosts]\nprovider = "process"\n'
@@ -70,7 +76,7 @@ def cluster(options: argparse.Namespace, policy: str, folder: Path) -> Server:
     (folder / "work").mkdir(parents=True)
     (folder / "cluster.toml").write_text(text)
     command = ["env", "-C", "work", options.nbos, "up", "--config", "../cluster.toml", "--state-dir", "../state", "--python", PYTHON]
-    return Server(command, PORT, folder, {"NBOS_TOKEN": TOKEN, "NBOS_LOG_FORMAT": "json"})
+    return Nodes(command, PORT, folder, {"NBOS_TOKEN": TOKEN, "NBOS_LOG_FORMAT": "json"})
 
 
 def nbos(options: argparse.Namespace, command: str, *more: object) -> list[str]:
@@ -192,6 +198,7 @@ def main() -> None:
     )
     command = f"bench-live FILE --speed {options.speed:g} --share {options.share:g} --hosts {options.hosts} --kib {options.kib}"
     text = f"# The busy day on a live cluster\n\n{wrap(introduction)}\n\n{page.facts(command)}"
+    text = text.replace("release build", f"{Path(options.nbos).parent.name} build")
     shutil.rmtree(OUT, ignore_errors=True)
     for policy in POLICIES:
         text += compare(options, policy)
