@@ -110,4 +110,4 @@ from nbos_kernel.objects.kind import Kind
 from nbos_kernel.saves.loops import save, steps
 
 __all__ = ["Device", "Kind", "fork_index", "gpus", "save", "steps"]
-__version__ = "0.1.0"
+__version__ = "0.2.0"
