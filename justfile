@@ -156,12 +156,12 @@ bench-history:
     cargo build --release -p nbos
     target/python-history/bin/python -B integration/benches/sessions/history.py target/release/nbos target/python-tests/bin/python
 
-# measures JupyterLab's first page and first cell beside an earlier nbos, five minutes; writes docs/internals/results/first-page.md
-bench-first-page earlier:
+# measures JupyterLab's first page and first cell; writes docs/internals/results/first-page.md
+bench-first-page:
     python3 -m venv target/python-first-page
     target/python-first-page/bin/pip install --quiet playwright psutil websocket-client
     cargo build --release -p nbos
-    target/python-first-page/bin/python -B integration/benches/sessions/first_page.py target/release/nbos {{earlier}}
+    target/python-first-page/bin/python -B integration/benches/sessions/first_page.py target/release/nbos
 
 # measures how fast the scheduling policy decides and simulates, two minutes; writes docs/internals/results/policy.md
 bench-policy:

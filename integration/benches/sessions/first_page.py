@@ -1,6 +1,6 @@
-"""first_page.py NBOS EARLIER: how soon a new browser shows JupyterLab and its first cell, in this build and in an earlier one.
+"""first_page.py NBOS: how soon a new browser shows JupyterLab and its first cell.
 
-It writes docs/internals/results/first-page.md. `just bench-first-page EARLIER` runs it.
+It writes docs/internals/results/first-page.md. `just bench-first-page` runs it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
-from page import facts, write
+from page import facts, table, write
 from playwright.sync_api import Browser, sync_playwright
 from servers import TOKEN, Server, cluster
 
@@ -53,22 +53,16 @@ def visit(browser: Browser, server: Server, number: int) -> list[float]:
 def main() -> None:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        programs = [Path(word).resolve() for word in sys.argv[1:3]]
-        servers = [stack.enter_context(cluster(it, None, folder / str(at), lab=True)) for at, it in enumerate(programs)]
+        server = stack.enter_context(cluster(Path(sys.argv[1]).resolve(), None, folder / "nbos", lab=True))
         browser = stack.enter_context(sync_playwright()).chromium.launch(executable_path=shutil.which("chromium"), args=FLAGS)
-        visits: dict[Server, list[list[float]]] = {server: [] for server in servers}
-        for number in range(ROUNDS + 1):
-            for server in servers[:: 1 if number % 2 else -1]:
-                visits[server].append(visit(browser, server, number))
+        visits = [visit(browser, server, number) for number in range(ROUNDS + 1)]
     # The first visit reads the files from the disk.
-    now, earlier = ([median(figure) for figure in zip(*visits[server][1:], strict=True)] for server in servers)
-    rows = "".join(f"| {name} | {a:.0f} | {b:.0f} | {a / b:.2f} |\n" for name, a, b in zip(FIGURES, now, earlier, strict=True))
+    rows = [(name, f"{median(it[at] for it in visits[1:]):.0f}") for at, name in enumerate(FIGURES)]
     write(
         "first-page.md",
         "# The first page\n\nChromium opens JupyterLab with an empty cache, makes a notebook and runs one cell.\n"
-        f"No extension is installed. Two builds of nbos take turns, and the figures are medians of {ROUNDS} visits.\n\n"
-        f"{facts('bench-first-page EARLIER')}\n"
-        f"| | this build | the earlier build | ratio |\n|---|---|---|---|\n{rows}",
+        f"No extension is installed. The figures are medians of {ROUNDS} visits.\n\n"
+        f"{facts('bench-first-page')}{table(['what', 'measured'], rows)}",
     )
 
 

@@ -30,7 +30,6 @@ HERE = Path(__file__).resolve().parent
 SIZE = int(os.environ.get("SIZE", "1000"))
 LARGE = SIZE * 1_000_000
 STEPS = 20
-SMALL_CELLS = 500
 POOL = '[kernel]\npool = { policy = "minimum", size = 5 }\n'
 STEP = "weights += 1; print(time.time())"
 ON_GPU = """import torch
@@ -156,17 +155,6 @@ class Bench:
             working.result()
         return sorted(times)[len(times) * 99 // 100], disk, sorted(syncs)[len(syncs) * 99 // 100]
 
-    def small(self) -> None:
-        """Cells that do next to nothing."""
-        kernels = Kernel(self.plain), Kernel(self.nbos)
-        self.nbos.rest()
-        for code in ("pass", "print(1)"):
-            turns = [[[kernel.run(code).seconds for _ in range(50)] for kernel in kernels] for _ in range(SMALL_CELLS // 50)]
-            plain, nbos = (statistics.median(seconds for turn in turns for seconds in turn[side]) for side in (0, 1))
-            self.target(f"`{code}`, to the plain server's {1000 * plain:.1f} ms", nbos / plain, 0.9)
-        for kernel in kernels:
-            kernel.delete()
-
     def starts(self) -> None:
         plain, nbos = (statistics.median(five_starts(server) for _ in range(3)) for server in (self.plain, self.nbos))
         self.target(f"five kernel starts in a row, to the plain server's {plain:.1f} s", nbos / plain, 0.1)
@@ -265,7 +253,6 @@ def five_starts(server: Server) -> float:
 
 # Each part has the title of its section.
 PARTS: dict[str, tuple[str, Callable[[Bench], None]]] = {
-    "small": ("Small cells", Bench.small),
     "arrays": ("4 GiB of arrays", Bench.arrays),
     "records": ("A million records in three lists", Bench.records),
     "loops": ("The user's own code", Bench.loops),

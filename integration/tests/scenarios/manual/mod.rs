@@ -5,3 +5,4 @@ mod guide;
 mod lab;
 mod pages;
 mod protocol_page;
+mod readme;
