@@ -85,7 +85,7 @@ fn environment_of(host: &Arguments, kernel: KernelId, not_below: Option<&Path>) 
     let cwd = options.working_directory(kernel, spec, Path::is_dir);
     let mut environments = options.environments_of(&Owner::of_spec(spec, cwd.as_deref()))?;
     let project = cwd.or_else(|| std::env::current_dir().ok())?.canonicalize().ok()?;
-    // The admin's packages of a shared folder are within the reach of its writers.
+    // A shared folder's notebooks are other people's, so their extensions stay out of the admin's page.
     if spec.home().is_none() && host.services.pythons.folders().around(&project).is_some() {
         return None;
     }

@@ -36,6 +36,8 @@ pub struct SharedFolder {
 #[derive(Clone)]
 pub struct SharedFolders {
     by_name: Arc<BTreeMap<String, SharedFolder>>,
+    /// The admin's kernels elsewhere have their folder as their home. In a shared folder, its writers would choose their packages.
+    pub admins_home: PathBuf,
     groups_of: GroupsOf,
 }
 
@@ -80,10 +82,12 @@ impl SharedFolders {
     /// The paths have no links. `groups_of` gives the groups that a person is in at that moment.
     pub fn new(
         by_name: BTreeMap<String, SharedFolder>,
+        admins_home: PathBuf,
         groups_of: impl Fn(&Person) -> Vec<String> + Send + Sync + 'static,
     ) -> Self {
         Self {
             by_name: Arc::new(by_name),
+            admins_home,
             groups_of: Arc::new(groups_of),
         }
     }
@@ -124,7 +128,7 @@ impl SharedFolders {
 
 impl Default for SharedFolders {
     fn default() -> Self {
-        Self::new(BTreeMap::new(), |_| Vec::new())
+        Self::new(BTreeMap::new(), PathBuf::new(), |_| Vec::new())
     }
 }
 

@@ -58,9 +58,12 @@ impl Owner {
 
     /// Adds the rights that the kernel's owner has to shared folders now.
     #[doc(hidden)]
-    pub fn with_folders(self, folders: &SharedFolders, spec: &Specification) -> Self {
-        let shared = folders.grants(&spec.person());
-        Self { shared, ..self }
+    pub fn with_folders(mut self, folders: &SharedFolders, spec: &Specification) -> Self {
+        if folders.around(&self.home).is_some() {
+            (self.home, self.is_among_users) = (folders.admins_home.clone(), true);
+        }
+        self.shared = folders.grants(&spec.person());
+        self
     }
 }
 

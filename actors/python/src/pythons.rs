@@ -96,6 +96,11 @@ impl Pythons {
         let is_shared = grants
             .iter()
             .any(|grant| grant.right > Right::None && real.starts_with(&grant.path));
+        if is_shared && spec.home().is_none() && options.is_isolated() {
+            grants
+                .iter()
+                .for_each(|grant| grant.link(&self.folders.admins_home, options.links()));
+        }
         is_shared.then_some(real)
     }
 

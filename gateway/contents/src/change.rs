@@ -4,6 +4,7 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::path::Path;
 
+use nbos_isolation::internal::Right;
 use nbos_web::Error;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
@@ -35,8 +36,7 @@ impl Contents {
         fs::symlink_metadata(&old).map_err(failed(from))?;
         self.refuse_state(from, &old)?;
         self.existing_directory(&to.parent())?;
-        self.refuse_read_only(&from.parent())?;
-        self.refuse_read_only(&to.parent())?;
+        self.begin(&[(&from.parent(), Right::Write), (&to.parent(), Right::Write)])?;
         rename_to_free(self, &old, &new).map_err(failed(to))?;
         self.move_kept(from, Some(to))?;
         self.get(to, ReadOptions::default())
@@ -46,7 +46,7 @@ impl Contents {
     pub(crate) fn copy(&self, from: &ApiPath, to: &ApiPath) -> Result<Model, Error> {
         self.refuse_hidden("copy", from)?;
         self.refuse_hidden("copy", to)?;
-        self.refuse_read_only(to)?;
+        self.begin(&[(from, Right::Read), (to, Right::Write)])?;
         let source = self.place(from)?;
         let known = fs::metadata(&source).map_err(failed(from))?;
         self.refuse_state(from, &source)?;
@@ -114,7 +114,7 @@ impl Contents {
             return Err(Error::FileDenied(path.to_string()));
         }
         self.refuse_state(path, &place)?;
-        self.refuse_read_only(&path.parent())?;
+        self.begin_change(&path.parent())?;
         if self.trash {
             let discarded = match self.folder_of(&path.parent()) {
                 // The home may be on another disk, and the other writers may want the file back.

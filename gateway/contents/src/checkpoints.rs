@@ -42,7 +42,7 @@ impl Contents {
 
     /// Keeps the file as it is, in place of an earlier checkpoint.
     pub(crate) fn create_checkpoint(&self, path: &ApiPath) -> Result<Checkpoint, Error> {
-        self.refuse_read_only(path)?;
+        self.begin_change(path)?;
         let (source, kept) = (self.existing_file(path)?, self.place_of(Sidecar::Checkpoint, path)?);
         match DirBuilder::new().create(kept.with_file_name("")) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -54,13 +54,13 @@ impl Contents {
 
     /// Puts the checkpoint in the file's place.
     pub(crate) fn restore_checkpoint(&self, path: &ApiPath, id: &str) -> Result<(), Error> {
-        self.refuse_read_only(path)?;
+        self.begin_change(path)?;
         let (kept, target) = (self.existing_checkpoint(path, id)?, self.place(path)?);
         self.copy_file(path, &kept, &target)
     }
 
     pub(crate) fn delete_checkpoint(&self, path: &ApiPath, id: &str) -> Result<(), Error> {
-        self.refuse_read_only(path)?;
+        self.begin_change(path)?;
         fs::remove_file(self.existing_checkpoint(path, id)?).map_err(failed(path))
     }
 

@@ -150,7 +150,7 @@ impl Contents {
     /// Does work on these files; it waits for the disk.
     ///
     /// A user's cell can replace a directory by a link between the look at a path and its use. So work in a home has a thread of its own,
-    /// which the system keeps inside that home.
+    /// which the system keeps inside that home. The admin's work has one where [`Self::begin`] may confine it.
     pub(crate) fn enter<T: Send>(&self, work: impl FnOnce(&Self) -> Result<T, Error> + Send) -> Result<T, Error> {
         let work = |contents: &Self| {
             self.shared
@@ -158,19 +158,21 @@ impl Contents {
                 .for_each(|grant| grant.link(&real(&self.root), Links::Refused));
             work(contents)
         };
-        let Some(turns) = &self.home else { return work(self) };
-        let _turn = turns.try_acquire().map_err(|_| Error::NoRoom)?;
+        if self.home.is_none() && self.shared.is_empty() {
+            return work(self);
+        }
+        let turn = self.home.as_ref().map(Semaphore::try_acquire);
+        let turn = turn.transpose().map_err(|_| Error::NoRoom)?;
         let unusable = |error: io::Error| Error::NoNotebooks(format!("{}: {error}", self.root.display()));
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.root)
-            .map_err(unusable)?;
         std::thread::scope(|scope| {
             let confined = || {
-                confine(&self.root, &self.shared)
-                    .map_err(unusable)
-                    .and_then(|()| work(self))
+                if turn.is_some() {
+                    let shared = self.shared.iter().map(|grant| (grant.path.clone(), grant.right));
+                    let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.root);
+                    made.and_then(|()| confine(shared.chain([(self.root.clone(), Right::Write)]).collect()))
+                        .map_err(unusable)?;
+                }
+                work(self)
             };
             let thread = std::thread::Builder::new()
                 .spawn_scoped(scope, confined)
@@ -189,7 +191,7 @@ fn without_groups(user: &str) -> Person {
 
 /// Landlock, from Linux 5.19 on; its first version would forbid moving files between directories. Without it the look at each path remains.
 #[cfg(target_os = "linux")]
-fn confine(home: &Path, shared: &[Grant]) -> io::Result<()> {
+pub(crate) fn confine(folders: Vec<(PathBuf, Right)>) -> io::Result<()> {
     use landlock::{
         ABI, Access, AccessFs, CompatLevel, Compatible, PathBeneath, PathFd, Ruleset, RulesetAttr, RulesetCreatedAttr,
     };
@@ -201,26 +203,25 @@ fn confine(home: &Path, shared: &[Grant]) -> io::Result<()> {
     else {
         return Ok(());
     };
-    let home = PathBeneath::new(std::fs::File::open(home)?, all);
     let confined = rules.create().and_then(|mut rules| {
-        for grant in shared {
-            let rights = if grant.right == Right::Write {
+        for (path, right) in folders {
+            let rights = if right == Right::Write {
                 all
             } else {
                 AccessFs::from_read(ABI::V2)
             };
             // A folder that is missing must not close the home.
-            if let Ok(folder) = PathFd::new(grant.path.join(".")) {
+            if let Ok(folder) = PathFd::new(path.join(".")) {
                 rules = rules.add_rule(PathBeneath::new(folder, rights))?;
             }
         }
-        rules.add_rule(home)?.restrict_self()
+        rules.restrict_self()
     });
     confined.map(drop).map_err(io::Error::other)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn confine(_: &Path, _: &[Grant]) -> io::Result<()> {
+pub(crate) fn confine(_: Vec<(PathBuf, Right)>) -> io::Result<()> {
     Ok(())
 }
 
@@ -244,11 +245,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let secret = dir.path().join("secret");
         fs::write(&secret, "x").unwrap();
-        let options = Options {
+        let options = || Options {
             root: Some(dir.path().to_owned()),
             ..Options::default()
         };
-        let home = Homes::new(options).of("ada").contents;
+        let home = Homes::new(options()).of("ada").contents;
         let read = home.enter(|home| {
             let place = home.place(&crate::ApiPath::parse("a")?)?;
             std::os::unix::fs::symlink(&secret, &place).unwrap();
@@ -256,5 +257,27 @@ mod tests {
         });
         assert_eq!(read.unwrap(), Err(io::ErrorKind::PermissionDenied));
         assert!(fs::read(secret).is_ok(), "the caller's thread is as before");
+
+        for user in ["ada", ADMIN] {
+            let shared = tempfile::tempdir().unwrap();
+            let folder = nbos_isolation::internal::SharedFolder {
+                path: real(shared.path()),
+                read: Vec::new(),
+                write: vec!["*".into()],
+            };
+            let folders = SharedFolders::new([("data".into(), folder)].into(), PathBuf::new(), |_| Vec::new());
+            let home = Homes::new(options()).with_folders(folders).of(user).contents;
+            let diary = home.root.join("diary");
+            fs::write(&diary, "x").unwrap();
+            let tried = home.enter(|home| {
+                let path = crate::ApiPath::parse("shared/data/a")?;
+                home.begin_change(&path)?;
+                let place = home.place(&path)?;
+                std::os::unix::fs::symlink(&diary, &place).unwrap();
+                Ok([fs::read(&place).map(drop), fs::write(&place, "y")].map(|it| it.map_err(|error| error.kind())))
+            });
+            assert_eq!(tried.unwrap(), [Err(io::ErrorKind::PermissionDenied); 2], "{user}");
+            assert_eq!(fs::read(diary).unwrap(), b"x");
+        }
     }
 }

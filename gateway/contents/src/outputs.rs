@@ -71,6 +71,10 @@ impl Disk {
 impl Contents {
     /// Adds what cells have shown to their notebook, unless it is saved at this moment. `false` when it has all of it.
     fn add_outputs(&self, path: &ApiPath, shown: &[CellOutputs]) -> Result<bool, Error> {
+        if self.is_read_only(path) {
+            return Ok(false);
+        }
+        self.begin_change(path)?;
         let place = self.existing_file(path)?;
         let known = fs::metadata(&place).map_err(failed(path))?;
         let saved_at = known.modified().map_err(failed(path))?;
@@ -92,7 +96,7 @@ impl Contents {
                 has_new |= nbos_notebook::show_by_source(&mut notebook, is_its, cell.execution_count, &cell.outputs);
             }
         }
-        if !has_new || self.is_read_only(path) {
+        if !has_new {
             return Ok(false);
         }
         let text = nbos_notebook::write(&notebook).map_err(|error| unreadable(error.to_string()))?;

@@ -48,7 +48,7 @@ impl Contents {
     /// Creates or replaces what is at the path.
     pub(crate) fn put(&self, path: &ApiPath, upload: Upload) -> Result<(Model, Saved), Error> {
         self.refuse_hidden("create", path)?;
-        self.refuse_read_only(path)?;
+        self.begin_change(path)?;
         let place = self.place(path)?;
         let before = fs::metadata(&place).ok();
         let is_file = before.as_ref().is_some_and(fs::Metadata::is_file);
@@ -109,7 +109,7 @@ impl Contents {
     /// Creates something empty in a directory, under a name that is free.
     pub(crate) fn new_untitled(&self, directory: &ApiPath, kind: Kind, ending: &str) -> Result<Model, Error> {
         self.refuse_hidden("create", directory)?;
-        self.refuse_read_only(directory)?;
+        self.begin_change(directory)?;
         if ending.contains(['/', '\0']) {
             return Err(Error::BadRequest(format!("not a valid file extension: {ending}")));
         }

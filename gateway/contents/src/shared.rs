@@ -8,7 +8,8 @@ use std::path::Path;
 use nbos_isolation::internal::{Grant, Right};
 use nbos_web::Error;
 
-use crate::resolve::{open, real};
+use crate::homes::confine;
+use crate::resolve::{failed, open, real};
 use crate::{ApiPath, Contents};
 
 impl Contents {
@@ -25,13 +26,36 @@ impl Contents {
         self.folder_of(path).is_some_and(|grant| grant.right < Right::Write)
     }
 
-    pub(crate) fn refuse_read_only(&self, path: &ApiPath) -> Result<(), Error> {
-        match self.is_read_only(path) {
-            true => Err(Error::FileDenied(format!(
-                "{path} (you may only read this shared folder)"
-            ))),
-            false => Ok(()),
+    pub(crate) fn begin_change(&self, path: &ApiPath) -> Result<(), Error> {
+        self.begin(&[(path, Right::Write)])
+    }
+
+    /// Refuses to write where the user may only read. Another user can swap a link into a shared folder after the check of a path, so work
+    /// that enters one loses the rest of this user's files, until its thread ends.
+    pub(crate) fn begin(&self, needs: &[(&ApiPath, Right)]) -> Result<(), Error> {
+        let (mut places, mut entered) = (Vec::new(), None);
+        for &(path, right) in needs {
+            let place = path.below(&self.root);
+            let folders = place.ancestors().filter_map(|above| self.folder_around(above));
+            match folders.last() {
+                Some(folder) if folder.right < right => {
+                    return Err(Error::FileDenied(format!(
+                        "{path} (you may only read this shared folder)"
+                    )));
+                }
+                Some(folder) => {
+                    places.push((folder.path.clone(), right));
+                    entered = Some(path);
+                }
+                None => places.extend(
+                    real(&place)
+                        .ancestors()
+                        .find(|it| it.is_dir())
+                        .map(|it| (it.to_owned(), right)),
+                ),
+            }
         }
+        entered.map_or(Ok(()), |path| confine(places).map_err(failed(path)))
     }
 
     /// Another user may have made a link in a shared folder, as for a checkpoint. It must not lead a save to this user's other files.

@@ -27,6 +27,7 @@ impl Signer {
 impl Contents {
     /// Vouches for a notebook as it is.
     pub(crate) fn trust(&self, path: &ApiPath) -> Result<(), Error> {
+        self.begin_change(path)?;
         let place = self.existing_file(path)?;
         let known = fs::metadata(&place).map_err(failed(path))?;
         self.sign(path, &self.read(path, &place, &known)?)

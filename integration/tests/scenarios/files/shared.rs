@@ -107,6 +107,16 @@ async fn the_file_browser_keeps_the_rights(dir: &TempDir, ada: &Person, bob: &Pe
     }
     assert_eq!(ada.saves("shared/data/b.txt", "hers").await, 201);
     assert_eq!(ask(bob, "GET", "mine/b.txt", Value::Null).await.body["content"], "hers");
+    for (method, path, body) in [
+        ("POST", "shared/data/b.txt/checkpoints", Value::Null),
+        ("PATCH", "shared/data/b.txt", json!({"path": "b.txt"})),
+        ("POST", "shared/data", json!({"copy_from": "b.txt"})),
+        ("PATCH", "b.txt", json!({"path": "shared/data/back.txt"})),
+        ("POST", "shared/data/back.txt/checkpoints/checkpoint", Value::Null),
+    ] {
+        let answer = ask(ada, method, path, body).await;
+        assert!(answer.status < 300, "{method} {path}: {}", answer.body);
+    }
     assert_eq!(ask(ada, "DELETE", "shared/data/b.txt", Value::Null).await.status, 204);
     assert!(dir.path().join("closed/data/.Trash/files/b.txt").exists());
 }
@@ -181,6 +191,13 @@ async fn isolated_users_have_their_rights(level: &str) {
         ada.saves("shared/data/diary", "a link there may be another user's")
             .await,
         404
+    );
+    let own = crate::files::renaming::open(&walled.admin(), "shared/grades/a.ipynb").await;
+    let code =
+        format!("{CAN}print(*os.environ['HOME'].split('/')[-2:], open('a.txt').read(), can(open, 'a.txt', 'a'))");
+    assert_eq!(
+        own.notebook(walled.admin()).ok(&code).await,
+        "users admin first False\n"
     );
     let change = json!({"group": {"name": "staff", "members": ["bob"]}});
     walled

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use nbos_control::ControlHandle;
 use nbos_isolation::internal::{SharedFolder, SharedFolders};
 use nbos_protocol::Refusal;
-use nbos_protocol::internal::ErrorCode;
+use nbos_protocol::internal::{ADMIN, ErrorCode};
 
 use super::Boot;
 
@@ -21,10 +21,11 @@ impl Boot<'_> {
             .homes
             .as_deref()
             .unwrap_or_else(|| Path::new("users"));
+        let homes = real(&kernels.notebooks.join(homes));
         let mut taken = vec![
             ("the state directory".to_owned(), real(&kernels.state)),
             ("the notebook directory".to_owned(), real(&kernels.notebooks)),
-            ("the home folders".to_owned(), real(&kernels.notebooks.join(homes))),
+            ("the home folders".to_owned(), homes.clone()),
             ("the node's sockets".to_owned(), real(self.sockets)),
         ];
         for (name, folder) in &mut folders {
@@ -49,7 +50,7 @@ impl Boot<'_> {
             taken.push((format!("[shared.{name}]"), path.clone()));
         }
         let rules = self.rules(control);
-        Ok(SharedFolders::new(folders, move |person| {
+        Ok(SharedFolders::new(folders, homes.join(ADMIN), move |person| {
             rules.get().users.groups_of(person)
         }))
     }
