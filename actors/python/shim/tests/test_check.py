@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from moving import moving
+from saving import EAGER
 
 LIBRARY = """
 import copy, ctypes, functools, os, time
@@ -229,3 +230,14 @@ def test_a_copy_of_another_class_with_the_same_name_is_wrong(tmp_path):
         session.run(f"import sys; sys.path.append({str(site)!r})", "import units; usual, own = units.Length(), units.own()")
         session.move()
         assert session.pinned() == ["own"]
+
+
+def test_a_training_that_is_to_yield_pins_a_copy_that_has_become_wrong(tmp_path):
+    with checked(tmp_path) as session:
+        session.run(EAGER, "import nbos_kernel; total = shady.Rounds(2.0)")
+        session.here.fates = ["yields", "yields"]
+        session.run("for more in nbos_kernel.steps([0.25, 0], resume=True): total.add(more)")
+        pinned = [[it["name"] for it in deltas[-1][0]["pinned"]] for _, deltas in session.here.saves[:3]]
+        first, second, again = (point["place"] for point, _ in session.here.saves[:3])
+        assert pinned == [[], [], ["total"]] and first != second == again
+        assert len(session.notices) == 1 and "total._value is here 2.25 and there 2.0" in session.notices[0]

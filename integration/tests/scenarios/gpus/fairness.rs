@@ -158,7 +158,7 @@ async fn heavy_a_trainer_that_has_yielded_three_times_has_the_weights_of_an_undi
     ada.ok("disturbed, first = False, os.getpid(); trainer = new_trainer(); trainer.train()")
         .await;
     let undisturbed = ada.ok("weights()").await;
-    ada.send_together(&["disturbed = True; trainer = new_trainer(SavePoints())\ntrainer.train()"])
+    ada.send_together(&["disturbed = True; trainer = new_trainer(SavePoints(resume=True))\ntrainer.train()"])
         .await;
     for step in [2, 5, 9] {
         ada.until_printed(&format!("at step {step}")).await;
@@ -250,4 +250,42 @@ async fn heavy_a_training_that_has_paused_for_long_goes_on_at_another_host() {
     ada.until_printed("others had a turn").await;
     assert_ne!(hers.executor().await, home);
     finish(&cluster, "ada", &mut ada).await;
+}
+
+#[tokio::test]
+async fn heavy_a_training_with_a_wrong_copy_keeps_its_process() {
+    let Some(drivers) = Drivers::with_gpus(1, &this_test()) else {
+        return;
+    };
+    let mut cluster = drivers.cluster(TURNS);
+    cluster.up().await;
+    let ((_, mut ada), (_, mut bob)) = tokio::join!(user(&cluster, "ada"), user(&cluster, "bob"));
+    let meter = "class Meter:\n    def __init__(self, total=0.5): self.total = total\n    def __reduce__(self): return Meter, (self.total // 1,)\n";
+    std::fs::write(cluster.path("users/ada/meters.py"), meter).expect("a module");
+    let counts = LOOP.replace("del file", "del file; meter.total += 1");
+    let code = format!("%%gpu 1\n{WORK}work()\nimport meters; meter = meters.Meter()\n{counts}");
+    start(&mut ada, &code, "trains").await;
+    bob.send_together(&["%%gpu 1\npass"]).await;
+    ada.until_printed("NB0905: variable 'meter'").await;
+    finish(&cluster, "ada", &mut ada).await;
+    assert_eq!(bob.ends(1).await, ["ok"]);
+}
+
+#[tokio::test]
+async fn heavy_a_paused_training_outlasts_a_backup_and_a_fork_and_can_be_undone() {
+    let cluster = machine(1, TURNS).await;
+    let ((hers, mut ada), (his, mut bob)) = tokio::join!(user(&cluster, "ada"), user(&cluster, "bob"));
+    ada.ok("seen = 'before'").await;
+    train(&mut ada).await;
+    start(&mut bob, HOLD, "holds").await;
+    ada.until_shown("NB0486").await;
+    let (id, copy) = (hers.id.to_string(), tempfile::tempdir().expect("a directory"));
+    for words in [["fork", &id], ["backup", &copy.path().display().to_string()]] {
+        let ended = cluster.nbos(&words).await;
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    }
+    his.interrupt().await;
+    finish(&cluster, "ada", &mut ada).await;
+    ada.ok("%undo").await;
+    assert_eq!(ada.ok("print(seen)").await, "before\n");
 }

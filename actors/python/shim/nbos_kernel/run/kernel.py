@@ -116,7 +116,7 @@ class Kernel(TurnKernel):
         self._side = side
         self._watch = CudaWatch(side)
         self._saver = Saver(self._state, self._capture, self._capture_lock, self._shield, self._calls, side, self._header)
-        self._saver.note, self._saver.yield_gpus = self._check.ledger.note, self._lease.yield_turn
+        self._saver.copies, self._saver.yield_gpus = self._check, self._lease.yield_turn
         self._courier = Courier(self._state.project, self._capture_lock, self._send_written, warn)
         self._state.ready()
         self._state.chunks.send = side.send_chunk

@@ -6,7 +6,7 @@ import json
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from typing import Any
 
@@ -18,6 +18,7 @@ from nbos_kernel.gpu.devices import gpus
 from nbos_kernel.graph.capture import Capture
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.unsent import take_back
+from nbos_kernel.internal.audit.check import Check
 from nbos_kernel.internal.wire import pages
 from nbos_kernel.run.shield import Shield
 from nbos_kernel.saves.points import ITERATOR, Cell, Outcome, Point, warn, warn_of_failure
@@ -45,8 +46,7 @@ class Saver:
     # Gives the header of a delta's frame.
     header: Callable[[dict[str, Any], Delta, float], dict[str, Any]]
     audit: Audit | None = None
-    # Tells the check of copies which groups were saved.
-    note: Callable[[Delta], None] = lambda _: None
+    copies: Check | None = None
     # Lets others have the GPUs, and says whether they could be given back.
     yield_gpus: Callable[[], bool] = lambda: False
     # The number of the cell after the running one. Versions of IPython differ in when they count a cell.
@@ -84,7 +84,8 @@ class Saver:
                 warn_of_failure(error)
             if outcome is Outcome.SAVED:
                 self.session.chunks.hold(delta.groups, delta.deleted)
-                self.note(delta)
+                if self.copies is not None:
+                    self.copies.ledger.note(delta)
             else:
                 take_back(self.session, delta)
         pages.code_runs()
@@ -93,12 +94,22 @@ class Saver:
             time.sleep(_STANDS)
         elif said == b"yields" and (cell := Cell.running) is not None:
             since = time.monotonic()
-            if self.yield_gpus():
+            if self._is_checked(point) and self.yield_gpus():
                 pages.code_runs()
             else:
-                self._commit(point)  # tells the replica that only the end of this process frees the GPUs
+                self._commit(point)  # tells the replica that the process keeps its GPUs, and what it has pinned
             cell.yielded = time.monotonic() - since
         return outcome
+
+    def _is_checked(self, point: Point) -> bool:
+        """The replica may go on from a yielded save point in another process. False if the point has a copy that would be wrong there."""
+        if self.copies is None or not point.resumes_unasked:
+            return True
+        before = set(self.session.codec.distrusted)
+        with self.shield.held(), self.lock, suppress(Interrupted):
+            for notice in self.copies.at_save_point(self._check):
+                warn(notice)
+        return self.session.codec.distrusted.keys() <= before
 
     def _look(self, delta: Delta, number: int) -> None:
         if gpus() and CUDA.started():

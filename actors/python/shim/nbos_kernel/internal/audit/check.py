@@ -79,6 +79,8 @@ class Check:
         self._then: Callable[[], None] | None = None
         self._until = 0.0
         self._rests_since = 0.0
+        # While a cell stands at a save point for the check, this raises if the cell is interrupted.
+        self._standing: Callable[[], None] | None = None
 
     def begin(self) -> None:
         """The process has the variables with which a new one of this session would start."""
@@ -108,6 +110,20 @@ class Check:
             self._end_examiner()
         self._later(0)
 
+    def at_save_point(self, interrupts: Callable[[], None]) -> list[str]:
+        """Checks the copies of a cell that stands still, under the lock. Gives a notice for each variable that the next capture pins."""
+        then, self._standing, known = self._then, interrupts, len(self.ledger.news)
+        self._attempts.clear()
+        self._session.groups.doubt()
+        self.before_move(lambda: None)
+        try:
+            while not self._advance():
+                interrupts()
+                time.sleep(_SOON)
+        finally:
+            self._then, self._standing = then, None
+        return [self.ledger.news.pop(known) for _ in self.ledger.news[known:]]
+
     def _later(self, seconds: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
@@ -116,7 +132,9 @@ class Check:
             self._timer = asyncio.get_running_loop().call_later(seconds, self._step)
 
     def _give_way(self) -> None:
-        if self._is_in_cell or (self._then is None and (self._busy() or self._arrivals() != self._seen)):
+        if self._standing is not None:
+            self._standing()
+        elif self._is_in_cell or (self._then is None and (self._busy() or self._arrivals() != self._seen)):
             raise Interrupted
 
     def _step(self) -> None:
@@ -253,8 +271,9 @@ class Check:
                 self.ledger.news.append(notice)
         if before != wrong.keys():
             group.unsent()
-            start = time.perf_counter()
-            self._send(self._capture.idle_groups([group.key], lambda: None)[0], start)
+            if self._standing is None:
+                start = time.perf_counter()
+                self._send(self._capture.idle_groups([group.key], lambda: None)[0], start)
         self.ledger.decide(group, mark, has_passed=not wrong)
 
     def _end_examiner(self) -> None:
