@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import median
 
 from page import ROOT, facts, table, write
-from servers import HOSTS, NODE, Kernel, Server, cluster, jupyter, memory, stand_in
+from servers import HOSTS, NODE, TOKEN, Kernel, Server, cluster, jupyter, memory, stand_in
 
 INTRODUCTION = """# Shared GPUs
 
@@ -92,6 +92,11 @@ def nodes(nbos: Path, python: Path, folder: Path, gpus: list[str], settings: str
     """Each node sees only its own GPUs, so `nbos up` cannot start them."""
     hosts, settings = HOSTS[: len(gpus)], f"[cluster]\nreplicas = {len(gpus)}\n{settings}"
     server = cluster(nbos, python, folder, settings, hosts=hosts, node=NODE + "gpus = {{ nvml = true }}\n")
+    secrets = folder / "state/secrets"
+    secrets.mkdir(0o700, parents=True)
+    for name, secret in {"token": TOKEN, "mesh": TOKEN * 2}.items():
+        (secrets / name).touch(0o600)
+        (secrets / name).write_text(secret)
     starts = (
         f"CUDA_VISIBLE_DEVICES={own} {shlex.join([str(nbos), 'node', host, *server.command[2:]])} & " for host, own in zip(hosts, gpus)
     )
