@@ -91,7 +91,7 @@ impl Hosts {
         if disk.is_some() {
             let served = hosts.project();
             configuration.push_str(&format!(
-                "[gateway]\nnotebooks = {served:?}\ntrash = false\nplain_http = true\n"
+                "[gateway]\nnotebooks = {served:?}\ntrash = false\nuser_terminals = true\nplain_http = true\n"
             ));
         }
         for name in NAMES {

@@ -33,10 +33,22 @@ const MOST_FOUND: usize = 200_000;
 const LEFT_OUT: [&str; 2] = ["__pycache__", "node_modules"];
 pub(crate) const CHECKPOINTS: &str = ".ipynb_checkpoints";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    WithContents,
+    /// A directory that has just come from another host may lack files yet, and they must not count as deleted.
+    PathsAlone,
+}
+
+/// Whether a cell that runs on this host will tell of this file when it ends.
+pub fn is_in_running_cell(files: &Files, path: &Path) -> bool {
+    files.0.workers.may_have_written(path, i64::MAX)
+}
+
 /// As [`Files::share`]. Gives the notices for the user, if a file is on this node alone.
-pub async fn share(files: &Files, folder: &Path, paths: Vec<PathBuf>) -> Vec<String> {
+pub async fn share(files: &Files, folder: &Path, paths: Vec<PathBuf>, extent: Extent) -> Vec<String> {
     let (here, folder, (done, news)) = (files.clone(), folder.to_owned(), oneshot::channel());
-    files.spawn(async move { drop(done.send(here.share_now(&folder, paths).await)) });
+    files.spawn(async move { drop(done.send(here.share_now(&folder, paths, extent).await)) });
     match tokio::time::timeout(ANSWER_WITHIN, news).await {
         Ok(Ok(news)) => news,
         Ok(Err(_)) | Err(_) => vec![format!(
@@ -50,10 +62,10 @@ pub async fn share(files: &Files, folder: &Path, paths: Vec<PathBuf>) -> Vec<Str
 impl Files {
     /// Makes these files of a directory known, directories with all that is in them.
     pub async fn share(&self, folder: &Path, paths: Vec<PathBuf>) {
-        share(self, folder, paths).await;
+        share(self, folder, paths, Extent::WithContents).await;
     }
 
-    async fn share_now(&self, folder: &Path, mut paths: Vec<PathBuf>) -> Vec<String> {
+    async fn share_now(&self, folder: &Path, mut paths: Vec<PathBuf>, extent: Extent) -> Vec<String> {
         let waits: Waits = Arc::new(|failure: Refusal| tracing::info!(%failure, "a file is on this host only for now"));
         let mut news = Vec::new();
         for attempt in 1..=ATTEMPTS {
@@ -65,9 +77,11 @@ impl Files {
             let chunks = Chunks::new(self.0.objects.clone(), peers, STORE_WITHIN).of_user(&folder.to_string_lossy());
             let (here, at, given) = (self.clone(), folder.to_owned(), paths.clone());
             let (gone, there): (Vec<_>, Vec<_>) = blocking(move || {
-                here.with_contents(&at, &given)
-                    .into_iter()
-                    .partition(|path| is_gone(path))
+                let all = match extent {
+                    Extent::WithContents => here.with_contents(&at, &given),
+                    Extent::PathsAlone => given,
+                };
+                all.into_iter().partition(|path| is_gone(path))
             })
             .await;
             let all = [gone, there.clone()].concat();

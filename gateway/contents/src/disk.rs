@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix_web::{FromRequest, HttpRequest, dev, web};
 use nbos_files::Files;
-use nbos_files::internal::{self, Difference};
+use nbos_files::internal::{self, Difference, Extent};
 use nbos_protocol::Refusal;
 use nbos_protocol::internal::ErrorCode;
 use nbos_web::{Caller, Error};
@@ -169,7 +169,7 @@ impl Disk {
     async fn share_with_notices(&self, paths: &[&ApiPath]) -> Vec<String> {
         let Some(files) = &self.files else { return Vec::new() };
         let places = paths.iter().flat_map(|path| self.contents.traces(path)).collect();
-        internal::share(files, self.root(), places).await
+        internal::share(files, self.root(), places, Extent::WithContents).await
     }
 
     /// A file that was shown may have been here before there was a cluster.

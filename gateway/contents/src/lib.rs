@@ -51,5 +51,6 @@ nbos_web::routes! {
 /// The parts that only the other crates of nbos use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::outside::Exchange;
     pub use crate::upload::collect;
 }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use nbos_contents::internal::Exchange;
 use nbos_control::TokenHash;
 use nbos_control::internal::Standing;
 use nbos_protocol::time::now_us;
@@ -32,6 +33,11 @@ const WAITING_INPUTS: usize = 16;
 /// A shell that outlives its terminal by this long is killed.
 const ENDS_WITHIN: Duration = Duration::from_secs(2);
 
+/// Files are scanned after a terminal's output, and seldom for its silent jobs. A large home makes the pauses longer.
+const SCAN_PAUSE: Duration = Duration::from_millis(200);
+const SILENT_SCAN_PAUSE: Duration = Duration::from_secs(30);
+const PAUSE_PER_SCAN: u32 = 5;
+
 /// All that a shell inherits: the node's environment has secrets.
 const INHERITED: [&str; 8] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "SHELL", "TZ", "USER"];
 
@@ -55,7 +61,7 @@ pub(crate) struct Terminal {
 
 pub(crate) enum Shell {
     OfNode(Pty, Box<Child>),
-    OfUser(UserShell),
+    OfUser(UserShell, Option<Box<Exchange>>),
 }
 
 pub(crate) enum Input {
@@ -89,7 +95,12 @@ impl Terminals {
         actix_web::rt::spawn(async move {
             match shell {
                 Shell::OfNode(pty, shell) => served.serve(pty, *shell, &mut inputs).await,
-                Shell::OfUser(shell) => served.relay(shell, &mut inputs, revoked).await,
+                Shell::OfUser(shell, files) => {
+                    if let Some(files) = files {
+                        actix_web::rt::spawn(Arc::clone(&served).exchange(*files));
+                    }
+                    served.relay(shell, &mut inputs, revoked).await;
+                }
             }
         });
         Ok(terminal)
@@ -187,6 +198,25 @@ impl Terminal {
             });
             drop(revoked.await);
         }
+    }
+
+    async fn exchange(self: Arc<Self>, mut files: Exchange) {
+        while !self.input.is_closed() {
+            let (mut output, began) = (self.output.subscribe(), Instant::now());
+            for notice in files.round().await {
+                self.show(format!("\r\n[nbos] {}\r\n", notice.replace(char::is_control, "?")).into());
+            }
+            tokio::time::sleep((began.elapsed() * PAUSE_PER_SCAN).clamp(SCAN_PAUSE, SILENT_SCAN_PAUSE)).await;
+            if !files.is_behind() {
+                tokio::select! {
+                    _ = tokio::time::timeout(SILENT_SCAN_PAUSE, output.recv()) => {}
+                    () = self.input.closed() => {}
+                }
+            }
+        }
+        // The last command's changes need their two scans.
+        files.round().await;
+        files.round().await;
     }
 
     async fn relay(&self, mut shell: UserShell, inputs: &mut mpsc::Receiver<Input>, revoked: impl Future<Output = ()>) {

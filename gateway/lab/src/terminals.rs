@@ -2,6 +2,7 @@
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use actix_ws::{AggregatedMessage, AggregatedMessageStream, Session};
+use nbos_contents::internal::Exchange;
 use nbos_contents::{ApiPath, Disk, RenameListener};
 use nbos_protocol::time::iso8601;
 use nbos_web::{Body, Caller, Error};
@@ -70,7 +71,8 @@ pub(crate) async fn create(
         let shells = request
             .app_data::<web::Data<dyn UserShells>>()
             .ok_or(Error::Unauthorized)?;
-        shells.start(&caller, dir, project).await.map(Shell::OfUser)
+        let files = Exchange::begin(disk.clone()).await?.map(Box::new);
+        Ok(Shell::OfUser(shells.start(&caller, dir, project).await?, files))
     };
     let terminal = terminals.open(name, &caller, &lab.control, start).await?;
     Ok(HttpResponse::Ok().json(model(&terminal)))

@@ -10,9 +10,6 @@ use nbos_web::{Caller, Error};
 use super::owner;
 use crate::app::App;
 
-const SEPARATE_DISKS: &str =
-    "[nbos] Files that you change here stay on this machine. Cells and `nbos exec` change them on all hosts.\r\n";
-
 impl UserShells for App {
     fn start<'a>(
         &'a self,
@@ -23,11 +20,7 @@ impl UserShells for App {
         Box::pin(async move {
             let (disk, mut spec) = (self.homes.of_person(&caller.person), Specification::default());
             owner::assign(&mut spec, &caller.person, disk.root(), &self.rules.get().users);
-            let greeting = if self.files.is_some() { SEPARATE_DISKS } else { "" };
-            let shell = self
-                .user_servers
-                .shell(&spec, disk.root(), dir, project, greeting)
-                .await;
+            let shell = self.user_servers.shell(&spec, disk.root(), dir, project).await;
             shell.map_err(|why| {
                 Error::Refused(ErrorCode::TerminalNotStarted.refusal(format!("your terminal did not start: {why}")))
             })

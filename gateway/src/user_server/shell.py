@@ -5,7 +5,7 @@
 
 import sys
 
-shim, address, environment, greeting = sys.argv[1:]
+shim, address, environment = sys.argv[1:]
 # Files in the working directory must not take the place of modules.
 sys.path = [shim, *filter(None, sys.path)]
 
@@ -49,7 +49,6 @@ with socket.socket(socket.AF_UNIX) as listener:
     listener.bind(address)
     listener.listen()
     gateway, _ = listener.accept()
-gateway.sendall(greeting.encode())
 shell, terminal = os.forkpty()
 if shell == 0:
     # A node that a script has started in the background ignores these, and Ctrl-C would then end no program.

@@ -32,7 +32,6 @@ impl UserServers {
         home: &Path,
         dir: &Path,
         project: &Path,
-        greeting: &str,
     ) -> Result<UserShell, String> {
         let allowed = self.options.as_ref().and_then(|it| Some((it, it.shim.as_ref()?)));
         let (options, shim) = allowed.ok_or("users have no terminals here")?;
@@ -56,15 +55,7 @@ impl UserServers {
         };
         let own = ProcessDir::create(&options.sockets, enclosure.as_ref()).map_err(|error| error.to_string())?;
         let mut argv: Vec<OsString> = vec![options.interpreter.clone().into(), "-c".into(), RELAY.into()];
-        argv.extend(
-            [
-                shim.clone(),
-                own.path(SOCKET),
-                environment.unwrap_or_default(),
-                greeting.into(),
-            ]
-            .map(OsString::from),
-        );
+        argv.extend([shim.clone(), own.path(SOCKET), environment.unwrap_or_default()].map(OsString::from));
         let variables = kernels.env.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let variables = variables.chain([("TERM", "xterm-256color"), ("CUDA_VISIBLE_DEVICES", "")]);
         let program = Program {

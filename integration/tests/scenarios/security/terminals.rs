@@ -2,7 +2,7 @@
 
 use futures_util::{SinkExt, StreamExt};
 use nbos::client::{Client, UserRole};
-use nbos_integration::{Cluster, Http, LONG, Person, Walled, holds, is_alive, within};
+use nbos_integration::{Cluster, Hosts, Http, Isolation, LONG, Person, Walled, holds, is_alive, this_test, within};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_tungstenite::WebSocketStream;
@@ -158,4 +158,40 @@ async fn heavy_a_terminal_has_the_account_the_files_and_the_python_of_its_users_
             "1"
         );
     }
+}
+
+#[tokio::test]
+async fn heavy_a_terminal_and_cells_have_the_same_files_on_separate_disks() {
+    if Isolation::of(&this_test()) == Isolation::Done {
+        return;
+    }
+    let mut hosts = Hosts::with_disks(50).await;
+    let ada = token(&hosts.client_of(&["h1"]), "ada", UserRole::User).await;
+    let [here, there] = ["h1", "h2"].map(|name| format!("{}:8888", hosts.network.address(name)));
+    let mut terminal = Terminal::open(&here, &ada, "a").await;
+    let ada = Person {
+        client: Client::at(&format!("http://{there}"), &ada).expect("an address"),
+        http: Http::new(there, &ada),
+        token: ada,
+    };
+    let has = async |path: &str| ada.http.send("GET", &format!("/api/contents/{path}"), b"").await.status == 200;
+    terminal
+        .says("mkdir -p p/env; touch p/env/pyvenv.cfg p/old; echo x = 1 >p/own.py")
+        .await;
+    holds("the module arrives", LONG, async || has("p/own.py").await).await;
+    let (kernel, mut cells) = ada.opens("p/a.ipynb").await;
+    cells.ok("import os, own").await;
+    kernel.handover(Some("h2")).await;
+    cells
+        .ok("os.mkdir('out')\nfor n in range(40): open(f'out/{n}', 'w').write(str(own.x))")
+        .await;
+    let listed = async { while terminal.says("cat p/out/* | wc -c").await != "40" {} };
+    within("the cell's files arrive", LONG, listed).await;
+    terminal.says("rm p/old; mv p/out p/moved; touch p/done").await;
+    terminal.send(json!(["stdin", "exit\r"])).await;
+    holds("the last changes arrive", LONG, async || has("p/done").await).await;
+    hosts.kill_9("h1");
+    let found = "[[os.path.exists(it) for it in ('old', 'out', 'env/pyvenv.cfg')], [open(f'moved/{n}').read() for n in range(40)]]";
+    assert_eq!(cells.value(found).await, json!([[false, false, false], vec!["1"; 40]]));
+    hosts.end().await;
 }
