@@ -57,7 +57,7 @@ enum Step {
     Take(Note),
     Repeated,
     /// The piece is of an earlier upload, and the present one goes on.
-    Foreign,
+    Foreign(Note),
     Broken(Error),
 }
 
@@ -74,7 +74,10 @@ impl Contents {
         let has_rival = note.as_ref().is_some_and(|note| note.has_rival);
         let content = bytes(path, upload);
         let taken = match step(path, note, upload, number, content.as_deref().unwrap_or_default()) {
-            Step::Foreign => return Err(overtaken(path)),
+            Step::Foreign(note) => {
+                write(&locked, &note).map_err(failed(path))?;
+                return Err(overtaken(path));
+            }
             Step::Repeated => content.map(drop),
             Step::Broken(error) => content.and(Err(error)),
             Step::Take(note) => content.and_then(|content| {
@@ -111,10 +114,7 @@ impl Contents {
             return Ok(false);
         }
         (note.admission, note.has_rival) = (None, has_waited);
-        locked
-            .set_len(0)
-            .and_then(|()| write(&locked, &note))
-            .map_err(failed(path))?;
+        write(&locked, &note).map_err(failed(path))?;
         Ok(true)
     }
 }
@@ -131,6 +131,7 @@ fn read(noted: &File) -> Option<Note> {
 }
 
 fn write(noted: &File, note: &Note) -> io::Result<()> {
+    noted.set_len(0)?;
     noted.write_all_at(&serde_json::to_vec(note)?, 0)
 }
 
@@ -168,8 +169,11 @@ fn step(path: &ApiPath, note: Option<Note>, upload: &Upload, number: i64, conten
         return Step::Broken(not_begun(path));
     };
     let next = note.pieces.saturating_add(1);
-    if note.sender != sender || note.admission.is_some() {
-        Step::Foreign
+    if note.sender != sender {
+        Step::Foreign(note)
+    } else if note.admission.is_some() {
+        // The earlier upload ends with this refusal, so the present one may be shorter although it begins alike.
+        Step::Foreign(Note { due: 0, ..note })
     } else if number == next || (number == LAST && note.pieces >= note.due) {
         Step::Take(Note {
             newest,

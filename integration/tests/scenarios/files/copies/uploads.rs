@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use nbos::client::UserRole;
-use nbos_integration::{Hosts, Http};
+use nbos_integration::{Hosts, Http, LONG, holds};
 use serde_json::json;
 
 use super::{Gateway, is_done, text};
@@ -97,7 +97,20 @@ async fn heavy_a_file_has_all_pieces_of_one_upload_through_any_mix_of_gateways()
 async fn gateways_on_one_disk_keep_the_same_rules() {
     let (cluster, root, _) = serving(3, "").await;
     let http = |name| Http::new(cluster.node(name).gateway_address(), &cluster.connection().token);
-    try_all(&["h1", "h2", "h3"].map(http).map(Gateway)).await;
+    let gateways = ["h1", "h2", "h3"].map(http).map(Gateway);
+    try_all(&gateways).await;
+    // A shorter upload with the same first piece overtakes one that has nearly ended.
+    send(&gateways, "file0", "b:1:p b:2:y b:3:y").await;
+    let overtaken = async {
+        let is_new = |it: std::fs::DirEntry| std::fs::read(it.path()).is_ok_and(|pieces| pieces == b"p");
+        holds("the later upload begins", LONG, async || {
+            root.read_dir().expect("the directory").flatten().any(is_new)
+        })
+        .await;
+        send(&gateways, "file0", "!b:-1:z").await
+    };
+    tokio::join!(send(&gateways, "file0", "a:1:p a:-1:r"), overtaken);
+    assert_eq!(gateways[2].read("file0").await, "pr");
     assert_eq!(
         root.read_dir().expect("the directory").count(),
         UPLOADS.len() + RIVALS.len(),
