@@ -252,6 +252,12 @@ impl Cluster {
         for node in 1..=3 {
             replicas.push(self.found(&id, node, options).await);
         }
+        // A late founder cannot tell that it has lost no disk until both others have answered. So no test may kill one before.
+        for (group, _) in &replicas {
+            tokio::time::timeout(LONG, group.replica.past.whole())
+                .await
+                .expect("every founder takes part");
+        }
         replicas
     }
 }
