@@ -106,7 +106,10 @@ fn place(dir: &Path, target: &Path, fill: impl FnOnce(&Path) -> Result<(), Error
 /// The shim in a new directory, on the disk before the directory gets its name.
 fn write_files(dir: &Path) -> io::Result<tempfile::TempDir> {
     nbos_private::make_dir(dir)?;
-    let fresh = tempfile::Builder::new().prefix(".shim-").tempdir_in(dir)?;
+    let fresh = tempfile::Builder::new()
+        .prefix(".shim-")
+        .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))
+        .tempdir_in(dir)?;
     for (name, content) in files::FILES {
         let path = fresh.path().join(name);
         if let Some(parent) = path.parent() {
