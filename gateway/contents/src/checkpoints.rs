@@ -76,7 +76,12 @@ impl Contents {
                 Some(to) => {
                     let target = self.place_of(sidecar, to)?;
                     let made = fs::create_dir_all(target.with_file_name(""));
-                    made.and_then(|()| fs::rename(&kept, target))
+                    match made.and_then(|()| fs::rename(&kept, &target)) {
+                        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                            copy(&kept, &target).and_then(|()| fs::remove_file(&kept))
+                        }
+                        moved => moved,
+                    }
                 }
             };
             if let Err(error) = moved {

@@ -261,14 +261,19 @@ async fn heavy_a_training_with_a_wrong_copy_keeps_its_process() {
     cluster.up().await;
     let ((_, mut ada), (_, mut bob)) = tokio::join!(user(&cluster, "ada"), user(&cluster, "bob"));
     let meter = "class Meter:\n    def __init__(self, total=0.5): self.total = total\n    def __reduce__(self): return Meter, (self.total // 1,)\n";
-    std::fs::write(cluster.path("users/ada/meters.py"), meter).expect("a module");
+    let site = cluster.path("site-packages");
+    std::fs::create_dir(&site)
+        .and_then(|()| std::fs::write(site.join("meters.py"), meter))
+        .expect("a library");
+    ada.ok(&format!("import sys; sys.path.append({site:?})")).await;
     let counts = LOOP.replace("del file", "del file; meter.total += 1");
     let code = format!("%%gpu 1\n{WORK}work()\nimport meters; meter = meters.Meter()\n{counts}");
     start(&mut ada, &code, "trains").await;
     bob.send_together(&["%%gpu 1\npass"]).await;
     ada.until_printed("NB0905: variable 'meter'").await;
     finish(&cluster, "ada", &mut ada).await;
-    assert_eq!(bob.ends(1).await, ["ok"]);
+    ada.ok("assert meter.total == len(seen) + 0.5 and first == os.getpid()")
+        .await;
 }
 
 #[tokio::test]
