@@ -15,6 +15,8 @@ enum Op {
         count: u32,
         within_ms: u64,
         conditional: bool,
+        /// The holder has CUDA on a device, and these are the seconds that another device and another host cost.
+        prices: Option<(u32, u32)>,
     },
     Withdraw(usize),
     Renew(usize),
@@ -39,9 +41,9 @@ enum Op {
 
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
-        4 => (0..6u8, 0..3u64, 0..6u32, prop_oneof![Just(0), 1..15_000u64], any::<bool>())
-            .prop_map(|(holder, epoch, count, within_ms, conditional)|
-                Op::Ask { holder, epoch, count, within_ms, conditional }),
+        4 => (0..6u8, 0..3u64, 0..6u32, prop_oneof![Just(0), 1..15_000u64], any::<bool>(), prop::option::weighted(0.3, (0..9u32, 0..3u32)))
+            .prop_map(|(holder, epoch, count, within_ms, conditional, prices)|
+                Op::Ask { holder, epoch, count, within_ms, conditional, prices }),
         1 => any::<usize>().prop_map(Op::Withdraw),
         2 => any::<usize>().prop_map(Op::Renew),
         3 => (any::<usize>(), any::<bool>()).prop_map(|(lease, keeps)| Op::Release { lease, keeps }),
@@ -69,6 +71,8 @@ struct Observer {
     owed: BTreeMap<Ticket, (String, Instant)>,
     /// What was asked on condition.
     conditional: BTreeSet<Ticket>,
+    /// These requests may wait for their own device while others pass.
+    priced: BTreeSet<Ticket>,
     /// The last ticket that was served, for each user and number of devices.
     last_granted: BTreeMap<(String, usize), Ticket>,
     failed: BTreeSet<u32>,
@@ -140,7 +144,7 @@ impl Observer {
             .insert((user_of(&holder), lease.devices.len()), ticket);
         // A holder may have its own quarantined device back, which blocks the large requests of others.
         assert!(
-            before < Some(ticket) || lease.devices.len() > 1,
+            before < Some(ticket) || lease.devices.len() > 1 || self.priced.contains(&ticket),
             "first come, first served within a user"
         );
         assert!(!self.holders.contains_key(&lease.id), "lease ids are not reused");
@@ -190,13 +194,21 @@ fn run(installed: u32, ops: Vec<Op>) {
                 count,
                 within_ms,
                 conditional,
+                prices,
             } => {
+                let own = format!("GPU-{}", u32::from(holder) % installed);
+                let prices = prices.map(|(device, host)| Prices {
+                    device: device * SECOND,
+                    host: host * SECOND,
+                });
                 let (holder, within) = (format!("h{holder}-u{}", holder / 2), Duration::from_millis(within_ms));
                 let least = if observer.kept.is_empty() {
                     Duration::ZERO
                 } else {
                     VACATE_WITHIN
                 };
+                // A holder that would ask other hosts first waits for as long as those cost.
+                let least = least.max(prices.filter(|_| within.is_zero()).unwrap_or_default().host);
                 // Something due now may still be served by this step.
                 observer.owed.insert(
                     ticket,
@@ -208,7 +220,13 @@ fn run(installed: u32, ops: Vec<Op>) {
                 } else {
                     Terms::Firm
                 };
-                vec![request_on(terms, ticket.0, &holder, epoch, count, within)]
+                let mut events = vec![request_on(terms, ticket.0, &holder, epoch, count, within)];
+                if let (Some(prices), Event::Request { request, .. }) = (prices, &mut events[0]) {
+                    (request.count, request.prefers) = (1, vec![own]);
+                    observer.priced.insert(ticket);
+                    events.insert(0, Event::Prices { holder, prices });
+                }
+                events
             }
             Op::Withdraw(by) => {
                 let owed: Vec<Ticket> = observer.owed.keys().copied().collect();
