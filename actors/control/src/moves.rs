@@ -12,12 +12,12 @@
 
 use nbos_mesh::NodeName;
 use nbos_protocol::internal::ErrorCode;
-use nbos_protocol::{CellSeq, KernelId, Member, Membership, Replacement, ReplicaInfo};
+use nbos_protocol::{CellSeq, KernelId, Level, Member, Membership, Replacement, ReplicaInfo};
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ControlState, Duty, KernelRecord, Outcome, Placement, no_kernel, refused};
 
-/// Moves at once in the whole cluster. Each one starts a Python process and ships a log.
+/// Moves at once in a small cluster. Each one starts a Python process and ships a log.
 pub const MAX_MOVES: usize = 8;
 
 /// A replica under way.
@@ -198,11 +198,19 @@ impl ControlState {
         kernels.filter_map(|kernel| Some((kernel.id, kernel.moving.as_ref()?)))
     }
 
+    /// The policy orders one move for every two hosts. Nodes of earlier levels refuse the ninth, and all nodes must decide alike.
+    fn most_moves(&self) -> usize {
+        match self.level() < Level::GAPS {
+            true => MAX_MOVES,
+            false => MAX_MOVES.max(self.hosts.len() / 2),
+        }
+    }
+
     pub(crate) fn begin_move(&mut self, kernel: KernelId, from: u64, to: NodeName, why: Why, began_us: u64) -> Outcome {
         if let Some(refusal) = self.kernels.get(&kernel).and_then(|record| self.fixed(record)) {
             return Outcome::Refused(refusal);
         }
-        let moving = self.moves().count();
+        let (moving, most) = (self.moves().count(), self.most_moves());
         match self.hosts.get(&to) {
             None => return refused(ErrorCode::NoHostForReplica, format!("host {to} is not registered")),
             Some(host) if host.duty == Duty::Draining => {
@@ -241,11 +249,8 @@ impl ControlState {
                 format!("kernel {kernel} has no replica {from}"),
             );
         };
-        if moving >= MAX_MOVES {
-            return refused(
-                ErrorCode::TooManyMoves,
-                format!("{MAX_MOVES} replicas are moving already"),
-            );
+        if moving >= most {
+            return refused(ErrorCode::TooManyMoves, format!("{most} replicas are moving already"));
         }
         self.next_replica += 1;
         record.moving = Some(Move {
@@ -311,4 +316,37 @@ pub enum Step {
     Undo { why: String },
     /// The group consists of those that stay.
     Finish,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Command;
+    use crate::facts::Fact;
+
+    #[test]
+    fn a_large_cluster_moves_more_at_once_when_all_its_nodes_agree() {
+        let (mut state, host) = (ControlState::default(), |number| NodeName::from(format!("h{number}")));
+        for host in (0..20).map(host) {
+            state.apply(Command::RegisterHost {
+                host,
+                incarnation: 1,
+                gpus: 1,
+            });
+        }
+        for (level, most) in [(Level::RULES, 8), (Level::GAPS, 10)] {
+            state.record(Fact::Level(level), 1);
+            for _ in 0..12 {
+                let (id, spec) = (KernelId::random(), nbos_protocol::KernelSpec::default());
+                state.apply(Command::CreateKernel {
+                    id,
+                    spec,
+                    hosts: vec![host(0)],
+                    at_us: 0,
+                });
+                state.begin_move(id, state.kernels[&id].replicas[0].replica, host(1), Why::Asked, 0);
+            }
+            assert_eq!(state.moves().count(), most);
+        }
+    }
 }
