@@ -80,7 +80,13 @@ impl Fleet {
 
     /// `nbos node NAME`; returns at once.
     pub fn boot(&mut self, name: &str) {
-        self.spawn(name, self.node(name));
+        self.boot_with(name, &[]);
+    }
+
+    pub fn boot_with(&mut self, name: &str, variables: &[(&str, &str)]) {
+        let mut node = self.node(name);
+        node.envs(variables.iter().copied());
+        self.spawn(name, node);
     }
 
     /// Lets a new machine join with these roles, such as `control,host`. Returns when it is up.

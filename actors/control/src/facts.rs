@@ -9,6 +9,7 @@ use nbos_protocol::rules::Overrides;
 use nbos_protocol::{Level, NodeName};
 use serde::{Deserialize, Serialize};
 
+use crate::location::{Location, Locations};
 use crate::membership::Roster;
 use crate::membership::open_tokens::JoinRole;
 use crate::standing::{UserFact, UserFacts};
@@ -32,6 +33,7 @@ pub(crate) struct Facts {
     pub(crate) restored: Option<String>,
     /// The last mark that a node has written in order to learn when it has all earlier changes, and the latest time of any.
     pub(crate) barrier: (String, u64),
+    pub(crate) locations: Locations,
 }
 
 /// Prices come from JSON, which has no NaN.
@@ -50,6 +52,7 @@ pub enum Fact {
     Restoring(Option<String>),
     Restored(Option<String>),
     Barrier(String),
+    Located(NodeName, Location),
 }
 
 impl Facts {
@@ -69,6 +72,7 @@ impl Facts {
             Fact::Restoring(backup) => self.restoring = backup,
             Fact::Restored(backup) => self.restored = backup,
             Fact::Barrier(mark) => self.barrier = (mark, self.barrier.1.max(at_us)),
+            Fact::Located(node, location) => _ = self.locations.0.insert(node, location),
         }
     }
 
@@ -97,6 +101,11 @@ impl ControlState {
     pub fn is_paused(&self, host: &NodeName) -> bool {
         let pause = self.facts.paused.get(host);
         self.hosts.get(host).is_some_and(|it| Some(&it.incarnation) == pause)
+    }
+
+    pub(crate) fn forget_node(&mut self, node: &NodeName) {
+        self.hosts.remove(node);
+        Arc::make_mut(&mut self.facts).locations.0.remove(node);
     }
 
     /// The parts of the rules that commands have set.

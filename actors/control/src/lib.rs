@@ -14,6 +14,7 @@ mod foreign;
 mod handle;
 mod learned;
 mod live_rules;
+mod location;
 mod machine;
 mod membership;
 mod migrate;
@@ -57,6 +58,7 @@ pub use view::Extent;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::command::ControlCommand;
+    pub use crate::location::{Crowding, Location, Locations};
     pub use crate::membership::open_tokens::{JoinRole, OpenToken, open_tokens, restrict_token, withdraw_token};
     pub use crate::own_tokens::{Terms, expired_tokens};
     pub use crate::patient_drain::LongCells;

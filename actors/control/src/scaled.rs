@@ -100,7 +100,7 @@ impl ControlState {
                     return not_ordered(&host);
                 };
                 record.phase = HostPhase::Retiring;
-                self.hosts.remove(&host);
+                self.forget_node(&host);
                 Outcome::Done
             }
             ScaleCommand::Forget { host } => match self.scaled.hosts.get(&host) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use nbos_consensus::Group;
 use nbos_consensus::service::{Answer, Handler};
-use nbos_control::internal::{CONTROL_PATH, ControlCommand, ControlRequest, propose};
+use nbos_control::internal::{CONTROL_PATH, ControlCommand, ControlRequest, Locations, propose};
 use nbos_control::{ControlState, Duty, KernelRecord, Outcome, Why};
 use nbos_mesh::codec::to_bytes;
 use nbos_mesh::internal::Extensible;
@@ -28,7 +28,7 @@ use crate::left::left;
 use crate::load::Loads;
 use crate::planner::{self, Planner, Standing};
 use crate::relocator::Relocator;
-use crate::{mover, rehome};
+use crate::{growth, mover, rehome};
 
 /// A host that is gone for this long is not coming back soon: `nbos up` restarts one within a second, and every kernel is to have all
 /// its replicas again ten seconds after a loss.
@@ -79,6 +79,7 @@ impl Handler for Arguments {
             actor.spawn_task(mover::keep_moving(self.clone(), actor.clone()));
             actor.spawn_task(planner::dispatch(self.clone(), actor.clone()));
             actor.spawn_task(rehome::keep_rehoming(self.clone()));
+            actor.spawn_task(growth::keep_spreading(self.clone()));
             if self.idle.delete_after > 0 {
                 actor.spawn_task(idle::keep_deleting(self.clone()));
             }
@@ -143,7 +144,10 @@ impl Arguments {
         };
         // The order is the preference as executor.
         let witnesses = self.rules().witnesses;
-        hosts.sort_by_key(|host| (witnesses.contains(host), state.is_paused(host)));
+        let preference = |host: &NodeName| (witnesses.contains(host), state.is_paused(host));
+        hosts.sort_by_key(preference);
+        self.seen(&state, |cluster| cluster.spread(&mut hosts, need_in(&state, &spec)));
+        hosts.sort_by_key(preference);
         // A state that is still held would have to be copied for the change.
         drop(state);
         let (spec, at_us) = (Extensible(spec), now_us());
@@ -236,6 +240,7 @@ impl Arguments {
             state,
             loads: &self.loads.newest(),
             models: &self.loads.models(),
+            locations: Locations::of(state),
             up: &up,
         })
     }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use nbos_control::internal::Locations;
 use nbos_control::{ControlState, Duty, GpuModel, HostLoad, KernelRecord, Placement};
 use nbos_mesh::NodeName;
 use nbos_policy::Need;
@@ -15,6 +16,7 @@ pub(crate) struct Cluster<'a> {
     /// As the hosts told it last; one that has not is taken for full.
     pub(crate) loads: &'a BTreeMap<NodeName, HostLoad>,
     pub(crate) models: &'a BTreeMap<NodeName, Vec<GpuModel>>,
+    pub(crate) locations: &'a Locations,
     /// Hosts that answer.
     pub(crate) up: &'a BTreeSet<NodeName>,
 }
@@ -72,7 +74,7 @@ pub(crate) enum When {
 ///
 /// Dead replicas go first, then those that neither run the cells nor hold what is pinned, of these the one whose host has the longest line
 /// for GPUs, or the fewest free GPUs for those who subscribed to it. The target is the host with the most free GPUs, then the one with
-/// the fewest replicas.
+/// the fewest replicas. The spread over machines counts before GPUs in both choices.
 pub(crate) fn choose(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<(u64, NodeName), Refusal> {
     if let Some(refusal) = cluster.state.fixed(kernel) {
         return Err(refusal);
@@ -81,8 +83,8 @@ pub(crate) fn choose(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) 
         let why = format!("a replica of kernel {} is moving already", kernel.id);
         return Err(ErrorCode::AlreadyMoving.refusal(why));
     }
-    let replica = replica(cluster, kernel, wish)?;
-    let target = target(cluster, kernel, wish).or_else(|refusal| {
+    let &Placement { replica, ref host } = replica(cluster, kernel, wish)?;
+    let target = target(cluster, kernel, host, wish).or_else(|refusal| {
         // A standby needs no GPUs as long as another replica's host has them.
         let mut others = kernel.replicas.iter().filter(|other| other.replica != replica);
         let is_served = others.any(|other| lacks_gpus(cluster, wish.need, &other.host).is_none());
@@ -94,12 +96,12 @@ pub(crate) fn choose(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) 
             vram: 0,
             ..wish.need
         };
-        target(cluster, kernel, &Wish { need, ..wish.clone() })
+        target(cluster, kernel, host, &Wish { need, ..wish.clone() })
     })?;
     Ok((replica, target))
 }
 
-fn replica(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<u64, Refusal> {
+fn replica<'a>(cluster: &Cluster<'_>, kernel: &'a KernelRecord, wish: &Wish) -> Result<&'a Placement, Refusal> {
     let subscribed = cluster.state.replicas_by_host();
     let rank = |placement: &&Placement| {
         let host = &placement.host;
@@ -109,6 +111,7 @@ fn replica(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<
         (
             cluster.up.contains(host),
             kept,
+            wish.to.as_ref().and_then(|to| cluster.crowding_after(kernel, host, to)),
             Reverse(load.waiting),
             u64::from(load.free) * 1_000 / replicas,
             placement.replica,
@@ -124,7 +127,7 @@ fn replica(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<
                 "the session has pinned variables or background work on {}",
                 placement.host
             ))),
-        Some(placement) => Ok(placement.replica),
+        Some(placement) => Ok(placement),
         None => Err(Refusal {
             code: ErrorCode::ReplicaUnknown.into(),
             message: match &wish.from {
@@ -135,12 +138,13 @@ fn replica(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<
     }
 }
 
-fn target(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish) -> Result<NodeName, Refusal> {
+fn target(cluster: &Cluster<'_>, kernel: &KernelRecord, from: &NodeName, wish: &Wish) -> Result<NodeName, Refusal> {
     let subscribed = cluster.state.replicas_by_host();
     let rank = |host: &&NodeName| {
         let free = cluster.loads.get(*host).map_or(0, |load| load.free);
         let replicas = subscribed.get(*host).copied().unwrap_or_default();
-        (Reverse(free), replicas, (*host).clone())
+        let crowding = cluster.crowding_after(kernel, from, host);
+        (crowding.is_none(), crowding, Reverse(free), replicas, (*host).clone())
     };
     let named = cluster.state.hosts.keys();
     let named: Vec<&NodeName> = named

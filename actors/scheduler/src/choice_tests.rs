@@ -60,6 +60,7 @@ impl Scene {
         let kernel = self.state.kernels.values().next().expect("a kernel");
         let cluster = Cluster {
             models: &BTreeMap::new(),
+            locations: &Locations::default(),
             state: &self.state,
             loads: &self.loads,
             up: &self.up,
@@ -124,6 +125,7 @@ fn the_target_has_most_free_gpus_then_fewest_replicas() {
         .expect("the first");
     let cluster = Cluster {
         models: &BTreeMap::new(),
+        locations: &Locations::default(),
         state: &scene.state,
         loads: &scene.loads,
         up: &scene.up,
@@ -255,6 +257,7 @@ fn a_cell_that_names_a_model_is_sent_to_it_or_told_what_there_is() {
     models.insert(host(5), vec![gpu("NVIDIA A100", 40, true)]);
     let cluster = Cluster {
         models: &models,
+        locations: &Locations::default(),
         state: &scene.state,
         loads: &scene.loads,
         up: &scene.up,

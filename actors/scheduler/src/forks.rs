@@ -1,6 +1,5 @@
 //! A fork lives on the hosts of its source while they have room, because no chunk has to move then. Pure.
 
-use nbos_control::Duty;
 use nbos_mesh::NodeName;
 use nbos_policy::Ratio;
 use nbos_protocol::internal::Specification;
@@ -15,9 +14,7 @@ pub(crate) fn beside_source(cluster: &Cluster<'_>, spec: &Specification, max: Ra
     let state = cluster.state;
     let source = state.kernels.get(&spec.fork_of?)?;
     let mut hosts: Vec<NodeName> = source.replicas.iter().map(|it| it.host.clone()).collect();
-    let serves = |host: &NodeName| {
-        cluster.up.contains(host) && state.hosts.get(host).is_some_and(|record| record.duty == Duty::Serving)
-    };
+    let serves = |host: &NodeName| cluster.serves(host);
     let replicas = state.replicas_by_host();
     let replicas_on = |host: &NodeName| replicas.get(host).copied().unwrap_or_default();
     let fewest = state.hosts.keys().filter(|host| serves(host)).map(replicas_on).min()?;

@@ -20,6 +20,7 @@ mod rehome;
 mod released;
 mod relocator;
 mod scaling;
+mod spread;
 mod supply;
 
 pub use actor::Arguments;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nbos_control::internal::Locations;
 use nbos_control::{
     Command, ControlState, Duty, KernelRecord, MAX_MOVES, Outcome, Phase, Placement, RemainingReplica, Step, Why,
 };
@@ -274,6 +275,7 @@ fn a_lost_host_is_left_and_a_drained_one_too() {
     let up = (0..HOSTS).map(host).collect();
     let cluster = Cluster {
         models: &BTreeMap::new(),
+        locations: &Locations::default(),
         state: &world.state,
         loads: &loads,
         up: &up,

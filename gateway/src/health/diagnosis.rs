@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nbos_control::ControlState;
+use nbos_control::internal::Locations;
 use nbos_protocol::admin::Host;
 use nbos_protocol::health::{KernelRow, Problem, Room, Validity, Vitals};
 use nbos_protocol::time::iso8601;
@@ -57,6 +59,38 @@ pub(crate) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         problems.extend(ending_certificate(node, &vitals.certificates, facts.now));
     }
     problems
+}
+
+/// The majorities that one machine would take with it. These are no problems, because a small site may have no other choice.
+pub(crate) fn warnings(state: &ControlState, voters: &[NodeName]) -> Vec<Problem> {
+    let locations = Locations::of(state);
+    let groups = state
+        .kernels
+        .values()
+        .map(|kernel| kernel.replicas.iter().map(|it| &it.host));
+    let machines = Vec::from_iter(groups.filter_map(|hosts| locations.vital_machine(hosts)));
+    let of_kernels = (!machines.is_empty()).then(|| {
+        let which = match machines.len() {
+            1 => "1 kernel".to_owned(),
+            count => format!("{count} kernels"),
+        };
+        let cause = format!(
+            "{which} would not survive the loss of one machine: {}.",
+            listed(BTreeSet::from_iter(machines))
+        );
+        let advice = "Run hosts with free memory on at least three machines. The replicas then move by themselves.";
+        problem("replicas_share_machine", "", cause, advice.to_owned())
+    });
+    let of_voters = locations.vital_machine(voters).map(|machine| {
+        let cause = format!("The control nodes would lose their majority with one machine: {machine}.");
+        problem(
+            "control_shares_machine",
+            "",
+            cause,
+            "Run each on a machine of its own.".to_owned(),
+        )
+    });
+    of_kernels.into_iter().chain(of_voters).collect()
 }
 
 /// One problem for all kernels, because one lost host concerns hundreds of them.

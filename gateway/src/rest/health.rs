@@ -4,6 +4,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY};
 use actix_web::{HttpRequest, HttpResponse, web};
 use nbos_control::ControlState;
+use nbos_control::internal::Locations;
 use nbos_protocol::KernelId;
 use nbos_protocol::health::{KernelRow, MonitorRequest, Overview};
 use nbos_web::{Caller, Error};
@@ -44,7 +45,12 @@ pub(super) async fn probe(request: HttpRequest, app: web::Data<App>) -> HttpResp
 pub(super) async fn status(app: web::Data<App>, caller: Caller) -> HttpResponse {
     let all = &app.observer.picture(&app).await.overview;
     match caller.is_admin {
-        true => HttpResponse::Ok().json(&all.summary),
+        true => {
+            let (view, mut status) = (app.cluster.view(), serde_json::json!(all.summary));
+            status["warnings"] = serde_json::json!(diagnosis::warnings(&view, &app.cluster.control.voters()));
+            status["locations"] = serde_json::json!(Locations::of(&view));
+            HttpResponse::Ok().json(status)
+        }
         false => HttpResponse::Ok().json(part_of(&caller, all, &app.cluster.view()).summary),
     }
 }

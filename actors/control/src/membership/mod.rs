@@ -195,7 +195,7 @@ impl ControlState {
             return Some(refused(ErrorCode::HostHasReplicas, format!("host {host} has replicas")));
         }
         for name in &new.removed {
-            self.hosts.remove(name);
+            self.forget_node(name);
         }
         None
     }

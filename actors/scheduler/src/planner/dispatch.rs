@@ -106,6 +106,12 @@ async fn carry_out(scheduler: &Arguments, actor: &ActorCell, order: Order) {
 
 /// Beside the loop: the replicas are asked who runs the cells, and what they hold that cannot move.
 async fn move_replica(scheduler: Arguments, kernel: KernelId, (from, to): (NodeName, NodeName), why: Why) {
+    let steered = scheduler.seen(&scheduler.state(), |cluster| {
+        cluster.steer(cluster.state.kernels.get(&kernel)?, &from, to, why)
+    });
+    let Some(to) = steered else {
+        return scheduler.planner.failed(&kernel);
+    };
     if why == Why::Foresight && !can_afford(&scheduler, &scheduler.planner.0.move_budget, kernel, &from).await {
         tracing::info!(%kernel, "move ahead of need skipped: beyond the budget, or of unknown size");
         return scheduler.planner.failed(&kernel);

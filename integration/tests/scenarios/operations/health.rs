@@ -2,9 +2,10 @@
 
 use std::path::Path;
 use std::process::Output;
+use std::time::Duration;
 
 use nbos::client::{Execute, Framing};
-use nbos_integration::{Cluster, Fleet, Http, Kernel, LONG, SHORT, Shape, eventually, holds, program};
+use nbos_integration::{Cluster, Fleet, Http, Kernel, LONG, SHORT, Shape, eventually, holds, program, stays};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -113,6 +114,43 @@ async fn heavy_probes_status_and_metrics_follow_the_loss_of_nodes() {
         probe_says(address, "/readyz?exclude=majority", 200).await;
         probe_says(address, "/healthz", 200).await;
     }
+}
+
+#[tokio::test]
+async fn heavy_a_host_is_ready_when_its_replicas_have_caught_up() {
+    let mut fleet = Fleet::empty();
+    let nodes = [
+        ("h1", "control,gateway"),
+        ("h2", "host"),
+        ("h3", "host"),
+        ("h4", "host"),
+    ];
+    fleet.configure(&nodes, "idle.sleep_after = 1\ngateway.kept_seconds = 1");
+    nodes.iter().for_each(|(name, _)| fleet.boot(name));
+    fleet.hosts_are_up(3).await;
+    let (kernel, probed) = (fleet.kernel().await, fleet.mesh("h4"));
+    let is_ready = async || get(&probed, "/readyz?exclude=majority", "").await.ends_with("ok\n");
+    fleet.kill_9("h4");
+    kernel.visit().await.ok("import os; x = os.urandom(20 << 20)").await;
+    ["h2", "h3"].iter().for_each(|name| fleet.kill_9(name));
+    fleet.boot("h4");
+    fleet.is_up("h4").await;
+    stays("the host is not ready", Duration::from_secs(3), async || {
+        !is_ready().await
+    })
+    .await;
+    ["h2", "h3"].iter().for_each(|name| fleet.boot(name));
+    holds("the host is ready", LONG, is_ready).await;
+
+    holds("the session hibernates", LONG * 2, async || {
+        let tree = fleet.client().admin("tree").await;
+        tree.is_ok_and(|tree| tree.to_string().matches("hibernating replica").count() == 3)
+    })
+    .await;
+    fleet.terminate("h4").await;
+    fleet.boot("h4");
+    fleet.is_up("h4").await;
+    holds("a session at rest does not hold the host up", LONG, is_ready).await;
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Replicas that move, and hosts that come and go with the load.
 
 mod load;
+mod machines;
 mod migration;
 mod scaling;

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use nbos_protocol::health::Summary;
+use nbos_protocol::health::{Problem, Summary};
 
 use super::target::Target;
 use crate::show::{self, Output};
@@ -26,7 +26,9 @@ impl Status {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
         let answer = self.target.client()?.admin("status").await?;
         let Summary { problems, .. } = show::understood(answer.clone())?;
-        self.output.print(answer, show::summary)?;
+        let warnings: Option<Vec<Problem>> = show::understood(answer["warnings"].clone())?;
+        let warnings = warnings.unwrap_or_default();
+        self.output.print(answer, |summary| show::summary(summary, &warnings))?;
         let codes = problems
             .iter()
             .map(|it| if it.critical { CANNOT_SERVE } else { HAS_PROBLEMS });

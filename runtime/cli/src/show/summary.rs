@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use nbos_protocol::health::Summary;
+use nbos_protocol::health::{Problem, Summary};
 
 use super::table::printable;
 
-pub(crate) fn summary(summary: &Summary) -> String {
+pub(crate) fn summary(summary: &Summary, warnings: &[Problem]) -> String {
     let mut lines = vec![verdict(summary)];
     lines.extend(counts(summary).map(|(name, text)| format!("{name:<9}{text}")));
     for problem in &summary.problems {
         lines.extend([String::new(), problem.cause.clone(), format!("  {}", problem.advice)]);
+    }
+    for Problem { cause, advice, .. } in warnings {
+        lines.extend([String::new(), format!("Warning: {cause}"), format!("  {advice}")]);
     }
     lines.iter().map(|line| printable(line) + "\n").collect()
 }

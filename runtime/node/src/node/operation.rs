@@ -7,7 +7,9 @@ use nbos_supervision::ChildSpec;
 
 use super::Boot;
 use crate::config::Role;
-use crate::operation::{Monitor, Reloading, drain_at_sigusr1, keep_readiness, set_mesh_secrets};
+use crate::operation::{
+    Monitor, Reloading, drain_at_sigusr1, keep_readiness, own_location, report_location, set_mesh_secrets,
+};
 use crate::secrets::Secrets;
 use crate::state_dir::StateDir;
 
@@ -42,7 +44,16 @@ impl Boot<'_> {
         }
         let monitor = Monitor::child(mesh.clone(), self.tree.clone(), self.operation.clone(), disks);
         self.root.add(monitor).await?;
-        let node = (mesh.clone(), control.clone(), self.paths.stop.clone());
+        if let Some(location) = own_location(self.table.listens_on()) {
+            let report = ChildSpec::task_with("location", (control.clone(), location), report_location);
+            self.root.add(report).await?;
+        }
+        let node = (
+            mesh.clone(),
+            control.clone(),
+            self.paths.stop.clone(),
+            self.table.roles.clone(),
+        );
         self.root
             .add(ChildSpec::task_with("readiness", node, keep_readiness))
             .await?;

@@ -4,6 +4,7 @@
 mod certificates;
 mod drift;
 mod level;
+mod location;
 mod monitor;
 mod readiness;
 mod reload;
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 
 pub(crate) use self::level::outgrown;
 pub use self::level::reported_version;
+pub(crate) use self::location::{own_location, report_location};
 pub(crate) use self::monitor::Monitor;
 pub(crate) use self::readiness::{drain_at_sigusr1, keep_readiness};
 pub use self::reload::Reload;

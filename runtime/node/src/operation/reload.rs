@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use nbos_control::ControlHandle;
 use nbos_gateway::Reloader;
@@ -14,6 +15,9 @@ use super::Operation;
 use crate::config::{Config, Ports, Source};
 use crate::secrets::{Clients, Secret, Secrets};
 use crate::state_dir::StateDir;
+
+/// The pause between two looks at a watched file.
+const WATCH_EVERY: Duration = Duration::from_secs(5);
 
 /// The wish that a node read its files again, and where its configuration comes from.
 #[derive(Clone, Debug)]
@@ -45,12 +49,33 @@ impl Reload {
             environment,
         })
     }
+
+    /// Returns when a watched file differs from `seen`. Kubernetes replaces the file of a ConfigMap, and sends no signal.
+    async fn file_changes(&self, seen: &mut Option<Vec<u8>>) {
+        let is_watched = self.environment.get("NBOS_WATCH_CONFIG").is_some_and(|it| it == "true");
+        let (Source::File(path), true) = (&self.source, is_watched) else {
+            return std::future::pending().await;
+        };
+        loop {
+            tokio::time::sleep(nbos_supervision::until_next(WATCH_EVERY)).await;
+            let now = tokio::fs::read(path).await.ok();
+            if std::mem::replace(seen, now) != *seen {
+                return;
+            }
+        }
+    }
 }
 
 impl Reloading {
     pub(crate) async fn run(self) {
         let mut signals = self.reload.signals.lock().await;
-        while signals.recv().await.is_some() {
+        // The first look counts as a change, because the file may have changed while the node started.
+        let mut seen = None;
+        loop {
+            tokio::select! {
+                Some(()) = signals.recv() => {}
+                () = self.reload.file_changes(&mut seen) => {}
+            }
             let node = self.clone();
             let outcome = tokio::task::spawn_blocking(move || node.reload()).await;
             match outcome.unwrap_or_else(|panic| Err(panic.into())) {
