@@ -69,6 +69,17 @@ impl Walled {
 
     /// The cluster's Python has these packages. `kernel` ends in the table `[gateway]`.
     pub async fn with_packages(hosts: usize, level: &str, kernel: &str, packages: &[String]) -> Option<Self> {
+        Self::with_variables(hosts, level, kernel, packages, "").await
+    }
+
+    /// The nodes also have these variables, which are written as for `env`.
+    pub async fn with_variables(
+        hosts: usize,
+        level: &str,
+        kernel: &str,
+        packages: &[String],
+        variables: &str,
+    ) -> Option<Self> {
         let (dir, mark) = marked_dir();
         if level == "sandbox" && Command::new("bwrap").arg("--version").output().is_err() {
             println!("skipped: a sandbox needs bubblewrap");
@@ -90,7 +101,7 @@ impl Walled {
         let names: Vec<String> = (1..=hosts).map(|number| format!("h{number}")).collect();
         walled.configure(&names, level, kernel);
         for name in &names {
-            walled.boot(name).await;
+            walled.boot(name, variables).await;
         }
         whole(&walled.admin(), hosts).await;
         Some(walled)
@@ -241,7 +252,7 @@ impl Walled {
         }
     }
 
-    async fn boot(&mut self, name: &str) {
+    async fn boot(&mut self, name: &str, variables: &str) {
         let state = StateDir::open(&self.path(name)).expect("a state directory");
         for (secret, value) in [("token", TOKEN), ("mesh", "a secret of the nodes alone")] {
             let file = state.secret_file(secret).expect("a directory for secrets");
@@ -254,6 +265,7 @@ impl Walled {
         let (account, dir, program) = (Self::ACCOUNT, self.dir.path().display(), program());
         let node = format!(
             "nsenter --mount -t {helper} -S {account} -G {account} env HOME={dir}/tmp TMPDIR={dir}/tmp JUPYTER_PATH={dir}/jupyter \
+             {variables} \
              OF_THE_NODE=secret NBOS_KERNEL__HELPER={dir}/{name}.socket {program:?} node {name} --config {dir}/cluster.toml --state-dir {dir}/{name}"
         );
         self.run(name, &node);

@@ -12,6 +12,7 @@ mod lender;
 mod limits;
 mod load;
 mod memory;
+mod memory_guard;
 mod node;
 mod plan;
 mod ports;

@@ -1,6 +1,6 @@
 //! The processes that would end with a kernel's process, whether it is isolated or not.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
@@ -29,6 +29,26 @@ impl Family {
     /// The kernel of a process that is not isolated.
     pub fn kernel_of(pid: u32) -> Option<u32> {
         lineage::ancestor_of(pid)
+    }
+
+    /// The members of all families that are not isolated and share this process's cgroup, by their kernels.
+    pub fn all_in_own_cgroup() -> BTreeMap<u32, Vec<u32>> {
+        let cgroup = |pid: u32| std::fs::read(format!("/proc/{pid}/cgroup")).ok();
+        let (own, mut families) = (cgroup(std::process::id()), BTreeMap::<u32, Vec<u32>>::new());
+        for pid in lineage::all() {
+            if let Some(kernel) = Self::kernel_of(pid).filter(|_| cgroup(pid) == own) {
+                families.entry(kernel).or_default().push(pid);
+            }
+        }
+        families
+    }
+
+    pub fn kill(&self) -> io::Result<()> {
+        if let Some(socket) = self.helper.clone() {
+            return Helper { socket }.order(&Request::Kill { pid: self.kernel });
+        }
+        lineage::kill(&[self.kernel]);
+        Ok(())
     }
 
     /// All members but the kernel's own process.

@@ -16,7 +16,7 @@ use crate::sys;
 
 /// Linux counts a kernel as larger by half of the machine's memory when it looks for a process to end, so that nodes come last. Raising the
 /// score needs no rights, and lowering that of a node would.
-const OOM_SCORE: &str = "500";
+const OOM_SCORE: i32 = 500;
 
 /// Searches for descendants that were forked during the search before.
 pub(crate) const ROUNDS: usize = 32;
@@ -85,14 +85,18 @@ pub(crate) fn ancestor_of(pid: u32) -> Option<u32> {
     (ancestor < 1 << 22).then_some(ancestor)
 }
 
-fn all() -> impl Iterator<Item = u32> {
+pub(crate) fn all() -> impl Iterator<Item = u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 pub(crate) fn offer_to_oom_killer(pid: u32) {
+    // Kubernetes gives most containers a higher score than ours, and kernels must still come first.
+    let own = fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
+    let is_high = own.trim().parse().is_ok_and(|own: i32| own >= OOM_SCORE);
+    let score = if is_high { 2 * OOM_SCORE } else { OOM_SCORE };
     // The process may have ended, and some containers have a read-only /proc.
-    let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), OOM_SCORE);
+    let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string());
 }
 
 /// A descriptor that means this process even after its number has gone to another.

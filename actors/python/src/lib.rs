@@ -18,6 +18,7 @@ mod flood;
 mod frameworks;
 mod guard_handle;
 mod known;
+mod largest;
 mod launch;
 mod leftovers;
 mod options;
@@ -77,6 +78,7 @@ pub mod internal {
     pub use crate::child::start_python;
     pub use crate::driver::{Envelope, EventSink, ProcessHandle};
     pub use crate::event::ProcessEvent;
+    pub use crate::largest::end_largest_kernel;
     pub use crate::project::{Project, Task};
     pub use crate::side::ShimOrder;
 }

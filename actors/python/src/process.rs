@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use nbos_isolation::internal::Family;
 use nbos_isolation::{Cgroup, Job, JobHandle, Offence, OutOfMemory, lineage};
 use nbos_protocol::internal::ErrorCode;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -18,6 +19,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::process::{Child, Command};
 
 use crate::enclosure::Enclosure;
+use crate::largest::Candidate;
 use crate::process_dir::ProcessDir;
 use crate::secrets::withhold;
 use crate::sys::{peak_of_ended, watched};
@@ -47,6 +49,7 @@ pub struct Process {
     origin: Option<Origin>,
     status: Option<String>,
     killed: bool,
+    candidate: Candidate,
 }
 
 enum Hold {
@@ -114,11 +117,11 @@ impl Process {
     }
 
     fn new(pid: u32, hold: Hold) -> Self {
-        let helper = match &hold {
-            Hold::Isolated(job, _) => Some(job.handle()),
+        let (helper, socket) = match &hold {
+            Hold::Isolated(job, enclosure) => (Some(job.handle()), Some(enclosure.helper().socket.clone())),
             Hold::Child(_) | Hold::Forked(_) => {
                 lineage::mark(pid);
-                None
+                (None, None)
             }
         };
         let remote = Remote {
@@ -133,6 +136,10 @@ impl Process {
             origin: None,
             status: None,
             killed: false,
+            candidate: Candidate::new(Family {
+                kernel: pid,
+                helper: socket,
+            }),
         }
     }
 
@@ -204,6 +211,9 @@ impl Process {
                 had: memory.had.or(reaped.peak),
                 ..memory
             });
+        }
+        if let had @ Some(_) = self.candidate.ended_at() {
+            memory = Some(OutOfMemory { had, limit: None });
         }
         let told = offence.map_or_else(|| describe(status, memory), describe_offence);
         self.status.insert(told).clone()

@@ -10,7 +10,7 @@ use tokio::sync::broadcast::error::RecvError;
 use super::{Arguments, Message, RETRY};
 use crate::extensions::Extensions;
 use crate::garbage::Collection;
-use crate::{load, memory, ports, trespass};
+use crate::{load, memory, memory_guard, ports, trespass};
 
 /// The control group may be electing; registration goes on until it succeeds.
 const REGISTER_WITHIN: Duration = Duration::from_secs(5);
@@ -60,6 +60,9 @@ pub(super) async fn start(arguments: &Arguments, host: &ActorRef<Message>) -> Re
     ];
     if arguments.services.options.is_isolated() {
         loops.push(task("trespass", with, |it, _| trespass::watch(it.services, it.control)));
+    }
+    if memory_guard::is_wanted() {
+        loops.push(task("memory-guard", with, |_, _| memory_guard::guard()));
     }
     for child in loops {
         supervisor.add(child).await?;

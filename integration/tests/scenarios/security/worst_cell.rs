@@ -242,3 +242,23 @@ async fn heavy_a_cell_beyond_its_hosts_memory_says_so_without_isolation() {
         assert!(told.contains("its host had no more"), "{told}");
     }
 }
+
+#[tokio::test]
+async fn heavy_the_guard_ends_the_largest_kernel_before_linux_ends_any() {
+    for level in ["none", "user"] {
+        let started = Walled::with_variables(1, level, "[gateway]\nlab = false", &[], "NBOS_MEMORY_GUARD=true");
+        let Some(walled) = started.await else {
+            return;
+        };
+        walled.cap().limit_memory(Some(1 << 30)).expect("a small host");
+        let (_, mut modest) = walled.session(&walled.user("bob").await, "python3").await;
+        let (_, mut greedy) = walled.session(&walled.user("ada").await, "python3").await;
+        let pid = modest.value("__import__('os').getpid()").await;
+        greedy.ok("import time; x = 'kept'").await;
+        // The cell stays below the limit, so Linux would let it sleep.
+        let told = greedy.fails("x = b'x' * (740 << 20); time.sleep(600)").await.evalue;
+        assert!(told.contains("NB0440: it ran out of memory at "), "{told}");
+        assert_eq!(greedy.value("x").await, "kept");
+        assert_eq!(modest.value("__import__('os').getpid()").await, pid);
+    }
+}
