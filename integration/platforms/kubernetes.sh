@@ -73,7 +73,7 @@ serve containerd --config containerd.toml
 serve kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir certs --advertise-address 10.78.0.1 --token-auth-file tokens.csv \
     --authorization-mode RBAC --service-cluster-ip-range 10.79.0.0/24 --service-account-key-file accounts.key \
     --service-account-signing-key-file accounts.key --service-account-issuer https://kubernetes.default.svc \
-    --kubelet-preferred-address-types InternalIP
+    --kubelet-preferred-address-types InternalIP --feature-gates PodTopologyLabelsAdmission=true
 await ctr version
 ctr -n k8s.io images import "$image" >/dev/null
 # A pod's first container only holds its namespaces. No registry can be reached, so it is made here.
@@ -91,7 +91,7 @@ await kubectl get --raw /readyz
 serve kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --service-account-private-key-file accounts.key \
     --root-ca-file certs/apiserver.crt --node-monitor-grace-period 10m
 serve kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false
-serve kubelet --kubeconfig "$KUBECONFIG" --node-ip 10.78.0.1 --config kubelet.yaml
+serve kubelet --kubeconfig "$KUBECONFIG" --node-ip 10.78.0.1 --config kubelet.yaml --node-labels topology.kubernetes.io/zone=west
 serve kube-proxy --kubeconfig "$KUBECONFIG" --proxy-mode nftables --conntrack-max-per-core 0 --oom-score-adj 0 \
     --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
 serve coredns -conf Corefile

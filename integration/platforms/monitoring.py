@@ -108,6 +108,7 @@ reader = nodes.nbos("token", "add", "prometheus", "--role", "metrics").stdout.st
 Path("nbos-token").write_text(reader)
 prometheus = f"http://127.0.0.1:{free_port()}"
 start("prometheus", "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address={prometheus[7:]}")
+run("promtool", "test", "rules", Path(__file__).with_name("alerts_test.yml"))
 run("promtool", "check", "metrics", input=http("GET", f"{nodes.url}/metrics", token=reader)[1])
 
 tokens = {user: nodes.nbos("token", "add", user).stdout.strip() for user in ("ada", "bob", "chen")}

@@ -34,9 +34,17 @@ groups:
       - alert: NbosTooFewReplicas
         expr: max by (node) (nbos_problem{kind="too_few_replicas"})
         for: 5s
-        labels: { severity: warning }
+        # Every restart of a host causes this one. The next one is worth a message.
+        labels: { severity: info }
         annotations:
           summary: "A kernel has too few replicas"
+          description: "`nbos status` has the details and says what to do."
+      - alert: NbosTooFewReplicas
+        expr: max by (node) (nbos_problem{kind="too_few_replicas"})
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Kernels have had too few replicas for 15 minutes"
           description: "`nbos status` has the details and says what to do."
       - alert: NbosGpuFailed
         expr: max by (node) (nbos_problem{kind="gpu_failed"})
@@ -74,11 +82,19 @@ groups:
           summary: "Node {{ $labels.node }} has little memory left"
           description: "Shut down kernels there, or add a host."
       - alert: NbosScalingStuck
-        expr: max(nbos_hosts_by_state{state=~"starting|stopping"}) > 0
+        expr: max(nbos_hosts_by_state{state="starting"}) > 0
+        # A host also counts as starting while it waits in the queue of Slurm or Kubernetes.
+        for: 1d
+        labels: { severity: info }
+        annotations:
+          summary: "Hosts have been starting for a day"
+          description: "`nbos hosts` names them, and `nbos logs` has the provider's errors."
+      - alert: NbosScalingStuck
+        expr: max(nbos_hosts_by_state{state="stopping"}) > 0
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "Hosts have been starting or stopping for an hour"
+          summary: "Hosts have been stopping for an hour"
           description: "`nbos hosts` names them, and `nbos logs` has the provider's errors."
       - alert: NbosCellsWait
         expr: sum(nbos_cells_waiting) > 0

@@ -69,6 +69,6 @@ async fn heavy_hosts_are_jobs_of_slurm() {
 }
 
 #[tokio::test]
-async fn heavy_the_chart_keeps_a_session_through_a_deleted_pod_and_an_upgrade() {
+async fn heavy_the_chart_keeps_sessions_through_upgrades_and_users_apart() {
     play("kubernetes").await;
 }

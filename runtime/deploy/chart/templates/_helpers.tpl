@@ -11,6 +11,9 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- $name := .Release.Name -}}
 {{- if not (has (int .Values.control.count) (list 1 3 5)) }}{{ fail "control.count must be 1, 3 or 5" }}{{ end -}}
 {{- if lt (int .Values.hosts.count) (int .Values.replicas) }}{{ fail "hosts.count must be at least replicas" }}{{ end -}}
+{{- if not (has (.Values.antiAffinity | default "preferred") (list "preferred" "required")) }}{{ fail "antiAffinity must be preferred or required" }}{{ end -}}
+{{- if not (kindIs "bool" (.Values.isolation | default false)) }}{{ fail "isolation must be true or false" }}{{ end -}}
+{{- if and .Values.isolation .Values.hosts.hostPID }}{{ fail "isolation cannot go with hosts.hostPID: users of two pods could have the same id" }}{{ end -}}
 [cluster]
 name = {{ $name | quote }}
 replicas = {{ .Values.replicas }}
@@ -94,18 +97,26 @@ spec:
   tolerations: {{ toJson $own.tolerations }}
   affinity:
     podAntiAffinity:
+      {{- $kin := set (include "nbos.labels" $ | fromYaml) "nbos/keeps" (ternary "control" "sessions" $isControl) }}
+      {{- $machine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $kin) }}
+      {{- if eq (toString $.Values.antiAffinity) "required" }}
+      requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $machine }}]
+      {{- else }}
       preferredDuringSchedulingIgnoredDuringExecution:
-        - weight: 100
-          podAffinityTerm:
-            topologyKey: kubernetes.io/hostname
-            labelSelector:
-              matchLabels:
-                {{- include "nbos.labels" $ | nindent 16 }}
-                nbos/keeps: {{ ternary "control" "sessions" $isControl }}
+        - { weight: 100, podAffinityTerm: {{ toJson $machine }} }
+      {{- end }}
   initContainers:
     - name: secrets
       image: {{ $image }}
-      command: [sh, -ec, "mkdir -p /data/notebooks && umask 077 && mkdir -p /data/state/secrets && install -m 600 /secrets/* /data/state/secrets"]
+      command:
+        - sh
+        - -ec
+        - |
+          mkdir -p /data/notebooks
+          umask 077
+          mkdir -p /data/state/secrets
+          rm -f /data/state/secrets/mesh.next
+          install -m 600 /secrets/* /data/state/secrets
       securityContext: &confined
         allowPrivilegeEscalation: false
         capabilities: { drop: [ALL] }
@@ -117,8 +128,28 @@ spec:
       image: {{ $image }}
       args: [node, --config, /etc/nbos/cluster.toml, --state-dir, /data/state{{ if ne $role "added" }}, "$(POD)"{{ end }}]
       workingDir: /data/notebooks
+      {{- if $.Values.isolation }}
+      command: [tini, -s, --, sh, -c, {{ $.Files.Get "isolated.sh" | replace "$" "$$" | toJson }}, isolated]
+      # A privileged container would have all GPUs of its machine.
+      securityContext:
+        runAsNonRoot: false
+        runAsUser: 0
+        runAsGroup: 0
+        capabilities: { drop: [ALL], add: [CHOWN, DAC_OVERRIDE, KILL, SETGID, SETUID, SYS_ADMIN, SYS_PTRACE] }
+        # The default profile forbids all mounts.
+        appArmorProfile: { type: Unconfined }
+      {{- else }}
       securityContext: *confined
+      {{- end }}
       env:
+        {{- if $.Values.isolation }}
+        - { name: NBOS_KERNEL__ISOLATION, value: user }
+        {{- end }}
+        - name: NBOS_MACHINE
+          valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+        - name: NBOS_ZONE
+          valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+        - { name: NBOS_WATCH_CONFIG, value: "true" }
         - name: POD
           valueFrom: { fieldRef: { fieldPath: metadata.name } }
         - { name: NBOS_LOG_FORMAT, value: json }
@@ -155,6 +186,10 @@ spec:
       volumeMounts:
         - { name: data, mountPath: /data }
         - { name: config, mountPath: /etc/nbos }
+        {{- if $.Values.isolation }}
+        # The image's own file system allows no idmapped mount.
+        - { name: sockets, mountPath: /tmp }
+        {{- end }}
         {{- if not $isControl }}
         - { name: shm, mountPath: /dev/shm }
         {{- range $own.volumeMounts }}
@@ -169,9 +204,16 @@ spec:
         secretName: {{ $.Values.existingSecret | default $.Release.Name }}
         defaultMode: 0440
         {{- if not $isControl }}
-        # Cells can read this pod's secrets, so it gets only the one that it needs.
-        items: [{ key: mesh, path: mesh }]
+        # Without isolation, cells can read this pod's secrets, so it gets only those of the mesh.
+        optional: true
+        items:
+          {{- range list "mesh" "mesh.next" "node.pem" "node.key" "ca.pem" }}
+          - { key: {{ . }}, path: {{ . }} }
+          {{- end }}
         {{- end }}
+    {{- if $.Values.isolation }}
+    - { name: sockets, emptyDir: {} }
+    {{- end }}
     {{- if eq $role "added" }}
     - { name: data, emptyDir: {} }
     {{- end }}

@@ -10,7 +10,7 @@ spec:
   serviceName: {{ $.Release.Name }}-mesh
   # No node is ready before a majority of the control nodes runs.
   podManagementPolicy: Parallel
-  # A node that has come back catches up before the next one stops.
+  # A host is ready when its replicas have caught up. Not every Kubernetes adds this margin to parallel pods.
   minReadySeconds: 10
   selector:
     matchLabels:
