@@ -97,6 +97,7 @@ impl Picture {
         let facts = Facts {
             now: now_us / 1_000_000,
             down: awaited_nodes(app, &view).filter(|node| !cluster.is_up(node)).collect(),
+            start_failure: nbos_control::internal::start_failure(&view),
             voters: &voters,
             replicas,
             hosts: &hosts,

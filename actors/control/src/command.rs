@@ -133,7 +133,8 @@ impl ControlCommand {
     pub(crate) fn level(&self) -> Level {
         match self {
             Self::Record {
-                fact: Fact::User(_, UserFact::Token(..) | UserFact::Groups(_)) | Fact::Located(..),
+                fact:
+                    Fact::User(_, UserFact::Token(..) | UserFact::Groups(_)) | Fact::Located(..) | Fact::StartFailure(_),
                 ..
             } => Level::GAPS,
             Self::Batch(commands) => commands.iter().map(|it| it.0.level()).fold(Level::RULES, Level::max),

@@ -34,6 +34,8 @@ pub(crate) struct Facts {
     /// The last mark that a node has written in order to learn when it has all earlier changes, and the latest time of any.
     pub(crate) barrier: (String, u64),
     pub(crate) locations: Locations,
+    /// The reason why the last ordered host has not come.
+    pub(crate) start_failure: Option<String>,
 }
 
 /// Prices come from JSON, which has no NaN.
@@ -53,6 +55,7 @@ pub enum Fact {
     Restored(Option<String>),
     Barrier(String),
     Located(NodeName, Location),
+    StartFailure(Option<String>),
 }
 
 impl Facts {
@@ -73,6 +76,7 @@ impl Facts {
             Fact::Restored(backup) => self.restored = backup,
             Fact::Barrier(mark) => self.barrier = (mark, self.barrier.1.max(at_us)),
             Fact::Located(node, location) => _ = self.locations.0.insert(node, location),
+            Fact::StartFailure(why) => self.start_failure = why,
         }
     }
 

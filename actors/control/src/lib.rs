@@ -64,5 +64,6 @@ pub mod internal {
     pub use crate::patient_drain::LongCells;
     pub use crate::request::{CONTROL_PATH, ControlRequest, propose, watch};
     pub use crate::restore::Backup;
+    pub use crate::scaled::{set_start_failure, start_failure};
     pub use crate::standing::{Registrar, Standing, Subject};
 }

@@ -9,6 +9,8 @@ use nbos_mesh::NodeName;
 use nbos_protocol::internal::ErrorCode;
 use serde::{Deserialize, Serialize};
 
+use crate::command::ControlCommand;
+use crate::facts::Fact;
 use crate::state::{ControlState, Outcome, refused};
 
 /// Begins the names of ordered hosts; no node of the configuration may be called so.
@@ -138,6 +140,18 @@ impl ScaledHosts {
         );
         true
     }
+}
+
+/// The reason why the last ordered host has not come, while that is recent and no host has come since.
+pub fn start_failure(state: &ControlState) -> Option<&str> {
+    state.facts.start_failure.as_deref()
+}
+
+/// The command that changes [`start_failure`]. None if nothing would change, or if older nodes could not read it.
+pub fn set_start_failure(state: &ControlState, why: Option<String>, at_us: u64) -> Option<ControlCommand> {
+    let is_news = state.facts.start_failure != why;
+    let fact = Fact::StartFailure(why);
+    Some(ControlCommand::Record { at_us, fact }).filter(|command| is_news && command.level() <= state.level())
 }
 
 fn not_ordered(host: &NodeName) -> Outcome {

@@ -30,3 +30,9 @@ pub use options::{Hosts, Options};
 pub use planner::{Planner, PolicyFactory};
 pub use released::*;
 pub use scaling::{HostProvider, Provided, ProviderFuture, is_command};
+
+/// Items for the other crates of nbos, which are not offered.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::scaling::Obstacle;
+}

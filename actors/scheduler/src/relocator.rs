@@ -1,9 +1,10 @@
 //! Hears of cells that wait for GPUs which no host of their kernel has, and tells whether any host has them.
 
+use nbos_control::internal::start_failure;
 use nbos_control::{KernelRecord, Why};
 use nbos_mesh::internal::Leveled;
 use nbos_mesh::{Post, codec};
-use nbos_protocol::internal::RelocationRequest;
+use nbos_protocol::internal::{ErrorCode, RelocationRequest};
 use nbos_protocol::{GpuKind, RELOCATE_PATH};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -45,7 +46,12 @@ impl Actor for Relocator {
             let has_added = state.scaled.hosts.keys().any(is_up);
             let may_come = !has_added && wish.kind == GpuKind::new(0, None) && scheduler.planner.may_add(wish.count);
             let supplied = scheduler.seen(&state, |cluster| cluster.supplies(wish));
-            caller.send(Ok(codec::to_bytes(&if may_come { Ok(()) } else { supplied })));
+            let answer = match start_failure(&state) {
+                _ if supplied.is_ok() || !may_come => supplied,
+                Some(why) => Err(ErrorCode::HostNotStarted.refusal(format!("no host could be started: {why}"))),
+                None => Ok(()),
+            };
+            caller.send(Ok(codec::to_bytes(&answer)));
         } else if let Some(kernel) = state.kernels.get(&relocate.kernel).filter(is_particular) {
             if let Some(to) = scheduler.seen(&state, |cluster| cluster.host_for(kernel, wish))
                 && scheduler.leads()

@@ -22,6 +22,7 @@ pub(crate) struct Facts<'a> {
     /// Unix seconds.
     pub(crate) now: u64,
     pub(crate) down: Vec<NodeName>,
+    pub(crate) start_failure: Option<&'a str>,
     pub(crate) voters: &'a [NodeName],
     /// The number of replicas of a new kernel.
     pub(crate) replicas: usize,
@@ -54,6 +55,7 @@ pub(crate) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         ));
     }
     problems.extend(facts.hosts.iter().filter_map(failed_gpus));
+    problems.extend(facts.start_failure.map(host_not_started));
     for (node, vitals) in facts.vitals {
         problems.extend(full_disk(node, &vitals.disks));
         problems.extend(ending_certificate(node, &vitals.certificates, facts.now));
@@ -186,6 +188,17 @@ fn failed_gpus(host: &Host<GpuInfo>) -> Option<Problem> {
         host.name
     );
     (!causes.is_empty()).then(|| problem("gpu_failed", &host.name, causes.join(" "), advice))
+}
+
+fn host_not_started(why: &str) -> Problem {
+    let advice =
+        "Read the log of its job or pod, and check the provider's settings. nbos tries again while it needs a host.";
+    problem(
+        "host_not_started",
+        "",
+        format!("An added host has not started: {why}."),
+        advice.to_owned(),
+    )
 }
 
 fn full_disk(node: &NodeName, disks: &BTreeMap<String, Room>) -> Option<Problem> {

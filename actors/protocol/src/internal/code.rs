@@ -315,6 +315,7 @@ error_codes! {
     NoSuchGpu = "NB0717",
     GpuLentTwice = "NB0718" of GpuUnreadable,
     UvmMissing = "NB0719" of DriverUnusable,
+    HostNotStarted = "NB0720" of GpusNotHeld,
     ChunkMissing = "NB0801",
     ChunkDiskFull = "NB0802",
     ChunkDamaged = "NB0803",

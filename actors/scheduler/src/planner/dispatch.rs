@@ -73,6 +73,7 @@ pub(crate) async fn dispatch(scheduler: Arguments, actor: ActorCell) {
             let within = Duration::from_secs(scheduler.planner.0.options.hosts.within);
             provisioning.look(&scheduler, &actor, provider, within);
         }
+        provisioning.report(&scheduler).await;
     }
 }
 

@@ -259,6 +259,17 @@ async fn heavy_a_command_starts_and_stops_hosts() {
     assert_eq!(value.await, "here");
 }
 
+#[tokio::test]
+async fn the_status_names_a_failing_provider_without_its_command() {
+    let hosts = "provider = 'command', min = 4, max = 4, start = 'false the-secret', stop = 'true'";
+    let cluster = Cluster::shaped(shape(hosts)).await;
+    let status = eventually("the status names the host", LONG, async || {
+        Some(cluster.nbos(&["status"]).await.stdout).filter(|it| it.contains("An added host has not started: auto-1"))
+    })
+    .await;
+    assert!(!status.contains("the-secret"), "{status}");
+}
+
 /// The `nbos` program of this build.
 fn program() -> PathBuf {
     let own = std::env::current_exe().expect("the path of this program");

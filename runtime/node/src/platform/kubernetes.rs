@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nbos_client::web::Request;
 use nbos_protocol::NodeName;
+use nbos_scheduler::internal::Obstacle;
 use nbos_scheduler::{HostProvider, Provided, ProviderFuture};
 use serde_json::{Value, json};
 
@@ -15,6 +16,15 @@ use super::{Outcome, pending};
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 const POLL: Duration = Duration::from_secs(1);
+
+/// The reasons of a waiting container for which the kubelet has already tried in vain.
+const FAILURES: [&str; 5] = [
+    "CrashLoopBackOff",
+    "CreateContainerConfigError",
+    "ErrImageNeverPull",
+    "ImagePullBackOff",
+    "InvalidImageName",
+];
 
 pub(super) struct Pods {
     pub(super) template: String,
@@ -49,10 +59,12 @@ impl Pods {
             return pending(POLL).await;
         };
         let status = &pod["status"];
+        if let Some(why) = failure(status) {
+            return Err(Obstacle::Failed(format!("pod {name}: {why}")).into());
+        }
         match status["podIP"].as_str().and_then(|ip| ip.parse::<IpAddr>().ok()) {
             // A pod has its address while it still pulls its image.
             Some(ip) if status["phase"] != "Pending" => Ok(Provided::At(SocketAddr::new(ip, port))),
-            _ if status["phase"] == "Failed" => Ok(Provided::Done),
             _ => pending(POLL).await,
         }
     }
@@ -60,6 +72,19 @@ impl Pods {
     fn name(&self, host: &NodeName) -> String {
         format!("{}-{host}", self.template)
     }
+}
+
+/// The reason why a pod with this status will not run. Pure.
+fn failure(status: &Value) -> Option<String> {
+    let lists = ["initContainerStatuses", "containerStatuses"].into_iter();
+    let containers = lists.filter_map(|list| status[list].as_array()).flatten();
+    let mut waits = containers.map(|container| &container["state"]["waiting"]);
+    let found = waits.find(|wait| FAILURES.iter().any(|reason| wait["reason"] == *reason));
+    let found = found.or_else(|| (status["phase"] == "Failed").then_some(status))?;
+    let parts = ["phase", "reason", "message"]
+        .into_iter()
+        .filter_map(|key| found[key].as_str());
+    Some(parts.collect::<Vec<_>>().join(": "))
 }
 
 /// The pod of a host. The template owns it, so that it goes when nbos is uninstalled. Pure.
@@ -106,5 +131,26 @@ async fn ask(method: &'static str, path: &str, body: Option<Value>) -> Outcome<O
         (200..300, answer) => Ok(Some(answer)),
         (404, _) if method != "POST" => Ok(None),
         (status, answer) => Err(format!("{method} {path}: {status} {}", answer["message"]).into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_without_its_image_has_failed_and_one_that_pulls_it_has_not() {
+        let waiting = |list: &str, reason: &str| {
+            failure(&json!({"phase": "Pending", list: [{"state": {"waiting": {"reason": reason, "message": "why"}}}]}))
+        };
+        for list in ["initContainerStatuses", "containerStatuses"] {
+            assert_eq!(waiting(list, "ImagePullBackOff").unwrap(), "ImagePullBackOff: why");
+            assert_eq!(waiting(list, "ContainerCreating"), None);
+        }
+        assert_eq!(failure(&json!({"phase": "Pending"})), None);
+        assert_eq!(
+            failure(&json!({"phase": "Failed", "reason": "Evicted"})).unwrap(),
+            "Failed: Evicted"
+        );
     }
 }

@@ -1,12 +1,13 @@
 //! Hosts as jobs of Slurm. A job is known by its name alone, so the next leader finds it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use nbos_protocol::NodeName;
+use nbos_scheduler::internal::Obstacle;
 use nbos_scheduler::{HostProvider, NAME_PREFIX, Provided, ProviderFuture};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
@@ -23,14 +24,29 @@ const POLL: Duration = Duration::from_secs(3);
 /// Two jobs may share a machine, so each of so many hosts in a row has a port of its own.
 const PORTS: u64 = 256;
 
+/// The seconds that a job needs for its stop besides `stop_grace`: 100 for the node, and one round of `stop_in_time` in the script.
+const STOP_TAKES: u32 = 160;
+
+/// Parts of the reasons for which a job stays queued although machines are free.
+const HELD: [&str; 8] = [
+    "BadConstraints",
+    "Held",
+    "held",
+    "Invalid",
+    "PartitionConfig",
+    "PartitionNodeLimit",
+    "PartitionTimeLimit",
+    "PerJob",
+];
+
 pub(super) struct Jobs {
     cluster: String,
     options: Vec<String>,
     /// The script of every job, which takes the host's name and its port as arguments.
     script: String,
     first_port: u16,
-    /// The hosts whose jobs this node has submitted and has not seen running.
-    submitted: Mutex<BTreeSet<NodeName>>,
+    /// The ids of the jobs that this node has submitted and has not seen running.
+    submitted: Mutex<BTreeMap<NodeName, String>>,
 }
 
 impl HostProvider for Jobs {
@@ -62,16 +78,20 @@ impl Jobs {
         let quoted = |text: &str| shlex::try_quote(text).map(String::from).map_err(std::io::Error::other);
         let program = slurm.program.clone().map_or_else(std::env::current_exe, Ok)?;
         let secret = slurm.secret_file.clone().unwrap_or_else(|| state.join("secrets/mesh"));
+        let stop_before = config.cells.stop_grace.saturating_add(STOP_TAKES);
+        let warned_before = slurm.drain_before.max(stop_before.try_into().unwrap_or(u16::MAX));
         let values = [
             ("configuration", config.text.as_str()),
             ("notebooks", &std::env::current_dir()?.to_string_lossy()),
             ("program", &program.to_string_lossy()),
             ("secret", &secret.to_string_lossy()),
+            ("stop_before", &stop_before.to_string()),
             ("takes_files", &takes_files.to_string()),
+            ("warned_before", &warned_before.to_string()),
         ]
         .map(|(name, value)| quoted(value).map(|value| format!("{name}={value}\n")));
         let values: String = values.into_iter().collect::<Result<_, _>>()?;
-        let mut options = vec![format!("--signal=B:USR1@{}", slurm.drain_before)];
+        let mut options = vec![format!("--signal=B:USR1@{warned_before}")];
         options.extend(slurm.options.iter().cloned());
         Ok(Self {
             cluster: config.cluster.name.clone(),
@@ -85,7 +105,7 @@ impl Jobs {
     async fn start_job(&self, host: &NodeName) -> Outcome {
         let listed = run(
             "squeue",
-            &[&self.name(host), "--me", "--noheader", "--format=%T %B"],
+            &[&self.name(host), "--me", "--noheader", "--format=%T %B %r"],
             "",
         )
         .await?;
@@ -94,10 +114,14 @@ impl Jobs {
                 self.submitted.lock().remove(host);
                 Ok(Provided::At(address(machine, self.port(host)).await?))
             }
-            [] if self.submitted.lock().remove(host) => {
-                Err("the job has ended before its node came up; read its output file".into())
+            ["PENDING", _, ref reason @ ..] if HELD.iter().any(|part| reason.concat().contains(part)) => {
+                Err(Obstacle::Held(format!("Slurm holds its job back ({})", reason.join(" "))).into())
             }
             [] => {
+                let ended = self.submitted.lock().get(host).cloned();
+                if let Some(job) = ended {
+                    return Err(ending(&job).await.into());
+                }
                 self.submit(host).await?;
                 pending(POLL).await
             }
@@ -118,9 +142,12 @@ impl Jobs {
         arguments.extend(self.options.iter().map(String::as_str));
         let port = self.port(host).to_string();
         arguments.extend(["/dev/stdin", host.as_str(), &port]);
-        let job = run("sbatch", &arguments, &self.script).await?;
+        let job = run("sbatch", &arguments, &self.script).await;
+        let job = job.map_err(|error| Obstacle::Failed(error.to_string()))?;
         tracing::info!(%host, job = job.trim(), "job submitted");
-        self.submitted.lock().insert(host.clone());
+        // The name of a cluster may follow the id.
+        let id = job.trim().split(';').next().unwrap_or_default();
+        self.submitted.lock().insert(host.clone(), id.to_owned());
         Ok(())
     }
 
@@ -134,6 +161,13 @@ impl Jobs {
         self.first_port
             .saturating_add((number.saturating_sub(1) % PORTS) as u16)
     }
+}
+
+/// Slurm remembers the end of a job for some minutes.
+async fn ending(job: &str) -> Obstacle {
+    let arguments = ["--jobs", job, "--states=all", "--noheader", "--format= (%T, %r)"];
+    let how = run("squeue", &arguments, "").await.unwrap_or_default();
+    Obstacle::Failed(format!("job {job} has ended before its node came up{}", how.trim_end()))
 }
 
 /// The IPv4 address at which Slurm itself reaches a machine, whose name may be in no DNS.

@@ -86,6 +86,8 @@ enum Queue {
 struct Standing {
     places: BTreeMap<NodeName, Place>,
     asked_at: Option<Micros>,
+    /// The reason why the host that would have the GPUs does not come.
+    obstacle: Option<String>,
 }
 
 impl Search {
@@ -137,7 +139,10 @@ impl Search {
             self.scope = Scope::AnyHost;
         }
         match &mut self.queues {
-            Some(queues) => queues.here = Queue::out(why, now + ASK_AGAIN_US),
+            Some(queues) => {
+                queues.standing.obstacle = why.has_code(ErrorCode::HostNotStarted).then(|| why.to_string());
+                queues.here = Queue::out(why, now + ASK_AGAIN_US);
+            }
             None => {
                 self.since = now;
                 self.queues = Some(Queues {
@@ -349,7 +354,11 @@ impl Standing {
         let noun = if gpus == 1 { "GPU" } else { "GPUs" };
         let what = match self.nearest() {
             Some((host, place)) => format!("{} in line on {host}; {}", ordinal(place.position), place.reason),
-            None => "others use those of this notebook's hosts".to_owned(),
+            None => self
+                .obstacle
+                .as_deref()
+                .unwrap_or("others use those of this notebook's hosts")
+                .to_owned(),
         };
         format!("[nbos] waiting for {gpus} {noun}: {what}")
     }
