@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use nbos_gateway::LabFiles;
 
 use super::error::Error;
+use super::lock::lock;
 use super::{PythonEnv, venv};
 use crate::state_dir::StateDir;
 
@@ -52,7 +53,7 @@ pub fn fetch(state: &StateDir, python: &PythonEnv, begins: &mut dyn FnMut()) -> 
         source,
     };
     begins();
-    let _lock = venv::lock(&root.join(format!("{}.lock", name())), &mut |_| {}).map_err(io_error)?;
+    let _lock = lock(&root.join(format!("{}.lock", name())), &mut |_| {}).map_err(io_error)?;
     if is_whole(&dir) {
         return Ok(true);
     }

@@ -4,6 +4,7 @@ mod damage;
 mod error;
 mod interpreter;
 pub mod lab;
+mod lock;
 mod requirements;
 pub mod server;
 mod shim;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::error::Error;
 use super::interpreter::Interpreter;
+use super::lock::lock;
 use super::{PythonEnv, venv};
 
 /// The releases that the scenarios have tried.
@@ -40,7 +41,7 @@ pub fn fetch(python: &PythonEnv) -> Result<Option<PathBuf>, Error> {
         path: dir.clone(),
         source,
     };
-    let _lock = venv::lock(&root.join(format!("{name}.lock")), &mut |_| {}).map_err(io_error)?;
+    let _lock = lock(&root.join(format!("{name}.lock")), &mut |_| {}).map_err(io_error)?;
     if !dir.is_dir() {
         tracing::info!(path = %dir.display(), "fetching jupyter_server and nbconvert");
         let fresh = root.join(format!("{name}.new"));

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,18 +11,17 @@ use std::time::{Duration, Instant};
 
 use super::error::Error;
 use super::interpreter::Interpreter;
+use super::lock::lock;
 use super::requirements::Requirements;
 use super::uv::Uv;
 use super::{Progress, damage, unused};
 
 /// The whole installation, downloads included: some 100 MB over a slow line.
-const INSTALL_WITHIN: Duration = Duration::from_secs(30 * 60);
+pub(super) const INSTALL_WITHIN: Duration = Duration::from_secs(30 * 60);
 /// Lines of pip's output that an error shows: its own messages end with the reason.
 const SHOWN_LINES: usize = 12;
 /// Written when everything else is on the disk: an environment without it is an interrupted one.
 const MARKER: &str = "nbos-complete";
-/// How often the lock of another process's installation is tried.
-const LOCK_POLL: Duration = Duration::from_millis(200);
 
 /// Where private environments live: `$XDG_CACHE_HOME/nbos` or `~/.cache/nbos`, shared by all clusters of the user; below the state
 /// directory, in `below`, where there is no home that can be written to.
@@ -193,26 +192,6 @@ fn is_complete(dir: &Path) -> bool {
             false
         }
         None => true,
-    }
-}
-
-pub(super) fn lock(path: &Path, report: &mut dyn FnMut(Progress<'_>)) -> io::Result<File> {
-    let file = OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
-    let deadline = Instant::now() + INSTALL_WITHIN;
-    let mut told = false;
-    loop {
-        match file.try_lock() {
-            Ok(()) => return Ok(file),
-            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
-                if !told {
-                    report(Progress::Waiting);
-                    told = true;
-                }
-                std::thread::sleep(LOCK_POLL);
-            }
-            Err(TryLockError::WouldBlock) => return Err(io::ErrorKind::TimedOut.into()),
-            Err(TryLockError::Error(error)) => return Err(error),
-        }
     }
 }
 
