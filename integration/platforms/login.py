@@ -104,8 +104,9 @@ c.Authenticator.allow_all = True
 c.JupyterHub.load_groups = {{"vision": {{"users": ["bob"]}}}}
 c.JupyterHub.services.append({{"name": "test", "api_token": "{admin}"}})
 c.JupyterHub.load_roles.append({{"name": "test", "services": ["test"], "scopes": ["admin:users"]}})
+c.JupyterHub.load_roles.append({{"name": "user", "scopes": ["self", "read:hub"]}})
 """
-    Path("jupyterhub_config.py").write_text((DEPLOY / "jupyterhub_config.py").read_text() + own)
+    Path("jupyterhub_config.py").write_text(own + (DEPLOY / "jupyterhub_config.py").read_text())
     start("hub", "jupyterhub", env={**os.environ, "NBOS_ADDRESS": address})
     until("the Hub answers", lambda: http("GET", f"{public}/hub/api/", token=None)[0] == 200)
     serve(f'hub = "{public}/hub/api"\nclient_id = "service-nbos"')
