@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStoreExt, RetryConfig};
+use object_store::{ClientConfigKey, ObjectStoreExt, RetryConfig};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -37,7 +37,6 @@ pub(crate) struct Cold {
 
 impl Cold {
     pub(crate) fn new(options: &S3) -> Result<Arc<Self>, Error> {
-        let client = ClientOptions::new().with_timeout(REQUEST).with_allow_http(true);
         let retry = RetryConfig {
             retry_timeout: RETRY,
             ..RetryConfig::default()
@@ -45,7 +44,11 @@ impl Cold {
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(&options.bucket)
             .with_region(&options.region)
-            .with_client_options(client)
+            .with_allow_http(true)
+            .with_config(
+                AmazonS3ConfigKey::Client(ClientConfigKey::Timeout),
+                format!("{}s", REQUEST.as_secs()),
+            )
             .with_retry(retry);
         if let Some(endpoint) = &options.endpoint {
             builder = builder.with_endpoint(endpoint);

@@ -6,15 +6,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::future::BoxFuture;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ClientOptions, ObjectStore, ObjectStoreExt};
+use object_store::{ClientConfigKey, ObjectStore, ObjectStoreExt, RetryConfig};
 
 use crate::place::Place;
 
 /// The longest request: several chunks share a slow line.
 const REQUEST: Duration = Duration::from_secs(300);
+
+/// A request that has timed out is repeated once. The repetition has the first one's signature, so it must not come much later.
+const RETRY: Duration = Duration::from_secs(REQUEST.as_secs() + 30);
 
 pub(crate) struct Bucket(PrefixStore<AmazonS3>);
 
@@ -22,9 +25,21 @@ impl Bucket {
     /// `name` is `BUCKET` or `BUCKET/PREFIX`.
     pub(crate) fn new(name: &str) -> io::Result<Self> {
         let (bucket, prefix) = name.split_once('/').unwrap_or((name, ""));
-        let client = ClientOptions::new().with_timeout(REQUEST).with_allow_http(true);
-        let builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
-        let store = builder.with_client_options(client).build().map_err(io::Error::other)?;
+        let retry = RetryConfig {
+            retry_timeout: RETRY,
+            ..RetryConfig::default()
+        };
+        // Options are set one by one, because a whole `ClientOptions` would replace those of the environment, such as the proxy.
+        let store = AmazonS3Builder::from_env()
+            .with_bucket_name(bucket)
+            .with_allow_http(true)
+            .with_config(
+                AmazonS3ConfigKey::Client(ClientConfigKey::Timeout),
+                format!("{}s", REQUEST.as_secs()),
+            )
+            .with_retry(retry)
+            .build()
+            .map_err(io::Error::other)?;
         Ok(Self(PrefixStore::new(store, prefix)))
     }
 }
