@@ -22,9 +22,17 @@ fn main() -> io::Result<()> {
     collect(&package, &mut files)?;
     // Directory order is the file system's; the hash of the shim must not depend on it.
     files.sort();
+    // An unpacked shim has no Cargo.toml from which to read its version.
+    let version = out.join("version.py");
+    fs::write(&version, format!("VERSION = {:?}\n", variable("CARGO_PKG_VERSION")?))?;
     let mut code = String::from("pub(super) const FILES: &[(&str, &[u8])] = &[\n");
     for file in &files {
         let name = file.strip_prefix(&python).map_err(io::Error::other)?;
+        let file = if name.ends_with("internal/version.py") {
+            &version
+        } else {
+            file
+        };
         let _ = writeln!(
             code,
             "    ({:?}, include_bytes!({:?})),",

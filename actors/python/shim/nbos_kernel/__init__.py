@@ -106,8 +106,9 @@ A folder in ``internal/`` has the place of its namesake in that order:
 
 from nbos_kernel.forks import fork_index
 from nbos_kernel.gpu.devices import Device, gpus
+from nbos_kernel.internal import version as _version
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.saves.loops import save, steps
 
 __all__ = ["Device", "Kind", "fork_index", "gpus", "save", "steps"]
-__version__ = "0.2.0"
+__version__ = _version.VERSION

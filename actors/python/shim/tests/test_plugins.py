@@ -116,6 +116,8 @@ def test_the_example_installs_with_pip(session: Moving, site: Path, tmp_path: Pa
 def test_the_installed_package_does_no_harm_on_a_plain_kernel(site: Path) -> None:
     pip(site, PACKAGE)
     assert (site / "nbos_kernel/py.typed").exists()
+    version = subprocess.check_output([sys.executable, "-ESc", "import nbos_kernel as it; print(it.__version__)"], cwd=site, text=True)
+    assert f'\nversion = "{version.strip()}"\n' in (PACKAGE.parents[2] / "Cargo.toml").read_text()
     subprocess.run([sys.executable, "-ESc", FILES["scratchpad_nbos.py"]], cwd=site, check=True)  # without any other package
     kernel = StockKernel(str(site))
     try:

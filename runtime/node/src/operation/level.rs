@@ -99,7 +99,7 @@ fn unsupported(level: Level, newest: Level) -> Refusal {
 
 /// The version in the report of a node of this program that works up to `level`.
 ///
-/// Releases share their number, so a held node adds the level of its program. Otherwise it would look like the release before. A field of
+/// Builds of two levels may share a number, so a held node adds its program's level. Otherwise it would look like the older one. A field of
 /// its own would not do, because the gateways of that release drop it.
 pub fn reported_version(level: Level) -> String {
     let number = nbos_protocol::NodeReport::VERSION;
