@@ -19,7 +19,7 @@ lint:
     cargo clippy --workspace --all-targets -- -D warnings
     .ci/javascript/check
 
-# writes docs/reference from the code: commands, configuration, HTTP API, metrics, the index of errors
+# writes docs/reference from the code: commands, configuration, HTTP API, metrics, the index of errors; and the chart's version
 reference:
     NBOS_WRITE_REFERENCE=1 cargo test --workspace --test scenarios reference::comparison::
 
@@ -96,9 +96,9 @@ python:
 
 # cold copies of large state in an S3-compatible store, moto's of the package registry; its client takes minutes to build
 cold-copies:
-    test -x target/s3-server/bin/moto_server || (python3 -m venv target/s3-server && target/s3-server/bin/pip install -q 'moto[server]==5.2.5')
+    .ci/python --environments s3
     cargo build -p nbos --features s3
-    env -u AWS_CA_BUNDLE NBOS_S3_SERVER=$PWD/target/s3-server/bin/moto_server AWS_ACCESS_KEY_ID=any AWS_SECRET_ACCESS_KEY=any \
+    env -u AWS_CA_BUNDLE NBOS_S3_SERVER=$PWD/target/python-s3/bin/moto_server AWS_ACCESS_KEY_ID=any AWS_SECRET_ACCESS_KEY=any \
         cargo nextest run -p nbos-objects -p nbos-integration --features nbos-objects/s3,nbos-integration/s3 \
         -E 'binary(t40_cold) | test(state::cold_copies::)'
 
@@ -215,6 +215,6 @@ bench-live trace *options:
     cargo build --release -p nbos
     target/python-suites/bin/python -B integration/benches/sessions/live.py target/release/nbos {{trace}} {{options}}
 
-# builds `deb`, `image` or `wheel` into target/packages, with the Python packages for a host without an index; the image needs root
+# builds `deb`, `image`, `wheel` or `chart` into target/packages, or `all` of a release with checksums; the image needs root
 package kind:
     runtime/deploy/package {{kind}}

@@ -41,6 +41,12 @@ check() {
     esac
 }
 
+# if_installed COMMAND…: `check` counts a missing program as skipped.
+if_installed() {
+    has "$1" || return 77
+    "$@"
+}
+
 # attempt NAME COMMAND…: a runner reports its tests itself. If it fails without naming one, it counts as a failed test.
 attempt() {
     "${@:2}" || grep -qsE '<(failure|error)' "$NBTEST_REPORTS/$1"*.xml || report "$1" '<failure/>'

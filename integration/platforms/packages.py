@@ -13,7 +13,7 @@ needs("debootstrap", "dpkg-shlibdeps", "unshare", "nsenter", "ip", root=True)
 run(DEPLOY / "package", "image", env={**os.environ, "NBOS": NBOS})
 packages, root = REPOSITORY / "target/packages", HERE / "root"
 root.mkdir()
-run("tar", "-C", root, "-xf", packages / "debian.tar")
+run("tar", "-C", root, "-xf", packages / "debian-base.tar")
 run("cp", packages / "nbos.deb", root / "tmp")
 walls = f"mount --rbind /dev {root}/dev && mount -t proc proc {root}/proc && ip link set lo up && touch {root}/up && exec sleep 3600"
 machine = start("machine", "unshare", "--net", "--mount", "--pid", "--kill-child", "sh", "-c", walls)

@@ -15,6 +15,7 @@ mod jupyter;
 mod kernels;
 mod manual;
 mod operations;
+mod packages;
 mod platforms;
 mod reference;
 mod releases;

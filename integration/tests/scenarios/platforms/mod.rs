@@ -1,3 +1,3 @@
 //! nbos among the real programs of a site.
 
-mod sites;
+pub(crate) mod sites;

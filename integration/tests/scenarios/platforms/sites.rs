@@ -15,7 +15,7 @@ const WITHIN: Duration = Duration::from_secs(1_700);
 /// The lines of each log that a failed scenario shows.
 const TAIL: usize = 25;
 
-async fn play(script: &str) {
+pub(crate) async fn play(script: &str) {
     let Some(python) = python("python-platforms") else {
         return println!("skipped: it needs the environments that `.ci/python --for-scenarios` makes");
     };

@@ -1,0 +1,3 @@
+//! The ways in which people get nbos.
+
+mod installs;
