@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use super::python_json::as_text;
+
 /// The first minor version of nbformat 4 whose cells have ids.
 const WITH_IDS: u64 = 5;
 /// What Jupyter keeps in the metadata of open notebooks only.
@@ -120,14 +122,14 @@ fn split_bundle(data: &mut Value) {
 fn split(value: &mut Value) {
     if let Some(text) = joined(value) {
         *value = lines(&text);
-    } else if let Value::String(text) = value {
+    } else if let Some(text) = as_text(value) {
         *value = lines(text);
     }
 }
 
 /// The text of a list of lines; `None` for anything else.
 pub(crate) fn joined(value: &Value) -> Option<String> {
-    value.as_array()?.iter().map(Value::as_str).collect()
+    value.as_array()?.iter().map(as_text).collect()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! notebook as Jupyter's contents API shows it.
 
 mod api_form;
+mod deep;
 mod file;
 mod file_form;
 mod outputs;

@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use serde_json::ser::{Formatter, PrettyFormatter, Serializer};
 
-use super::python_float;
+use super::{deep, python_float};
 
 /// What Python writes for numbers that are none, and numbers as long, which stand in for them where only the grammar counts.
 const WORDS: [(&str, &str); 3] = [("-Infinity", "-10000000"), ("Infinity", "10000000"), ("NaN", "100")];
@@ -18,8 +18,6 @@ const WORDS: [(&str, &str); 3] = [("-Infinity", "-10000000"), ("Infinity", "1000
 const MARK: &str = "\u{f8ff}number:";
 /// Windows editors put it at the beginning of a file.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-/// With up to 15 digits and no exponent serde_json reads a number exactly.
-const EXACT: usize = 16;
 
 /// A file's JSON. Numbers that serde_json would refuse or change are marked texts in it, which [`write`] and [`to_text`] know.
 ///
@@ -27,42 +25,52 @@ const EXACT: usize = 16;
 /// Names the line and column in the file.
 pub fn parse(text: &[u8]) -> serde_json::Result<Value> {
     let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
-    serde_json::from_slice(&with_numbers(text, marked)).map_err(|error| {
+    let standard = with_numbers(text, marked);
+    serde_json::from_slice(&standard).or_else(|error| {
         // The error to show is the one whose line and column are the file's.
         let same_length = |number: &str| Some(WORDS.iter().find(|(word, _)| *word == number)?.1.to_owned());
-        let in_file = serde_json::from_slice::<IgnoredAny>(&with_numbers(text, same_length));
-        in_file.err().unwrap_or(error)
+        serde_json::from_slice::<IgnoredAny>(&with_numbers(text, same_length))?;
+        deep::parse(&standard).ok_or(error)
     })
 }
 
 /// One blank of indentation, sorted keys and a line's end, as Jupyter writes it, so that differences stay small.
 ///
 /// # Errors
-/// None with a value that [`parse`] gave.
+/// When the value is nested too deeply for [`parse`].
 pub fn write(value: &Value) -> serde_json::Result<Vec<u8>> {
+    deep::check(value)?;
     let mut text = Vec::new();
     value.serialize(&mut Serializer::with_formatter(
         &mut text,
         Python(PrettyFormatter::with_indent(b" ")),
     ))?;
     text.push(b'\n');
-    Ok(unmarked(text, |number| is_word(number) || is_number(number)))
+    Ok(unmarked(text, |number| is_word(number) || is_huge(number)))
 }
 
 /// The same without indentation, for browsers. They know no `NaN` and no `Infinity`: these stay marked texts, and are numbers again in the file
 /// that is written when they come back.
 pub(crate) fn to_text(value: &Value) -> serde_json::Result<String> {
-    let text = unmarked(serde_json::to_vec(value)?, is_number);
+    let text = unmarked(serde_json::to_vec(value)?, is_huge);
     Ok(String::from_utf8(text).expect("invariant: serde_json writes UTF-8"))
+}
+
+/// The text of a string that stands for no number.
+pub(crate) fn as_text(value: &Value) -> Option<&str> {
+    let is_number = |text: &str| text.strip_prefix(MARK).is_some_and(|it| is_word(it) || is_huge(it));
+    value.as_str().filter(|text| !is_number(text))
 }
 
 fn is_word(text: &str) -> bool {
     WORDS.iter().any(|(word, _)| *word == text)
 }
 
-fn is_number(text: &str) -> bool {
-    text.starts_with(|first: char| first == '-' || first.is_ascii_digit())
-        && serde_json::from_str::<IgnoredAny>(text).is_ok()
+/// Whether a text is a whole number of more than 64 bits.
+fn is_huge(text: &str) -> bool {
+    let digits = text.strip_prefix('-').unwrap_or(text).as_bytes();
+    let is_whole = matches!(digits, [b'1'..=b'9', rest @ ..] if rest.iter().all(u8::is_ascii_digit));
+    is_whole && text.parse::<i64>().is_err() && text.parse::<u64>().is_err()
 }
 
 /// The same text, in which `replace` may put something else for each number and word outside strings.
@@ -76,6 +84,8 @@ fn with_numbers(text: &[u8], replace: impl Fn(&str) -> Option<String>) -> Vec<u8
             _ => (length(rest, |byte| byte != b'"' && !is_of_number(byte)).max(1), false),
         };
         let (token, after) = rest.split_at(taken);
+        // A number in the place of a key stays a mistake.
+        let is_number = is_number && !after.trim_ascii_start().starts_with(b":");
         let replaced = std::str::from_utf8(token).ok().filter(|_| is_number).and_then(&replace);
         match replaced {
             Some(other) => out.extend_from_slice(other.as_bytes()),
@@ -139,25 +149,15 @@ fn mend_halves(text: &mut [u8]) {
 
 /// The marked form of a number that serde_json would refuse or change; `None` for all others, and for what is no number.
 fn marked(number: &str) -> Option<String> {
-    if is_word(number) {
-        return Some(quoted(number));
+    match number {
+        "-0" => Some("0".to_owned()),
+        _ if is_word(number) || is_huge(number) => Some(quoted(number)),
+        _ => {
+            let infinite = number.parse::<f64>().ok().filter(|it| it.is_infinite())?;
+            serde_json::from_str::<IgnoredAny>(number).ok()?;
+            Some(quoted(&as_json(infinite)))
+        }
     }
-    let is_whole = !number.contains(['.', 'e', 'E']);
-    let is_kept = match is_whole {
-        true => number.parse::<i64>().is_ok_and(|whole| whole != 0 || number == "0") || number.parse::<u64>().is_ok(),
-        false => number.len() <= EXACT && !number.contains(['e', 'E']),
-    };
-    if is_kept
-        || serde_json::from_str::<IgnoredAny>(number).is_err()
-        || !number.ends_with(|last: char| last.is_ascii_digit())
-    {
-        return None;
-    }
-    Some(match number {
-        "-0" => "0".to_owned(),
-        _ if is_whole => quoted(number),
-        _ => quoted(&as_json(number.parse().ok()?)),
-    })
 }
 
 fn as_json(number: f64) -> String {
@@ -182,8 +182,8 @@ fn unmarked(text: Vec<u8>, is_meant: impl Fn(&str) -> bool) -> Vec<u8> {
             let mut out = parts.next().unwrap_or_default().to_owned();
             for part in parts {
                 match part.split_once('"') {
-                    // After a backslash the quotation mark belongs to a text.
-                    Some((number, rest)) if !out.ends_with('\\') && is_meant(number) => {
+                    // After a backslash the quotation mark belongs to a text, and before a colon the text is a key.
+                    Some((number, rest)) if !out.ends_with('\\') && !rest.starts_with(':') && is_meant(number) => {
                         out.push_str(number);
                         out.push_str(rest);
                     }

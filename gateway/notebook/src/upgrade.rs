@@ -2,6 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
+use super::python_json::as_text;
+
 /// Outputs of version 3 name their kinds in short.
 const KINDS: [(&str, &str); 8] = [
     ("text", "text/plain"),
@@ -122,9 +124,8 @@ fn named(short: Map<String, Value>) -> Map<String, Value> {
 /// A text, or the text of a list of lines: some versions left out their ends.
 fn text(value: &Value) -> String {
     let lines: Vec<&str> = match value {
-        Value::String(text) => return text.clone(),
-        Value::Array(lines) => lines.iter().filter_map(Value::as_str).collect(),
-        _ => return String::new(),
+        Value::Array(lines) => lines.iter().filter_map(as_text).collect(),
+        _ => return as_text(value).unwrap_or_default().to_owned(),
     };
     let have_ends = lines.first().is_some_and(|line| line.ends_with(['\n', '\r']));
     lines.join(if have_ends { "" } else { "\n" })

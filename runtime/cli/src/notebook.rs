@@ -120,10 +120,17 @@ impl Notebook {
     }
 
     fn parse(text: &[u8]) -> Result<Self, String> {
-        Ok(Self {
+        let mut notebook = Self {
             root: nbos_notebook::read(text)?,
             outputs: Vec::new(),
-        })
+        };
+        // A run adds keys to the metadata of code cells. Some programs write empty metadata as `[]`.
+        for cell in notebook.cells_mut() {
+            if cell["cell_type"] == "code" && !cell["metadata"].is_object() {
+                cell["metadata"] = json!({});
+            }
+        }
+        Ok(notebook)
     }
 
     /// Adds a cell that sets the parameters after the one with their defaults, at the top where there is none, or in the place of such a

@@ -154,3 +154,14 @@ fn a_kernel_is_named_where_the_author_named_none() {
     unnamed.name_kernel("python3");
     assert_eq!(unnamed.root["metadata"]["kernelspec"]["name"], "python3");
 }
+
+#[test]
+fn a_cell_whose_metadata_is_no_object_can_be_run() {
+    let text = br#"{"nbformat": 4, "cells": [5, {"cell_type": "code", "metadata": [], "source": "1"}]}"#;
+    let mut notebook = Notebook::parse(text).unwrap();
+    notebook.hide_code();
+    assert_eq!(
+        notebook.root["cells"][1]["metadata"],
+        json!({"jupyter": {"source_hidden": true}})
+    );
+}
