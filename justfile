@@ -73,6 +73,10 @@ campaign minutes="60" spared="0":
     cargo build -p nbos
     NBOS_MINUTES={{minutes}} NBOS_SPARED={{spared}} cargo test -p nbos-integration --test scenarios faults::campaign:: -- --nocapture
 
+# fuzzes our parsers side by side for so many minutes; `just fuzz 60 notebook log` picks some
+fuzz minutes="10" *targets:
+    integration/fuzz/run {{minutes}} {{targets}}
+
 # Jupyter's public suites and programs against a gateway, with all their cases: three minutes
 suites:
     .ci/python --for-scenarios

@@ -83,3 +83,11 @@ pub use status::{Member, Role, Status};
 pub use transport::{CallError, Transport};
 pub use wal::{Health, LogOptions};
 pub use wire::{Newcomers, Shape};
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub mod fuzz {
+        pub use crate::wal::fuzz::{commands, records, segment, state};
+    }
+}

@@ -88,7 +88,7 @@ fn encode_head(meta: &SnapshotMeta) -> Vec<u8> {
 }
 
 /// The meta data, and where the state begins.
-fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, usize), &'static str> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, usize), &'static str> {
     let mut cursor = Cursor(bytes);
     if cursor.take(MAGIC.len())? != MAGIC {
         return Err("not a snapshot");

@@ -20,5 +20,7 @@ pub use replica::{Holder, Holders, HostServices, KernelLimits, ReplicaHandle, Sl
 /// Items for the other crates of nbos. They are no part of a release.
 #[doc(hidden)]
 pub mod internal {
+    pub mod fuzz;
+
     pub use crate::replica::{Assignment, start_replica};
 }

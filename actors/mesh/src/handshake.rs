@@ -39,18 +39,18 @@ const SWALLOW_BYTES: u64 = 64 << 10;
 
 /// The first message of each side.
 #[derive(Debug, Serialize, Deserialize)]
-struct Hello {
-    from: Peer,
+pub(crate) struct Hello {
+    pub from: Peer,
     /// The node that the dialer wants to reach. The acceptor repeats the dialer's name.
-    to: NodeName,
+    pub to: NodeName,
     /// The sender's clock in microseconds. With it, the age of a message is known from the first one on.
-    clock: u64,
+    pub clock: u64,
     /// The times by which the sender ends its cells.
-    timing: Timing,
-    levels: Levels,
+    pub timing: Timing,
+    pub levels: Levels,
     /// The id of the sender's cluster, if it knows one.
-    cluster: Option<String>,
-    nonce: [u8; 32],
+    pub cluster: Option<String>,
+    pub nonce: [u8; 32],
 }
 
 /// A connection that has passed the handshake.
@@ -347,7 +347,7 @@ fn epoch(secret: &Secret, transcript: &[&[u8]]) -> u64 {
     u64::from_le_bytes(bytes)
 }
 
-async fn write_frame(stream: &mut dyn Duplex, body: &[u8]) -> Result<(), Error> {
+pub(crate) async fn write_frame(stream: &mut dyn Duplex, body: &[u8]) -> Result<(), Error> {
     let length = u16::try_from(body.len()).map_err(io::Error::other)?;
     let mut frame = MAGIC.to_vec();
     frame.extend_from_slice(&VERSION.to_le_bytes());
@@ -358,7 +358,7 @@ async fn write_frame(stream: &mut dyn Duplex, body: &[u8]) -> Result<(), Error> 
     Ok(())
 }
 
-async fn read_frame(stream: &mut dyn Duplex) -> Result<Vec<u8>, Error> {
+pub(crate) async fn read_frame(stream: &mut dyn Duplex) -> Result<Vec<u8>, Error> {
     let mut magic = [0; 4];
     let first = stream.read(&mut magic).await?;
     if first == 0 {

@@ -66,6 +66,8 @@ pub use wire::MAX_MESSAGE;
 /// Items for the other crates of nbos. They are no part of a release.
 #[doc(hidden)]
 pub mod internal {
+    pub mod fuzz;
+
     pub use crate::codec::extensible::Extensible;
     pub use crate::replica_calls::{Caller, Leveled};
 }

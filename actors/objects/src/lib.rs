@@ -68,3 +68,9 @@ pub mod decisions {
     pub use crate::store::Level;
     pub use crate::wire::{Has, Refusal};
 }
+
+/// Items for the other crates of nbos. They are no part of a release.
+#[doc(hidden)]
+pub mod internal {
+    pub mod fuzz;
+}

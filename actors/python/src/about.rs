@@ -13,6 +13,9 @@ const MARKER: u8 = 0xFF;
 /// The bytes of the marker and the length.
 const HEAD: usize = 5;
 
+/// A user's process can claim any number. With 1 TiB at most, the sum over a session's groups does not overflow.
+const MOST_MEMORY: u64 = 1 << 40;
+
 /// The variables of a group, in the order of its names. Those without a description have only their name and size.
 pub fn variables(group: &Group) -> impl Iterator<Item = Variable> {
     let text = text(group).unwrap_or_default();
@@ -34,7 +37,7 @@ pub fn variables(group: &Group) -> impl Iterator<Item = Variable> {
 /// An estimate of the bytes that a Python process needs for the part of a group that is not in the log.
 pub fn memory(group: &Group) -> u64 {
     let of_objects = last_line(group).next().and_then(|field| field.parse().ok());
-    group.stored_bytes().max(of_objects.unwrap_or(0))
+    group.stored_bytes().max(of_objects.unwrap_or(0).min(MOST_MEMORY))
 }
 
 /// The keys of the places, such as a library's table of handlers, that are in a group because they share objects with its other members.

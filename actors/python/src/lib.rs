@@ -72,6 +72,8 @@ pub use wire::{Error as WireError, Signer};
 /// Items for the other crates of nbos. They are no part of a release.
 #[doc(hidden)]
 pub mod internal {
+    pub mod fuzz;
+
     pub use nbos_isolation::internal::{Right, SharedFolder, SharedFolders};
 
     pub use crate::change::{Capture, ReportedPin, Update};

@@ -6,12 +6,12 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::io;
+use std::io::{self, Read};
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use nbos_objects::BlobId;
+use nbos_objects::{BlobId, MAX_CHUNK};
 use nbos_protocol::Refusal;
 use nbos_protocol::internal::{Coded, ErrorCode};
 use parking_lot::Mutex;
@@ -141,8 +141,10 @@ impl Repository {
         let key = chunk_key(id);
         let missing = || damaged(of, format!("{key} is missing"));
         let packed = self.get(key.clone()).await?.ok_or_else(missing)?;
-        let unpack = move || zstd::decode_all(&*packed).ok().filter(|it| BlobId::of(it) == id.0);
-        let content = tokio::task::spawn_blocking(unpack).await.ok().flatten();
+        let content = tokio::task::spawn_blocking(move || unpack(&packed, id))
+            .await
+            .ok()
+            .flatten();
         let differs = || damaged(of, format!("{key} has another content than it had"));
         content.map(Bytes::from).ok_or_else(differs)
     }
@@ -235,6 +237,23 @@ impl Writer<'_> {
         let head = Head::write(contents, backup.overview.level);
         self.repository.put(head_key(&backup.name), head).await?;
         Ok(self.written.into_inner())
+    }
+}
+
+/// The content of a chunk, if it has this hash. Only lists are larger than [`MAX_CHUNK`], and they have no limit. They are verified before
+/// they are held in memory, because a small file with wrong bytes can unpack to gigabytes.
+fn unpack(packed: &[u8], id: Id) -> Option<Vec<u8>> {
+    let (mut decoder, mut content) = (zstd::Decoder::with_buffer(packed).ok()?, Vec::new());
+    decoder.by_ref().take(MAX_CHUNK).read_to_end(&mut content).ok()?;
+    let mut hasher = blake3::Hasher::new();
+    let more = io::copy(&mut decoder, hasher.update(&content)).ok()?;
+    if BlobId::from_hex(&hasher.finalize().to_hex()) != Some(id.0) {
+        return None;
+    }
+    if more == 0 {
+        Some(content)
+    } else {
+        zstd::decode_all(packed).ok()
     }
 }
 

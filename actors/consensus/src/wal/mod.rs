@@ -10,6 +10,7 @@ pub(crate) mod faults;
 #[cfg(test)]
 pub(crate) mod faulty_disk;
 mod frame;
+pub(crate) mod fuzz;
 mod index;
 pub(crate) mod record;
 mod recover;

@@ -78,7 +78,7 @@ pub(crate) fn kept(record: &[u8]) -> Vec<u8> {
     copy
 }
 
-fn seal(record: &mut [u8]) {
+pub(super) fn seal(record: &mut [u8]) {
     let length = (record.len() - HEADER) as u32;
     let crc = crc32c::crc32c(&record[HEADER..]);
     record[..4].copy_from_slice(&length.to_le_bytes());
@@ -199,8 +199,12 @@ impl<'a> Cursor<'a> {
     }
 
     pub(crate) fn log_id(&mut self) -> Result<LogId, &'static str> {
-        let (term, node) = (self.u64()?, self.u64()?);
-        Ok(LogId::new(LeaderId::new(term, node).to_committed(), self.u64()?))
+        let (term, node, index) = (self.u64()?, self.u64()?, self.u64()?);
+        // The log and openraft both compute the index after this one.
+        if index == u64::MAX {
+            return Err("impossible index");
+        }
+        Ok(LogId::new(LeaderId::new(term, node).to_committed(), index))
     }
 
     pub(crate) fn maybe_log_id(&mut self) -> Result<Option<LogId>, &'static str> {

@@ -30,7 +30,7 @@ impl Store {
         Self { log, cell }
     }
 
-    fn read(&self, start: Bound<u64>, end: Bound<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
+    pub(super) fn read(&self, start: Bound<u64>, end: Bound<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let found = {
             let log = self.cell.log.lock();
             // openraft's task that applies entries outlives its shutdown, and would take no entries for all of them.
