@@ -80,6 +80,15 @@ async fn a_project_offers_a_kernel_and_a_broken_file_fails_only_its_cells() {
     ada.saves("work/pyproject.toml", "[tool.poetry.dependencies]\n").await;
     fails(&ada, &kernel, &["NB0950", "Poetry"]).await;
     assert_eq!(ada.opens("work/b.ipynb").await.1.value("6 * 7").await, 42);
+    let built = std::fs::read_dir(cluster.path("state/environments"))
+        .expect("the environments")
+        .flatten();
+    let marks = built.map(|it| it.path().join("project").join(nbos_protocol::backup::NO_BACKUP));
+    assert_eq!(
+        marks.filter(|it| it.exists()).count(),
+        1,
+        "backups leave the builds out"
+    );
     let (kernel, _) = bob.opens_with("a.ipynb", KERNELSPEC).await;
     fails(&bob, &kernel, &["there is no pyproject.toml"]).await;
     cluster.stop().await;

@@ -298,6 +298,8 @@ def main(environment: str, project: str, outcome: str, *options: str) -> None:
     store = Path(environment, "project")
     os.makedirs(os.path.dirname(environment), 0o700, exist_ok=True)
     store.mkdir(parents=True, exist_ok=True)
+    # A restored cluster builds from the lock, as another host does.
+    (store / ".nobackup").touch()
     last, error, python = store / "last.json", None, None
     with open(store / "turn", "a") as turn:
         fcntl.flock(turn, fcntl.LOCK_EX)
