@@ -74,6 +74,13 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} does not answer"
           description: "`nbos status` has the details and says what to do."
+      - alert: NbosHostNotStarted
+        expr: max(nbos_problem{kind="host_not_started"})
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "An added host does not start"
+          description: "`nbos status` has the details and says what to do."
       - alert: NbosMemoryLow
         expr: max by (node) (nbos_memory_available_bytes / nbos_memory_total_bytes) < 0.05
         for: 5m
