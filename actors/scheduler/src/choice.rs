@@ -201,7 +201,8 @@ fn objection(cluster: &Cluster<'_>, kernel: &KernelRecord, wish: &Wish, host: &N
     let load = cluster.loads.get(host);
     if wish.when == When::Now {
         let (free, available) = load.map_or((0, 0), |load| (load.free, load.memory_available));
-        if free < gpus {
+        // The policy names a host with room for the waiting cell, which may want fewer GPUs than its kernel. A new host has not reported yet.
+        if free < gpus && wish.to.is_none() {
             return Some(format!("has {free} free GPUs and needs {gpus}"));
         }
         let large = load.map_or(0, |load| load.free_vrams.of(vram));

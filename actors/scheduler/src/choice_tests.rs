@@ -159,6 +159,25 @@ fn what_is_not_free_now_does_for_a_move_that_can_wait() {
 }
 
 #[test]
+fn the_policys_host_for_a_small_cell_of_a_large_kernel_is_taken_also_before_its_first_report() {
+    let mut scene = Scene::new();
+    scene
+        .state
+        .kernels
+        .values_mut()
+        .for_each(|kernel| (kernel.spec.gpus, kernel.spec.vram, kernel.spec.memory) = (2, 0, 0));
+    scene.loads.remove(&host(5));
+    for to in [host(4), host(5)] {
+        let wish = Wish {
+            to: Some(to.clone()),
+            when: When::Now,
+            ..Wish::default()
+        };
+        assert_eq!(scene.choose(wish), Ok((1, to)));
+    }
+}
+
+#[test]
 fn a_host_without_what_is_needed_is_never_chosen() {
     let mut scene = Scene::new();
     scene.state.apply(Command::SetDuty {

@@ -122,11 +122,13 @@ def unit_costs(folder: Path, watched: Watched, moved: list[tuple[str, float]]) -
         if cell["delay_s"] and cell["session"] in last:
             (stayed if last[cell["session"]] == cell["host"] else changed).append(float(cell["delay_s"]))
         last[cell["session"]] = cell["host"]
-    bind = statistics.median(stayed or [0])
+    bind, migration = statistics.median(stayed or [0]), statistics.median([seconds for _, seconds in moved] or [0])
+    # A longer delay includes a wait, which the simulator has to predict.
+    changed = [delay for delay in changed if delay < migration or not moved]
     return {
         "bind": bind,
         "takeover": max(0, statistics.median(changed or [0]) - bind),
-        "migration": statistics.median([seconds for _, seconds in moved] or [0]),
+        "migration": migration,
         "host-start": statistics.median(watched.starts or [0]),
         "host-start-deviation": statistics.pstdev(watched.starts or [0]),
     }
