@@ -148,7 +148,7 @@ def test_a_small_cell_does_not_search_the_whole_process(notebook: Notebook) -> N
 
 @heavy
 def test_the_first_lease_of_a_new_process_finds_all_tensors_without_a_search(notebook: Notebook) -> None:
-    log = notebook.cwd.parent / "searches"
+    log = notebook.cwd.parent / "searches-of-the-first-lease"
     notebook.show("import gc, os, sys, torch; x = torch.ones(3, device='cuda'); views = [x[1:], x.detach()]")
     standby = notebook.start()
     notebook.show("late = {'deep': [x[:1]]}; y = x * 2")
