@@ -186,7 +186,7 @@ impl GpuLedger {
             self.grant(now, &mut actions);
         }
         for slot in self.slots.values_mut() {
-            slot.note_need(self.line.iter().any(|waiting| waiting.suits(slot)), now);
+            slot.note_need(self.line.iter().any(|waiting| waiting.may_need(slot)), now);
         }
         self.review_at = self.next_review(now);
         debug_assert_eq!(self.violation(), None);

@@ -86,11 +86,14 @@ impl Waiting {
 
     /// Whether the request can use a device, whatever that device does now.
     pub(super) fn suits(&self, slot: &Slot) -> bool {
-        let is_among = |among: &BTreeSet<u32>| among.contains(&slot.installed.device.index);
         let is_own = || self.request.prefers.contains(&slot.installed.device.uuid);
-        (self.affinity.is_none() || is_own())
-            && slot.installed.memory >= self.request.memory
-            && self.among.as_ref().is_none_or(is_among)
+        (self.affinity.is_none() || is_own()) && self.may_need(slot)
+    }
+
+    /// As [`Self::suits`], once the wait for its own devices has ended.
+    pub(super) fn may_need(&self, slot: &Slot) -> bool {
+        let is_among = |among: &BTreeSet<u32>| among.contains(&slot.installed.device.index);
+        slot.installed.memory >= self.request.memory && self.among.as_ref().is_none_or(is_among)
     }
 }
 
