@@ -62,3 +62,90 @@ class A:
     free = abc.abstractstaticmethod(lambda: 1)
 """
     check_beside_plain([making, MOVE, asking := "A.n, A().name(), A.free()", CRASH, asking])
+
+
+def with_library(tmp_path, source):
+    """The cell that imports it as `lib`."""
+    (site := tmp_path / "site-packages").mkdir()
+    (site / "lib.py").write_text(source)
+    return f"import sys; sys.path.append({str(site)!r}); import lib"
+
+
+def test_a_host_that_cannot_load_a_new_value_neither_deletes_it_nor_sends_an_old_class(tmp_path):
+    source = "import os\nif not os.path.exists('taken'):\n    open('taken', 'w').close()\n    class Only: pass"
+    with moving() as session:
+        session.run(with_library(tmp_path, source), "class Base: known = []\nclass Old: n = 1\nrows, old = [], Old(); del Old")
+        session.move()
+        session.move()
+        session.run("class New(lib.Only): rows = rows\nBase.known = rows; rows += New(), old; del old")
+        assert session.hand_over() != []
+        assert "could not be brought" in session.attempt("len(rows)").evalue
+        assert any("'Base' lacks its last changes" in it for it in session.notices)
+        session.run("other = [str(1)]")
+        session.move()
+        assert session.run("len(rows), rows[1].n, Base.known is rows") == "(2, 1, True)"
+
+
+def test_a_copy_that_changes_by_itself_does_not_replace_its_pinned_original():
+    making = """
+import weakref
+class Node: pass
+node = Node(); node.me = node
+rows = [weakref.ref(node), 1]; reader = (it for it in (node, rows)); del node
+"""
+    with moving() as session:
+        session.run(making)
+        session.move()
+        session.run("for _ in range(300_000): cycle = []; cycle.append(cycle)")
+        session.move()
+        assert session.run("next(reader) is rows[0]()") == "True"
+
+
+@pytest.mark.parametrize("write", ["rows[1] = 5", "put()", "exec('ro' + 'ws[1] = 5')", "t = Thread(target=put); t.start(); t.join()"])
+def test_a_change_beside_a_placeholder_survives_a_crash(write):
+    with moving() as session:
+        session.run("from threading import Thread\nrows = [(it for it in 'ab'), 1]; next(rows[0])\ndef put(): rows[1] = 5")
+        session.move()
+        session.run(write)
+        session.crash()
+        assert session.run("rows[1]") == "5"
+
+
+def test_a_class_moves_although_the_hook_of_its_base_insists_on_its_content(tmp_path):
+    source = """
+class Plugin:
+    def __init_subclass__(cls, *, name): cls.name, cls.steps = name, cls.run.__code__.co_argcount
+"""
+    making = "class Mine(lib.Plugin, name='mine'):\n    def run(self, a): return a\nit = Mine()"
+    check_beside_plain([with_library(tmp_path, source), making, CRASH, asking := "it.name, it.steps, it.run(3)", MOVE, asking])
+
+
+def test_copying_fills_no_lazy_slot(tmp_path):
+    source = """
+class Lazy:
+    __slots__ = ("n", "double")
+    def __init__(self): self.n = 1
+    def __getattr__(self, name):
+        if name != "double": raise AttributeError(name)
+        self.double = 2 * self.n
+        return self.double
+"""
+    check_beside_plain([with_library(tmp_path, source), "it = lib.Lazy()", MOVE, "it.n = 4", "it.double", CRASH, "it.n = 5; it.double"])
+
+
+@pytest.mark.parametrize("zone", ["tz.gettz('Europe/Berlin')", "tz.tzstr('CET-1CEST,M3.5.0,M10.5.0/3')"])
+def test_a_factory_hands_out_the_copy_of_its_object(zone):
+    making = f"from datetime import datetime; from dateutil import tz; before = datetime(2024, 3, 30, 12, tzinfo={zone})"
+    asking = f"print(datetime(2024, 3, 31, 12, tzinfo={zone}) - before)"
+    check_beside_plain([making, MOVE, asking, "both = [before]", MOVE, asking, CRASH, asking])
+
+
+def test_state_under_a_key_that_each_process_draws_is_pinned(tmp_path):
+    source = """
+import contextvars, uuid
+_KEY, _now = f"user-{uuid.uuid4()}", contextvars.ContextVar("now", default={})
+def set_user(name): _now.set({_KEY: name})
+"""
+    with moving() as session:
+        session.run(with_library(tmp_path, source), "lib.set_user('a')")
+        assert session.pinned() == ["lib.*"] and "lib._KEY" in session.notices[0]

@@ -130,6 +130,7 @@ class Apply:
     def _run(self, header: dict[str, Any], bodies: list[Body]) -> list[Failure]:
         session = self._session
         parts = {group["key"]: (group, body) for group, body in zip(header["groups"], bodies)}
+        classes = list(filter(is_class, session.groups.by_member))
         session.libraries.before_load()
         failures = self._files(header, parts)
         session.codec.refresh()
@@ -166,13 +167,29 @@ class Apply:
             # The next collection may change these, before any cell: what they are now is what other hosts have.
             session.learn_those(session.groups.closure([COLLECTOR], set()))
         self._note_pinned(parts)
+        self._note_outdated(classes, [*header["groups"], *header["deferred"]], failures)
         return failures
+
+    def _note_outdated(self, classes: list[str], sent: list[dict[str, Any]], failures: list[Failure]) -> None:
+        """A class that has lost its group and is still in use has joined one of the groups that were not loaded."""
+        session, groups = self._session, self._session.groups
+        left = {it for it in classes if it not in groups.by_member}
+        if not left or not (names := [name for it in sent for name in it["names"] if is_absent(session.namespace.get(name))]):
+            return
+        for group in groups.by_key.values():
+            for tracker_id, cls in group.facts.classes.items():
+                if (member := class_member(tracker_id)) in left:
+                    session.outdated[member] = names
+                    if failures and cls.__module__ == "__main__":
+                        session.lost[member] = f"NB0901: class '{cls.__name__}' lacks its last changes on this host ({failures[0]['why']})"
 
     def _note_pinned(self, keys: Iterable[str]) -> None:
         """A copy may pickle with other bytes. If this host sent them as a change, the home would let its pinned objects go."""
         session = self._session
         for group in filter(None, map(session.groups.by_key.get, keys)):
             if group.is_pinned_elsewhere():
+                if not any(map(is_place, group.members)):
+                    session.groups.unreached.update(group.members)
                 with neutral():
                     session.learn(group)
                     if scanner.IS_LOADED and not any(map(is_class, group.members)):
@@ -268,7 +285,7 @@ class Apply:
         failures += _until_stuck([it for it in waiting if it[0]["key"] in stuck_keys], functools.partial(self._or_later, self._salvage))
         for failure in failures:
             for name in failure["names"]:
-                self._place(name, absent(name, "object", failure["why"]))
+                self._leave(name, absent(name, "object", failure["why"]))
             group, body = received[failure["key"]]
             if group["size"] + sum(buffer["size"] for buffer in group["buffers"]) <= _KEPT:
                 self._session.unloaded[group["key"]] = group, body

@@ -66,6 +66,8 @@ class Capture:
         self._of_callbacks: set[str] = set()
         # Set when something ran that no plan covers: the next capture looks at everything.
         self.look_at_everything = False
+        # The same is needed after the session was elsewhere, although no code has run here.
+        self._has_stood_by = False
         # What the session has on GPUs cannot be read: only what a cell can have changed is looked at, and no cell runs that can reach
         # the rest.
         self.narrow = False
@@ -180,7 +182,7 @@ class Capture:
             self._beside(delta)
             for text in self._session.libraries.news(self._named):
                 _warn(text)
-        self.look_at_everything = False
+        self.look_at_everything = self._has_stood_by = False
         while PLUGINS.notices:
             _warn(PLUGINS.notices.pop(0))
         while self._session.lost:
@@ -212,12 +214,13 @@ class Capture:
         finally:
             self._session.chunks.distrusts = Kind.distrusts = False
         self._beside(delta)
-        self._deep = self._whole = self.look_at_everything = False
+        self._deep = self._whole = self.look_at_everything = self._has_stood_by = False
         return self._end_look(delta)
 
     def save_point(self, delta: Delta, check: Callable[[], None]) -> None:
         """A full pass in the middle of a cell. Whatever is raised, the delta has all that this process takes for sent."""
         session, plan = self._session, self._plan
+        session.groups.unreached.clear()
         self._begin_look(check)
         self._plan, self._deep, self._whole = Plan(everything=True), True, True
         with collector.held(), session.libraries.inside_statement():
@@ -258,7 +261,7 @@ class Capture:
         return self._end_look(delta), left
 
     def _count_doubts(self) -> None:
-        if self.look_at_everything or self._beside_cells or self.has_processes():
+        if self.may_all_differ() or self.has_processes():
             self._session.groups.doubt()
 
     def _is_trusted(self, group: Group) -> bool:
@@ -328,7 +331,7 @@ class Capture:
         is_gated = not self.narrow and self.is_gated()
         if self._beside_cells and not (is_gated and VISIBLE.is_on):
             return "threads or tasks of the notebook run beside its cells"
-        is_looked_at = self._is_looked_at and not self.look_at_everything and not self._beside_cells
+        is_looked_at = self._is_looked_at and not self.may_all_differ()
         why = reach.gpu(self._session, code, is_looked_at=is_looked_at, is_gated=is_gated)
         if why is None and self.narrow:
             # The look after the cell takes in what shares objects with its variables.
@@ -370,12 +373,14 @@ class Capture:
             elif session.ambient_seen.pop(key, None) is None:
                 session.bindings.note(key, session.bindings.ids.get(key, 0))  # it was deleted
         session.chunks.hold([], again)
-        self.look_at_everything = True
+        self._has_stood_by = True
 
     def _begin_look(self, check: Callable[[], None], plain: bool = False) -> Delta:
         session = self._session
         if not plain:
             self._beside_cells = self._background.runs()
+        if self._beside_cells or self.look_at_everything:
+            session.groups.unreached.clear()
         FILLING.touched(goes_on=self._beside_cells)
         session.chunks.check, session.chunks.copies = check, self._beside_cells
         return Delta()
@@ -406,7 +411,10 @@ class Capture:
         return Delta(pinned=self._pinned())
 
     def _everything(self) -> bool:
-        return not self.narrow and (self._plan.everything or self.look_at_everything or self._beside_cells)
+        return not self.narrow and (self._plan.everything or self.may_all_differ())
+
+    def may_all_differ(self) -> bool:
+        return self.look_at_everything or self._has_stood_by or self._beside_cells
 
     def _scope(self) -> Scope:
         plan = self._plan
@@ -423,14 +431,18 @@ class Capture:
             reasons.update((member, reason) for member in members if member not in reasons)
 
         add(groups.closure({*self._plan.names, *rebound, *gone}, reads), "the cell's code leads to it")
+        groups.unreached.difference_update(reasons)
         if self.narrow:
             return reasons
-        if not plain and not self._everything():
+        if not plain and (not self._everything() or (groups.unreached and not self._deep)):
             add(groups.closure(session.places.hot(self._scope()), reads), "a hook or a setting leads to it")
             named = {it.key: it for it in filter(None, map(groups.by_member.get, reasons))}.values()
             texts = [*self._plan.codes, *(it for group in named for it in (group.held, *group.facts.codes))]
             add(groups.closure(unnamed.in_texts(texts), reads), "code in a text may name it")
             add(groups.closure(self._of_callbacks, reads), "a library holds it, or a function that leads to it")
+        groups.unreached.difference_update(reasons)
+        if (self._plan.everything and not self._deep) or not reads.isdisjoint(DYNAMIC):
+            groups.unreached.clear()
         if self._everything() or not reads.isdisjoint(DYNAMIC):
             add((*current, *groups.by_member), "a thread runs" if self._beside_cells else "code has run that can reach any variable")
         add(self._before, "the cell's code leads to it")

@@ -138,6 +138,9 @@ class Groups:
         self.of_classes: dict[str, Group] = {}
         self.unknown: dict[str, Group] = {}
         self.stale: dict[str, Group] = {}
+        # The members of groups with pins on another host, until code here can reach them. A copy with holes may change by itself, and
+        # sending it would replace the original in its home.
+        self.unreached: set[str] = set()
         # Seconds that a look at all of them would take.
         self.cost = 0.0
         # Counts the times that code has run which may have changed any group.
@@ -172,6 +175,7 @@ class Groups:
         for member in group.members:
             if self.by_member.get(member) is group:
                 del self.by_member[member]
+                self.unreached.discard(member)
         owner = self.owner
         for token in group.facts.tokens:
             if owner.get(token) is group:

@@ -34,7 +34,7 @@ from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Heap, Scan
 from nbos_kernel.objects.classify import ATOMS
-from nbos_kernel.objects.pins import BOOK
+from nbos_kernel.objects.pins import BOOK, is_absent, pin_of
 from nbos_kernel.objects.segments import Cutter, remember
 from nbos_kernel.settings.places import is_place
 from nbos_kernel.settings.torch_options import neutral
@@ -130,6 +130,8 @@ class Look:
         for member in members:
             group = by_member.get(member)
             if group is not None:
+                if member in self._session.groups.unreached:
+                    continue
                 if group.held is not NOTHING:
                     if group.held is namespace.get(member, self) and _stays(group.held):
                         continue
@@ -177,7 +179,7 @@ class Look:
             facts.classes.update({m[len(CLASS_PREFIX) :]: values[m] for m in values if is_class(m)})
             if facts.classes.keys() != known.classes.keys() or facts.uses != known.uses:
                 return False
-            if any(class_member(tracker_id) not in session.groups.by_member for tracker_id in facts.classes):
+            if not all(it in session.groups.by_member or session.is_outdated(it) for it in map(class_member, facts.classes)):
                 return False  # made here while the group was loaded: no other host has it
             payload = session.codec.dump(values, facts, context)
             before, layouts_before = group.fingerprint or group.received, group.layouts
@@ -367,7 +369,7 @@ class Look:
             for tracker_id, cls in facts.classes.items():
                 name = class_member(tracker_id)
                 classes[name] = cls
-                if name not in walker.facts:
+                if not (name in walker.facts or session.is_outdated(name) or name in groups.unreached):
                     work.append(name)
 
     def _keep_together(self, walker: Walker) -> None:
@@ -486,13 +488,14 @@ class Look:
         group.pinned_names = self._session.pinned_below(group, group.pins)
 
     def _drop_unneeded_classes(self) -> None:
+        """A variable that is not loaded here may need any class."""
         groups = self._session.groups
-        if groups.of_classes:
-            needed = groups.reachable_classes()
-            for group in list(groups.of_classes.values()):
-                if needed.isdisjoint(group.members):
-                    groups.remove(group)
-                    self._old.setdefault(group.key, group)
+        needed = groups.reachable_classes() if groups.of_classes else set()
+        unneeded = [it for it in groups.of_classes.values() if needed.isdisjoint(it.members)]
+        if unneeded and not any(is_absent(it) and not pin_of(it).is_lost for it in list(self._session.namespace.values())):
+            for group in unneeded:
+                groups.remove(group)
+                self._old.setdefault(group.key, group)
 
     def _pin_users_of_failed_classes(self) -> None:
         """What has instances of a class that cannot be captured cannot be loaded elsewhere."""

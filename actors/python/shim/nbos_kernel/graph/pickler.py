@@ -13,6 +13,7 @@ import inspect
 import operator
 import pickle
 import sys
+import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
 from types import CodeType
@@ -23,6 +24,7 @@ import cloudpickle as cloudpickle_package
 import nbos_kernel.extras  # noqa: F401 - its files say what is known of their kinds
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
+from nbos_kernel.internal.kinds import interned
 from nbos_kernel.internal.objects import exports, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.loading import fill_queue
@@ -155,7 +157,7 @@ class StatePickler(cloudpickle_package.Pickler):
             return self._instance(obj, shape)
         if cls in self._of_libraries or not is_notebook_class(cls):
             self._of_libraries.add(cls)
-            return self.whole(obj)
+            return interned.with_entry(obj, self.whole(obj), self.made) if weakref.getweakrefcount(obj) else self.whole(obj)
         if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
             return self.whole(obj)
         shape = instances.Shape(cls)
@@ -334,15 +336,18 @@ def _take(sink: Any, buffer: pickle.PickleBuffer) -> bool:
 
 
 def _reduce_value(obj: Any) -> Any:
-    """Python 3.10 would ask an object's ``__getattr__`` for ``__getstate__``, and a proxy answers with the state of its target."""
+    """Python would ask an object's ``__getattr__`` for its empty slots, which may fill them. Python 3.10 would also ask it for
+    ``__getstate__``, and a proxy answers with the state of its target."""
     cls: Any = type(obj)
-    if sys.version_info < (3, 11) and defines(cls, "__getattr__") and not instances.slots_of(obj):
+    if _makes_up_attributes(cls) and ((slots := instances.slots_of(obj)) or sys.version_info < (3, 11)):
         own = [base for base in cls.__mro__ if base not in (object, tuple, list, dict)]
         is_readable = layouts.is_only_attributes(cls) or (is_a(obj, tuple, list, dict) and all(it.__flags__ & _HEAP_TYPE for it in own))
         if is_readable and not any(name.startswith(("__reduce", "__getstate", "__getnewargs")) for base in own for name in vars(base)):
             arguments = (cls, tuple(obj)) if is_a(obj, tuple) else (cls,)
             items, pairs = iter(obj) if is_a(obj, list) else None, iter(obj.items()) if is_a(obj, dict) else None
-            return copyreg.__newobj__, arguments, instances.attributes_of(obj) or None, items, pairs  # type: ignore[attr-defined]
+            state = instances.attributes_of(obj) or None
+            filled = {name: it for name, it in instances.all_attributes(obj).items() if name in slots}
+            return copyreg.__newobj__, arguments, (state, filled) if filled else state, items, pairs  # type: ignore[attr-defined]
     return obj.__reduce_ex__(5)
 
 
@@ -364,6 +369,11 @@ def _constructed(cls: Any, reduced: tuple[Any, ...]) -> Any:
         # The unpickler would ask the still empty object for __setstate__; a proxy recurses for ever.
         return (*reduced[:3], *reduced[3:5], *(None,) * (5 - len(reduced)), rebuild.set_state)
     return reduced
+
+
+@functools.lru_cache(maxsize=4096)
+def _makes_up_attributes(cls: type) -> bool:
+    return defines(cls, "__getattr__")
 
 
 @functools.lru_cache(maxsize=4096)

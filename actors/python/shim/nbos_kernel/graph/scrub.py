@@ -80,7 +80,7 @@ class Scrub:
     def has_nothing_to_find(self) -> bool:
         """Whether only plain cells have run since the last complete pass, and nothing runs beside them."""
         capture = self._capture
-        is_open = capture.look_at_everything or capture.narrow or capture.watched() or capture.has_processes() or capture.has_stale()
+        is_open = capture.may_all_differ() or capture.narrow or capture.watched() or capture.has_processes() or capture.has_stale()
         return self._idle == IDLE_AFTER_PLAIN and not is_open
 
     def _later(self, seconds: float) -> None:

@@ -25,7 +25,7 @@ from nbos_kernel.kinds.figures import Pyplot
 from nbos_kernel.kinds.logs import Logging
 from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import nans
-from nbos_kernel.objects.pins import BOOK, Pin, pin_of
+from nbos_kernel.objects.pins import BOOK, Pin, is_absent, pin_of
 from nbos_kernel.packages.baggage import Baggage
 from nbos_kernel.project.directory import Project
 from nbos_kernel.settings.ambient import providers
@@ -94,6 +94,8 @@ class Session:
         self.unread: set[str] = set()
         self.unloaded: dict[str, Any] = {}
         self.unread_since = 0
+        # Classes whose newest version is stored with these variables, which are not loaded here.
+        self.outdated: dict[str, list[str]] = {}
         # Functions that this version of Python cannot have, by name, with the reason. The next cell's stderr tells about them.
         self.lost: dict[str, str] = {}
 
@@ -139,6 +141,13 @@ class Session:
             if any(member in members for member in group.members):
                 self.learn(group)
 
+    def is_outdated(self, member: str) -> bool:
+        """Whether this class must not be sent, because it would replace a newer version."""
+        names = self.outdated.get(member)
+        if names is not None and (member in self.groups.by_member or not all(is_absent(self.namespace.get(it)) for it in names)):
+            del self.outdated[member]
+        return member in self.outdated
+
     def values(self, group: Group) -> dict[str, Any]:
         return {member: self._value(member, group) for member in group.members}
 
@@ -155,7 +164,8 @@ class Session:
         owned = {key: pin for key, pin in BOOK.owned_ids().items() if pin.id in wanted}
         found: list[tuple[str, Pin]] = []
         # Some classes of libraries travel too, and their names tell the user nothing.
-        own = [it for it in group.members if is_class(it) and is_made_here(self._value(it, group))]
+        classes = {it: self._value(it, group) for it in group.members if is_class(it)}
+        own = [it for it, cls in classes.items() if is_made_here(cls) or self.namespace.get(cls.__name__) is cls]
         for member in (*group.names, *own):
             walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
             walker.ends = group.facts.entries.difference(group.facts.arrays)  # no pin lies below the nodes of a heap

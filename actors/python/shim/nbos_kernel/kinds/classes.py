@@ -13,7 +13,7 @@ import abc
 import enum
 import types
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from nbos_kernel.compat import cloudpickle
@@ -194,16 +194,28 @@ _READ_FIELDS = frozenset({"flax.struct.PyTreeNode"})
 @contextmanager
 def _no_subclass_hooks(bases: tuple[Any, ...]) -> Iterator[None]:
     """``__init_subclass__`` ran where the class was defined; what it did travels as state."""
-    above = dict.fromkeys(c for base in bases for c in base.__mro__)
-    hooked = [c for c in above if "__init_subclass__" in vars(c) and (is_notebook_class(c) or full_name(c) in _READ_FIELDS)]
-    saved = [(c, vars(c)["__init_subclass__"]) for c in hooked]
-    for c, _ in saved:
-        type.__setattr__(c, "__init_subclass__", classmethod(lambda cls, **kwargs: None))
+    saved = []
+    for c in dict.fromkeys(c for base in bases for c in base.__mro__):
+        hook = vars(c).get("__init_subclass__")
+        is_skipped = hook is not None and (is_notebook_class(c) or full_name(c) in _READ_FIELDS)
+        if is_skipped or (type(hook) is classmethod and library_of(c) is not None):
+            saved.append((c, hook))
+            type.__setattr__(c, "__init_subclass__", classmethod(lambda cls, **kwargs: None) if is_skipped else _forgiving(hook))
     try:
         yield
     finally:
         for c, hook in saved:
             type.__setattr__(c, "__init_subclass__", hook)
+
+
+def _forgiving(hook: Any) -> Any:
+    """A library's hook may insist on attributes or keywords, which a skeleton lacks."""
+
+    def run(cls: type, **keywords: Any) -> None:
+        with suppress(Exception):
+            hook.__func__(cls, **keywords)
+
+    return classmethod(run)
 
 
 class Class(Kind):

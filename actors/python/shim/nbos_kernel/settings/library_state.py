@@ -312,6 +312,8 @@ class LibraryState(Setting):
             for it in parts
         ):
             return "the end of a copy could free what the original needs"
+        if (constant := verdicts.drawn_constant(parts, change.library)) is not None:
+            return f"it depends on {constant}, which each process draws anew"
         # A copy of one of the library's objects would not be the one that its code compares with.
         for it in parts[1:]:
             if id(it) not in self._paths and id(it) not in apart:

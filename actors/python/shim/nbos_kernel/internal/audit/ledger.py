@@ -158,6 +158,8 @@ class Ledger:
                 self._waiting.discard(group.key)
 
     def _is_settled(self, group: Group) -> bool:
+        if group.received is not None and group.is_pinned_elsewhere():
+            return True  # a verdict would send the group, and give it a second home
         doubts, seal = self._settled.get(group.key, (-1, None))
         return doubts == self._session.groups.doubts or (seal is not None and seal == group.seal)
 

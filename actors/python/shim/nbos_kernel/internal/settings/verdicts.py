@@ -26,6 +26,7 @@ from nbos_kernel.settings.modules import is_made_here
 # Byte code does not show a cache that is filled through an alias, or that a flag stands for work in compiled code.
 _CACHE = re.compile(r"cache|memo(?!ry)|warned|seen", re.IGNORECASE)
 _OF_PROCESS = re.compile(r"initiali[sz]ed|inited|loaded|imported|started|(^|_)pid$", re.IGNORECASE)
+_UUID = re.compile(r"[0-9a-f]{8}-?[0-9a-f]{4}-?4[0-9a-f]{3}-?[0-9a-f]{4}-?[0-9a-f]{12}")
 # Larger numbers are times, addresses or threads.
 _LARGEST = 1e9
 # So many objects of a value are looked at for its size, and for things of the cell.
@@ -143,6 +144,17 @@ def is_named_as_own(name: str) -> bool:
 def is_mirror(change: Change) -> bool:
     """Whether the place is in a table that only mirrors a registry of compiled code."""
     return change.how == ITEM and change.row is not None and _writers(change, list(_upwards(change.row)))[1].tells_compiled_code
+
+
+def drawn_constant(parts: list[Any], library: str) -> str | None:
+    """The name of a constant with a random id that one of these tables has as a key."""
+    keys = {id(key) for it in parts if is_a(it, dict) for key in dict.keys(it) if type(key) is str and _UUID.search(key)}
+    for home, module in list(sys.modules.items()) if keys else ():
+        if home.partition(".")[0] == library:
+            for name, value in list(holders.attributes(module).items()):
+                if id(value) in keys and name.isupper():
+                    return f"{home}.{name}"
+    return None
 
 
 def inside(value: Any, ends: Callable[[Any], bool], most: int = MOST_INSIDE) -> list[Any]:
