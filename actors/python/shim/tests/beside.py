@@ -39,3 +39,10 @@ def _plainly(cells: list[str], env: dict[str, str]) -> list[str]:
     for result in results:
         assert result.status == "ok", "\n".join(result.reply["traceback"])
     return [it.text.strip() for it in results]
+
+
+def with_library(tmp_path, source):
+    """The cell that imports it as `lib`."""
+    (site := tmp_path / "site-packages").mkdir()
+    (site / "lib.py").write_text(source)
+    return f"import sys; sys.path.append({str(site)!r}); import lib"

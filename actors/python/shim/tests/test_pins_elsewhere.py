@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
 
 LIBRARY = """
@@ -64,13 +64,6 @@ class A:
     check_beside_plain([making, MOVE, asking := "A.n, A().name(), A.free()", CRASH, asking])
 
 
-def with_library(tmp_path, source):
-    """The cell that imports it as `lib`."""
-    (site := tmp_path / "site-packages").mkdir()
-    (site / "lib.py").write_text(source)
-    return f"import sys; sys.path.append({str(site)!r}); import lib"
-
-
 def test_a_host_that_cannot_load_a_new_value_neither_deletes_it_nor_sends_an_old_class(tmp_path):
     source = "import os\nif not os.path.exists('taken'):\n    open('taken', 'w').close()\n    class Only: pass"
     with moving() as session:
@@ -109,43 +102,3 @@ def test_a_change_beside_a_placeholder_survives_a_crash(write):
         session.run(write)
         session.crash()
         assert session.run("rows[1]") == "5"
-
-
-def test_a_class_moves_although_the_hook_of_its_base_insists_on_its_content(tmp_path):
-    source = """
-class Plugin:
-    def __init_subclass__(cls, *, name): cls.name, cls.steps = name, cls.run.__code__.co_argcount
-"""
-    making = "class Mine(lib.Plugin, name='mine'):\n    def run(self, a): return a\nit = Mine()"
-    check_beside_plain([with_library(tmp_path, source), making, CRASH, asking := "it.name, it.steps, it.run(3)", MOVE, asking])
-
-
-def test_copying_fills_no_lazy_slot(tmp_path):
-    source = """
-class Lazy:
-    __slots__ = ("n", "double")
-    def __init__(self): self.n = 1
-    def __getattr__(self, name):
-        if name != "double": raise AttributeError(name)
-        self.double = 2 * self.n
-        return self.double
-"""
-    check_beside_plain([with_library(tmp_path, source), "it = lib.Lazy()", MOVE, "it.n = 4", "it.double", CRASH, "it.n = 5; it.double"])
-
-
-@pytest.mark.parametrize("zone", ["tz.gettz('Europe/Berlin')", "tz.tzstr('CET-1CEST,M3.5.0,M10.5.0/3')"])
-def test_a_factory_hands_out_the_copy_of_its_object(zone):
-    making = f"from datetime import datetime; from dateutil import tz; before = datetime(2024, 3, 30, 12, tzinfo={zone})"
-    asking = f"print(datetime(2024, 3, 31, 12, tzinfo={zone}) - before)"
-    check_beside_plain([making, MOVE, asking, "both = [before]", MOVE, asking, CRASH, asking])
-
-
-def test_state_under_a_key_that_each_process_draws_is_pinned(tmp_path):
-    source = """
-import contextvars, uuid
-_KEY, _now = f"user-{uuid.uuid4()}", contextvars.ContextVar("now", default={})
-def set_user(name): _now.set({_KEY: name})
-"""
-    with moving() as session:
-        session.run(with_library(tmp_path, source), "lib.set_user('a')")
-        assert session.pinned() == ["lib.*"] and "lib._KEY" in session.notices[0]

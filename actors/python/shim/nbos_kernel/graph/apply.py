@@ -187,7 +187,7 @@ class Apply:
         """A copy may pickle with other bytes. If this host sent them as a change, the home would let its pinned objects go."""
         session = self._session
         for group in filter(None, map(session.groups.by_key.get, keys)):
-            if group.is_pinned_elsewhere():
+            if group.is_pinned_elsewhere() or session.libraries.is_elsewhere(group.facts.types):
                 if not any(map(is_place, group.members)):
                     session.groups.unreached.update(group.members)
                 with neutral():

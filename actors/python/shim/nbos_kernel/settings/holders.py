@@ -10,6 +10,7 @@ import contextvars
 import enum
 import functools
 import importlib
+import itertools
 import operator
 import pathlib
 import random
@@ -31,7 +32,7 @@ from nbos_kernel.settings.patches import key_of_attribute
 # How a holder has a value: as an attribute, under a key, in a cell of its closure, as the whole content of a list or a set, or as the
 # value of a context variable.
 ATTRIBUTE, ITEM, CELL, CONTENT, CONTEXT = "attribute", "item", "cell", "content", "context"
-# The place is the state of a random generator.
+# The place is the state of a random generator, or the next number of an `itertools.count`.
 STATE = "state"
 Step = tuple[str, Any]
 # A module, and the steps from there.
@@ -137,6 +138,12 @@ def container_of(cls: type) -> Any:
     return next(base for base in _CONTAINERS if issubclass(cls, base)) if issubclass(cls, _CONTAINERS) else None
 
 
+def count_of(it: Any) -> Any:
+    """The `itertools.count` that it is, or whose ``__next__`` it is; else None."""
+    count = it.__self__ if type(it) is types.MethodWrapperType else it
+    return count if type(count) is itertools.count else None
+
+
 def _table(holder: Any) -> Any:
     return collections.OrderedDict if is_a(holder, collections.OrderedDict) else dict
 
@@ -152,7 +159,7 @@ def get(holder: Any, how: str, key: Any) -> Any:
         if how == CONTEXT:
             return holder.get()
         if how == STATE:
-            return holder.getstate()
+            return holder.getstate() if (count := count_of(holder)) is None else int(repr(count)[len("count(") : -1])
         return tuple((container_of(type(holder)) or tuple).__iter__(holder)) if how == CONTENT else dict.get(holder, key, MISSING)
     except (AttributeError, LookupError, TypeError, ValueError):
         return MISSING
@@ -170,6 +177,8 @@ def put(holder: Any, how: str, key: Any, value: Any) -> None:
         else:
             with suppress(KeyError, ValueError):  # a cell has set it, or another context
                 holder.reset(_TOKENS.pop(holder))
+    elif how == STATE and (count := count_of(holder)) is not None:
+        collections.deque(itertools.islice(count, max(0, value - get(holder, how, key))), maxlen=0)
     elif how == STATE:
         holder.setstate(value)
     elif how == CELL:

@@ -28,6 +28,7 @@ from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.observer import Observer
 from nbos_kernel.internal.settings.verdicts import Verdict
 from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import BOOK, ENDED, Placeholder
 from nbos_kernel.objects.rebuild import Context
@@ -56,6 +57,8 @@ _VALUE, _PICKLED, _NAMED, _NONE = "value", "pickled", "named", "none"
 _STAMPED = "stamped:"
 # The value is a new entry of a table, whose rank among those follows.
 _RANKED = "ranked:"
+# The value is that of a counter of ids. Such a counter is never set back, because objects of this process may have its numbers.
+_AT_LEAST = "at least"
 
 
 @dataclass
@@ -68,6 +71,7 @@ class _Place:
     original: Any
     verdict: Verdict = Verdict.MEANT
     rank: int = 0
+    is_counter: bool = False
 
 
 class LibraryState(Setting):
@@ -201,8 +205,8 @@ class LibraryState(Setting):
 
     def _judge(self, changes: list[Change]) -> Iterator[tuple[Change, Verdict]]:
         cell, census = self._observer.evidence, self._census
-        known = {(id(it.holder), it.how, it.key) for it in self._places.values()}
-        counts = collections.Counter(holder for holder, how, _ in known.union(it.place for it in changes) if how == ITEM)
+        known = {(id(it.holder), it.how, it.key): it for it in self._places.values()}
+        counts = collections.Counter(holder for holder, how, _ in known.keys() | {it.place for it in changes} if how == ITEM)
         # A compiler fills thousands of places. After many of those, only the cell's own things count there.
         idle = collections.Counter[Any]()
         for change in changes:
@@ -212,6 +216,9 @@ class LibraryState(Setting):
                 continue
             if row.live is None or holders.is_patched(change.holder, change.how, change.key):
                 continue
+            if counts[id(change.holder)] <= _MOST_OTHER and verdicts.is_numbering(change):
+                self._add(change.library, change, Verdict.GIVEN).is_counter = True
+                continue
             if idle[_root(change)] > _MOST_OTHER and not (cell.has(change.key) or cell.has(change.now) or change.key in cell.stores):
                 continue
             verdict = verdicts.judge(change, cell, self._is_old)
@@ -219,6 +226,7 @@ class LibraryState(Setting):
             if change.library not in self._observer.used and verdict >= Verdict.LIKELY:
                 verdict = Verdict(verdict - 1) if verdict is not Verdict.GIVEN else verdict
             if change.place in known:
+                known[change.place].is_counter = False
                 yield change, max(verdict, Verdict.GIVEN)
             elif verdict is Verdict.CACHE:
                 census.mute(row)
@@ -341,10 +349,11 @@ class LibraryState(Setting):
         for member in [member for member, it in self._places.items() if (id(it.holder), it.how, it.key) == change.place]:
             self._drop(member)
 
-    def _add(self, library: str, change: Change, verdict: Verdict) -> None:
+    def _add(self, library: str, change: Change, verdict: Verdict) -> _Place:
         path, holder, how, key, before, *_ = change
-        if any(it.holder is holder and it.how == how and it.key == key for it in self._places.values()):
-            return
+        for place in self._places.values():
+            if place.holder is holder and place.how == how and place.key == key:
+                return place
         whole = holders.below(path, how, key)
         for member, place in list(self._places.items()):
             if place.path[0] == whole[0] and place.path[1][: len(whole[1])] == whole[1]:  # it was in the value that is replaced
@@ -361,6 +370,7 @@ class LibraryState(Setting):
             for name, it in list(holders.attributes(holders.find(above)).items()):
                 if type(it) is type(holder) and weakref.getweakrefcount(it):
                     self._share(holders.below(above, ATTRIBUTE, name))
+        return self._places[member]
 
     def _drop(self, member: str) -> _Place | None:
         self._members.pop(member, None)
@@ -384,7 +394,9 @@ class LibraryState(Setting):
                 return
             named = self._name_of(value, path, key)
             form = (_NONE, None) if value is MISSING else (_VALUE, value) if named is None else (_NAMED, named)
-            if (at := verdicts.stamp_in(value, path)) is not None:
+            if place.is_counter and type(value) is int:
+                form = _AT_LEAST, value
+            elif (at := verdicts.stamp_in(value, path)) is not None:
                 form = f"{_STAMPED}{at}", value
             elif place.rank and form[0] == _VALUE:
                 form = f"{_RANKED}{place.rank}", value
@@ -425,16 +437,18 @@ class LibraryState(Setting):
             original = holders.get(holder, how, key) if known is None else known.original
             if is_a(holder, ModuleType):
                 REPLACED.add((path[0], key))
+            if form == _AT_LEAST and type(own := holders.get(holder, how, key)) is int:
+                value = max(value, own)
             holders.put(holder, how, key, MISSING if form == _NONE else holders.find(value) if form == _NAMED else value)
         rank = int(form.removeprefix(_RANKED)) if form.startswith(_RANKED) else 0
-        self._places[member] = _Place(path, holder, how, key, original, rank=rank)
+        self._places[member] = _Place(path, holder, how, key, original, rank=rank, is_counter=form == _AT_LEAST)
         for later in sorted((it for it in self._places.values() if it.holder is holder and 0 < rank < it.rank), key=lambda it: it.rank):
             for it in (MISSING, holders.get(holder, ITEM, later.key)):
                 holders.put(holder, ITEM, later.key, it)
 
     def remove(self, member: str) -> None:
         place = self._drop(member)
-        if place is not None and place.how not in (PROPERTY, SETTER):
+        if place is not None and not place.is_counter and place.how not in (PROPERTY, SETTER):
             holders.put(place.holder, place.how, place.key, place.original)
 
     def applied(self) -> None:
@@ -461,6 +475,10 @@ class LibraryState(Setting):
 
     def pinned(self) -> dict[str, dict[str, Any]]:
         return self._elsewhere | self._own
+
+    def is_elsewhere(self, classes: Iterable[type]) -> bool:
+        """Whether the library of one of these classes has its state in another process."""
+        return bool(self._elsewhere) and any(f"{library_of(it)}{STAYS}" in self._elsewhere for it in classes)
 
     def used_by(self, names: Iterable[str]) -> set[str]:
         """The names under which the libraries would be listed that code with these names uses."""

@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from types import FunctionType, ModuleType
+from types import FunctionType, MethodWrapperType, ModuleType
 from typing import Any, NamedTuple
 
 from nbos_kernel.internal.objects import scanner
@@ -90,7 +90,7 @@ class _Block:
     rows: list[Row] = field(default_factory=list)
     lives: list[Any] = field(default_factory=list)
     signatures: bytes = b""
-    # The scanner cannot read context variables and random generators.
+    # The scanner cannot read context variables, random generators and counts.
     polled: list[Row] = field(default_factory=list)
 
 
@@ -209,7 +209,7 @@ class Census:
 
 class _Sorts(dict[type, bool]):
     def __missing__(self, cls: type) -> bool:
-        found = cls is tuple or cls is object or issubclass(cls, type) or holders.holds(cls)
+        found = cls in (tuple, object, itertools.count, MethodWrapperType) or issubclass(cls, type) or holders.holds(cls)
         if not is_made_here(cls):
             self[cls] = found
         return found
@@ -233,6 +233,8 @@ def _parts(it: Any) -> list[tuple[str, Any]]:
         return [(CELL, it.__closure__)]
     if cls is contextvars.ContextVar:
         return [(CONTEXT, it)]
+    if holders.count_of(it) is not None:
+        return [(STATE, it)]
     if cls is random.Random:
         return [] if it is vars(random)["seed"].__self__ else [(STATE, it)]
     if issubclass(cls, type):

@@ -70,8 +70,10 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
     _, holder, how, key, before, now, _ = change
     if how == holders.STATE:
         # Without a seed, any state is as good as another. A fork must not draw the same names and keys as its origin.
-        is_seeded = any("seed" in str(it).lower() for it in (*cell.names, *cell.constants))
+        is_seeded = holders.count_of(holder) is None and any("seed" in str(it).lower() for it in (*cell.names, *cell.constants))
         return Verdict.MEANT if is_seeded and not is_fresh and not Context.has_older_nodes else Verdict.OWN
+    if how == ITEM and holders.count_of(now) is not None and not is_fresh:
+        return Verdict.MEANT
     rows = list(_upwards(change.row))
     is_table = how in (ITEM, CONTENT)
     above = [it.key for it in rows if it.parent is not None and it.parent.how == ATTRIBUTE and not is_a(it.holder, type)]
@@ -135,6 +137,19 @@ def judge(change: Change, cell: Evidence, ends: Callable[[Any], bool], *, is_fre
         return Verdict.ALONG
     is_small = now is MISSING or holders.is_plain(added) or ends(now)
     return Verdict.LIKELY if is_small or not is_new or code.setters and not is_table or how == CONTEXT else Verdict.ALONG
+
+
+def is_numbering(change: Change) -> bool:
+    """Whether the library has drawn ids from this counter. Another process would give the same ones to other objects."""
+    before, now, row = 0 if change.before is MISSING else change.before, change.now, change.row
+    if type(now) is not int or type(before) is not int or not before < now < _LARGEST or Context.has_older_nodes:
+        return False
+    if row is None or row.anchor is not None or not holders.is_key(change.key) or _is_of_process(change.key):
+        return False
+    if change.how == holders.STATE:
+        return True
+    _, code = _writers(change, list(_upwards(row)))
+    return code.numbers and not code.counts_down
 
 
 def is_named_as_own(name: str) -> bool:

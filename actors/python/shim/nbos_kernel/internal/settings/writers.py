@@ -39,6 +39,9 @@ class Writers:
     tells_compiled_code: bool = False
     # A user reads the last item, as that of a stack of contexts.
     reads_top: bool = False
+    # A user counts up and takes the number for something, and one counts down.
+    numbers: bool = False
+    counts_down: bool = False
 
 
 @functools.lru_cache(maxsize=4096)
@@ -47,12 +50,15 @@ def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
     found, guarded = Writers(), set[str]()
     for code in users(modules, name):
         found.users.add(code.co_name)
-        if not is_table and code.co_name == "__init__":
-            continue
         steps = statements.steps_of(code)
         uses = [at for at, it in enumerate(steps) if type(it.argval) is str and it.argval == name and "FAST" not in it.opname]
         loads = [at for at in uses if steps[at].opname.startswith("LOAD_")]
         tests = [at for at in loads if _is_tested(steps, at)]
+        ends = {_end_of_expression(steps, at) for at in loads}
+        found.numbers |= "use" in ends and ("+=" in ends or any(a.argrepr == "1" and _sign(b) == "+" for a, b in zip(steps, steps[1:])))
+        found.counts_down |= "-=" in ends
+        if not is_table and code.co_name == "__init__":
+            continue
         found.reads_top |= any(steps[at + 1].argrepr == "-1" for at in loads)
         has_result = not statements.returns_nothing(code)
         guarded.update(it.argval for at in tests for it in steps[at + 1 : at + _NEAR] if it.opcode in dis.hasname)
@@ -113,6 +119,21 @@ def _is_tested(steps: Steps, at: int) -> bool:
         if "JUMP" in step.opname or step.opname.startswith("STORE_") or step.opname == "RETURN_VALUE":
             return "_IF_" in step.opname or step.opname == "RETURN_VALUE"
     return False
+
+
+def _sign(step: dis.Instruction) -> str | None:
+    """Python 3.10 has an instruction for each operator."""
+    return step.argrepr if step.opname == "BINARY_OP" else {"BINARY_ADD": "+", "INPLACE_ADD": "+=", "INPLACE_SUBTRACT": "-="}.get(step.opname)
+
+
+def _end_of_expression(steps: Steps, at: int) -> str | None:
+    """The fate of the value that this step loads: "+=", "-=", "use", or None for a test."""
+    for step in steps[at + 1 :]:
+        if _sign(step) in ("+=", "-="):
+            return _sign(step)
+        if step.opname.startswith(("STORE_", "POP_", "RETURN_")):
+            return None if "JUMP" in step.opname else "use"
+    return None
 
 
 def _is_counted(steps: Steps, at: int) -> bool:

@@ -1,0 +1,100 @@
+"""Common idioms of libraries give the results of a plain kernel."""
+
+from __future__ import annotations
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain, with_library
+from moving import moving
+
+IDS = """
+import collections, itertools
+class _Counter:
+    def __init__(self): self.count = 1
+_OBJECT, _plain, _count, _draw, _by_name = _Counter(), 0, itertools.count(5), itertools.count().__next__, collections.defaultdict(int)
+_counts, _sums = collections.defaultdict(itertools.count), {}
+def of_object():
+    new = _OBJECT.count
+    _OBJECT.count += 1
+    return new
+def of_global():
+    global _plain
+    _plain += 1
+    return f"v{_plain}"
+def of_table(name):
+    _by_name[name] += 1
+    return _by_name[name]
+def of_sum(name):
+    number = _sums.get(name, 0)
+    _sums[name] = number + 1
+    return number
+def _closure():
+    last = 0
+    def draw():
+        nonlocal last
+        last += 1
+        return last
+    return draw
+of_closure = _closure()
+class Variable:
+    _made = 0
+    def __init__(self):
+        Variable._made += 1
+        self.ids = Variable._made, of_object(), of_global(), next(_count), _draw(), of_closure()
+        self.ids += of_table("v"), of_sum("v"), next(_counts["v"])
+def reset():
+    global _plain, _count
+    _plain, _count = 0, itertools.count()
+class Model:
+    def add(self): return next(_counts[self])
+"""
+
+
+def test_a_library_gives_no_id_twice(tmp_path):
+    new = "lib.Variable().ids"
+    check_beside_plain([with_library(tmp_path, IDS), new, MOVE, new, MOVE, new, CRASH, new, "lib.reset()", new, MOVE, new, CRASH, new])
+
+
+def test_ids_that_a_library_counts_for_each_object_pin_it(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, IDS), "model = lib.Model(); model.add()")
+        assert session.touches("model.add()") == ["lib.*"] and len(session.notices) == 1
+
+
+def test_a_class_moves_although_the_hook_of_its_base_insists_on_its_content(tmp_path):
+    source = """
+class Plugin:
+    def __init_subclass__(cls, *, name): cls.name, cls.steps = name, cls.run.__code__.co_argcount
+"""
+    making = "class Mine(lib.Plugin, name='mine'):\n    def run(self, a): return a\nit = Mine()"
+    check_beside_plain([with_library(tmp_path, source), making, CRASH, asking := "it.name, it.steps, it.run(3)", MOVE, asking])
+
+
+def test_copying_fills_no_lazy_slot(tmp_path):
+    source = """
+class Lazy:
+    __slots__ = ("n", "double")
+    def __init__(self): self.n = 1
+    def __getattr__(self, name):
+        if name != "double": raise AttributeError(name)
+        self.double = 2 * self.n
+        return self.double
+"""
+    check_beside_plain([with_library(tmp_path, source), "it = lib.Lazy()", MOVE, "it.n = 4", "it.double", CRASH, "it.n = 5; it.double"])
+
+
+@pytest.mark.parametrize("zone", ["tz.gettz('Europe/Berlin')", "tz.tzstr('CET-1CEST,M3.5.0,M10.5.0/3')"])
+def test_a_factory_hands_out_the_copy_of_its_object(zone):
+    making = f"from datetime import datetime; from dateutil import tz; before = datetime(2024, 3, 30, 12, tzinfo={zone})"
+    asking = f"print(datetime(2024, 3, 31, 12, tzinfo={zone}) - before)"
+    check_beside_plain([making, MOVE, asking, "both = [before]", MOVE, asking, CRASH, asking])
+
+
+def test_state_under_a_key_that_each_process_draws_is_pinned(tmp_path):
+    source = """
+import contextvars, uuid
+_KEY, _now = f"user-{uuid.uuid4()}", contextvars.ContextVar("now", default={})
+def set_user(name): _now.set({_KEY: name})
+"""
+    with moving() as session:
+        session.run(with_library(tmp_path, source), "lib.set_user('a')")
+        assert session.pinned() == ["lib.*"] and "lib._KEY" in session.notices[0]
