@@ -91,6 +91,8 @@ tools() {
         if ! cargo "${component/rustfmt/fmt}" --version >/dev/null 2>&1; then rustup component add "$component"; fi
     done
     export CARGO_TERM_COLOR=never
+    # Property tests get the same inputs in every run, unless the caller names another seed.
+    export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
     # What is built once needs no notes for the next time.
     export CARGO_INCREMENTAL=0
     # A panic names its line without debug information, too.

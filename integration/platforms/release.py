@@ -3,6 +3,7 @@
 import filecmp
 import json
 import os
+import zipfile
 from pathlib import Path
 
 from installed import VERSION, backs_up_to_s3, building
@@ -19,12 +20,14 @@ release = HERE / "packages/release"
 files = [next(release.glob(f"nbos?{VERSION}{end}")) for end in ("_*.deb", "-image.tar", ".tgz", "-*manylinux*.whl", "-wheels.tar")]
 checked = run("sha256sum", "--check", "SHA256SUMS", cwd=release).stdout
 assert set(checked.splitlines()) == {f"{file.name}: OK" for file in files}
-deb, image, chart, *_ = files
+deb, image, chart, wheel, _ = files
 
 assert run("dpkg-deb", "--field", deb, "Version").stdout.strip() == VERSION
 assert f"appVersion: {VERSION}\n" in run("helm", "show", "chart", chart).stdout
 assert json.loads(run("tar", "-xOf", image, "manifest.json").stdout)[0]["RepoTags"] == [f"localhost/nbos:{VERSION}"]
 run("dpkg-deb", "--extract", deb, "deb")
+notice = Path("deb/usr/share/doc/nbos/NOTICE").read_bytes()
+assert b"\nopenraft " in notice and notice == zipfile.ZipFile(wheel).read(f"nbos-{VERSION}.dist-info/licenses/NOTICE")
 run("sh", "-c", 'tar -xOf "$0" layer.tar | tar -xf - ./usr/bin/nbos', image)
 assert filecmp.cmp("usr/bin/nbos", "deb/usr/bin/nbos", shallow=False)
 backs_up_to_s3(HERE / "usr/bin/nbos")

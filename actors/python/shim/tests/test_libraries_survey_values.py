@@ -1,7 +1,7 @@
-"""Expressions of sympy and parts of onnx's models are the same after a crash and after a hand-over."""
+"""Values of the survey's libraries are the same after a crash and after a hand-over."""
 
 import pytest
-from beside import complaints
+from beside import CRASH, MOVE, check_beside_plain, complaints
 from moving import moving
 
 pytestmark = pytest.mark.heavy
@@ -75,3 +75,26 @@ def test_parts_of_a_message_stay_parts(change):
         assert session.run("[(it.op_type, *it.input) for it in m.graph.node]") == "[('Abs', 'x'), ('Neg', 'x', 'z')]"
         assert session.run("m.graph.input[0].type.tensor_type.elem_type, table['a']['b'], apart is by_name['y2']") == "(7, 2.0, True)"
         assert complaints(session) == []
+
+
+def test_a_molecule_keeps_its_properties_and_coordinates():
+    making = "from rdkit.Chem import AllChem as C; m = C.AddHs(C.MolFromSmiles('CCO')); C.EmbedMolecule(m, randomSeed=1)"
+    naming = "m.SetProp('_Name', 'ethanol'); m.GetAtomWithIdx(0).SetIntProp('k', 3)"
+    asking = "m.GetProp('_Name'), m.GetAtomWithIdx(0).GetIntProp('k'), m.GetConformer().GetPositions().tolist()"
+    check_beside_plain([making, MOVE, naming, CRASH, asking, MOVE, asking])
+
+
+@pytest.mark.parametrize("base", ["Base = orm.declarative_base()", "class Base(orm.DeclarativeBase): pass"])
+def test_mapped_classes_work_at_their_home_while_other_cells_run_elsewhere(base):
+    with moving(NBOS_CHECK="on") as session:
+        for cell in (
+            f"import sqlalchemy as sa; from sqlalchemy import orm\n{base}\nengine = sa.create_engine('sqlite://')",
+            "class User(Base):\n    __tablename__ = 'u'\n    id = sa.Column(sa.Integer, primary_key=True)",
+            "Base.metadata.create_all(engine); db, user = orm.Session(engine), User()",
+            "db.add(user)",
+        ):
+            session.run(cell)
+            session.move()
+            assert session.run("print(1)") == "1" and session.touches("Base")
+            session.move()
+        assert session.run("db.commit(); db.query(User).one() is user, user.id") == "(True, 1)"

@@ -211,7 +211,7 @@ def _no_subclass_hooks(bases: tuple[Any, ...]) -> Iterator[None]:
 def _forgiving(hook: Any) -> Any:
     """A library's hook may insist on attributes or keywords, which a skeleton lacks."""
 
-    def run(cls: type, **keywords: Any) -> None:
+    def run(cls: type, /, **keywords: Any) -> None:
         with suppress(Exception):
             hook.__func__(cls, **keywords)
 

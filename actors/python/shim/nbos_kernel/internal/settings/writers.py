@@ -123,7 +123,9 @@ def _is_tested(steps: Steps, at: int) -> bool:
 
 def _sign(step: dis.Instruction) -> str | None:
     """Python 3.10 has an instruction for each operator."""
-    return step.argrepr if step.opname == "BINARY_OP" else {"BINARY_ADD": "+", "INPLACE_ADD": "+=", "INPLACE_SUBTRACT": "-="}.get(step.opname)
+    return (
+        step.argrepr if step.opname == "BINARY_OP" else {"BINARY_ADD": "+", "INPLACE_ADD": "+=", "INPLACE_SUBTRACT": "-="}.get(step.opname)
+    )
 
 
 def _end_of_expression(steps: Steps, at: int) -> str | None:
