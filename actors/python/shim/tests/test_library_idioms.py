@@ -98,3 +98,58 @@ def set_user(name): _now.set({_KEY: name})
     with moving() as session:
         session.run(with_library(tmp_path, source), "lib.set_user('a')")
         assert session.pinned() == ["lib.*"] and "lib._KEY" in session.notices[0]
+
+
+BY_ADDRESS = """
+class Map:
+    def __init__(self, key, value): self._items = {id(key): (key, value)}
+    def __getitem__(self, key): return self._items[id(key)][1]
+class Rehashing(Map):
+    def __getstate__(self): return [list(self._items.values())]
+    def __setstate__(self, state): vars(self).update(_items={id(it[0]): it for it in state[0]})
+"""
+
+
+def test_a_table_by_address_moves_if_its_hook_mends_it_and_is_pinned_otherwise(tmp_path):
+    importing = with_library(tmp_path, BY_ADDRESS)
+    check_beside_plain([importing, "key = []; table = lib.Rehashing(key, 3)", MOVE, "table[key]", CRASH, "table[key]"])
+    with moving(NBOS_CHECK="on") as session:
+        session.run(importing, "key = []; table = lib.Map(key, 3)")
+        session.move()
+        assert session.pinned() == ["table"]
+
+
+def test_a_registry_in_a_generic_function_of_an_object_moves(tmp_path):
+    source = """
+import functools
+class Converter:
+    def __init__(self): self._convert = functools.singledispatch(lambda it: it)
+    def teach(self, cls, hook): self._convert.register(cls, hook)
+    def convert(self, it): return self._convert(it)
+usual = Converter()
+"""
+    asking = "lib.usual.convert(1j)"
+    check_beside_plain([with_library(tmp_path, source), "lib.usual.teach(complex, lambda it: 'c')", MOVE, asking, CRASH, asking])
+
+
+def test_a_store_that_finds_names_by_their_objects_pins_its_library(tmp_path):
+    source = """
+class Weight: pass
+_weights, _names = {}, {}
+def _keep(name):
+    _weights[name] = made = Weight()
+    _names[made] = name
+def step(): _keep("w")
+"""
+    with moving() as session:
+        session.run(with_library(tmp_path, source), "lib.step()")
+        assert session.pinned() == ["lib.*"]
+
+
+def test_loggers_that_an_import_sets_up_are_no_state_of_the_session(tmp_path):
+    importing = with_library(tmp_path, "__path__ = [__file__[:-6]]\nimport lib.part\nlib.part.log.propagate = False")
+    (tmp_path / "site-packages/part.py").write_text("import logging; log = logging.getLogger(__name__)")
+    with moving() as session:
+        session.run(importing)
+        session.move()
+        assert "@place:logging" not in session.manifest.groups

@@ -47,6 +47,7 @@ class Logging(Setting):
         self._count = 0
         # The loggers of modules as their imports have left them. The same cell may then call the library's `set_verbosity`.
         self._imported: dict[str, Entry] = {}
+        self._packages: set[str] = set()
 
     def ready(self) -> None:
         self._base = {name: _entry(logger) for name, logger in _loggers()}
@@ -54,10 +55,14 @@ class Logging(Setting):
         stdlib.around_imports(lambda _: None, self._note_imported)
 
     def _note_imported(self, module: str) -> None:
-        """A package may make its logger in a module that it imports on demand."""
-        for name in (module, module.partition(".")[0]):
-            logger = logging.root.manager.loggerDict.get(name)
-            if isinstance(logger, logging.Logger) and not is_being_imported(sys.modules.get(name)):
+        """A package may change the loggers of its modules until its own import ends, and make one in a module that it imports later."""
+        package, known = module.partition(".")[0], logging.root.manager.loggerDict
+        if package not in sys.modules or is_being_imported(sys.modules[package]):
+            return
+        below = [] if package in self._packages else [it for it in list(known) if it.startswith(package + ".")]
+        self._packages.add(package)
+        for name in (module, package, *below):
+            if isinstance(logger := known.get(name), logging.Logger) and not is_being_imported(sys.modules.get(name)):
                 self._imported.setdefault(name, _entry(logger))
 
     def look(self, scope: Scope) -> None:

@@ -18,6 +18,7 @@ import ctypes
 import dis
 import functools
 import inspect
+import itertools
 import re
 from collections import Counter
 from collections.abc import Iterator
@@ -105,6 +106,7 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     missing = {name: value for name, value in attributes.items() if not _is_given(name, value, state, given)}
     computed = _computed(type(obj), make)
     left_out = {name: value for name, value in missing.items() if name not in computed and not _DERIVED.search(name)}
+    left_out = {name: value for name, value in left_out.items() if not is_by_address(value)}
     if native and (left_out or any(id(attributes[name]) in given for name in native)):
         return pickler.pin(obj, OWNS_NATIVE)
     is_made_again = native or not attributes or any(type(missing[name]) not in ATOMS for name in missing.keys() - left_out.keys())
@@ -140,6 +142,12 @@ def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     if type(value) in ATOMS:
         return hooks.frees and type(value) is int and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
     return any(is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in contents(value, 1) if type(it) not in ATOMS)
+
+
+def is_by_address(table: Any) -> bool:
+    """Whether it is a dictionary that finds its values by `id`. An equal copy of it finds nothing."""
+    first = itertools.islice(table.items(), _FEW) if type(table) is dict else ()
+    return any(type(key) is int and key >= _LOWEST_ADDRESS and key in map(id, contents(value, 1)) for key, value in first)
 
 
 def is_pointer(value: Any) -> bool:

@@ -209,6 +209,7 @@ class LibraryState(Setting):
         counts = collections.Counter(holder for holder, how, _ in known.keys() | {it.place for it in changes} if how == ITEM)
         # A compiler fills thousands of places. After many of those, only the cell's own things count there.
         idle = collections.Counter[Any]()
+        entries = {(id(it.key), id(it.now)) for it in changes if it.how == ITEM and type(it.key) is str and not holders.is_fixed(it.now)}
         for change in changes:
             row = change.row
             if row is None:
@@ -222,6 +223,8 @@ class LibraryState(Setting):
             if idle[_root(change)] > _MOST_OTHER and not (cell.has(change.key) or cell.has(change.now) or change.key in cell.stores):
                 continue
             verdict = verdicts.judge(change, cell, self._is_old)
+            if verdict >= Verdict.ALONG and (id(change.now), id(change.key)) in entries:
+                verdict = Verdict.MEANT  # tables that lead from a name to an object and back are a store
             idle[_root(change)] += verdict <= Verdict.ALONG and bool(change.path[1])
             if change.library not in self._observer.used and verdict >= Verdict.LIKELY:
                 verdict = Verdict(verdict - 1) if verdict is not Verdict.GIVEN else verdict

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from nbos_kernel.audit.digest import Digest
 from nbos_kernel.internal.kinds.parts import fields_of
 from nbos_kernel.kinds import classes
-from nbos_kernel.kinds.pickle_hooks import is_pointer
+from nbos_kernel.kinds.pickle_hooks import is_by_address, is_pointer
 from nbos_kernel.objects.classify import ATOMS, is_notebook_class
 from nbos_kernel.objects.digests import ADDRESS, Memory, hash_of
 from nbos_kernel.objects.kind import Child, Found, full_name, known
@@ -100,11 +100,13 @@ class Describer(Digest):
         if cls not in self._identities:
             # A library may make a class for each of its registries, all with one name.
             self._identities[cls] = f" (class {classes.identity(cls)[:8]})" if library_of(cls) and is_notebook_class(cls) else ""
-        text += self._identities[cls]
+        text += "" if text.startswith("named ") else self._identities[cls]
         return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]
 
     def _container(self, obj: Any, cls: type) -> Found | None:
-        """The beginning of a long one."""
+        """The beginning of a long one, or the values of one whose keys are their addresses."""
+        if is_by_address(obj):
+            return f"dict by id {len(obj)}", self._look(list(itertools.islice(obj.values(), _ITEMS)), list)[1]
         if cls not in (list, tuple, dict, set, frozenset) or len(obj) <= _ITEMS:
             return None
         first = () if cls in (set, frozenset) else itertools.islice(obj.items() if cls is dict else obj, _ITEMS)

@@ -200,7 +200,7 @@ class Census:
                     has_closures = parent is None or how == CELL
                     for name, value in row.copy.items():
                         cls = type(value)
-                        if (has_closures and value.__closure__) if cls is FunctionType else is_holder[cls]:
+                        if (value.__closure__ and (has_closures or _has_methods(value))) if cls is FunctionType else is_holder[cls]:
                             if id(value) not in known and (cls is not tuple or anchor) and _leads_on(name):
                                 work.append((row, name, value, anchor, depth + 1))
         block.lives += [row.live for row in rows[len(block.lives) :]]
@@ -213,6 +213,11 @@ class _Sorts(dict[type, bool]):
         if not is_made_here(cls):
             self[cls] = found
         return found
+
+
+def _has_methods(function: FunctionType) -> bool:
+    """Whether a function has others as attributes, which can change its closure, as those of ``singledispatch`` do."""
+    return any(type(it) is FunctionType and name != "__wrapped__" for name, it in list(vars(function).items()))
 
 
 def _leads_on(key: Any) -> bool:

@@ -149,7 +149,7 @@ def is_numbering(change: Change) -> bool:
     if change.how == holders.STATE:
         return True
     _, code = _writers(change, list(_upwards(row)))
-    return code.numbers and not code.counts_down
+    return "-=" not in code.ends and (code.numbers or (row.parent is None and code.ends >= {"+=", "use"}))
 
 
 def is_named_as_own(name: str) -> bool:

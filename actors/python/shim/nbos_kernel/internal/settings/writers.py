@@ -39,9 +39,10 @@ class Writers:
     tells_compiled_code: bool = False
     # A user reads the last item, as that of a stack of contexts.
     reads_top: bool = False
-    # A user counts up and takes the number for something, and one counts down.
+    # One user both counts up and takes the number for something.
     numbers: bool = False
-    counts_down: bool = False
+    # The fates of its value in all users, as `_end_of_expression` names them.
+    ends: set[str | None] = field(default_factory=set)
 
 
 @functools.lru_cache(maxsize=4096)
@@ -56,7 +57,7 @@ def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
         tests = [at for at in loads if _is_tested(steps, at)]
         ends = {_end_of_expression(steps, at) for at in loads}
         found.numbers |= "use" in ends and ("+=" in ends or any(a.argrepr == "1" and _sign(b) == "+" for a, b in zip(steps, steps[1:])))
-        found.counts_down |= "-=" in ends
+        found.ends |= ends
         if not is_table and code.co_name == "__init__":
             continue
         found.reads_top |= any(steps[at + 1].argrepr == "-1" for at in loads)
