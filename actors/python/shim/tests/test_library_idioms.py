@@ -110,8 +110,9 @@ class Rehashing(Map):
 """
 
 
-def test_a_table_by_address_moves_if_its_hook_mends_it_and_is_pinned_otherwise(tmp_path):
-    importing = with_library(tmp_path, BY_ADDRESS)
+@pytest.mark.parametrize("more", ["", "def id(it, address=id): return object, address(it)"])
+def test_a_table_by_address_moves_if_its_hook_mends_it_and_is_pinned_otherwise(tmp_path, more):
+    importing = with_library(tmp_path, BY_ADDRESS + more)
     check_beside_plain([importing, "key = []; table = lib.Rehashing(key, 3)", MOVE, "table[key]", CRASH, "table[key]"])
     with moving(NBOS_CHECK="on") as session:
         session.run(importing, "key = []; table = lib.Map(key, 3)")

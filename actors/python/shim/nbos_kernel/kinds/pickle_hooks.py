@@ -147,7 +147,8 @@ def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
 def is_by_address(table: Any) -> bool:
     """Whether it is a dictionary that finds its values by `id`. An equal copy of it finds nothing."""
     first = itertools.islice(table.items(), _FEW) if type(table) is dict else ()
-    return any(type(key) is int and key >= _LOWEST_ADDRESS and key in map(id, contents(value, 1)) for key, value in first)
+    numbers = ((it, value) for key, value in first if type(key) is not str for it in contents(key, 2) if type(it) is int)
+    return any(it >= _LOWEST_ADDRESS and it in map(id, contents(value, 1 + (type(value) is tuple))) for it, value in numbers)
 
 
 def is_pointer(value: Any) -> bool:
