@@ -188,6 +188,9 @@ class Apply:
         session = self._session
         for group in filter(None, map(session.groups.by_key.get, keys)):
             if group.is_pinned_elsewhere() or session.libraries.is_elsewhere(group.facts.types):
+                if any(map(is_class, group.members)):  # the variables of its classes were loaded after it
+                    group.pinned_names = session.pinned_below(group, group.pins)
+                    session.groups.repin(group)
                 if not any(map(is_place, group.members)):
                     session.groups.unreached.update(group.members)
                 with neutral():

@@ -165,7 +165,8 @@ class Session:
         found: list[tuple[str, Pin]] = []
         # Some classes of libraries travel too, and their names tell the user nothing.
         classes = {it: self._value(it, group) for it in group.members if is_class(it)}
-        own = [it for it, cls in classes.items() if is_made_here(cls) or self.namespace.get(cls.__name__) is cls]
+        bound = set(map(id, list(self.namespace.values()))) if classes else ()
+        own = [it for it, cls in classes.items() if is_made_here(cls) or id(cls) in bound]
         for member in (*group.names, *own):
             walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
             walker.ends = group.facts.entries.difference(group.facts.arrays)  # no pin lies below the nodes of a heap
