@@ -56,7 +56,7 @@ def of(modules: tuple[str, ...], name: str, *, is_table: bool) -> Writers:
         loads = [at for at in uses if steps[at].opname.startswith("LOAD_")]
         tests = [at for at in loads if _is_tested(steps, at)]
         ends = {_end_of_expression(steps, at) for at in loads}
-        found.numbers |= "use" in ends and ("+=" in ends or any(a.argrepr == "1" and _sign(b) == "+" for a, b in zip(steps, steps[1:])))
+        found.numbers |= "use" in ends and ("+=" in ends or any(_is_one(a) and _sign(b) == "+" for a, b in zip(steps, steps[1:])))
         found.ends |= ends
         if not is_table and code.co_name == "__init__":
             continue
@@ -122,6 +122,10 @@ def _is_tested(steps: Steps, at: int) -> bool:
     return False
 
 
+def _is_one(step: dis.Instruction) -> bool:
+    return step.opname in ("LOAD_CONST", "LOAD_SMALL_INT") and step.argval == 1
+
+
 def _sign(step: dis.Instruction) -> str | None:
     """Python 3.10 has an instruction for each operator."""
     return (
@@ -141,7 +145,7 @@ def _end_of_expression(steps: Steps, at: int) -> str | None:
 
 def _is_counted(steps: Steps, at: int) -> bool:
     amount, step = steps[at + 1 : at + 3]
-    return step.argrepr in ("+=", "-=") or step.opname.startswith("INPLACE_") or amount.argrepr == "1" and "BINARY" in step.opname
+    return step.argrepr in ("+=", "-=") or step.opname.startswith("INPLACE_") or _is_one(amount) and "BINARY" in step.opname
 
 
 def _use_of_table(steps: Steps, at: int) -> str | None:
