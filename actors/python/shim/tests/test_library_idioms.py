@@ -44,8 +44,10 @@ class Variable:
 def reset():
     global _plain, _count
     _plain, _count = 0, itertools.count()
-class Model:
-    def add(self): return next(_counts[self])
+class Model: pass
+class Agent:
+    _ids = collections.defaultdict(itertools.count)
+    def __init__(self, model): self.id = next(self._ids[model])
 """
 
 
@@ -56,8 +58,8 @@ def test_a_library_gives_no_id_twice(tmp_path):
 
 def test_ids_that_a_library_counts_for_each_object_pin_it(tmp_path):
     with moving() as session:
-        session.run(with_library(tmp_path, IDS), "model = lib.Model(); model.add()")
-        assert session.touches("model.add()") == ["lib.*"] and len(session.notices) == 1
+        session.run(with_library(tmp_path, IDS), "class Mine(lib.Agent): pass", "model = lib.Model(); Mine(model).id")
+        assert session.touches("Mine(model)") == ["lib.*"] and len(session.notices) == 1
 
 
 def test_a_class_moves_although_the_hook_of_its_base_insists_on_its_content(tmp_path):

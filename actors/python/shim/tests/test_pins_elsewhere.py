@@ -79,19 +79,23 @@ def test_a_host_that_cannot_load_a_new_value_neither_deletes_it_nor_sends_an_old
         assert session.run("len(rows), rows[1].n, Base.known is rows") == "(2, 1, True)"
 
 
-def test_a_copy_that_changes_by_itself_does_not_replace_its_pinned_original():
-    making = """
+def test_a_copy_that_changes_by_itself_does_not_replace_its_pinned_original(tmp_path):
+    source = """
 import weakref
-class Node: pass
-node = Node(); node.me = node
-rows = [weakref.ref(node), 1]; reader = (it for it in (node, rows)); del node
+_loaded = weakref.WeakSet()
+class Cached:
+    def __getstate__(self): return {"cache": self.cache}
+    def __setstate__(self, state): vars(self).update(state); _loaded.add(self)
+def tidy():
+    for it in _loaded: it.cache = None
 """
+    making = "rows = [lib.Cached(), 1]; rows[0].cache = 3; reader = (it for it in rows); next(reader);"
     with moving() as session:
-        session.run(making)
+        session.run(with_library(tmp_path, source), making)
         session.move()
-        session.run("for _ in range(300_000): cycle = []; cycle.append(cycle)")
+        session.run("lib.tidy()")
         session.move()
-        assert session.run("next(reader) is rows[0]()") == "True"
+        assert session.run("next(reader)") == "1"
 
 
 @pytest.mark.parametrize("write", ["rows[1] = 5", "put()", "exec('ro' + 'ws[1] = 5')", "t = Thread(target=put); t.start(); t.join()"])
