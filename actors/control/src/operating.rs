@@ -45,7 +45,13 @@ impl ControlHandle {
 
     /// Raises the cluster's level to the highest at which all nodes can work. False while that is not known or not agreed.
     pub async fn raise_level(&self, within: Duration) -> bool {
-        let versions = self.versions().await;
+        let mut versions = self.versions().await;
+        // An ordered host has no state before it registers, and its provider may never start it.
+        let is_awaited = |node: &NodeName| {
+            let state = self.view();
+            state.scaled.hosts.contains_key(node) && !state.hosts.contains_key(node)
+        };
+        versions.nodes.retain(|node, it| it.is_some() || !is_awaited(node));
         match versions.common_level() {
             Some(level) if level > versions.level => {
                 let (deadline, at_us, fact) = (Instant::now() + within, now_us(), Fact::Level(level));
