@@ -74,6 +74,8 @@ pub(super) struct Reader {
     recent: [(usize, Layout); RECENT],
     /// The addresses of the objects that every process has of its own.
     named: Map<()>,
+    /// The classes `list` and `dict`.
+    tables: [Option<Object>; 2],
 }
 
 impl Sort {
@@ -154,6 +156,7 @@ impl Reader {
             layouts: Map::default(),
             recent: [Default::default(); RECENT],
             named: Map::default(),
+            tables: [None; 2],
         };
         reader.name(rules.list_item(2)?)?;
         reader.layout(rules.list_item(3)?)?;
@@ -173,6 +176,13 @@ impl Reader {
             self.describe(class, at)?;
         }
         Ok(self.recent[at].1)
+    }
+
+    #[inline(always)]
+    pub(super) fn prefetch_items(&self, it: Object) {
+        if let Some(at) = self.tables.iter().position(|class| *class == Some(it.class())) {
+            it.prefetch_items(at == 1);
+        }
     }
 
     /// Appends the items of a container to `read`.
@@ -315,7 +325,10 @@ impl Reader {
             .as_chunks_mut()
             .0
             .iter_mut()
-            .try_for_each(|pair| it.next_pair(&mut at, pair))
+            .try_for_each(|pair| {
+                it.next_pair(&mut at, pair)
+                    .map(|()| pair.iter().for_each(|it| prefetch(it.address())))
+            })
     }
 
     #[cold]
@@ -333,6 +346,9 @@ impl Reader {
             };
             self.name(answer.get().tuple_item(5)?)?;
             self.held.try_push(answer.get().tuple_item(4)?.hold())?;
+            if matches!(layout.sort, Sort::List | Sort::Dict) && !layout.is_derived {
+                self.tables[usize::from(layout.sort == Sort::Dict)] = Some(class);
+            }
             self.atoms.learn(class, layout.sort)?;
             self.layouts.try_push((class.address(), layout))?;
         }

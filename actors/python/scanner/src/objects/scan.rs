@@ -38,6 +38,9 @@ const WAITS: u8 = 0x40;
 /// A node whose number is further than this from the last one probably lies elsewhere in memory.
 const NEAR: u32 = 256;
 
+/// Memory is fetched so many nodes before it is read.
+const SOON: usize = 8;
+
 pub(super) struct Scan {
     pub numbers: Numbers,
     pub reader: Reader,
@@ -140,8 +143,14 @@ impl Scan {
         while !self.far.is_empty() {
             let mut far = std::mem::take(&mut self.far);
             far.sort_unstable();
-            for number in far {
-                self.resume(number, false)?;
+            for (at, number) in far.iter().enumerate() {
+                if let Some(node) = far.get(at + 2 * SOON).and_then(|it| self.held(*it)) {
+                    prefetch(node.address());
+                }
+                if let Some(node) = far.get(at + SOON).and_then(|it| self.held(*it)) {
+                    self.reader.prefetch_items(node);
+                }
+                self.resume(*number, false)?;
                 self.visit_deep()?;
             }
         }
@@ -151,9 +160,13 @@ impl Scan {
     /// The number of the node at this address, if this scan has met one.
     pub(super) fn met(&self, address: usize) -> Option<u32> {
         let number = self.numbers.near(address)?;
+        (self.held(number)?.address() == address).then_some(number)
+    }
+
+    #[inline(always)]
+    fn held(&self, number: u32) -> Option<Object> {
         let (block, place) = split(number);
-        let node = self.blocks.get(block)?.nodes.get(place)?.as_ref()?;
-        (node.get().address() == address).then_some(number)
+        self.blocks.get(block)?.nodes.get(place)?.as_ref().map(Owned::get)
     }
 
     #[inline(always)]
@@ -327,11 +340,17 @@ impl Scan {
             self.outside(it.class())?;
         }
         let (mut weight, mut rank, mut marks) = (16, 1, 0);
-        let mut rest = content.all();
+        let (mut rest, mut fetched) = (content.all(), 0);
         loop {
             let (signed, count, more) = self.reader.atoms.run(&self.reader.read[rest.clone()], signature);
             (signature, weight) = (signed, weight + more);
             let Some(at) = rest.nth(count) else { break };
+            if at >= fetched {
+                fetched = rest.end.min(at + BATCH);
+                self.reader.read[at + 1..fetched]
+                    .iter()
+                    .for_each(|it| self.numbers.prefetch(it.address()));
+            }
             let item = self.item(self.reader.read[at])?;
             signature = mix(signature, item.signature);
             weight += usize::from(item.weight);
@@ -420,6 +439,10 @@ impl Scan {
                 if met.is_none() {
                     prefetch(it.address());
                 }
+            }
+            if nodes {
+                let unmet = met.iter().zip(batch).filter(|(met, _)| met.is_none());
+                unmet.for_each(|(_, it)| self.reader.prefetch_items(*it));
             }
             for (index, end) in ends.iter().enumerate() {
                 let before = weight;

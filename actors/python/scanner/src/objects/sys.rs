@@ -144,6 +144,14 @@ impl Object {
         self.head().references as u32
     }
 
+    /// Fetches the table of a `dict`, or the items of a `list`. Their places are no part of the stable ABI, but a wrong hint is harmless.
+    #[inline(always)]
+    pub(super) fn prefetch_items(self, is_dict: bool) {
+        // SAFETY: the object lives, and both have more than four words.
+        let words = unsafe { ptr::with_exposed_provenance::<[usize; 5]>(self.address()).read() };
+        (0..3).for_each(|line| prefetch(words[3 + usize::from(is_dict)].wrapping_add(64 * line)));
+    }
+
     pub(super) fn hold(self) -> Owned {
         Py_IncRef(self);
         Owned(self)
