@@ -84,8 +84,8 @@ def set_fault(fault):
 
 
 def large(overview):
-    """The answer of a cluster with a hundred hosts and a thousand kernels, made from a real one."""
-    host, kernel = overview["hosts"][0], overview["kernels"][0]
+    """The answer of a cluster with a hundred hosts and a thousand waiting kernels, made from a real one."""
+    host, kernel = overview["hosts"][0], max(overview["kernels"], key=lambda it: bool(it.get("awaited")))
     hosts = [{**host, "name": f"gpu-{number}", "gpus": (host["gpus"] * 4)[:8]} for number in range(100)]
     kernels = [{**kernel, "id": f"{number:08}", "notebook": f"study-{number}.ipynb"} for number in range(1000)]
     return {**overview, "hosts": hosts, "kernels": kernels}

@@ -177,6 +177,7 @@ class Kernel:
             message = json.loads(connection.recv())
             if message["parent_header"].get("msg_id") == msg_id:
                 content = message["content"]
+                printed = "" if message["header"]["msg_type"] == "clear_output" else printed
                 printed += content["text"] if content.get("name") == "stdout" else ""
                 reply = message if message["header"]["msg_type"] == "execute_reply" else reply
                 is_idle |= content.get("execution_state") == "idle"

@@ -1,6 +1,7 @@
 //! The clients of one kernel on this gateway, and which output each has been given. Pure.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use nbos_protocol::{CellOutput, JupyterMessage, Listener};
 
@@ -115,12 +116,17 @@ impl Clients {
             .min()
     }
 
-    /// The clients that have not been given this output yet.
-    pub(crate) fn wanting(&mut self, cell: Option<&CellOutput>) -> Vec<ClientId> {
-        let wants = |client: &mut Client| cell.is_none_or(|output| client.seen.pass(output));
+    /// The clients that have not been given this output yet. One that `takes_earlier` also gets those before its first.
+    pub(crate) fn wanting(
+        &mut self,
+        cell: Option<&CellOutput>,
+        takes_earlier: impl Fn(ClientId, &CellOutput) -> bool,
+    ) -> Vec<ClientId> {
+        let wants =
+            |id, seen: &mut Seen| cell.is_none_or(|it| seen.pass(it) || seen.pass_earlier(it) && takes_earlier(id, it));
         self.map
             .iter_mut()
-            .filter_map(|(id, client)| wants(client).then_some(*id))
+            .filter_map(|(id, client)| wants(*id, &mut client.seen).then_some(*id))
             .collect()
     }
 
@@ -136,7 +142,7 @@ impl Clients {
                 .is_some_and(|header| header.msg_type == "clear_output")
                 && let Some(numbers) = seen.numbers.get_mut(&message.parent_fields().msg_id)
             {
-                numbers.from = None;
+                (numbers.from, numbers.earlier) = (None, 0..0);
             }
             return true;
         };
@@ -147,6 +153,7 @@ impl Clients {
         };
         let is_missing = !seen.numbers.get(&output.msg_id).is_some_and(has);
         seen.pass(output);
+        seen.pass_earlier(output);
         is_missing
     }
 
@@ -229,21 +236,30 @@ struct Numbers {
     highest: u64,
     /// The page shows every output from this one to the highest.
     from: Option<u64>,
+    /// The client has connected too late for these.
+    earlier: Range<u64>,
 }
 
 impl Seen {
+    fn pass_earlier(&mut self, output: &CellOutput) -> bool {
+        let numbers = self.numbers.get_mut(&output.msg_id);
+        let lacking = numbers.filter(|it| it.earlier.contains(&output.number));
+        lacking.map(|it| it.earlier.start = output.number + 1).is_some()
+    }
+
     fn pass(&mut self, output: &CellOutput) -> bool {
         let (highest, from) = (output.number, Some(output.number));
         if let Some(numbers) = self.numbers.get_mut(&output.msg_id) {
             let new = highest > numbers.highest;
             if new {
                 let follows = highest - 1 == numbers.highest;
-                let from = numbers.from.filter(|_| follows).or(from);
-                *numbers = Numbers { highest, from };
+                (numbers.highest, numbers.from) = (highest, numbers.from.filter(|_| follows).or(from));
             }
             return new;
         }
-        self.numbers.insert(output.msg_id.clone(), Numbers { highest, from });
+        let earlier = 0..highest;
+        self.numbers
+            .insert(output.msg_id.clone(), Numbers { highest, from, earlier });
         self.order.push_back(output.msg_id.clone());
         if self.order.len() > REMEMBERED_CELLS
             && let Some(oldest) = self.order.pop_front()

@@ -68,6 +68,21 @@ async fn a_page_whose_gateway_is_killed_shows_every_line_once() {
 }
 
 #[tokio::test]
+async fn a_script_that_sends_its_running_cell_again_in_a_new_session_gets_every_line() {
+    let cluster = Cluster::start().await;
+    let (kernel, cell) = (kernel_on_h1(&cluster).await, Execute::new(LINES));
+    let mut broken = kernel.open_at(&cluster.client_of("h2"), Framing::V1).await;
+    let request = cell.request(broken.connection.session());
+    broken.connection.send(&request).await.expect("it is open");
+    broken.until_printed("30").await;
+    drop(broken);
+
+    let mut new = kernel.open_at(&cluster.client_of("h3"), Framing::V1).await;
+    let outcome = within("the cell ends", LONG, new.connection.execute_with(&cell)).await;
+    assert_eq!(outcome.expect("the connection stays").stdout(), all_lines());
+}
+
+#[tokio::test]
 async fn heavy_lines_that_went_to_a_broken_connection_come_again_at_the_same_gateway() {
     let cluster = Cluster::start().await;
     let (kernel, client) = (kernel_on_h1(&cluster).await, cluster.client_of("h2"));

@@ -88,6 +88,16 @@ impl Clients {
         }
     }
 
+    /// A script that has lost its connection sends the running cell again. It is a new client unless it names its old session.
+    pub(in crate::core) fn sent_again(&mut self, client: &Origin, msg_id: &str, turn: &Turn, step: &mut Step) {
+        if let Some(cell) = turn.cell().filter(|cell| cell.msg_id() == msg_id && !cell.is_resumed())
+            && !cell.origins().contains(client)
+            && !cell.outputs().is_empty()
+        {
+            self.tell_progress(client, cell, Has::Nothing, step);
+        }
+    }
+
     /// Tells a client again how the cells of its session have ended since this time, and what the running one has shown.
     fn catch_up(
         &mut self,

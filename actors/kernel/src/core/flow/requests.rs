@@ -153,6 +153,8 @@ impl Core {
         }
         let is_cell = channel == Channel::Shell && fields.msg_type == "execute_request";
         let is_taken = if is_cell {
+            self.clients
+                .sent_again(&origin, &fields.msg_id, &self.turn, &mut self.step);
             let (meta, now) = (RequestMeta::of(&message), self.step.now);
             !self.consoles.admit(
                 &fields.msg_id,
