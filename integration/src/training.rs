@@ -118,7 +118,7 @@ impl Training {
         let Some((code, may_use_gpu)) = self.cells.next() else {
             return false;
         };
-        let sent = now();
+        let (process, sent) = (self.executor_pid().await, now());
         let outcome = within(&code, CELL_WITHIN, self.session.execute(&Execute::new(&code))).await;
         let outcome = outcome.unwrap_or_else(|error| panic!("no answer to `{code}`: {error}"));
         assert!(
@@ -147,6 +147,9 @@ impl Training {
         }
         let silent = outcome.spoke_after.unwrap_or(outcome.replied_after);
         if self.shares_gpus {
+            if self.executor_pid().await != process {
+                notices = notices.replacen("[NB0417] this cell has other GPUs", "", 1);
+            }
             // A cell is told once for each process that it waits for.
             let waits = silent.saturating_sub(time("waited_us")).as_secs() / LOADING_FOR.as_secs();
             notices = notices.replacen("[NB0417]", "", waits as usize);
@@ -156,15 +159,16 @@ impl Training {
         true
     }
 
+    async fn executor_pid(&self) -> Option<u32> {
+        let replicas = self.kernel.record().await.replicas;
+        replicas.iter().find(|replica| replica.role == "executor")?.pid
+    }
+
     /// The longest time since then in which the driver has seen no lasting work of the executor's process.
     async fn longest_gpu_rest(&self, since: Duration) -> Duration {
         let drivers = Drivers::of_this_process().expect("the stand-in GPUs");
         let until = now();
-        let replicas = self.kernel.record().await.replicas;
-        let executor = replicas
-            .iter()
-            .find(|replica| replica.role == "executor")
-            .and_then(|replica| replica.pid);
+        let executor = self.executor_pid().await;
         let work = executor.into_iter().flat_map(|pid| drivers.work_of(pid));
         longest_rest(since, work.map(Duration::from_secs_f64), until)
     }
