@@ -156,3 +156,37 @@ def test_loggers_that_an_import_sets_up_are_no_state_of_the_session(tmp_path):
         session.run(importing)
         session.move()
         assert "@place:logging" not in session.manifest.groups
+
+
+def test_code_that_has_ended_is_not_taken_for_a_callback(tmp_path):
+    with moving() as session:
+        session.run(with_library(tmp_path, "def call(it): return it(0)"), "rows = [[it] for it in range(200_000)]")
+        for ended in ("lib.call(lambda at: lib and len(rows[at]))", "[lib.call(str) + str(rows[at]) for at in (1, 2)]"):
+            assert "rows" in session.run(ended, "%nbos why")
+            assert "rows" not in session.run("lib.call(str)", "%nbos why")
+
+
+def test_a_variable_stays_the_table_of_a_known_library():
+    made = "import html, http.client, urllib.parse; from html.entities import html5 as names; names['me;'] = 'I'"
+    schemes = "from urllib.parse import uses_params as schemes; texts = http.client.responses"
+    changed = "names['you;'] = 'U'; del names['amp;']; texts[299] = ['fine']; schemes.append('own')"
+    asked = "html.unescape('&me;&you;&amp;'), http.client.responses.get(299), urllib.parse.urlparse('own://a/b;c').params"
+    same = "names is html.entities.html5, texts is http.client.responses, len(schemes)"
+    more = "texts[299].append(1); del names"
+    check_beside_plain([made, schemes, CRASH, asked, changed, asked, CRASH, asked, same, MOVE, asked, same, more, CRASH, asked])
+
+
+@pytest.mark.heavy
+def test_a_new_figure_does_not_cost_a_look_at_earlier_ones():
+    with moving() as session:
+        session.run("import matplotlib.pyplot as plt; grid = plt.subplots(3, 3)")
+        for _ in range(3):
+            assert "may share" not in session.run("plt.plot([1, 2])", "%nbos why")
+
+
+def test_a_variable_keeps_more_entries_than_a_librarys_table_can_take_along():
+    with moving() as session:
+        session.run("from http.client import responses", "responses.update(dict.fromkeys(range(1000, 4000), 'x'))")
+        assert session.pinned() == ["http.client.*"]
+        session.crash()
+        assert session.run("responses[200], responses[3999]") == "('OK', 'x')"

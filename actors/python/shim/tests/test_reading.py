@@ -228,6 +228,7 @@ WRITERS = {
     ),
     "callback": (f"import keeper; it = {LARGE}\ndef step(): it.pop()\nkeeper.keep(step)", "keeper.call()", "len(it) == 19_999"),
     "callback without a name": (f"it = {LARGE}; keeper.keep(lambda: it.pop())", "keeper.call()", "len(it) == 19_999"),
+    "callback in a comprehension": (f"it = {LARGE}; [keeper.keep(lambda: it.pop()) for _ in 'a']", "keeper.call()", "len(it) == 19_999"),
     "method as a callback": (f"it = {LARGE}; keeper.keep(it.pop)", "keeper.call()", "len(it) == 19_999"),
     "formatter": (
         f"it = {LARGE}; get_ipython().display_formatter.formatters['text/html'].for_type(list, lambda row: row.append(1))",

@@ -147,15 +147,18 @@ class Callbacks(Kind):
 
     def reduce(self, pickler: StatePickler, callbacks: Any) -> Any:
         """matplotlib drops most callbacks; what they are about is here, so they are kept."""
-        reduced = pickler.ordinary(callbacks)
+        # The hook draws a number, so it gets a copy of the counter. The original stays: a later object at its address would look shared.
+        own, callbacks._cid_gen = callbacks._cid_gen, itertools.count(int(repr(callbacks._cid_gen)[len("count(") : -1]))
+        try:
+            reduced = pickler.ordinary(callbacks)
+        finally:
+            callbacks._cid_gen = own
         if len(reduced) < 3 or not isinstance(reduced[2], dict) or "callbacks" not in reduced[2]:
             return reduced
         kept = {
             signal: {number: func for number, func in _alive(connected) if number in callbacks._pickled_cids or _stays_valid(func)}
             for signal, connected in callbacks.callbacks.items()
         }
-        # Asking for the state took a number: the next one to be given is the same here, there, and without a capture.
-        callbacks._cid_gen = itertools.count(reduced[2]["_cid_gen"])
         return (*reduced[:2], {**reduced[2], "callbacks": kept}, *reduced[3:])
 
 

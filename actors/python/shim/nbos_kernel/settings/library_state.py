@@ -28,7 +28,7 @@ from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.internal.settings.observer import Observer
 from nbos_kernel.internal.settings.verdicts import Verdict
 from nbos_kernel.objects.classify import ATOMS, is_a
-from nbos_kernel.objects.libraries import library_of
+from nbos_kernel.objects.libraries import KNOWN, library_of
 from nbos_kernel.objects.originals import MISSING
 from nbos_kernel.objects.pins import BOOK, ENDED, Placeholder
 from nbos_kernel.objects.rebuild import Context
@@ -142,6 +142,8 @@ class LibraryState(Setting):
     def _look(self, scope: Scope) -> None:
         observer, result = self._observer, self._shell.last_execution_result
         changes = observer.look(scope, self._check, has_shown=result is None or not result.success or result.result is not None)
+        while observer.aliases.new:
+            self._share(observer.aliases.new.pop())
         while observer.unread:
             self.stay(*observer.unread.popitem())
         judged: dict[str, dict[Any, tuple[Change, Verdict]]] = collections.defaultdict(dict)
@@ -154,9 +156,11 @@ class LibraryState(Setting):
             self._read(member, place)
         for name, it in list(self.held.items()):
             with suppress(LookupError):
-                if holders.find(self._paths[id(it)]) is it:
+                home = self._paths[id(it)][0]
+                if holders.find(self._paths[id(it)]) is it and not (home + STAYS in self._own and home.partition(".")[0] in KNOWN):
                     continue
-            del self.held[name], self._paths[id(it)]  # the library has another one there now: this one travels by value
+            # It travels by value: the library has another one there now, or other processes would lack its changes.
+            del self.held[name], self._paths[id(it)]
 
     # Objects of libraries that variables and members hold.
 
@@ -199,6 +203,7 @@ class LibraryState(Setting):
         self._paths.pop(id(self.held.get(name)), None)
         self.held = {other: it for other, it in self.held.items() if it is not found} | {name: found}
         self._paths[id(found)] = path
+        self._observer.aliases.watch(path, found)
         return found
 
     # What has changed.
@@ -213,7 +218,10 @@ class LibraryState(Setting):
         for change in changes:
             row = change.row
             if row is None:
-                yield change, Verdict.MEANT
+                if id(change.holder) in self._paths and counts[id(change.holder)] > _MOST_MEANT:
+                    self.stay(change.library, f"too much has changed in {holders.text_of(change.path)}")
+                else:
+                    yield change, Verdict.MEANT
                 continue
             if row.live is None or holders.is_patched(change.holder, change.how, change.key):
                 continue
@@ -455,6 +463,11 @@ class LibraryState(Setting):
             holders.put(place.holder, place.how, place.key, place.original)
 
     def applied(self) -> None:
+        # A table that a cell has named travels by ``tables`` too, whose load takes out the entries that it does not know.
+        for member, it in list(self._places.items()):
+            if it.how in (ITEM, CONTENT) and it.path[0].partition(".")[0] in KNOWN and member in self._members:
+                if holders.get(it.holder, it.how, it.key) is not self._members[member][-1]:
+                    self.install(member, self._members[member])
         left = len(self._waiting) + 1
         while 0 < len(self._waiting) < left:
             left = len(self._waiting)

@@ -28,6 +28,8 @@ def note(statement: CodeType) -> None:
     for code in statement.co_consts:
         if type(code) is CodeType:
             _DEFINED[id(code)] = weakref.ref(code, functools.partial(_DEFINED.pop, id(code))), weakref.ref(statement)
+            if code.co_name.endswith(("comp>", "<genexpr>")):
+                note(code)
 
 
 def forget(code: CodeType) -> None:

@@ -7,8 +7,9 @@ registries for which ``settings`` has no rule.
 from __future__ import annotations
 
 import collections
+import itertools
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
@@ -99,6 +100,42 @@ class Glance:
             self._note(module, (name, ()), function.__code__, function)
             if owner is not None and path is not None:
                 self._note(owner, path, function.__code__, function)
+
+
+class Aliases:
+    """The tables that variables have got from known libraries. A write through the variable has to reach the library in every process."""
+
+    def __init__(self) -> None:
+        # The paths that the session has yet to share.
+        self.new: list[Path] = []
+        self._tables: dict[Path, tuple[Any, Any]] = {}
+
+    def find(self, code: CodeType, namespace: dict[str, Any], apart: Container[int]) -> None:
+        """Notes the tables that this statement has named and bound. Private ones are often caches, which differ in each process."""
+        bound = {id(it) for it in map(namespace.get, code.co_names) if type(it) in _TABLES and id(it) not in apart}
+        work: list[Any] = [namespace.get(name, sys.modules.get(name)) for name in code.co_names] if bound else []
+        for module in itertools.islice(work, _MOST):
+            for name in code.co_names if type(module) is ModuleType and _is_observed(module) else ():
+                work.append(it := vars(module).get(name))
+                if id(it) in bound and name[:1] != "_" and _is_flat(it) and not holders.is_patched(module, ATTRIBUTE, name):
+                    bound.remove(id(it))
+                    self.new.append((module.__name__, ((ATTRIBUTE, name),)))
+                    self.watch(self.new[-1], it)
+
+    def watch(self, path: Path, table: Any) -> None:
+        if path[0].partition(".")[0] in _OBSERVED and type(table) in _TABLES and self._tables.get(path, (None,))[0] is not table:
+            self._tables[path] = table, table.copy()
+
+    def changes(self) -> Iterator[Change]:
+        for path, (table, before) in self._tables.items():
+            if found := [change for change, _ in _differences(path, table, before)]:
+                self._tables[path] = table, table.copy()
+                yield from found
+
+
+def _is_flat(table: Any) -> bool:
+    """Whether a copy of the table shows each change of it."""
+    return 0 < len(table) < tables.LARGEST and all(map(holders.is_fixed, table.items() if is_a(table, dict) else table))
 
 
 def _is_observed(it: Any) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import functools
 import importlib.machinery
+import marshal
 import sys
 import threading
 from collections.abc import Callable, Container, Iterable, Iterator
@@ -18,7 +19,7 @@ from typing import Any
 
 from nbos_kernel.compat import stdlib
 from nbos_kernel.internal.settings.census import Census, Change
-from nbos_kernel.internal.settings.glance import Glance
+from nbos_kernel.internal.settings.glance import Aliases, Glance
 from nbos_kernel.internal.settings.verdicts import Evidence
 from nbos_kernel.objects.classify import ATOMS, is_a
 from nbos_kernel.objects.libraries import KNOWN, library_of
@@ -34,7 +35,7 @@ _METHODS = (FunctionType, classmethod, staticmethod)
 class Observer:
     def __init__(self, namespace: dict[str, Any], apart: Callable[[], Container[int]]) -> None:
         self._namespace = namespace
-        self.census = Census(apart)
+        self.census, self.aliases, self._apart = Census(apart), Aliases(), apart
         # The libraries that code of the notebook has named in this process, and those of the cell.
         self.used: set[str] = set()
         self._named: set[str] = set()
@@ -93,6 +94,8 @@ class Observer:
         self._ended(has_shown=False)
         if self._is_judged and not self._has_run:
             self.evidence, self._is_judged = Evidence(), False
+        # The caches of `statements` get a copy. A lambda or a comprehension that they held would look like a library's callback.
+        code = marshal.loads(marshal.dumps(code)) if CodeType in map(type, code.co_consts) else code
         self.code, self._importing, self._is_import, self._missing = code, None, False, set()
         if len(sys.modules) != self._modules:
             self._is_armed, self._modules = True, len(sys.modules)
@@ -112,6 +115,8 @@ class Observer:
     def _ended(self, *, has_shown: bool) -> None:
         code, known, self.code, self._watches = self.code, self._watches, None, []
         glance, self._glance = self._glance, None
+        if code is not None:
+            self.aliases.find(code, self._namespace, self._apart())
         if code is not None and glance is not None:
             self._keep(glance.changes())
         if code is None or self._is_import or not (self.used and self._is_armed):
@@ -139,6 +144,7 @@ class Observer:
     def look(self, scope: Scope, check: Callable[[], None], *, has_shown: bool) -> list[Change]:
         """The changes since the last look. The idle kernel finds those of a cell that names no library."""
         self._ended(has_shown=has_shown)
+        self._keep(self.aliases.changes())
         self._is_armed, self._modules = False, len(sys.modules)
         if not self.used and not self._found:
             return []
