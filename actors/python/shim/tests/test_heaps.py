@@ -92,6 +92,14 @@ def test_an_element_of_a_column_is_replaced_by_another_at_its_address(session: W
         assert session.after_a_crash(f"print(column[{at}])") == str(at + 2.5)
 
 
+def test_writes_at_the_borders_of_a_long_arrays_chunks_are_found(session: Watched) -> None:
+    session.run("import numpy as np; table = np.full((400_000, 3), 'a', object, order='F'); table[5, 2] = []")
+    for at in (0, 2**19 - 1, 2**19, 2**20, 1_199_999):
+        session.reads(f"table.T.flat[{at}] = {at}", 3 << 20)
+    session.run("table[5, 2].append(1)")
+    assert session.after_a_crash("print(table.T[table.T != 'a'].tolist())") == str([0, 2**19 - 1, 2**19, [1], 2**20, 1_199_999])
+
+
 # Each has a setup, a cell, and an expression that is true only after it.
 HARD = {
     "an equal object of another variable": ("a = [[1] for _ in range(2000)]; b = [1]", "a[5] = b", "a[5] is b"),

@@ -125,6 +125,16 @@ extern "C" fn nbos_objects_find(address: usize) -> i64 {
     calls::find(address).unwrap_or(-1)
 }
 
+/// A builtin function that is bound to a list of a function and a default. Calls that function for a node of the scan at hand.
+#[cfg_attr(not(test), unsafe(no_mangle))]
+#[cfg_attr(test, expect(dead_code, reason = "a test program has no interpreter to link to"))]
+extern "C" fn nbos_objects_if_met(bound: Object, it: Object) -> Option<Owned> {
+    match calls::find(it.address()) {
+        Some(found) if found % 2 == 1 => PyList_GetItem(bound, 0)?.call(it).ok(),
+        _ => PyList_GetItem(bound, 1).map(Object::hold),
+    }
+}
+
 impl Object {
     pub(super) fn address(self) -> usize {
         self.0.get()

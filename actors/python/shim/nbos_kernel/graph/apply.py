@@ -28,6 +28,7 @@ from nbos_kernel.graph.replaced import let_go, quietly
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Walker, nans_of
 from nbos_kernel.internal.graph import seals
+from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import orders, scanner
 from nbos_kernel.internal.objects.layouts import likely_sort
 from nbos_kernel.internal.objects.loading import Loaded
@@ -97,6 +98,7 @@ class Apply:
                     return [*self._run(*frame), *self._not_restored]
         finally:
             self._may_ask = True
+            IDENTITIES.let_go()
 
     def take_up(self) -> None:
         """Install all that waits. A cell that may use a GPU is about to run."""

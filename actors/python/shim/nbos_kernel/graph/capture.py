@@ -28,6 +28,7 @@ from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
 from nbos_kernel.internal.graph import unnamed
+from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects.plugins import PLUGINS
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.kind import Kind
@@ -151,6 +152,9 @@ class Capture:
             session.learn_those(session.groups.by_member if session.groups.cost < LEARN and not self.narrow else self._before)
         FILLING.touched(goes_on=self._beside_cells)
         session.groups.loosen(self._before, self._plan.codes)
+        if ("id" in self._plan.names or "id" in reads) and "id" not in session.namespace:
+            IDENTITIES.runs([*self._plan.codes, *(it for group in session.groups.by_key.values() for it in group.facts.codes)])
+        IDENTITIES.let_go()
         self._is_looked_at = False
 
     # After a cell.
@@ -392,6 +396,7 @@ class Capture:
         about.describe(delta, self._session.namespace, self._session.groups)
         self._session.stale.report(delta)
         delta.pinned = self._pinned()
+        IDENTITIES.let_go()
         return delta
 
     def _beside(self, delta: Delta) -> None:

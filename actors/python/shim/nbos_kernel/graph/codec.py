@@ -26,7 +26,7 @@ from nbos_kernel.graph.salvage import Salvager
 from nbos_kernel.graph.walk import Facts
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.kinds import parts
-from nbos_kernel.internal.objects import orders
+from nbos_kernel.internal.objects import orders, scanner
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.kinds import classes
 from nbos_kernel.objects import rebuild
@@ -106,11 +106,13 @@ class Codec:
             instead = instead | {key: it for key, it in cuttings.items() if it.is_replaced}
         pickler = (
             ByNamePickler(sink, self.namespace, self.singletons, facts, instead)
-            if instead or facts.by_name or heap is not None
+            if instead or facts.by_name
             else StatePickler(sink, self.namespace, self.singletons, facts)
         )
         if heap is not None:
             heap.is_written = False
+            if type(pickler) is StatePickler:
+                pickler.persistent_id = scanner.if_met(heap.reference)
         pickler.cuttings, pickler.heap, pickler.whole_families = cuttings, heap, families or {}
         pickler.name, pickler.classes, pickler.skeletons = name, set(of), skeletons
         pickler.dump(Call(orders.restore, obj, Orders()) if facts.has_sets and not rebuild.Context.has_older_nodes else obj)

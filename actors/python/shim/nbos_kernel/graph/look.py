@@ -51,6 +51,8 @@ from nbos_kernel.wire.streams import Payload
 
 # Containers up to this length are compared item by item with what was in them.
 SNAPSHOT = 1 << 17
+# A heap of so many nodes does not fit the processor's cache.
+_MANY_NODES = 50_000
 Content = tuple[tuple[Any, ...], tuple[Any, ...]]
 
 INTERRUPTED = "NB0906: its replication was interrupted; it is sent after the next cell that touches it, or when the kernel is idle"
@@ -346,6 +348,10 @@ class Look:
                 groups.remove(group)
                 work.extend(group.members)
                 classes.update({class_member(tracker_id): cls for tracker_id, cls in group.facts.classes.items()})
+                if group.facts.nodes >= _MANY_NODES:
+                    # The oldest variable usually has the objects in the order of their memory, unlike a shuffled list or an index.
+                    work.extend(filter(set(group.names).__contains__, reversed(list(session.namespace))))
+                    continue
             try:
                 value = classes[member] if is_class(member) else self._value(member, {})
             except KeyError:
@@ -544,7 +550,7 @@ def _quick(group: Group, values: dict[str, Any], payload: Payload) -> None:
     if len(values) == 1 and is_variable(group.members[0]):
         (value,) = values.values()
         facts = group.facts
-        if type(value) in ATOMS:
+        if type(value) in ATOMS and not facts.identities:
             group.held = value
         elif type(value) is ModuleType:
             if not (facts.tokens or facts.uses or facts.by_name):

@@ -25,6 +25,7 @@ import nbos_kernel.extras  # noqa: F401 - its files say what is known of their k
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.graph.walk import Facts, Walker
 from nbos_kernel.internal.kinds import interned
+from nbos_kernel.internal.kinds.identities import IDENTITIES, identity_of
 from nbos_kernel.internal.objects import exports, layouts, orders
 from nbos_kernel.internal.objects.heap import Heap
 from nbos_kernel.internal.objects.loading import fill_queue
@@ -47,7 +48,7 @@ from nbos_kernel.kinds import (  # noqa: F401 - the same
     values,
 )
 from nbos_kernel.objects import codes, originals, rebuild
-from nbos_kernel.objects.classify import ATOMS, defines, is_a, is_notebook_class, real_class
+from nbos_kernel.objects.classify import defines, is_a, is_notebook_class, real_class
 from nbos_kernel.objects.kind import Call, Kind, known
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.objects.pins import BOOK, Pin, PinKind, Placeholder, Recipe, absent, pin_of, recipe_of
@@ -61,6 +62,8 @@ _HEAP_TYPE = 1 << 9  # a class made by Python code
 _WHY_LENGTH = 200  # an exception's text goes into the log and on the cell's stderr
 # Classes whose `__new__` takes the arguments that pickle gives it.
 _PROVEN: set[type] = set()
+# Most objects of a pickle have one of these classes, and none of them travels by name.
+_UNNAMED = frozenset({str, int, bool, bytes, type(None)})
 
 
 class Variable:
@@ -112,7 +115,7 @@ class StatePickler(cloudpickle_package.Pickler):
         self._singletons = singletons
         self._facts = facts
         self._plain: set[type] = set()
-        self._of_libraries: set[type] = set()
+        self._of_notebook: dict[type, bool] = {}
         self._shapes: dict[type, instances.Shape] = {}
         self._reducers: dict[type, Any] = {}
         self._walked: frozenset[int] | None = None
@@ -155,8 +158,7 @@ class StatePickler(cloudpickle_package.Pickler):
         shape = pickle_hooks.container_shape(cls)
         if shape is not None:
             return self._instance(obj, shape)
-        if cls in self._of_libraries or not is_notebook_class(cls):
-            self._of_libraries.add(cls)
+        if not self._is_notebook_class(cls):
             return interned.with_entry(obj, self.whole(obj), self.made) if weakref.getweakrefcount(obj) else self.whole(obj)
         if pickle_hooks.of(cls) is not None and pickle_hooks.applies(obj):
             return self.whole(obj)
@@ -168,6 +170,11 @@ class StatePickler(cloudpickle_package.Pickler):
             return self._instance(obj, shape)
         self._plain.add(cls)  # none of the above can hold for another instance
         return self.ordinary(obj)
+
+    def _is_notebook_class(self, cls: type) -> bool:
+        if cls not in self._of_notebook:
+            self._of_notebook[cls] = is_notebook_class(cls)
+        return self._of_notebook[cls]
 
     def _is_copied_set(self, members: Any) -> bool:
         cls: Any = type(members)
@@ -339,16 +346,21 @@ def _reduce_value(obj: Any) -> Any:
     """Python would ask an object's ``__getattr__`` for its empty slots, which may fill them. Python 3.10 would also ask it for
     ``__getstate__``, and a proxy answers with the state of its target."""
     cls: Any = type(obj)
-    if _makes_up_attributes(cls) and ((slots := instances.slots_of(obj)) or sys.version_info < (3, 11)):
-        own = [base for base in cls.__mro__ if base not in (object, tuple, list, dict)]
-        is_readable = layouts.is_only_attributes(cls) or (is_a(obj, tuple, list, dict) and all(it.__flags__ & _HEAP_TYPE for it in own))
-        if is_readable and not any(name.startswith(("__reduce", "__getstate", "__getnewargs")) for base in own for name in vars(base)):
-            arguments = (cls, tuple(obj)) if is_a(obj, tuple) else (cls,)
-            items, pairs = iter(obj) if is_a(obj, list) else None, iter(obj.items()) if is_a(obj, dict) else None
-            state = instances.attributes_of(obj) or None
-            filled = {name: it for name, it in instances.all_attributes(obj).items() if name in slots}
-            return copyreg.__newobj__, arguments, (state, filled) if filled else state, items, pairs  # type: ignore[attr-defined]
+    if _makes_up_attributes(cls) and _is_readable(cls) and ((slots := instances.slots_of(obj)) or sys.version_info < (3, 11)):
+        arguments = (cls, tuple(obj)) if is_a(obj, tuple) else (cls,)
+        items, pairs = iter(obj) if is_a(obj, list) else None, iter(obj.items()) if is_a(obj, dict) else None
+        state = instances.attributes_of(obj) or None
+        filled = {name: it for name, it in instances.all_attributes(obj).items() if name in slots}
+        return copyreg.__newobj__, arguments, (state, filled) if filled else state, items, pairs  # type: ignore[attr-defined]
     return obj.__reduce_ex__(5)
+
+
+@functools.lru_cache(maxsize=4096)
+def _is_readable(cls: Any) -> bool:
+    """Whether its instances are only attributes and items, and it has no hooks."""
+    own = [base for base in cls.__mro__ if base not in (object, tuple, list, dict)]
+    is_plain = layouts.is_only_attributes(cls) or (issubclass(cls, (tuple, list, dict)) and all(it.__flags__ & _HEAP_TYPE for it in own))
+    return is_plain and not any(name.startswith(("__reduce", "__getstate", "__getnewargs")) for base in own for name in vars(base))
 
 
 def _constructed(cls: Any, reduced: tuple[Any, ...]) -> Any:
@@ -431,19 +443,22 @@ class _OfPlaceholder(Kind):
 
 class ByNamePickler(StatePickler):
     """For the few groups in which an object of builtin type is not pickled as it is: one that travels by name (the namespace itself,
-    ``sys.path``), in segments, or in a heap. Asking for every list and dict costs too much for the others."""
+    ``sys.path``), in segments, or as an address. Asking for every list and dict costs too much for the others."""
 
     def __init__(self, sink: Any, namespace: dict[str, Any], singletons: Singletons, facts: Facts, instead: dict[int, Any]) -> None:
         """`instead` has the persistent ids, by the identities of the objects."""
         super().__init__(sink, namespace, singletons, facts)
         self._instead = instead
         self._nans: dict[int, float] = {}
+        self._identities = IDENTITIES.objects(facts.identities, namespace)
 
     def persistent_id(self, obj: Any) -> Any:
-        if self.heap is not None and type(obj) not in ATOMS and (node := self.heap.reference(obj)) is not None:
+        if (cls := type(obj)) in _UNNAMED:
+            return Call(identity_of, self._identities[obj]) if cls is int and obj in self._identities else None
+        if self.heap is not None and (node := self.heap.reference(obj)) is not None:
             return node
         found = self._instead.get(id(obj))
-        if found is None and type(obj) is float and obj != obj and self._facts.by_name:
+        if found is None and cls is float and obj != obj and self._facts.by_name:
             self._nans[id(obj)] = obj
             return f"nan:{list(self._nans).index(id(obj))}"
         return found
@@ -463,7 +478,7 @@ class Persistent:
             return self._nans.setdefault(pid, float("nan")) if pid.startswith("nan:") else self._named[pid]
         if type(pid) is tuple and self.resolve is not None:
             return self.resolve(*pid)
-        return pid  # a node of the heap, or a container that was made of its segments
+        return pid  # a node of the heap, an address, or a container that was made of its segments
 
 
 class StateUnpickler(pickle.Unpickler):

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 from nbos_kernel.compat import cloudpickle, stdlib
 from nbos_kernel.internal.kinds import parts
+from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Found, Scan
 from nbos_kernel.internal.objects.layouts import Sort, likely_sort
@@ -80,6 +81,7 @@ class Facts:
         self.nodes = self.items = 0  # of the heap
         self.has_outside = False  # the heap refers to more than builtin containers and values
         self.codes: list[CodeType] = []  # of the notebook's functions
+        self.identities: set[int] = set()  # the integers below that are the addresses of objects
 
     def merge(self, other: Facts) -> None:
         self.tokens += other.tokens
@@ -98,6 +100,7 @@ class Facts:
         self.nodes, self.items = self.nodes + other.nodes, self.items + other.items
         self.has_outside |= other.has_outside
         self.codes += other.codes
+        self.identities |= other.identities
 
 
 # Their length is known without running code of the notebook.
@@ -181,6 +184,7 @@ class Walker:
     def variable(self, name: str, value: Any) -> Facts:
         kind = type(value)
         facts = self._start(name)
+        self._identities(value)
         if kind is float and value != value:
             self._nan((value,))
             return facts
@@ -188,7 +192,7 @@ class Walker:
             return facts
         if kind in ATOMS or kind is tuple or kind is frozenset:
             self.meet(value)
-        self._may_enter = self.is_scanned(name)
+        self._may_enter = self.is_scanned(name) and not facts.identities
         self._walk([*parts.relatives(value, self.namespace.values()), value])
         if self._outside:
             self.outside(self._outside)
@@ -230,6 +234,7 @@ class Walker:
 
     def notebook_class(self, member: str, cls: type) -> Facts:
         facts = self._start(member)
+        self._identities(cls)
         starts: list[Any] = [v for k, v in list(vars(cls).items()) if k not in CLASS_NOISE]
         self._walk([*starts, *registered(cls), *cls.__bases__, type(cls)])
         return facts
@@ -239,6 +244,15 @@ class Walker:
         self._member, self.passed, self._outside, self._may_enter = member, set(), [], False
         self.found = self.facts[member] = Facts()
         return self.found
+
+    def _identities(self, value: Any) -> None:
+        """A member shares the objects whose ``id`` it has. Only the pickler can replace a number, so it has no segments and no heap."""
+        if objects := IDENTITIES.below(value, self.namespace):
+            self.found.identities, self.found.by_name = set(objects), True
+            for it in objects.values():
+                if type(it) is tuple or type(it) is frozenset:
+                    self.meet(it)
+            self._walk(list(objects.values()))
 
     def _walk(self, stack: list[Any]) -> None:
         self._stack, facts = stack, self.found
@@ -398,16 +412,18 @@ class Walker:
         if self._has_nan(values):
             self._nan(values)
 
-    def cuts(self, container: Any, values: Callable[[], list[Any]] | None = None) -> bool:
+    def cuts(self, container: Any, values: Callable[..., list[Any]] | None = None) -> bool:
         """The walk has met a large list or dictionary, or an array with these `values`. False when that does not travel in segments."""
+        if values is not None and (id(container) in self.found.entries or id(container) in self.found.cuts):
+            return True  # thousands of views may lead to one array
         if values is not None and self._may_enter:
             if self.scan is None:
                 raise NeedsScan
-            found = self.scan.enter_array(self._member, container, values)
+            for found in self.scan.enter_array(self._member, container, values):
+                self._scanned(found)
             self.found.entries.add(id(container))
-            self._scanned(found)
             return True
-        if self._cutter is None:
+        if self._cutter is None or self.found.identities:
             return False
         if self._nans is None:
             self._nans = nans_of(self.namespace)

@@ -19,7 +19,7 @@ from nbos_kernel.internal.objects import exports
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names
-from nbos_kernel.objects.classify import is_a, is_loose
+from nbos_kernel.objects.classify import ATOMS, is_a, is_loose
 from nbos_kernel.objects.kind import Found, Kind, Sharing, Type, of_closure
 from nbos_kernel.objects.originals import ORIGINALS
 from nbos_kernel.settings import modules
@@ -257,8 +257,12 @@ class Cache(Kind):
 
     def children(self, wrapper: Any) -> Iterable[Any]:
         """Not what the collector shows: the name of the attribute would join all caches."""
-        entries = _cached(wrapper, wrapper.cache_parameters())
-        return (*vars(wrapper).values(), *(part for args, kwargs, result in entries for part in (args, kwargs, result)))
+        keys, results = _entries(wrapper)
+        arguments = (it for key in keys if type(key) is tuple for it in key if it is not _KEYWORDS)
+        return *vars(wrapper).values(), *(it for it in (*arguments, *results) if type(it) not in ATOMS)
+
+    def state(self, wrapper: Any, digest: Any) -> Any:
+        return vars(wrapper), *wrapper.cache_info(), *_entries(wrapper)
 
     def reduce(self, pickler: StatePickler, wrapper: Any) -> Any:
         func = getattr(wrapper, "__wrapped__", None)
@@ -299,30 +303,30 @@ class Key(Kind):
         return compared, tuple(parts)
 
 
+def _entries(wrapper: Any) -> tuple[list[Any], list[Any]]:
+    """The keys and the results in a cache, the oldest first. Only the garbage collector is told of them."""
+    _, _, most, size = wrapper.cache_info()
+    shown = gc.get_referents(wrapper) if size else []
+    if most is None:
+        table = next((it for it in shown if type(it) is dict and len(it) == size and it is not vars(wrapper)), {})
+        return list(table), list(table.values())
+    start = 1 if shown and isinstance(shown[0], type) else 0
+    step = 3 if len(shown) > start + 2 and isinstance(shown[start + 2], type) else 2
+    return shown[start::step][:size], shown[start + 1 :: step][:size]
+
+
 def _cached(wrapper: Any, parameters: dict[str, Any]) -> list[tuple[tuple[Any, ...], dict[str, Any], Any]]:
-    """Calls and results in a cache, the oldest first. The C code has no access to them; the garbage
-    collector is told of each key and its result."""
-    size = wrapper.cache_info().currsize
-    if not size:
-        return []
-    shown = gc.get_referents(wrapper)
-    entries: list[tuple[Any, Any]]
-    if parameters["maxsize"] is None:
-        entries = next((list(it.items()) for it in shown if type(it) is dict and len(it) == size and it is not vars(wrapper)), [])
-    else:
-        start = 1 if shown and isinstance(shown[0], type) else 0
-        step = 3 if len(shown) > start + 2 and isinstance(shown[start + 2], type) else 2
-        entries = [(shown[at], shown[at + 1]) for at in range(start, start + size * step, step)]
-    return [(*_call(key, parameters["typed"]), result) for key, result in entries]
+    """The calls and their results."""
+    return [(*_call(key, parameters["typed"]), result) for key, result in zip(*_entries(wrapper))]
 
 
 def _call(key: Any, typed: bool) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """The arguments a cache key was made from."""
     if not isinstance(key, tuple):
-        return (key,), {}
+        return (key,), _NO_KEYWORDS
     mark = next((at for at, part in enumerate(key) if part is _KEYWORDS), None)
     if mark is None:
-        return (key[: len(key) // 2] if typed else key), {}
+        return (key[: len(key) // 2] if typed else key), _NO_KEYWORDS
     rest = key[mark + 1 :]
     if typed:  # followed by the type of every argument and every keyword's value
         pairs = (len(rest) - mark) // 3
@@ -339,6 +343,7 @@ def _keywords_mark() -> Any:
 
 
 _KEYWORDS = _keywords_mark()
+_NO_KEYWORDS: dict[str, Any] = {}
 
 
 class Replayed:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 import numpy
@@ -85,9 +86,9 @@ def in_memory_order(plain: Any) -> Any:
     return plain.transpose(axes)
 
 
-def elements_in_order(array: Any) -> list[Any]:
+def elements_in_order(array: Any, part: slice = slice(None)) -> list[Any]:
     plain = array.view(numpy.ndarray)
-    flat = in_memory_order(plain).reshape(-1)
+    flat = in_memory_order(plain).reshape(-1)[part]
     elements: list[Any] = flat.tolist() if plain.dtype.names is None else [item.item() for item in flat]
     return elements
 
@@ -95,7 +96,7 @@ def elements_in_order(array: Any) -> list[Any]:
 def is_cut(walker: Walker, root: Any) -> bool:
     """Has the walk cut an array of objects into segments, if it is large."""
     is_simple = root.size >= MANY and root.dtype == object and root.base is None
-    return is_simple and walker.cuts(root, lambda: elements_in_order(root))
+    return is_simple and walker.cuts(root, lambda *part: elements_in_order(root, *part))
 
 
 # What payloads call.
@@ -225,11 +226,10 @@ def tensor_bytes(lender: Any) -> Any:
 
 def bytes_for_now(storage: Any) -> Any:
     """The same, for an array that is let go of at once: torch then does not take the memory for one that can never be moved again."""
-    import torch
-
-    memory = torch.empty(0, dtype=torch.uint8).set_(storage, 0, (storage.nbytes(),), (1,))
-    made = numpy.from_dlpack(memory)
-    return made if made.flags.writeable else memory.numpy()  # some versions of numpy only look
+    if storage.device.type != "cpu" or (storage.nbytes() and not storage.data_ptr()):
+        raise ValueError("its storage has no memory on this host")
+    interface = {"version": 3, "typestr": "|u1", "shape": (storage.nbytes(),), "data": (storage.data_ptr(), False)}
+    return numpy.asarray(SimpleNamespace(__array_interface__=interface, storage=storage))
 
 
 @stored("arrays.borrow")

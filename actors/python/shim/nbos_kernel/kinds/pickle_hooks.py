@@ -104,6 +104,8 @@ def reduce(pickler: StatePickler, obj: Any, hooks: Hooks) -> Any:
     make, arguments, state, items, pairs, fill = (*reduced, None, None, None, None)[:6]
     given = {id(it): it for it in contents((arguments, state), 3)}
     missing = {name: value for name, value in attributes.items() if not _is_given(name, value, state, given)}
+    if not (missing or native or reduced[1][1:]) and attributes and make in _BARE:
+        return reduced
     computed = _computed(type(obj), make)
     left_out = {name: value for name, value in missing.items() if name not in computed and not _DERIVED.search(name)}
     left_out = {name: value for name, value in left_out.items() if not is_by_address(value)}
@@ -141,6 +143,8 @@ def _is_native(name: str, value: Any, hooks: Hooks) -> bool:
     """Whether the attribute is a pointer or, in an object with a ``__del__``, anything else that cannot leave this process."""
     if type(value) in ATOMS:
         return hooks.frees and type(value) is int and value >= _LOWEST_ADDRESS and _HANDLE.search(name) is not None
+    if type(value) in _CONTAINERS and (len(value) > _FEW or ATOMS.issuperset(map(type, value.values() if type(value) is dict else value))):
+        return False
     return any(is_pointer(it) or hooks.frees and not hooks.pickles and _stays(it) for it in contents(value, 1) if type(it) not in ATOMS)
 
 

@@ -52,7 +52,10 @@ def is_a(obj: Any, *classes: type) -> bool:
 
 def defines(cls: type, name: str) -> bool:
     """As ``hasattr`` of a class, but without asking its metaclass, which may make up an answer."""
-    return any(name in vars(base) for base in cls.__mro__)
+    for base in cls.__mro__:  # a generator would take twice as long, for each object of a pickle
+        if name in vars(base):
+            return True
+    return False
 
 
 @functools.lru_cache(maxsize=4096)

@@ -46,6 +46,7 @@ class Singletons:
 
     def __init__(self) -> None:
         self._by_module: dict[str, dict[int, str]] = {}
+        self._by_class: dict[type, frozenset[int]] = {}
         self._named: dict[int, tuple[str, str]] = {}
         for module, attribute in _ELSEWHERE:
             value = getattr(sys.modules.get(module), attribute, None)
@@ -60,7 +61,11 @@ class Singletons:
         named = self._named.get(id(obj))
         if named is not None:
             return named
-        home: Any = getattr(type(obj), "__module__", None)
+        if (cls := type(obj)) not in self._by_class:
+            self._by_class[cls] = frozenset(self.of_class(cls))
+        if id(obj) not in self._by_class[cls] and not callable(obj) and cls is not object:
+            return None
+        home: Any = getattr(cls, "__module__", None)
         name = self._of_module(home).get(id(obj))
         if name is None:
             exported = markers.find(obj) if type(obj) is object else exports.instance(obj)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from nbos_kernel.audit.digest import Digest
-from nbos_kernel.internal.kinds.parts import fields_of
+from nbos_kernel.internal.kinds.parts import ADDRESSES, fields_of
 from nbos_kernel.kinds import classes
 from nbos_kernel.kinds.pickle_hooks import is_by_address, is_pointer
 from nbos_kernel.objects.classify import ATOMS, is_notebook_class
@@ -104,9 +104,9 @@ class Describer(Digest):
         return text, [(step, it) for step, it in below[: 2 * _ITEMS] if not _CACHE.fullmatch(step) and not _is_named_key(step, it)]
 
     def _container(self, obj: Any, cls: type) -> Found | None:
-        """The beginning of a long one, or the values of one whose keys are their addresses."""
-        if is_by_address(obj):
-            return f"dict by id {len(obj)}", self._look(list(itertools.islice(obj.values(), _ITEMS)), list)[1]
+        """The beginning of a long one, or the values of one whose keys are addresses."""
+        if (by_id := is_by_address(obj)) or (cls is dict and obj and all(type(it) is int and it in ADDRESSES for it in obj)):
+            return f"dict by {'id' if by_id else 'address'} {len(obj)}", self._look(list(itertools.islice(obj.values(), _ITEMS)), list)[1]
         if cls not in (list, tuple, dict, set, frozenset) or len(obj) <= _ITEMS:
             return None
         first = () if cls in (set, frozenset) else itertools.islice(obj.items() if cls is dict else obj, _ITEMS)

@@ -15,13 +15,15 @@ import weakref
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
+from itertools import zip_longest
 from types import FunctionType
 from typing import Any, NamedTuple
 
 from nbos_kernel.internal.objects import layouts, loading, scanner
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.internal.wire import pages
-from nbos_kernel.objects.classify import is_a, is_notebook_class
+from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
 from nbos_kernel.objects.kind import Call, known
 from nbos_kernel.objects.segments import Store, Stored
 from nbos_kernel.objects.singletons import Singletons
@@ -29,8 +31,8 @@ from nbos_kernel.wire.chunks import CHUNK, Layout
 
 # A smaller unit stays in the group's stream (bytes).
 _INLINE = 8 << 10
-# So many elements of an array fill a page.
-_EDGE = os.sysconf("SC_PAGE_SIZE") // 8
+# So many elements of an array fill a page, and a chunk.
+_EDGE, _COLUMN = os.sysconf("SC_PAGE_SIZE") // 8, CHUNK // 8
 
 
 class Found(NamedTuple):
@@ -54,7 +56,7 @@ class Unit:
 
 @dataclass(eq=False)
 class Column:
-    """The scan of an array of objects. If none of them can change, it holds until the array's memory is written."""
+    """The scan of one chunk of an array of objects. If none of them can change, it holds until that memory is written."""
 
     found: Found
     # The first and the last page are compared by their bytes, so the addresses there must not be used again.
@@ -66,7 +68,7 @@ class Column:
 
 # By signature. Groups keep their units alive.
 _UNITS: weakref.WeakValueDictionary[int, Unit] = weakref.WeakValueDictionary()
-# The same by the version of an array's memory.
+# The same by the version of a chunk's memory.
 _COLUMNS: weakref.WeakValueDictionary[bytes, Column] = weakref.WeakValueDictionary()
 
 
@@ -88,7 +90,7 @@ class Scan:
         self._failure: BaseException | None = None
         self.outside: dict[int, Any] = {}
         # The large queues and arrays of objects, by their identities.
-        self.arrays: dict[int, tuple[Any, Column]] = {}
+        self.arrays: dict[int, tuple[Any, list[Column]]] = {}
 
     def enter(self, member: str, entries: list[Any]) -> Found:
         if not self.has_begun:
@@ -103,19 +105,27 @@ class Scan:
         self.outside.update(zip(map(id, found.outside), found.outside))
         return found
 
-    def enter_array(self, member: str, array: Any, elements: Callable[[], list[Any]]) -> Found:
+    def enter_array(self, member: str, array: Any, elements: Callable[..., list[Any]]) -> list[Found]:
+        """`elements` takes a slice, unless the array is a queue. A frame has all its columns of objects in one array."""
         if id(array) not in self.arrays:
-            chunks = self._store.chunks
-            version = None if chunks.copies or chunks.distrusts or type(array) in (deque, OrderedDict) else _version(array)
-            column = _COLUMNS.get(version or b"")
-            if column is None or not all(self._is_sent(signature) for _, signature in column.found.pieces):
-                values = elements()
-                column = Column(self.enter(member, values), values[:_EDGE] + values[-_EDGE:])
-                if version is not None and column.is_constant():
-                    _COLUMNS[version] = column
-            self.outside.update((id(it), it) for it in column.found.outside)
-            self.arrays[id(array)] = array, column
-        return self.arrays[id(array)][1].found
+            if type(array) in (deque, OrderedDict):
+                columns = [self._column(member, None, elements)]
+            else:
+                starts, chunks = range(0, array.size, _COLUMN), self._store.chunks
+                versions = zip_longest(starts, () if chunks.copies or chunks.distrusts else _versions(array))
+                columns = [self._column(member, version, partial(elements, slice(at, at + _COLUMN))) for at, version in versions]
+            self.arrays[id(array)] = array, columns
+        return [it.found for it in self.arrays[id(array)][1]]
+
+    def _column(self, member: str, version: bytes | None, elements: Callable[[], list[Any]]) -> Column:
+        column = _COLUMNS.get(version or b"")
+        if column is None or not all(self._is_sent(signature) for _, signature in column.found.pieces):
+            values = elements()
+            column = Column(self.enter(member, values), values[:_EDGE] + values[-_EDGE:])
+            if version is not None and column.is_constant():
+                _COLUMNS[version] = column
+        self.outside.update((id(it), it) for it in column.found.outside)
+        return column
 
     def met(self, addresses: list[int]) -> list[int]:
         return self._call(b"met", addresses) if self.has_begun else []
@@ -161,8 +171,8 @@ class Heap:
     def __init__(self, scan: Scan, tokens: Iterable[int], entries: set[int]) -> None:
         self._scan, self._entries = scan, entries
         self._blocks = {~token for token in tokens if token < 0}
-        columns = {key: column for key, (_, column) in scan.arrays.items() if key in entries}
-        self.units: list[Unit | Column] = [it for it in columns.values() if it.is_constant()]
+        columns = {key: parts for key, (_, parts) in scan.arrays.items() if key in entries}
+        self.units: list[Unit | Column] = [it for parts in columns.values() for it in parts if it.is_constant()]
         blocks, units = sorted(self._blocks), []
         for block in blocks:
             signature, containers = scan.sweep(block)
@@ -174,8 +184,10 @@ class Heap:
         self._has_outside = any(not issubclass(cls, (type, float, str, bytes)) and not known(cls).is_value for cls in classes)
         # All is sent before the pickler begins, which would take an interrupt for the failure of an array.
         self._arrays = {
-            key: Call(loading.items, self.call, [self._unit(b"piece", index, sign, None) for index, sign in column.found.pieces])
-            for key, column in columns.items()
+            key: Call(
+                loading.items, self.call, [self._unit(b"piece", index, sign, None) for it in parts for index, sign in it.found.pieces]
+            )
+            for key, parts in columns.items()
         }
         self.is_written = False
         self._used: dict[int, Call] = {}
@@ -183,7 +195,7 @@ class Heap:
     def reference(self, obj: Any) -> Call | None:
         """For a node of this heap."""
         # Code and classes share tuples with the data. A copy does no harm: a node inside it is found in its turn.
-        if not self._blocks or (not self.is_written and type(obj) in (tuple, frozenset)):
+        if not self._blocks or type(obj) in ATOMS or (not self.is_written and type(obj) in (tuple, frozenset)):
             return None
         number = scanner.met(id(obj))
         if number is None or number // scanner.BLOCK not in self._blocks:
@@ -211,17 +223,17 @@ class Heap:
         return data, list(map(self._scan.outside.__getitem__, unit.outside)), container
 
 
-def _version(array: Any) -> bytes | None:
-    """Changes with each write to an array of objects, also of the same address: it may be another object's by now."""
+def _versions(array: Any) -> list[bytes]:
+    """The version of a chunk changes with each write to it, also of the same address: it may be another object's by now."""
     view = memoryview((ctypes.c_char * array.nbytes).from_address(array.__array_interface__["data"][0])).cast("B")
     looked = pages.look(view, -(-len(view) // CHUNK))
     if looked is None:
-        return None
+        return []
     versions, note = looked
     for number in [number for number, it in enumerate(versions) if it == pages.UNKNOWN]:
         versions[number] = os.urandom(len(pages.UNKNOWN))
         note(number, view[number * CHUNK :][:CHUNK], versions[number])
-    return b"".join(versions)
+    return versions
 
 
 class _ValuePickler(pickle.Pickler):

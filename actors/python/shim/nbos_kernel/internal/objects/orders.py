@@ -89,12 +89,12 @@ def settle(misfits: dict[int, Order], variables: dict[str, Any]) -> Iterator[str
                     work.append(it)
                     break
                 del misfits[id(it)]
-            work += _own_parts(it)
+            work += own_parts(it)
         if work and misfits:
             yield name
 
 
-def _own_parts(it: Any) -> Sequence[Any]:
+def own_parts(it: Any) -> Sequence[Any]:
     if type(it) is FunctionType:
         return it.__closure__, it.__defaults__
     if is_a(it, type):

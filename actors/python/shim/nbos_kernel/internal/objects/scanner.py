@@ -15,6 +15,10 @@ IS_LOADED = LIBRARY is not None
 if LIBRARY is not None:
     _serve = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object)(("nbos_objects", LIBRARY))
     _find: Callable[[int], int] = ctypes.PYFUNCTYPE(ctypes.c_int64, ctypes.c_size_t)(("nbos_objects_find", LIBRARY))
+    # A `PyMethodDef` has a name, a function, its flags (`METH_O`) and a docstring.
+    _NAME = ctypes.create_string_buffer(b"if_met")
+    _IF_MET = (ctypes.c_void_p * 4)(ctypes.addressof(_NAME), ctypes.cast(LIBRARY.nbos_objects_if_met, ctypes.c_void_p), 8, None)
+    _bind = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_void_p, ctypes.py_object, ctypes.c_void_p)(("PyCFunction_NewEx", ctypes.pythonapi))
 
 
 class Refused(BaseException):
@@ -32,6 +36,11 @@ def met(address: int) -> int | None:
     """The number of an object that the scan at hand has met."""
     found = _find(address)
     return found >> 1 if found > 0 and found & 1 else None
+
+
+def if_met(function: Callable[[Any], Any]) -> Any:
+    """The same function for the objects that the scan at hand has met. For all others it gives None, at the speed of compiled code."""
+    return _bind(_IF_MET, [function, None], None)
 
 
 def token_at(address: int) -> int:

@@ -1,0 +1,43 @@
+"""A number from `id` still belongs to its object in another process."""
+
+from __future__ import annotations
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain
+
+NODE = "class Node:\n    seen = {}\n    def __init__(self): self.key = id(self); Node.seen[id(self)] = len(Node.seen)\n"
+MEMO = "def counter():\n    ranks = {}\n    return lambda it: ranks.setdefault(id(it), len(ranks))\n"
+CASES = {
+    "number": ("a = [1]; before = id(a)", "a.append(2); before == id(a)"),
+    "tuple": ("pair = ([], 2); key = id(pair)", "key == id(pair)"),
+    "keys": ("rows = [{'a': 1}, {'a': 1}]; index = {id(it): at for at, it in enumerate(rows)}", "[index[id(it)] for it in rows]"),
+    "pairs": ("u, v = set(), set(); edges = {(id(u), id(v)): 3}", "edges[id(u), id(v)]"),
+    "attributes": (NODE + "nodes = [Node(), Node()]", "nodes.append(Node()); [(it.key == id(it), Node.seen[id(it)]) for it in nodes]"),
+    "closure": (MEMO + "rank = counter(); p, q = [], []; rank(p), rank(q)", "rank(q), rank(p)"),
+    "many": ("many = [{'n': it} for it in range(5000)]; at = {id(it): it['n'] for it in many}", "sum(at[id(it)] for it in many)"),
+    "few of many": ("lots = [[it] for it in range(5000)]; marks = {id(lots[7]), id(lots[4000])}", "[it for it in lots if id(it) in marks]"),
+    "whole": ("big = [[it] for it in range(5000)]; of_big = id(big)", "big[5].append(0); of_big == id(big), big[5]"),
+    "data": ("numbers = [1 << 47, 140_000_000_000_000]", "numbers"),
+}
+
+
+def test_numbers_follow_their_objects():
+    made, asked = zip(*CASES.values())
+    check_beside_plain([*made, MOVE, *asked, CRASH, *asked, MOVE, *asked])
+
+
+def test_a_cell_without_id_can_pass_a_number_on():
+    check_beside_plain(["a = []; keys = [id(a)]", CRASH, "key = keys.pop()", CRASH, "a.append(1)", MOVE, "key == id(a)"])
+
+
+def test_a_number_does_not_keep_its_object_alive():
+    made = "import weakref\nclass A: pass\na = A(); key = id(a)"
+    check_beside_plain([made, MOVE, "ref = weakref.ref(a); del a; ref() is None", MOVE, "type(key)"])
+
+
+@pytest.mark.heavy
+def test_fine_tuning_finds_the_parameters_of_the_head():
+    made = "from torch import nn; model = nn.Sequential(nn.Linear(2, 2), nn.Linear(2, 1)); head = list(map(id, model[1].parameters()))"
+    named = "names = {id(it): name for name, it in model.named_parameters()}"
+    asked = "[names[id(it)] for it in model.parameters() if id(it) not in head]"
+    check_beside_plain([made, named, MOVE, asked, CRASH, asked])
