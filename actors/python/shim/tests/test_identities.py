@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
 
 NODE = "class Node:\n    seen = {}\n    def __init__(self): self.key = id(self); Node.seen[id(self)] = len(Node.seen)\n"
 MEMO = "def counter():\n    ranks = {}\n    return lambda it: ranks.setdefault(id(it), len(ranks))\n"
@@ -33,6 +34,16 @@ def test_a_cell_without_id_can_pass_a_number_on():
 def test_a_number_does_not_keep_its_object_alive():
     made = "import weakref\nclass A: pass\na = A(); key = id(a)"
     check_beside_plain([made, MOVE, "ref = weakref.ref(a); del a; ref() is None", MOVE, "type(key)"])
+
+
+def test_the_number_of_a_pinned_object_is_not_pinned():
+    with moving() as session:
+        number = session.run("import socket; line = socket.socket(); key = id(line); key")
+        assert session.pinned() == ["line"]
+        session.move()
+        assert session.run("key") == number
+        session.move()
+        assert session.run("key == id(line), line.fileno() > 0") == "(True, True)"
 
 
 @pytest.mark.heavy

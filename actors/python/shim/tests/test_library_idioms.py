@@ -190,3 +190,9 @@ def test_a_variable_keeps_more_entries_than_a_librarys_table_can_take_along():
         assert session.pinned() == ["http.client.*"]
         session.crash()
         assert session.run("responses[200], responses[3999]") == "('OK', 'x')"
+
+
+def test_no_module_is_asked_for_a_function_that_exec_has_made(tmp_path):
+    source = "def __getattr__(name):\n    if name == 'made': open('asked', 'w').close()\n    raise AttributeError(name)"
+    made = "import os; names = {}; exec('def made(): return 7', names)"
+    check_beside_plain([with_library(tmp_path, source), made, "os.path.exists('asked')", MOVE, "names['made']()"])

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import functools
+import sys
+from types import FunctionType, ModuleType
+from typing import Any
+
 from cloudpickle import cloudpickle
 
 from nbos_kernel.compat.library import Library
@@ -26,4 +31,17 @@ function_reduce = cloudpickle.Pickler._function_reduce
 get_or_create_tracker_id = cloudpickle._get_or_create_tracker_id
 lookup_class_or_track = cloudpickle._lookup_class_or_track
 lookup_module_and_qualname = cloudpickle._lookup_module_and_qualname
-should_pickle_by_reference = cloudpickle._should_pickle_by_reference
+
+
+def should_pickle_by_reference(obj: Any, name: str | None = None) -> bool:
+    """A generated function or class may name no module. cloudpickle then asks every module for it, which takes 50 ms."""
+    if issubclass(type(obj), (type, FunctionType)) and getattr(obj, "__module__", None) is None:
+        first, *rest = (name or obj.__qualname__).split(".")
+        if not any(rest or names.get(first) is obj for names in _modules_with(first, len(sys.modules))):
+            return False
+    return bool(cloudpickle._should_pickle_by_reference(obj, name))
+
+
+@functools.lru_cache(maxsize=1024)
+def _modules_with(name: str, _count: int) -> list[dict[str, Any]]:
+    return [vars(it) for home, it in list(sys.modules.items()) if type(it) is ModuleType and home != "__main__" and name in vars(it)]

@@ -454,7 +454,7 @@ class ByNamePickler(StatePickler):
 
     def persistent_id(self, obj: Any) -> Any:
         if (cls := type(obj)) in _UNNAMED:
-            return Call(identity_of, self._identities[obj]) if cls is int and obj in self._identities else None
+            return Call(identity_of, self._identities[obj], str(obj)) if cls is int and obj in self._identities else None
         if self.heap is not None and (node := self.heap.reference(obj)) is not None:
             return node
         found = self._instead.get(id(obj))

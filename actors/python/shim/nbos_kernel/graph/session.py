@@ -170,6 +170,7 @@ class Session:
         for member in (*group.names, *own):
             walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
             walker.ends = group.facts.entries.difference(group.facts.arrays)  # no pin lies below the nodes of a heap
+            walker.follows_ids = False  # a number is whole without its object
             value = self._value(member, group)
             facts, name = walk_one(walker, member, value), value.__name__ if is_class(member) else member
             below = [owned[token] for token in (*facts.tokens, id(value)) if token in owned]

@@ -158,6 +158,7 @@ class Walker:
         # Says of a variable whether the scanner is to take its many plain objects. Without a `scan`, that raises `NeedsScan`.
         self.is_scanned: Callable[[str], bool] = lambda _: False
         self.scan: Scan | None = None
+        self.follows_ids = True
         self._may_enter = False
         self._outside: list[Any] = []
         self._nodes: set[int] = set()  # the tokens that are nodes of a heap, too
@@ -247,7 +248,7 @@ class Walker:
 
     def _identities(self, value: Any) -> None:
         """A member shares the objects whose ``id`` it has. Only the pickler can replace a number, so it has no segments and no heap."""
-        if objects := IDENTITIES.below(value, self.namespace):
+        if self.follows_ids and (objects := IDENTITIES.below(value, self.namespace)):
             self.found.identities, self.found.by_name = set(objects), True
             for it in objects.values():
                 if type(it) is tuple or type(it) is frozenset:

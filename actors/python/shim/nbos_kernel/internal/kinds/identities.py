@@ -14,6 +14,7 @@ from typing import Any
 from nbos_kernel.internal.kinds.parts import ADDRESSES
 from nbos_kernel.internal.objects.orders import own_parts
 from nbos_kernel.objects.classify import ATOMS, is_a
+from nbos_kernel.objects.pins import Placeholder
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings import statements
 from nbos_kernel.stored import stored
@@ -72,8 +73,9 @@ IDENTITIES = Identities()
 
 
 @stored("rebuild.identity_of")
-def identity_of(obj: Any) -> int:
-    return IDENTITIES.loaded(obj)
+def identity_of(obj: Any, at_home: str) -> int:
+    """A pinned object keeps its address."""
+    return int(at_home) if type(obj) is Placeholder else IDENTITIES.loaded(obj)
 
 
 def _parts(it: Any) -> Iterable[Any]:
