@@ -1,7 +1,6 @@
 //! The clients of one kernel on this gateway, and which output each has been given. Pure.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 
 use nbos_protocol::{CellOutput, JupyterMessage, Listener};
 
@@ -116,17 +115,12 @@ impl Clients {
             .min()
     }
 
-    /// The clients that have not been given this output yet. One that `takes_earlier` also gets those before its first.
-    pub(crate) fn wanting(
-        &mut self,
-        cell: Option<&CellOutput>,
-        takes_earlier: impl Fn(ClientId, &CellOutput) -> bool,
-    ) -> Vec<ClientId> {
-        let wants =
-            |id, seen: &mut Seen| cell.is_none_or(|it| seen.pass(it) || seen.pass_earlier(it) && takes_earlier(id, it));
+    /// The clients that have not been given this output yet.
+    pub(crate) fn wanting(&mut self, cell: Option<&CellOutput>) -> Vec<ClientId> {
+        let wants = |client: &mut Client| cell.is_none_or(|output| client.seen.pass(output));
         self.map
             .iter_mut()
-            .filter_map(|(id, client)| wants(*id, &mut client.seen).then_some(*id))
+            .filter_map(|(id, client)| wants(client).then_some(*id))
             .collect()
     }
 
@@ -142,7 +136,7 @@ impl Clients {
                 .is_some_and(|header| header.msg_type == "clear_output")
                 && let Some(numbers) = seen.numbers.get_mut(&message.parent_fields().msg_id)
             {
-                (numbers.from, numbers.earlier) = (None, 0..0);
+                numbers.from = None;
             }
             return true;
         };
@@ -153,7 +147,6 @@ impl Clients {
         };
         let is_missing = !seen.numbers.get(&output.msg_id).is_some_and(has);
         seen.pass(output);
-        seen.pass_earlier(output);
         is_missing
     }
 
@@ -236,30 +229,21 @@ struct Numbers {
     highest: u64,
     /// The page shows every output from this one to the highest.
     from: Option<u64>,
-    /// The client has connected too late for these.
-    earlier: Range<u64>,
 }
 
 impl Seen {
-    fn pass_earlier(&mut self, output: &CellOutput) -> bool {
-        let numbers = self.numbers.get_mut(&output.msg_id);
-        let lacking = numbers.filter(|it| it.earlier.contains(&output.number));
-        lacking.map(|it| it.earlier.start = output.number + 1).is_some()
-    }
-
     fn pass(&mut self, output: &CellOutput) -> bool {
         let (highest, from) = (output.number, Some(output.number));
         if let Some(numbers) = self.numbers.get_mut(&output.msg_id) {
             let new = highest > numbers.highest;
             if new {
                 let follows = highest - 1 == numbers.highest;
-                (numbers.highest, numbers.from) = (highest, numbers.from.filter(|_| follows).or(from));
+                let from = numbers.from.filter(|_| follows).or(from);
+                *numbers = Numbers { highest, from };
             }
             return new;
         }
-        let earlier = 0..highest;
-        self.numbers
-            .insert(output.msg_id.clone(), Numbers { highest, from, earlier });
+        self.numbers.insert(output.msg_id.clone(), Numbers { highest, from });
         self.order.push_back(output.msg_id.clone());
         if self.order.len() > REMEMBERED_CELLS
             && let Some(oldest) = self.order.pop_front()

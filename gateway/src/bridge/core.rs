@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use nbos_mesh::NodeName;
 use nbos_protocol::internal::{KernelReply, is_failure};
-use nbos_protocol::{CellOutput, Channel, Epoch, EventBody, ExecutionState, KernelEvent, SUBSCRIPTION_RENEWAL};
+use nbos_protocol::{Channel, Epoch, EventBody, ExecutionState, KernelEvent, SUBSCRIPTION_RENEWAL};
 
 use self::silence::Silence;
 use super::clients::Clients;
@@ -374,12 +374,7 @@ impl Core {
                                 .is_some_and(|header| header.msg_type == "execute_input")
                     });
                 }
-                // A cell may end while its client connects and sends it again. Its `busy` must not follow its `idle` then.
-                let takes_earlier = |client, output: &CellOutput| {
-                    self.pending.awaits(client, &output.msg_id)
-                        && message.header_fields().is_some_and(|it| it.msg_type != "status")
-                };
-                for client in self.clients.wanting(cell.as_ref(), takes_earlier) {
+                for client in self.clients.wanting(cell.as_ref()) {
                     actions.push(Action::Deliver {
                         client,
                         channel: Channel::Iopub,

@@ -311,12 +311,6 @@ impl Pending {
         cells.any(|cell| cell.client == client && cell.taken)
     }
 
-    pub(crate) fn awaits(&self, client: ClientId, msg_id: &str) -> bool {
-        self.list
-            .iter()
-            .any(|it| it.client == client && it.fields.msg_id == msg_id)
-    }
-
     /// The header of the oldest cell without a reply.
     pub(crate) fn first_cell(&self) -> Option<&bytes::Bytes> {
         let cell = self.list.iter().find(|request| request.kind == Kind::Execute)?;

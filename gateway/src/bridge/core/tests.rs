@@ -402,36 +402,3 @@ fn a_cell_of_a_kernel_that_is_not_replicated_goes_to_no_second_process() {
         (0, 1)
     );
 }
-
-#[test]
-fn a_client_that_sends_a_cell_again_as_it_ends_gets_each_output_once() {
-    let (mut core, cell) = (subscribed(), request("a", "execute_request").message);
-    send(&mut core, 1, "a", "execute_request");
-    let replay = [(1, "status"), (2, "stream"), (3, "status")];
-    let mut delivered = Vec::new();
-    for (at, (number, kind)) in (1..).zip([&replay[2..], &replay, &replay].concat()) {
-        let event = KernelEvent {
-            kernel: KernelId::random(),
-            host: host(0),
-            cursor: Cursor {
-                epoch: Epoch(1),
-                number: at,
-            },
-            body: EventBody::Iopub {
-                cell: Some(CellOutput {
-                    msg_id: "a".to_owned(),
-                    number,
-                }),
-                message: child_of(&cell, kind),
-            },
-        };
-        let actions = core.step(2, Event::FromKernel(event));
-        delivered.extend(
-            actions
-                .iter()
-                .filter(|it| matches!(it, Action::Deliver { .. }))
-                .map(|_| number),
-        );
-    }
-    assert_eq!(delivered, [3, 2]);
-}

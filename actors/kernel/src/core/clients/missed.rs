@@ -41,7 +41,7 @@ impl Clients {
     }
 
     /// Tells one client what a cell has shown: in the place of what the client has of it, if that is all.
-    fn tell_outputs(
+    pub(super) fn tell_outputs(
         &mut self,
         client: &Origin,
         (msg_id, header): (&str, &Bytes),

@@ -88,13 +88,38 @@ impl Clients {
         }
     }
 
-    /// A script that has lost its connection sends the running cell again. It is a new client unless it names its old session.
-    pub(in crate::core) fn sent_again(&mut self, client: &Origin, msg_id: &str, turn: &Turn, step: &mut Step) {
-        if let Some(cell) = turn.cell().filter(|cell| cell.msg_id() == msg_id && !cell.is_resumed())
-            && !cell.origins().contains(client)
-            && !cell.outputs().is_empty()
+    /// A script that has lost its connection sends its cell again. It is a new client unless it names its old session.
+    pub(in crate::core) fn sent_again(
+        &mut self,
+        client: &Origin,
+        msg_id: &str,
+        log: &Log,
+        turn: &Turn,
+        step: &mut Step,
+    ) {
+        let sender = self.origins.by_id.get(msg_id);
+        if sender.is_none_or(|it| it.connection == client.connection) {
+            return;
+        }
+        let outcomes = log.state().outcomes();
+        if let Some(cell) = turn.cell().filter(|cell| cell.msg_id() == msg_id) {
+            if !cell.origins().contains(client) && !cell.outputs().is_empty() {
+                self.tell_progress(client, cell, Has::Nothing, step);
+            }
+        } else if let Some(outcome) = outcomes.seq_of(msg_id).and_then(|seq| outcomes.get(seq))
+            && outcome.is_whole()
+            && outcome
+                .ended()
+                .is_none_or(|at| at >= iso8601(step.now.saturating_sub(ARRIVES_WITHIN_US)))
         {
-            self.tell_progress(client, cell, Has::Nothing, step);
+            // The client may have seen the cell's last outputs. Its gateway would then drop the earlier ones of the replay.
+            self.tell_outputs(
+                client,
+                (msg_id, &outcome.reply.parent_header),
+                &outcome.outputs,
+                Has::Nothing,
+                step,
+            );
         }
     }
 

@@ -142,6 +142,10 @@ impl Core {
         }
         self.clients.note_activity(self.step.now);
         self.sleep.note_asked(self.step.now);
+        if fields.msg_type == "execute_request" {
+            self.clients
+                .sent_again(&origin, &fields.msg_id, &self.log, &self.turn, &mut self.step);
+        }
         self.clients.remember(&fields.msg_id, origin.clone());
         if fields.msg_type == FOLLOW {
             self.clients
@@ -153,8 +157,6 @@ impl Core {
         }
         let is_cell = channel == Channel::Shell && fields.msg_type == "execute_request";
         let is_taken = if is_cell {
-            self.clients
-                .sent_again(&origin, &fields.msg_id, &self.turn, &mut self.step);
             let (meta, now) = (RequestMeta::of(&message), self.step.now);
             !self.consoles.admit(
                 &fields.msg_id,

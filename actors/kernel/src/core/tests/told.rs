@@ -362,3 +362,29 @@ fn the_late_farewell_of_a_gateway_does_not_cost_the_outputs_of_its_next_cell() {
     kernel.runs("b");
     assert!(!leaves(&mut kernel));
 }
+
+#[test]
+fn a_new_client_that_sends_a_cell_again_as_it_runs_or_ends_is_told_all_outputs() {
+    let sends = |kernel: &mut Solo, id: &str| {
+        let header = json!({"msg_id": id, "msg_type": "execute_request", "session": "new"});
+        let message = JupyterMessage::build(&header, "{}".into(), &json!({"code": id}));
+        kernel.heard();
+        kernel.ask(KernelRequest::Submit {
+            origin: Origin {
+                gateway: "other".into(),
+                connection: 99,
+            },
+            channel: Channel::Shell,
+            fields: message.header_fields().unwrap(),
+            message,
+        });
+        kernel.heard()
+    };
+    let mut kernel = Solo::new();
+    kernel.has_run("a");
+    assert_eq!(sends(&mut kernel, "a")[..3], ["clear_output a", "busy a", "idle a"]);
+    kernel.commit();
+    kernel.runs("b");
+    assert_eq!(sends(&mut kernel, "b"), ["clear_output b", "busy b"]);
+    assert_eq!(sends(&mut kernel, "b"), [""; 0]);
+}
