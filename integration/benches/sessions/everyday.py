@@ -29,7 +29,8 @@ INTRODUCTION = """# What everyday sessions cost
 
 Whole notebooks run once on jupyter_server ("plain") and once in each mode on three nbos nodes, all on one machine. So
 nbos stores every byte three times on one disk, and its standbys share the cores with the cell. The notebooks are in
-`integration/benches/sessions/everyday/`. nbos was tuned with the half `tuned`. The half `unseen` was written later.
+`integration/benches/sessions/everyday/`. nbos was tuned with the half `tuned`. The half `unseen` was written later,
+and only its `citations` and `requests` were used for tuning.
 
 A cell is *fast* if it takes at most 1.1 times its plain time plus 100 ms. A pause lasts until the server is idle, and
 1.5 s at most. Run All sends all cells at once. Imports are not counted, and the standbys finish theirs before the next
