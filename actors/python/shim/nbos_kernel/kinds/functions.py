@@ -262,12 +262,11 @@ class Cache(Kind):
         return *vars(wrapper).values(), *(it for it in (*arguments, *results) if type(it) not in ATOMS)
 
     def state(self, wrapper: Any, digest: Any) -> Any:
-        return vars(wrapper), *wrapper.cache_info(), *_entries(wrapper)
+        return None if _is_of_library(wrapper) else (vars(wrapper), *wrapper.cache_info(), *_entries(wrapper))
 
     def reduce(self, pickler: StatePickler, wrapper: Any) -> Any:
         func = getattr(wrapper, "__wrapped__", None)
-        found = cloudpickle.lookup_module_and_qualname(wrapper, name=getattr(wrapper, "__qualname__", None))
-        if func is None or (found is not None and TRACKED.of_globals(vars(found[0])) is None):
+        if func is None or _is_of_library(wrapper):
             return pickler.ordinary(wrapper)
         attributes = {name: value for name, value in vars(wrapper).items() if name not in ("__wrapped__", "cache_parameters")}
         info = wrapper.cache_info()
@@ -301,6 +300,11 @@ class Key(Kind):
         """What ``functools.cmp_to_key`` gives: a maker of keys, or a key."""
         parts = [it for it in gc.get_referents(key) if it is not type(key)]
         return compared, tuple(parts)
+
+
+def _is_of_library(wrapper: Any) -> bool:
+    found = cloudpickle.lookup_module_and_qualname(wrapper, name=getattr(wrapper, "__qualname__", None))
+    return found is not None and TRACKED.of_globals(vars(found[0])) is None
 
 
 def _entries(wrapper: Any) -> tuple[list[Any], list[Any]]:
