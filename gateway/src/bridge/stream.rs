@@ -69,6 +69,8 @@ impl Stream {
 
     /// Judges an event before it is shown to anybody.
     pub(crate) fn accept(&mut self, now: Millis, host: &NodeName, cursor: Cursor) -> Verdict {
+        // An epoch counts from 1, and only a bridge that has begun later may join it midway.
+        let has_missed_start = cursor.epoch > self.epoch && self.last.is_some() && cursor.number > 1;
         if cursor.epoch > self.epoch || self.host.is_none() && cursor.epoch == self.epoch {
             self.restart(host, cursor.epoch);
         }
@@ -88,6 +90,7 @@ impl Stream {
                 Some(since) if now < since + HOLE_PATIENCE => return Verdict::Hole { first: false },
                 Some(_) => Verdict::NextAfterLoss,
             },
+            None if has_missed_start => Verdict::NextAfterLoss,
             Some(_) | None => Verdict::Next,
         };
         self.last = Some(cursor.number);
@@ -157,6 +160,16 @@ mod tests {
         assert_eq!(stream.accept(0, &a, at(1, 40)), Verdict::Next);
         assert_eq!(stream.accept(9_000, &a, at(1, 1)), Verdict::NextAfterLoss);
         assert_eq!(stream.accept(9_000, &a, at(1, 2)), Verdict::Next);
+    }
+
+    #[test]
+    fn lost_first_events_of_a_new_executor_are_announced() {
+        let (a, b) = (NodeName::from("a"), NodeName::from("b"));
+        let mut stream = Stream::default();
+        assert_eq!(stream.accept(0, &a, at(1, 40)), Verdict::Next);
+        assert!(stream.subscribed(&b, Epoch(2)));
+        assert_eq!(stream.accept(1, &b, at(2, 3)), Verdict::NextAfterLoss);
+        assert_eq!(stream.accept(1, &b, at(2, 4)), Verdict::Next);
     }
 
     #[test]
