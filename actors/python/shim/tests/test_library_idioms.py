@@ -184,6 +184,16 @@ def test_a_new_figure_does_not_cost_a_look_at_earlier_ones():
             assert "may share" not in session.run("plt.plot([1, 2])", "%nbos why")
 
 
+@pytest.mark.parametrize("plot", ["plt.imshow([[1]], 'own')", "plt.bar(['a'], [1])", "plt.plot(days, [1, 2])", "pd.Series(1, days).plot()"])
+def test_registries_of_matplotlib_do_not_join_figures(plot):
+    with moving() as session:
+        session.run("import matplotlib as mpl, matplotlib.pyplot as plt, pandas as pd; days = pd.date_range('2020', periods=2)")
+        session.run("mpl.colormaps.register(mpl.colors.ListedColormap([[0, 0, 0], [1, 1, 1]], 'own'))")
+        session.run(*(f"{name} = {plot.replace('days', 'list(days)')}" for name in "ab"))
+        assert [session.manifest.groups[name][1]["names"] for name in "ab"] == [["a"], ["b"]]
+        assert "unchanged  a (a hook" not in session.run("len(days)", "%nbos why")
+
+
 def test_a_variable_keeps_more_entries_than_a_librarys_table_can_take_along():
     with moving() as session:
         session.run("from http.client import responses", "responses.update(dict.fromkeys(range(1000, 4000), 'x'))")

@@ -52,9 +52,28 @@ class Frozen:
     a: object = None
 
 
+class Hooked:
+    """None of this may run in a copy."""
+
+    __module__ = "__main__"
+    __reduce__ = __setstate__ = None
+
+    def __getattr__(self, name):
+        raise AttributeError(name)
+
+
+class Table(dict):
+    update = clear = None
+
+
+class Row(list):
+    extend = clear = None
+
+
 Pair = collections.namedtuple("Pair", "left right")
-INSTANCES = (Plain, Other, Slotted, Both, Frozen)
-TABLES = (dict, collections.defaultdict, collections.Counter)
+INSTANCES = (Plain, Other, Slotted, Both, Frozen, Hooked)
+LISTS = (list, Row)
+TABLES = (dict, Table, collections.defaultdict, collections.Counter)
 # The scanner hands these back. A copy has the very same ones.
 OUTSIDE = (len, Plain, math.nan, bytearray(3), object())
 # Each pair is equal, or has one hash, or has the same bytes.
@@ -94,7 +113,7 @@ def shape(root: object) -> list[object]:
             found.append(it)
         elif any(it is outside for outside in OUTSIDE):
             found.append(("outside", id(it)))
-        elif kind not in (list, tuple, Pair, set, frozenset, *TABLES, *INSTANCES):
+        elif kind not in (*LISTS, tuple, Pair, set, frozenset, *TABLES, *INSTANCES):
             found.append((kind, struct.pack("d", it) if kind is float else repr(it)))
         elif id(it) in seen:
             found.append(("again", seen[id(it)]))
@@ -135,7 +154,7 @@ class Graph:
             object.__setattr__(made, "a", a)
             return made
         tables = ({self.atom(): a, Plain(): b}, collections.defaultdict(len, a=a), collections.Counter({1: a}))
-        return self.chance.choice(([a, b], [a], (a, b), Pair(a, b), *tables))
+        return self.chance.choice(([a, b], [a], Row([a]), Table(a=a), (a, b), Pair(a, b), *tables))
 
     def pick(self) -> object:
         it = found = self.root[self.chance.choice((0, 0, 0, 0, 1, 2, 3))]
@@ -144,9 +163,9 @@ class Graph:
             if kind in INSTANCES:
                 below = [getattr(it, "a", None), getattr(it, "__dict__", None)]
             else:
-                below = list(it.values()) if kind in TABLES else it if kind in (list, tuple, Pair) else ()
+                below = list(it.values()) if kind in TABLES else it if kind in (*LISTS, tuple, Pair) else ()
             it = self.chance.choice(below or [None])
-            found = it if type(it) in (list, set, *TABLES, *INSTANCES) else found
+            found = it if type(it) in (*LISTS, set, *TABLES, *INSTANCES) else found
         return found
 
     def change(self) -> None:
@@ -163,12 +182,12 @@ class Graph:
             else:
                 object.__setattr__(it, name, self.new())
         elif not it or how == 0:
-            it.insert(self.chance.randrange(len(it) + 1), self.new()) if type(it) is list else it.setdefault(name, self.new())
+            it.insert(self.chance.randrange(len(it) + 1), self.new()) if type(it) in LISTS else it.setdefault(name, self.new())
         else:
-            key = self.chance.randrange(len(it)) if type(it) is list else self.chance.choice(list(it))
+            key = self.chance.randrange(len(it)) if type(it) in LISTS else self.chance.choice(list(it))
             if how == 1:
                 value = it.pop(key)
-                it.append(value) if type(it) is list else it.setdefault(self.chance.choice((key, name)), value)
+                it.append(value) if type(it) in LISTS else it.setdefault(self.chance.choice((key, name)), value)
             elif type(it[key]) is float:
                 it[key] += 1
                 it[key] += 1  # the first value's address is free again
@@ -223,7 +242,7 @@ def test_no_change_of_a_random_graph_is_missed(seed: int, long: int, steps: int,
         assert now == before or not is_sealed, step
         assert shape(copier.copy(graph.root)) == now, step
         before = now
-    assert copier.updates > 0 or Slotted in classes
+    assert copier.updates > 0
     units = copier.units
     copier.copy(graph.root)
     assert copier.units == units, "nothing has changed, so nothing is encoded"

@@ -51,15 +51,20 @@ impl Array {
 
     /// The encoder signs its own copy of the content, because numpy's threads write without the interpreter's lock.
     pub(super) fn sign(&self, content: &[u8]) -> u64 {
-        let (rows, rest) = content.as_chunks::<64>();
-        let mut last = [0; 64];
-        last[..rest.len()].copy_from_slice(rest);
-        let mut lanes = [0; 8];
-        for row in rows.iter().chain([&last]) {
-            for (lane, word) in lanes.iter_mut().zip(row.as_chunks().0) {
-                *lane = mix(*lane, u64::from_le_bytes(*word));
-            }
-        }
-        self.layout().map(|it| it as u64).chain(lanes).fold(1, mix)
+        self.layout().map(|it| it as u64).fold(sign(content), mix)
     }
+}
+
+/// The signature of bytes, at the speed of memory.
+pub(super) fn sign(content: &[u8]) -> u64 {
+    let (rows, rest) = content.as_chunks::<64>();
+    let mut last = [0; 64];
+    last[..rest.len()].copy_from_slice(rest);
+    let mut lanes = [0; 8];
+    for row in rows.iter().chain([&last]) {
+        for (lane, word) in lanes.iter_mut().zip(row.as_chunks().0) {
+            *lane = mix(*lane, u64::from_le_bytes(*word));
+        }
+    }
+    lanes.into_iter().fold(mix(1, content.len() as u64), mix)
 }

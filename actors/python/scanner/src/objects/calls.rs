@@ -42,6 +42,10 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             state.numbers.keep(&blocks);
         }
         (b"adopt", None) => return adopt(&mut state.numbers, argument),
+        (b"blocks", scan) => {
+            let numbers = scan.as_ref().map_or(&state.numbers, |scan| &scan.numbers);
+            return list(integers(argument).filter_map(|it| Some(split(numbers.near(it as usize)?).0)));
+        }
         (b"addresses", _) => return addresses(argument, request.list_item(2)?.class()),
         (b"fingerprint", None) => {
             let mut fingerprint = Fingerprint::new(&state.numbers, Reader::new(argument)?)?;

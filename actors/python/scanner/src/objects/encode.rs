@@ -12,10 +12,10 @@ use super::numbers::join;
 use super::reader::{Layout, Sort};
 use super::scan::{Form, RANKS, Scan};
 use super::sys::{Object, Owned};
-use super::{Result, Stop};
+use super::{Result, Stop, arrays};
 
 /// The places in the memo: a piece's container, `object.__setattr__`, `tuple.__new__`, the makers of arrays and sets, the list
-/// for the pieces of a set, the repeated texts of a section, and the nodes.
+/// for the pieces of a set, the function for raw instances, the repeated texts of a section, and the nodes.
 const CONTAINER: u32 = 0;
 const SET_ATTRIBUTE: u32 = 1;
 const NEW_TUPLE: u32 = 2;
@@ -23,6 +23,7 @@ const NEW_ARRAY: u32 = 3;
 const FILL_SET: u32 = 4;
 const NEW_FROZENSET: u32 = 5;
 const LISTED: u32 = 6;
+const RAW: u32 = 7;
 const TEXTS: u32 = 8;
 pub(super) const NODES: u32 = 1 << 16;
 
@@ -60,6 +61,7 @@ mod op {
     pub(super) const REDUCE: u8 = b'R';
     pub(super) const SETITEMS: u8 = b'u';
     pub(super) const TUPLE: u8 = b't';
+    pub(super) const TUPLE1: u8 = 0x85;
     pub(super) const TUPLE2: u8 = 0x86;
     pub(super) const TUPLE3: u8 = 0x87;
 }
@@ -132,16 +134,31 @@ impl<'a> Encoder<'a> {
 
     fn node(&mut self, it: Object, number: u32, rank: u8) -> Result {
         let (layout, memo) = (self.scan.reader.layout(it)?, NODES + number);
+        let description = match layout.sort {
+            Sort::Described => Some(self.scan.reader.description(it, layout)?.ok_or(Stop::Refused)?),
+            _ => None,
+        };
         let mut content;
-        (content, self.signature) = self.scan.read(it, layout, number)?;
+        (content, self.signature) =
+            self.scan
+                .read(description.as_ref().map_or(it, |it| it.call.get()), layout, number)?;
         let has_order = matches!(layout.sort, Sort::Set | Sort::Frozenset) && content.items.len() > 1;
         self.stage = rank.into();
         match layout.sort {
             Sort::Array => self.array(it, layout, std::mem::take(&mut content.slots)),
+            Sort::Described => {
+                let memory = description.as_ref().ok_or(Stop::Refused)?.memory.content()?;
+                self.described(memory, content.items.clone())
+            }
             Sort::Tuple if layout.is_derived => {
                 self.out().sized(op::BINGET, NEW_TUPLE)?;
                 self.foreign(it.class(), Form::Outside)?;
                 self.items(&[op::MARK], content.items.clone(), &[op::TUPLE, op::TUPLE2, op::REDUCE])
+            }
+            _ if layout.is_raw => {
+                self.out().sized(op::BINGET, RAW)?;
+                self.foreign(it.class(), Form::Outside)?;
+                self.out().put(&[op::TUPLE1, op::REDUCE])
             }
             _ if layout.is_derived => {
                 self.foreign(it.class(), Form::Outside)?;
@@ -166,6 +183,16 @@ impl<'a> Encoder<'a> {
             self.out().sized(op::BINGET, FILL_SET)?;
             self.out().sized(op::BINGET, memo)?;
             self.ordered(it, content.items.clone(), &[op::TUPLE3, op::REDUCE, op::POP])?;
+        } else if layout.is_raw {
+            self.out().sized(op::BINGET, RAW)?;
+            self.out().sized(op::BINGET, memo)?;
+            self.items(&[op::MARK], content.items.clone(), &[op::TUPLE, op::EMPTY_DICT])?;
+            let attributes = std::mem::take(&mut content.attributes);
+            self.items(
+                &[op::MARK],
+                attributes,
+                &[op::SETITEMS, op::TUPLE3, op::REDUCE, op::POP],
+            )?;
         } else if !layout.sort.is_frozen() {
             self.fill(memo, layout.sort, content.items.clone())?;
         }
@@ -200,6 +227,14 @@ impl<'a> Encoder<'a> {
         );
         array.layout().try_for_each(|it| out.integer(it))?;
         out.put(&[op::TUPLE, op::REDUCE])
+    }
+
+    fn described(&mut self, memory: &[u8], call: Range<usize>) -> Result {
+        self.items(&[], call.start..call.start + 1, &[op::MARK])?;
+        self.out().text(op::BINBYTES, memory)?;
+        self.items(&[], call.start + 1..call.end, &[op::TUPLE, op::REDUCE])?;
+        self.signature = mix(self.signature, arrays::sign(memory));
+        Ok(())
     }
 
     fn fill(&mut self, memo: u32, sort: Sort, items: Range<usize>) -> Result {

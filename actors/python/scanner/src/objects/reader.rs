@@ -11,6 +11,9 @@ use super::{Result, Stop};
 /// The shim may end a scan after so many items, which take about a millisecond.
 const STRIDE: usize = 1 << 16;
 
+/// A description takes about the time and the memory of so many items.
+pub(super) const DESCRIPTION: usize = 128;
+
 const RECENT: usize = 64;
 
 /// The builtin class that gives an object its content. `Sort` in the shim's `layouts.py` has the same order.
@@ -36,6 +39,8 @@ pub(super) enum Sort {
     OrderedDict,
     /// Its slots are `base` and `dtype`.
     Array,
+    /// A function of the shim stands in the place of its slots, and gives a [`Description`].
+    Described,
 }
 
 /// A layout fits one register.
@@ -48,8 +53,18 @@ pub(super) struct Layout {
     /// Code of the class computes its hash.
     pub has_own_hash: bool,
     has_attributes: bool,
-    /// The place in [`Reader::held`] of a list of `"__dict__"`, the class `dict` and the names of its slots.
-    names: u32,
+    /// Pickle's opcodes would run code of the class, so the loader makes and fills the object.
+    pub is_raw: bool,
+    /// The place in [`Reader::names`] of a list of `"__dict__"`, the class `dict` and the names of its slots.
+    /// The first item is empty where no loader can set the `__dict__`.
+    names: u16,
+}
+
+/// A small object of compiled code that shares its memory with no other one.
+pub(super) struct Description {
+    pub memory: Owned,
+    /// A tuple of the function that makes the object, and of its arguments after the memory.
+    pub call: Owned,
 }
 
 /// The places of an object's content in [`Reader::read`]. Keys or names take turns with their values.
@@ -65,6 +80,7 @@ pub(super) struct Reader {
     pub read: Vec<Object>,
     pub atoms: Atoms,
     held: Vec<Owned>,
+    names: Vec<Owned>,
     /// So many of `read` are held.
     safe: usize,
     describe: Owned,
@@ -79,7 +95,7 @@ pub(super) struct Reader {
 }
 
 impl Sort {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Other,
         Self::Value,
         Self::None,
@@ -96,6 +112,7 @@ impl Sort {
         Self::Frozenset,
         Self::OrderedDict,
         Self::Array,
+        Self::Described,
     ];
 
     pub(super) fn has_content(self) -> bool {
@@ -104,7 +121,7 @@ impl Sort {
 
     /// Whether a loader needs the content in order to make the object.
     pub(super) fn is_frozen(self) -> bool {
-        matches!(self, Self::Tuple | Self::Frozenset | Self::Array)
+        matches!(self, Self::Tuple | Self::Frozenset | Self::Array | Self::Described)
     }
 
     /// The signature of a number, a text or a constant, and about its size. It comes from the value, since addresses are used again.
@@ -149,6 +166,7 @@ impl Reader {
             read: Vec::new(),
             atoms: Atoms::default(),
             held: Vec::new(),
+            names: Vec::new(),
             safe: 0,
             describe: rules.list_item(0)?.hold(),
             check: rules.list_item(1)?.hold(),
@@ -192,7 +210,7 @@ impl Reader {
             Sort::List => self.extend(it, 0..it.list_len(), |it, at| {
                 it.list_item(at).inspect(|item| prefetch(item.address()))
             }),
-            Sort::Tuple => self.extend(it, 0..it.tuple_len(), Object::tuple_item),
+            Sort::Tuple | Sort::Described => self.extend(it, 0..it.tuple_len(), Object::tuple_item),
             Sort::Dict => self.pairs(it),
             Sort::Set | Sort::Frozenset => it.referents(&mut self.read),
             // The collector is shown the keys in their true order.
@@ -213,12 +231,14 @@ impl Reader {
                 attributes,
             });
         }
-        let names = self.held[layout.names as usize].get();
+        let names = self.names[layout.names as usize].get();
         if layout.has_attributes {
             let own = it.attributes()?;
             if own.references() == 1 && own.class() == names.list_item(1)? {
                 self.pairs(own)?;
                 attributes.end = self.read.len();
+            } else if names.list_item(0)?.text_len() == 0 {
+                return Err(Stop::Refused);
             } else {
                 self.pair([names.list_item(0)?, own])?;
             }
@@ -241,7 +261,7 @@ impl Reader {
     #[inline(never)]
     pub(super) fn array(&self, it: Object, layout: Layout) -> Option<Array> {
         let base = it
-            .slot(self.held[layout.names as usize].get().list_item(2).ok()?)
+            .slot(self.names[layout.names as usize].get().list_item(2).ok()?)
             .ok()??;
         if base.class() == it.class() {
             return Array::of(it, Some(base));
@@ -250,6 +270,21 @@ impl Reader {
             .get(&base.class().address())
             .filter(|it| it.sort == Sort::None)
             .and_then(|_| Array::of(it, None))
+    }
+
+    /// None for an object that only the shim can copy, which counts as named from then on. This calls the shim.
+    #[inline(never)]
+    pub(super) fn description(&mut self, it: Object, layout: Layout) -> Result<Option<Description>> {
+        let answer = self.call(self.names[layout.names as usize].get().list_item(2)?, it)?;
+        if answer.get().tuple_len() == 0 {
+            self.held.try_push(it.hold())?;
+            return self.named.try_push((it.address(), ())).map(|()| None);
+        }
+        self.steps += DESCRIPTION;
+        Ok(Some(Description {
+            memory: answer.get().tuple_item(0)?.hold(),
+            call: answer.get().tuple_item(1)?.hold(),
+        }))
     }
 
     /// Drops the end of `read`. This may call the shim.
@@ -342,10 +377,11 @@ impl Reader {
                 is_derived: number(1)? != 0,
                 has_own_hash: number(2)? != 0,
                 has_attributes: number(3)? != 0,
-                names: self.held.len() as u32,
+                is_raw: number(4)? != 0,
+                names: self.names.len().try_into().map_err(|_| Stop::Refused)?,
             };
-            self.name(answer.get().tuple_item(5)?)?;
-            self.held.try_push(answer.get().tuple_item(4)?.hold())?;
+            self.name(answer.get().tuple_item(6)?)?;
+            self.names.try_push(answer.get().tuple_item(5)?.hold())?;
             if matches!(layout.sort, Sort::List | Sort::Dict) && !layout.is_derived {
                 self.tables[usize::from(layout.sort == Sort::Dict)] = Some(class);
             }

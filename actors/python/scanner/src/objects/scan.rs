@@ -7,9 +7,9 @@ use std::ops::Range;
 
 use super::memory::{Map, Push, mix};
 use super::numbers::{Numbers, split};
-use super::reader::{Content, Layout, Reader, Sort};
+use super::reader::{Content, DESCRIPTION, Description, Layout, Reader, Sort};
 use super::sys::{Object, Owned, prefetch};
-use super::{Result, Stop, atoms};
+use super::{Result, Stop, arrays, atoms};
 
 /// Texts of these sizes are nodes. A shorter one is copied, and the shim sends a longer one from where it lies.
 const LONG_TEXT: Range<usize> = atoms::LONG_TEXT..1 << 20;
@@ -56,6 +56,8 @@ pub(super) struct Scan {
     deep: Vec<u32>,
     /// Known nodes that are visited later, in the order of their numbers. The order of a shuffled list would take five times as long.
     far: Vec<u32>,
+    /// The description of the node that is visited next.
+    description: Option<Description>,
     last: u32,
     depth: usize,
     tuples: u8,
@@ -130,6 +132,7 @@ impl Scan {
             entries: 0,
             deep: Vec::new(),
             far: Vec::new(),
+            description: None,
             last: 0,
             depth: 0,
             tuples: 0,
@@ -223,8 +226,14 @@ impl Scan {
             Some(number) => self.reference(number),
             None if self.reader.is_named(it) => self.outside(it),
             None if layout.sort == Sort::Array && self.reader.array(it, layout).is_none() => self.outside(it),
+            None if layout.sort == Sort::Described && !self.describes(it, layout)? => self.outside(it),
             None => self.meet(it, layout, known).and_then(|number| self.reference(number)),
         }
+    }
+
+    fn describes(&mut self, it: Object, layout: Layout) -> Result<bool> {
+        self.description = self.reader.description(it, layout)?;
+        Ok(self.description.is_some())
     }
 
     #[inline(always)]
@@ -286,7 +295,7 @@ impl Scan {
         block.marks[place] &= !WAITS;
         let layout = self.reader.layout(node)?;
         // A thread may have given it another class.
-        if matches!(layout.sort, Sort::Other | Sort::Value) {
+        if matches!(layout.sort, Sort::Other | Sort::Value | Sort::Described) {
             return Err(Stop::Refused);
         }
         self.last = number;
@@ -315,7 +324,8 @@ impl Scan {
         self.found.nodes += 1;
         // A tuple needs the ranks of its items. No mutable object is visited meanwhile, for it could lead back to the tuple.
         let is_near = known.is_none() || std::mem::replace(&mut self.last, number).abs_diff(number) <= NEAR;
-        if is_near && (layout.sort.is_frozen() || self.tuples == 0 && self.depth < DEPTH) {
+        let has_room = layout.sort.is_frozen() || self.tuples == 0 && self.depth < DEPTH;
+        if is_near && has_room || layout.sort == Sort::Described {
             self.visit(it, layout, number, known.is_none())?;
         } else {
             block.marks[place] |= WAITS;
@@ -334,7 +344,12 @@ impl Scan {
         if self.tuples >= RANKS {
             return Err(Stop::Refused);
         }
-        let (content, mut signature) = self.read(it, layout, number)?;
+        let (index, place) = split(number);
+        // A cycle of frozen nodes meets this rank, and is refused.
+        self.blocks[index].marks[place] |= frozen * RANKS;
+        let description = self.description.take();
+        let (content, mut signature) =
+            self.read(description.as_ref().map_or(it, |it| it.call.get()), layout, number)?;
         let is_long = content.items.is_empty() && length(it, sort) > 0;
         if layout.is_derived {
             self.outside(it.class())?;
@@ -373,9 +388,13 @@ impl Scan {
             // Its bytes take about the time and the memory of so many items.
             self.found.items += 16 + array.content().len() / 32;
         }
+        if let Some(description) = &description {
+            let memory = description.memory.content()?;
+            (signature, weight) = (mix(signature, arrays::sign(memory)), weight + memory.len());
+            self.found.items += DESCRIPTION + memory.len() / 32;
+        }
         self.found.items += content.all().len();
         self.reader.done(content.items.start)?;
-        let (index, place) = split(number);
         let block = &mut self.blocks[index];
         if sort.is_frozen() {
             if rank >= RANKS {

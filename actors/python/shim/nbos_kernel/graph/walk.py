@@ -210,8 +210,7 @@ class Walker:
         facts, scan = self.found, self.scan
         assert scan is not None
         own = [*facts.tokens, *facts.arrays]
-        blocks = set(map(scanner.token_at, own))
-        self.met += filter(None, map(self._owner.get, blocks))
+        self.met += filter(None, map(self._owner.get, scanner.tokens_at(own)))
         for token in scan.met(own):
             self.share(scanner.token_at(token))
             self._nodes.add(token)

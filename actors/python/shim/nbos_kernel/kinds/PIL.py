@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from PIL import Image
 from xxhash import xxh3_128
 
+from nbos_kernel.internal.objects.layouts import DESCRIBERS
 from nbos_kernel.kinds.pickle_hooks import set_whole
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes
 from nbos_kernel.objects.kind import Found, Kind
+from nbos_kernel.stored import stored
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
+
+# An image of up to so many bytes, with attributes of these classes, becomes a node of a heap.
+_SMALL, _PLAIN = 1 << 18, ATOMS | {dict}
 
 
 class Opened(Kind):
@@ -35,11 +43,49 @@ class Pixels(Kind):
     types = ("builtins.ImagingCore",)
 
     def state(self, pixels: Any, digest: Any) -> Any:
-        """RGB lies in memory as RGBX, and the encoder copies that fastest."""
-        mode, size, hasher, status = pixels.mode, pixels.size, xxh3_128(), 0
-        encoder = Image.core.raw_encoder(mode, "RGBX" if mode == "RGB" else mode)
-        encoder.setimage(pixels, (0, 0, *size))
-        while not status:
-            _, status, data = encoder.encode(max(1 << 16, 4 * size[0]))
-            hasher.update(data)
-        return (mode, size, hasher.digest(), mode[0] == "P" and pixels.getpalette("RGBA", "RGBA")) if status > 0 else None
+        mode, size, hasher = pixels.mode, pixels.size, xxh3_128()
+        is_whole = _read(pixels, hasher.update)
+        palette = mode[0] == "P" and pixels.getpalette("RGBA", "RGBA")
+        return (mode, size, hasher.digest(), palette, sys.getrefcount(pixels)) if is_whole else None
+
+
+def describe(image: Any) -> tuple[Any, ...]:
+    """For a small image that has its pixels to itself."""
+    if _holders(image) != _PRIVATE:
+        return ()
+    own, parts = dict(vars(image)), list[bytes]()
+    pixels, size = own.pop("_im"), own.pop("_size")
+    if not _PLAIN.issuperset(map(type, own.values())) or image.readonly or 4 * size[0] * size[1] > _SMALL or pixels.mode[0] == "P":
+        return ()
+    is_whole = all(size) and pixels.size == size and _read(pixels, parts.append)
+    return (b"".join(parts), (small, pixels.mode, *size, *own, *own.values())) if is_whole else ()
+
+
+def _holders(image: Any) -> tuple[Any, ...]:
+    return sys.getrefcount(vars(image)), sys.getrefcount(vars(image).get("_im")), type(vars(image).get("_im"))
+
+
+def _read(pixels: Any, take: Callable[[bytes], None]) -> bool:
+    encoder, status = Image.core.raw_encoder(pixels.mode, _as_in_memory(pixels.mode)), 0
+    encoder.setimage(pixels, (0, 0, *pixels.size))
+    while not status:
+        _, status, data = encoder.encode(max(1 << 16, 4 * pixels.size[0]))
+        take(data)
+    return status > 0
+
+
+def _as_in_memory(mode: str) -> str:
+    """The encoder copies this form fastest."""
+    return "RGBX" if mode == "RGB" else mode
+
+
+@stored("PIL.small")
+def small(content: bytes, mode: str, width: int, height: int, *attributes: Any) -> Any:
+    image = Image.frombytes(mode, (width, height), content, "raw", _as_in_memory(mode))
+    vars(image).update(zip(attributes, attributes[len(attributes) // 2 :]))
+    return image
+
+
+_PRIVATE = _holders(Image.new("L", (1, 1)))
+if _PRIVATE[-1] is not type(None):  # before Pillow 11 the pixels have another name
+    DESCRIBERS[Image.Image] = describe

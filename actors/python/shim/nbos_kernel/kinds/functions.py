@@ -255,6 +255,14 @@ class Cache(Kind):
     types = (_LRU_CACHE,)
     exact = True
 
+    def sharing(self, cls: type) -> Sharing:
+        return Sharing.PARTS
+
+    def walk(self, walker: Walker, wrapper: Any) -> None:
+        """A library's own cache travels by name, so it does not join the variables that refer to it."""
+        if not _is_of_library(wrapper) and walker.meet(wrapper):
+            walker.push(*walker.keep(self.children(wrapper)))
+
     def children(self, wrapper: Any) -> Iterable[Any]:
         """Not what the collector shows: the name of the attribute would join all caches."""
         keys, results = _entries(wrapper)

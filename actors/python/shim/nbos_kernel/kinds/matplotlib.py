@@ -8,13 +8,14 @@ import itertools
 import sys
 import types
 import weakref
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import matplotlib
 
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes, hash_of
-from nbos_kernel.objects.kind import Child, Found, Kind, full_name
+from nbos_kernel.objects.kind import Child, Found, Kind, Type, full_name, known
 from nbos_kernel.objects.rebuild import Context, bare
 from nbos_kernel.stored import stored
 
@@ -31,20 +32,27 @@ _CONNECTED = ("toolbar", "toolmanager", "key_press_handler_id", "button_press_ha
 _NOTED = ("stale", "invalid", "cached", "mouseover", "remove_method", "layout", "renderer", "tight")
 _CACHED = frozenset({"_x", "_y", "_xy", "_subslice", "_transformed_path", "_path", "_dpi", "_original_dpi", "number", "_us_lw"})
 _OF_TRANSFORMS = frozenset({"_invalid", "_inverted", "_parents", "_shorthand_name"})
-_PARTS = "artist.Artist markers.MarkerStyle path.Path transforms.TransformNode ticker.ScalarFormatter colors.Colormap".split()
-_HOLDERS = "markers markers.MarkerStyle path.Path transforms.IdentityTransform _cm _cm_listed".split()
+_PARTS = "artist.Artist markers.MarkerStyle path.Path ticker.ScalarFormatter colors.Colormap".split()
+_HOLDERS = "markers markers.MarkerStyle path.Path transforms.IdentityTransform".split()
 
 
 class Part(Kind):
     """All figures refer to the same constants of matplotlib. If these joined them, each new figure would send all earlier ones again."""
 
-    types = tuple(f"matplotlib.{name}" for name in _PARTS)
+    types: tuple[Type, ...] = tuple(f"matplotlib.{name}" for name in _PARTS)
 
     def walk(self, walker: Walker, part: Any) -> None:
         constants = _constants(weakref.ref(walker))
-        walker.meet(own := vars(part))
-        below = *own.values(), *gc.get_referents(part)
-        walker.push(*[it for it in below if type(it) not in ATOMS and id(it) not in constants and it is not type(part)])
+        walker.meet(vars(part))
+        walker.push(*[it for it in self.children(part) if type(it) not in ATOMS and id(it) not in constants])
+
+    def children(self, part: Any) -> Iterable[Any]:
+        own = vars(part)
+        return *own.values(), *[it for it in gc.get_referents(part) if it is not own and it is not type(part)]
+
+    def state(self, part: Any, digest: Any) -> Any:
+        cls: Any = type(part)
+        return None if known(cls).reduce or cls.__module__[:11] != "matplotlib." else getattr(cls, "__getstate__", vars)(part)
 
 
 class Renderer(Kind):
@@ -145,6 +153,13 @@ class Parameters(Kind):
 class Callbacks(Kind):
     types = ("matplotlib.cbook.CallbackRegistry",)
 
+    def children(self, callbacks: Any) -> Iterable[Any]:
+        """Each artist has a registry, whose tables are made anew by a load."""
+        return callbacks.exception_handler, *[func for it in callbacks.callbacks.values() for _, func in _alive(it)]
+
+    def state(self, callbacks: Any, digest: Any) -> Any:
+        return None if callbacks.callbacks else (callbacks.exception_handler, callbacks._signals, repr(callbacks._cid_gen))
+
     def reduce(self, pickler: StatePickler, callbacks: Any) -> Any:
         """matplotlib drops most callbacks; what they are about is here, so they are kept."""
         # The hook draws a number, so it gets a copy of the counter. The original stays: a later object at its address would look shared.
@@ -162,8 +177,13 @@ class Callbacks(Kind):
         return (*reduced[:2], {**reduced[2], "callbacks": kept}, *reduced[3:])
 
 
-class Transform(Kind):
+class Transform(Part):
     types = ("matplotlib.transforms.TransformNode",)
+
+    def children(self, transform: Any) -> Iterable[Any]:
+        """The weak references to its parents are made anew by a load."""
+        parents = vars(transform).get("_parents", {})
+        return [it for it in super().children(transform) if it is not parents] + [it() for it in list(parents.values())]
 
     def digest(self, transform: Any) -> Found:
         """Matrices are kept once they are asked for, in all but those that are nothing else."""
@@ -179,6 +199,10 @@ def _constants(_walk: object) -> dict[int, Any]:
     for module, _, name in (it.partition(".") for it in _HOLDERS):
         home = sys.modules.get(f"matplotlib.{module}")
         found += getattr(getattr(home, name, home), "__dict__", {}).values()
+    # Registries hand out their converters, and shallow copies of their colour maps.
+    found += getattr(sys.modules.get("matplotlib.units"), "registry", {}).values()
+    found = [it for it in found if type(it).__module__ != "__main__"]
+    found += [part for it in matplotlib.colormaps._cmaps.values() for part in vars(it).values()]
     found += [array for it in found if type(it).__name__ == "Path" for array in vars(it).values()]
     return {id(it): it for it in found}
 

@@ -16,7 +16,7 @@ import torch
 from nbos_kernel.compat.torch import without_overrides
 from nbos_kernel.internal.kinds.twins import TWINS, on_host
 from nbos_kernel.kinds import numpy_memory as arrays
-from nbos_kernel.kinds import torch_compile  # noqa: F401 - it defines kinds
+from nbos_kernel.kinds import torch_compile, torch_small  # noqa: F401 - the first defines kinds
 from nbos_kernel.kinds import torch_history as history
 from nbos_kernel.kinds import torch_memory as tensors
 from nbos_kernel.kinds.tensor_device import HOMES, is_wrapper
@@ -25,6 +25,7 @@ from nbos_kernel.objects.classify import is_notebook_class, real_class
 from nbos_kernel.objects.digests import Memory, Named, Shown, attributes, hash_of
 from nbos_kernel.objects.kind import Child, Found, Kind, full_name
 from nbos_kernel.objects.pins import HISTORY, Pin, Placeholder
+from nbos_kernel.wire.streams import BUFFER_MIN
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
@@ -77,7 +78,8 @@ class Tensor(Kind):
             if tensor.is_cuda:
                 content: Any = TWINS.version(storage)
             else:
-                content = storage.data_ptr(), HOMES.of(storage), storage.nbytes() and digest(arrays.bytes_for_now(storage))
+                holders = storage.nbytes() < BUFFER_MIN and torch_small.holders_of(tensor)
+                content = storage.data_ptr(), holders, HOMES.of(storage), storage.nbytes() and digest(arrays.bytes_for_now(storage))
             layout = id(tensor.dtype), tensor.storage_offset(), *tensor.shape, *tensor.stride(), tensor.is_conj(), tensor.is_neg()
             return content, layout, tensor.requires_grad, tensor.grad, tensor._base, _attributes(tensor)
 

@@ -118,6 +118,19 @@ def view(base: Any, offset: int, shape: Any, stride: Any, requires_grad: bool, s
         return made if made.requires_grad or not requires_grad else made.requires_grad_()
 
 
+@stored("tensors.small")
+def small(content: bytes, dtype: Any, inference: bool, axes: int, offset: int, *rest: int) -> Any:
+    """`rest` has the shape and the strides, and then perhaps the layout of a view."""
+    storage = own(content, len(content), "cpu", False)
+    made = over_storage(storage, dtype, offset, rest[:axes], rest[axes : 2 * axes], (False, False, inference))
+    return small_view(b"", made, *rest[2 * axes :]) if rest[2 * axes :] else made
+
+
+@stored("tensors.small_view")
+def small_view(_content: bytes, base: Any, axes: int, offset: int, *rest: int) -> Any:
+    return base.as_strided(rest[:axes], rest[axes:], offset)
+
+
 @stored("tensors.set_attributes")
 def set_attributes(tensor: Any, state: dict[str, Any] | None) -> None:
     if not state:

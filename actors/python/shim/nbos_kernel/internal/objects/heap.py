@@ -94,9 +94,10 @@ class Scan:
 
     def enter(self, member: str, entries: list[Any]) -> Found:
         if not self.has_begun:
-            # Other threads would run during a check, and could change a container that is half read.
-            check = (lambda: None) if self._store.chunks.copies else self._store.check
-            self._call(b"begin", rules(layouts.to_copy, self._singletons, self._named(), check))
+            # Other threads would run during a check or a description, and could change a container that is half read.
+            alone = not self._store.chunks.copies
+            layout_of, check = (layouts.to_copy, self._store.check) if alone else (layouts.to_copy_beside_threads, lambda: None)
+            self._call(b"begin", rules(layout_of, self._singletons, self._named(), check))
             self.has_begun = True
         if member != self._member:
             self._member = member

@@ -9,26 +9,33 @@ import enum
 import functools
 import struct
 import sys
-from types import GetSetDescriptorType, MemberDescriptorType
+from collections.abc import Callable
+from types import GetSetDescriptorType, MemberDescriptorType, SimpleNamespace
 from typing import Any, NamedTuple
 
 from nbos_kernel.compat import sets
+from nbos_kernel.internal.objects.slot_hooks import HOOKS, only_pass_slots
 from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.digests import Named
 from nbos_kernel.objects.kind import Sharing, known
 from nbos_kernel.objects.survey import is_value
 
 # As in `reader.rs`.
-Sort = enum.IntEnum("Sort", "OTHER VALUE NONE BOOL INT FLOAT STR BYTES INSTANCE LIST DICT SET TUPLE FROZENSET ORDERED ARRAY", start=0)
+Sort = enum.IntEnum(
+    "Sort", "OTHER VALUE NONE BOOL INT FLOAT STR BYTES INSTANCE LIST DICT SET TUPLE FROZENSET ORDERED ARRAY DESCRIBED", start=0
+)
 
 _BUILTINS = (type(None), bool, int, float, str, bytes, object, list, dict, set, tuple, frozenset, collections.OrderedDict)
 _SORTS: dict[type, Sort] = {**dict(zip(_BUILTINS, list(Sort)[2:])), collections.defaultdict: Sort.DICT}
-# A class with one of these has a say in how its instances are pickled, loaded or freed.
-_HOOKS = frozenset("__reduce__ __reduce_ex__ __getstate__ __setstate__ __getattr__ __getattribute__ __del__ __class__".split())
+# A class with one of these has a say in how its instances are pickled or loaded.
+_HOOKS = HOOKS | {"__reduce__", "__reduce_ex__"}
 _MAKERS = frozenset("__new__ __getnewargs__ __getnewargs_ex__".split())
 _POINTER = struct.calcsize("P")
 # Flags of a class: the dictionary lies in front of the instance, and the garbage collector knows the instance.
 _MANAGED_DICT, _HAVE_GC = 1 << 4, 1 << 14
+# Kinds enter a function here for a class of compiled code, so that its small instances become nodes. It gives the `Description` of
+# `reader.rs`, or an empty tuple. The arguments in there must not be made for it, but for atoms.
+DESCRIBERS: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
 
 
 class Layout(NamedTuple):
@@ -36,10 +43,12 @@ class Layout(NamedTuple):
     is_derived: bool = False
     has_own_hash: bool = False
     has_attributes: bool = False
-    slots: tuple[str, ...] = ()
+    slots: tuple[Any, ...] = ()
+    is_raw: bool = False
+    can_share_attributes: bool = True
 
     def for_scanner(self, singletons: list[int]) -> tuple[Any, ...]:
-        return *self[:4], ["__dict__", dict, *self.slots], singletons
+        return *self[:4], self.is_raw, ["__dict__" if self.can_share_attributes else "", dict, *self.slots], singletons
 
 
 _OTHER = Layout(Sort.OTHER)
@@ -74,24 +83,44 @@ def to_copy(cls: Any) -> Layout:
         return Layout(_SORTS.get(cls, Sort.VALUE))
     if cls is getattr(sys.modules.get("numpy"), "ndarray", None):
         return Layout(Sort.ARRAY, True, slots=("base", "dtype"))
+    if cls in DESCRIBERS:
+        return Layout(Sort.DESCRIBED, slots=(DESCRIBERS[cls],))
     if issubclass(cls, (set, frozenset)) and not sets.IS_KNOWN:
         return _OTHER
     layout = to_compare(cls)
     if not layout.is_derived or cls is collections.defaultdict or cls is collections.Counter:
         return _OTHER if layout.sort in (Sort.VALUE, Sort.ORDERED) else layout
-    defined = {name for base in cls.__mro__ if base not in _SORTS for name in vars(base)}
-    if known(cls).reduce or cls in copyreg.dispatch_table or type(cls) not in (type, abc.ABCMeta) or not defined.isdisjoint(_HOOKS):
+    if known(cls).reduce or cls in copyreg.dispatch_table:
         return _OTHER
+    if cls is SimpleNamespace:
+        return layout._replace(can_share_attributes=False)
+    bases = [base for base in cls.__mro__ if base not in _SORTS]
+    defined = {name for base in bases for name in vars(base)}
+    # The notebook's own hooks are left out, as in ``kinds/instances``.
+    hooks = {name for base in bases if not is_notebook_class(base) for name in vars(base).keys() & (_HOOKS | _MAKERS)}
+    if not defined.isdisjoint(("__getattribute__", "__class__")):
+        return _OTHER
+    if type(cls) not in (type, abc.ABCMeta) and not hooks and not is_notebook_class(cls):
+        return _OTHER  # the metaclass may keep a table of its instances
     if layout.sort is Sort.TUPLE:
-        return _OTHER if layout.has_attributes else layout
-    is_usual = not layout.has_attributes or type(_nearest(cls, "__dict__")) is GetSetDescriptorType
-    return layout if layout.sort is Sort.INSTANCE and is_usual and defined.isdisjoint(_MAKERS) else _OTHER
+        return _OTHER if layout.has_attributes or hooks & _HOOKS else layout
+    if layout.sort > Sort.DICT or (layout.has_attributes and type(_nearest(cls, "__dict__")) is not GetSetDescriptorType):
+        return _OTHER
+    if hooks and not (hooks == HOOKS and layout.sort is Sort.INSTANCE and only_pass_slots(cls, layout.slots)):
+        return _OTHER
+    return layout._replace(is_raw=layout.sort is not Sort.INSTANCE or not defined.isdisjoint(("__new__", "__setstate__", "__getattr__")))
+
+
+def to_copy_beside_threads(cls: Any) -> Layout:
+    return _OTHER if (layout := to_copy(cls)).sort is Sort.DESCRIBED else layout
 
 
 @functools.lru_cache(maxsize=4096)
 def likely_sort(cls: type) -> Sort:
     """For the walk, as `to_copy` said once. Classes and arrays are no entries, but may lie among plain objects."""
-    return Sort.VALUE if issubclass(cls, type) or (sort := to_copy(cls).sort) is Sort.ARRAY else sort
+    return (
+        Sort.VALUE if issubclass(cls, type) or (sort := to_copy(cls).sort) is Sort.ARRAY else Sort.OTHER if sort is Sort.DESCRIBED else sort
+    )
 
 
 @functools.lru_cache(maxsize=4096)

@@ -6,14 +6,19 @@ import io
 import operator
 import pickle
 import struct
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import chain
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from nbos_kernel.internal.objects import orders
+from nbos_kernel.internal.objects.layouts import DESCRIBERS, Layout, Sort, to_copy
 from nbos_kernel.internal.objects.scanner import BLOCK
+from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.filling import FILLING, Filled
+from nbos_kernel.objects.survey import MANY
 from nbos_kernel.stored import stored
 
 SECTION = struct.Struct("<BI")
@@ -83,6 +88,7 @@ class Loaded:
         self._put(3, _array)
         self._put(4, orders.fill)
         self._put(5, orders.freeze)
+        self._put(7, _raw)
 
     def update(self, blocks: dict[int, _Part], pieces: dict[int, list[_Part]]) -> bool:
         """False, with nothing changed, if a node would have to go or to be replaced."""
@@ -93,17 +99,18 @@ class Loaded:
             return False
         memo = self.unpickler.memo.copy() if again else {}
         nodes = [memo[at] for block in again for at in range(_NODES + block * BLOCK, _NODES + (block + 1) * BLOCK) if at in memo]
-        if any(vars(base).get("__slots__") for cls in set(map(type, nodes)) for base in cls.__mro__):
+        layouts = {cls: to_copy(cls) for cls in set(map(type, nodes))}
+        if not all(it.sort for it in layouts.values()):
             return False
         for it in nodes:
-            _empty(it)
+            _empty(it, layouts[type(it)])
         for block in again:
             sections, outside = blocks[block]
             new = sections.get(0, b"")[len(old[block].sections.get(0, b"")) :]
             changed[block] = _Part({0: new} | {stage: sections[stage] for stage in sections.keys() & {_FILL, VALUES}}, outside)
         refilled = [it for it in {*pieces, *self._pieces} if it // BLOCK in changed or _differ(pieces.get(it), self._pieces.get(it))]
         for number in self._pieces.keys() & refilled:
-            self.node(number).clear()
+            _base(type(it := self.node(number))).clear(it)
         self._load(changed.values())
         for number in refilled:
             if number in pieces:
@@ -124,9 +131,14 @@ class Loaded:
     def _fill(self, container: Any, pieces: list[_Part]) -> None:
         """The pieces of a set have its items, then the plan of its table in parts, and then the number of its items."""
         listed: list[Any] = []
-        self._put(0, container)
+        base = _base(type(container))
+        plain = container if type(container) is base else base()
+        self._put(0, plain)
         self._put(6, listed)
         self._load(pieces)
+        if plain is not container:
+            (dict.update if base is dict else base.extend)(container, plain)
+            plain.clear()
         if listed:
             orders.fill(container, listed[: listed[-1]], b"".join(listed[listed[-1] : -1]))
             listed.clear()
@@ -184,6 +196,20 @@ def fill_queue(queue: Any, content: list[Any]) -> None:
     FILLING.moved(content, queue)
 
 
+@stored("rebuild.small_queue")
+def small_queue(_memory: bytes, most: int | None, *content: Any) -> Any:
+    return OrderedDict(zip(content[::2], content[1::2])) if most == -1 else deque(content, most)
+
+
+def _describe_queue(queue: Any) -> tuple[Any, ...]:
+    """A load makes it before it has filled the nodes, so a key must not need their content."""
+    is_simple = len(queue) < MANY and (type(queue) is deque or (not vars(queue) and ATOMS.issuperset(map(type, dict.keys(queue)))))
+    return (b"", (small_queue, getattr(queue, "maxlen", -1), *items_of_queue(queue))) if is_simple else ()
+
+
+DESCRIBERS[deque] = DESCRIBERS[OrderedDict] = _describe_queue
+
+
 def _array(cls: Any, slots: dict[str, Any], content: bytes, is_read_only: int, offset: int, *axes: int) -> Any:
     shape, strides = axes[: len(axes) // 2], axes[len(axes) // 2 :]
     made = cls(shape, slots["dtype"], content).copy() if offset < 0 else cls(shape, slots["dtype"], slots["base"], offset, strides)
@@ -204,8 +230,28 @@ def _differ(new: list[_Part] | None, old: list[_Part] | None) -> bool:
     return new is None or old is None or len(new) != len(old) or not all(map(_Part.is_same, new, old))
 
 
-def _empty(node: Any) -> None:
-    if isinstance(node, (list, dict, set)):
-        node.clear()
-    if type(node).__dictoffset__:
+def _base(cls: type) -> Any:
+    return dict if issubclass(cls, dict) else list if issubclass(cls, list) else set if cls is set else object
+
+
+def _raw(it: Any, items: Any = None, attributes: Any = None) -> Any:
+    """Makes an instance of a class, or fills one, without code of that class."""
+    if items is None:
+        return _base(it).__new__(it)
+    if items:
+        dict.update(it, zip(items[::2], items[1::2])) if isinstance(it, dict) else list.extend(it, items)
+    if attributes:
+        object.__setattr__(it, "__dict__", attributes)
+
+
+def _empty(node: Any, layout: Layout) -> None:
+    cls = type(node)
+    if (base := _base(cls)) is not object:
+        base.clear(node)
+    for name in layout.slots if layout.sort < Sort.TUPLE else ():
+        with suppress(AttributeError):
+            object.__delattr__(node, name)
+    if cls is SimpleNamespace:
+        vars(node).clear()
+    elif layout.has_attributes:
         object.__setattr__(node, "__dict__", {})

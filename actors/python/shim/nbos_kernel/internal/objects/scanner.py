@@ -46,3 +46,8 @@ def if_met(function: Callable[[Any], Any]) -> Any:
 def token_at(address: int) -> int:
     """The token of the block that has or had a node at this address, or 0. Tokens of blocks are negative, unlike those of objects."""
     return ~((_find(address) >> 1) // BLOCK) if IS_LOADED else 0
+
+
+def tokens_at(addresses: list[int]) -> list[int]:
+    """The same for many addresses, without zeros."""
+    return [~block for block in set(call(b"blocks", addresses))] if IS_LOADED else []
