@@ -167,9 +167,11 @@ class Session:
         classes = {it: self._value(it, group) for it in group.members if is_class(it)}
         bound = set(map(id, list(self.namespace.values()))) if classes else ()
         own = [it for it, cls in classes.items() if is_made_here(cls) or id(cls) in bound]
+        # No pin lies below the nodes of a heap, or below the objects of a member without one. Its walker keeps their identities taken.
+        clean, walkers = group.facts.entries.difference(group.facts.arrays), []
         for member in (*group.names, *own):
             walker = Walker(self.namespace, self.codec.by_name, self.codec.singletons, {})
-            walker.ends = group.facts.entries.difference(group.facts.arrays)  # no pin lies below the nodes of a heap
+            walker.ends = clean
             walker.follows_ids = False  # a number is whole without its object
             value = self._value(member, group)
             facts, name = walk_one(walker, member, value), value.__name__ if is_class(member) else member
@@ -177,6 +179,9 @@ class Session:
             below += [pin_of(it) for it in facts.stand_ins if pin_of(it).id in wanted]
             if below:
                 found.append((name, min(below, key=lambda pin: pin.kind == "autograd")))
+            else:
+                clean.update(it for it in facts.tokens if it not in facts.arrays)
+                walkers.append(walker)
         return sorted(found, key=lambda item: item[0])
 
     def _by_name(self) -> dict[str, Any]:

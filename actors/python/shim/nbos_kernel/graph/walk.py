@@ -153,6 +153,8 @@ class Walker:
         self._stack: list[Any] = []
         # For kinds: things that are no tokens, and that the walk of this member has gone through.
         self.passed: set[Any] = set()
+        # For kinds: answers that hold for the whole walk.
+        self.made: dict[Any, Any] = {}
         # The walk ends at these objects: the entries that an earlier walk or a load has found.
         self.ends: Container[int] = ()
         # Says of a variable whether the scanner is to take its many plain objects. Without a `scan`, that raises `NeedsScan`.

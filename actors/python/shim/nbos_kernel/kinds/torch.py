@@ -6,6 +6,7 @@ A tensor in the middle of a computation keeps its value everywhere; ``torch_hist
 
 from __future__ import annotations
 
+import bisect
 import pickle
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -154,7 +155,7 @@ class Storage(Kind):
         if (twin := TWINS.of_host(storage)) is not None:
             return tensors.of_device, (pickle.PickleBuffer(twin.content) if twin.size else b"", twin.size, twin.position)
         if storage.device.type == "cpu" and not storage.resizable() and storage.nbytes():
-            lender = _lender_of(pickler.namespace, storage.data_ptr(), storage.nbytes())
+            lender = _lender_of(pickler, storage.data_ptr(), storage.nbytes())
             if lender is not None:
                 return tensors.borrow, (lender, storage.data_ptr() - arrays.address(lender), storage.nbytes())
         here = storage if storage.device.type == "cpu" else storage.cpu()
@@ -233,6 +234,10 @@ class Generator(Kind):
         is_default = any(generator is it for it in torch.cuda.default_generators)
         return _on_a_gpu((tensors.default_generator, (generator.device.index,)) if is_default else pickler.ordinary(generator), None)
 
+    def state(self, generator: Any, digest: Callable[[Any], bytes]) -> Any:
+        """Its reduce value has a new tensor each time, whose address would break the seal."""
+        return digest(arrays.bytes_for_now(generator.get_state().untyped_storage())) if generator.device.type == "cpu" else None
+
     def digest(self, generator: Any) -> Found:
         return "generator", [("<state>", generator.get_state())]
 
@@ -302,7 +307,7 @@ def _share(walker: Walker, storage: Any, pointer: int) -> None:
     """Tensors of one storage travel together, and with the array whose memory it is."""
     walker.lies_at(pointer)
     if not storage.resizable() and storage.device.type == "cpu":
-        lender = _lender_of(walker.namespace, pointer, storage.nbytes())
+        lender = _lender_of(walker, pointer, storage.nbytes())
         if lender is not None:
             walker.push(lender)
 
@@ -325,16 +330,18 @@ def _below(tensor: Any, passed: set[Any]) -> list[Any]:
     return below
 
 
-def _lender_of(namespace: dict[str, Any], pointer: int, size: int) -> Any:
+def _lender_of(asker: Walker | StatePickler, pointer: int, size: int) -> Any:
     """The array whose memory a storage borrows (``torch.from_numpy``), if a variable leads to it."""
-    for value in list(namespace.values()):
-        inner = value.values() if type(value) is dict else value if type(value) in (list, tuple) else ()
-        for candidate in (value, *(inner if len(inner) < 1000 else ())):
-            if isinstance(candidate, numpy.ndarray):
-                root, lender = arrays.root_of(candidate)
-                if lender is None and arrays.address(root) <= pointer and pointer + size <= arrays.address(root) + root.nbytes:
-                    return root
-    return None
+    if "lenders" not in asker.made:
+        values = list(asker.namespace.values())
+        for holder in [it for it in values if type(it) in (dict, list, tuple) and len(it) < 1000]:
+            values += holder.values() if type(holder) is dict else holder
+        roots = [arrays.root_of(it) for it in values if issubclass(type(it), numpy.ndarray)]
+        by_address = {arrays.address(root): root for root, lender in roots if lender is None}
+        asker.made["lenders"] = sorted(by_address), by_address
+    starts, by_address = asker.made["lenders"]
+    at = bisect.bisect(starts, pointer) - 1
+    return by_address[starts[at]] if at >= 0 and pointer + size <= starts[at] + by_address[starts[at]].nbytes else None
 
 
 def _is_dense(tensor: Any) -> bool:
