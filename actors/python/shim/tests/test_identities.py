@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain
+from beside import CRASH, MOVE, check_beside_plain, with_library
 from moving import moving
 
 NODE = "class Node:\n    seen = {}\n    def __init__(self): self.key = id(self); Node.seen[id(self)] = len(Node.seen)\n"
@@ -25,6 +25,19 @@ CASES = {
 def test_numbers_follow_their_objects():
     made, asked = zip(*CASES.values())
     check_beside_plain([*made, MOVE, *asked, CRASH, *asked, MOVE, *asked])
+
+
+@pytest.mark.parametrize("store,read", [("json.dumps", "json.loads"), ("pickle.dumps", "pickle.loads"), ("np.array", "list")])
+def test_numbers_that_are_stored_as_labels_still_find_their_entries(store, read):
+    made = f"import json, pickle, numpy as np; table = {{id(it): it for it in ([1], [2])}}; labels = {store}(list(table))"
+    asked = f"[table[it] for it in {read}(labels)]"
+    check_beside_plain([made, MOVE, asked, CRASH, asked])
+
+
+def test_the_check_of_copies_accepts_new_numbers(tmp_path):
+    library = with_library(tmp_path, "class Node:\n    def __getstate__(self): return {}")
+    made = "nodes = [lib.Node(), lib.Node()]; ranks = {id(it): at for at, it in enumerate(nodes)}; seen = set(ranks); first = id(nodes[0])"
+    check_beside_plain([library, made, MOVE, "[(ranks[id(it)], id(it) in seen, id(it) == first) for it in nodes]"])
 
 
 def test_a_cell_without_id_can_pass_a_number_on():

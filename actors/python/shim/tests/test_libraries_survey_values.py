@@ -98,3 +98,23 @@ def test_mapped_classes_work_at_their_home_while_other_cells_run_elsewhere(base)
             assert session.run("print(1)") == "1" and session.touches("Base")
             session.move()
         assert session.run("db.commit(); db.query(User).one() is user, user.id") == "(True, 1)"
+
+
+def test_thousands_of_geometries_and_models_of_pydantic_keep_all_their_state():
+    made = """
+import attrs, pydantic, shapely, numpy as np
+shapes = [shapely.LinearRing([(0, 0), (0, 1), (1, 1)]), shapely.Polygon(), shapely.set_precision(shapely.Point(1, 2, 3), 0.5)]
+shapes += [shapely.set_srid(shapely.box(0, 0, 1, 1), 4326), *shapely.points(np.arange(4000).reshape(-1, 2))]
+class Doc(pydantic.BaseModel, extra='allow'):
+    n: int
+    tags: list = []
+    _seen: list = pydantic.PrivateAttr(default_factory=list)
+@attrs.frozen
+class Pair:
+    doc: Doc
+docs = [Pair(Doc(n=i, more=i)) for i in range(2000)]
+"""
+    changed = "shapely.prepare(shapes[4]); doc = docs[7].doc; doc.tags = [1]; doc._seen.append(2)"
+    asked = """print(shapes[:6], *(ask(shapes[:6]) for ask in (shapely.get_precision, shapely.is_prepared, shapely.get_srid)))
+print(doc is docs[7].doc, [(it.doc.model_dump(exclude_unset=True), it.doc._seen, it) for it in docs[6:8]])"""
+    check_beside_plain([made, changed, MOVE, asked, CRASH, asked])

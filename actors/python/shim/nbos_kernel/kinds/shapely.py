@@ -6,9 +6,11 @@ from typing import TYPE_CHECKING, Any
 
 import shapely
 
+from nbos_kernel.internal.objects.layouts import DESCRIBERS
 from nbos_kernel.objects.kind import Kind
 from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.stored import stored
+from nbos_kernel.wire.streams import BUFFER_MIN
 
 if TYPE_CHECKING:
     from nbos_kernel.graph.pickler import StatePickler
@@ -20,6 +22,17 @@ class Geometry(Kind):
     def reduce(self, pickler: StatePickler, shape: Any) -> Any:
         reduced, more = pickler.ordinary(shape), (float(shapely.get_precision(shape)), bool(shapely.is_prepared(shape)))
         return (geometry, (*reduced[:2], *more)) if any(more) and not Context.has_older_nodes else reduced
+
+
+def describe(shape: Any) -> tuple[Any, ...]:
+    """A frame may have a geometry in each row."""
+    if shapely.get_precision(shape) or shapely.is_prepared(shape):
+        return ()
+    make, (content,) = shape.__reduce__()
+    return (content, (make,)) if len(content) < BUFFER_MIN else ()
+
+
+DESCRIBERS.update((it, describe) for it in vars(shapely).values() if isinstance(it, type) and it.__module__.startswith("shapely.geometry."))
 
 
 @stored("shapely.geometry")

@@ -6,7 +6,9 @@ Fine-tuning code often has ``head = set(map(id, model.fc.parameters()))``. The s
 from __future__ import annotations
 
 import gc
+import io
 import itertools
+import sys
 from collections.abc import Iterable
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
@@ -24,6 +26,8 @@ _SAMPLE, _EDGE = 2000, 32
 # The search for the objects gives up after so many.
 _SEARCHED = 3_000_000
 _ALIGNMENT = 16
+# So many numbers are looked for in so many bytes of each text.
+_TRIED, _START = 8, 1 << 16
 
 
 class Identities:
@@ -53,7 +57,8 @@ class Identities:
         """The objects whose numbers the value has."""
         if not self._is_used or Context.has_older_nodes or not self.objects(_numbers(value, is_sample=True), namespace):
             return {}
-        return self.objects(_numbers(value, is_sample=False), namespace)
+        found = self.objects(_numbers(value, is_sample=False), namespace)
+        return {} if _are_labels(sorted(found), namespace) else found
 
     def objects(self, numbers: set[int], namespace: dict[str, Any]) -> dict[int, Any]:
         """An address may be free by now, so it is never read. The variables are searched for an object that has it."""
@@ -76,6 +81,29 @@ IDENTITIES = Identities()
 def identity_of(obj: Any, at_home: str) -> int:
     """A pinned object keeps its address."""
     return int(at_home) if type(obj) is Placeholder else IDENTITIES.loaded(obj)
+
+
+def _are_labels(numbers: list[int], namespace: dict[str, Any]) -> bool:
+    """Whether a variable has one of them in a text, in bytes or in an array. That one cannot change, so the others have to stay too."""
+    some = numbers[:: 1 + len(numbers) // _TRIED]
+    forms = [form for it in some for form in (b"%d" % it, it.to_bytes(8, "little").rstrip(b"\0"))]
+    work = [it for name, it in list(namespace.items()) if name[:1] != "_" and name not in ("In", "Out")]
+    for it in itertools.islice(work, _SAMPLE):
+        if type(it) in (list, tuple, dict):
+            work += itertools.islice(it.values() if type(it) is dict else it, _EDGE)
+        elif (data := _start_of(it)) and any(form in data for form in forms):
+            return True
+    return False
+
+
+def _start_of(it: Any) -> bytes:
+    if type(it) is str:
+        return it[:_START].encode(errors="replace")
+    if type(it) in (io.BytesIO, io.StringIO):
+        return b"" if it.closed else _start_of(it.getvalue())
+    if type(it) is getattr(sys.modules.get("numpy"), "ndarray", None) and it.dtype.kind in "iu":
+        return bytes(it.flat[: _START // 8].data)
+    return bytes(it[:_START]) if type(it) in (bytes, bytearray) else b""
 
 
 def _parts(it: Any) -> Iterable[Any]:
