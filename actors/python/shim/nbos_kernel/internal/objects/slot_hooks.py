@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import dataclasses
 import dis
 import functools
@@ -36,7 +37,7 @@ def _touches_only_its_object(hook: FunctionType, cls: type, slots: tuple[str, ..
     for step in dis.get_instructions(hook):
         name = step.argval
         if step.opname == "LOAD_GLOBAL":
-            it = hook.__globals__.get(name, hook.__builtins__.get(name))
+            it = hook.__globals__.get(name, vars(builtins).get(name))
             if type(it) not in (WrapperDescriptorType, str) and not any(it is harmless for harmless in _HARMLESS):
                 return False
         elif step.opname in ("LOAD_ATTR", "LOAD_METHOD"):
