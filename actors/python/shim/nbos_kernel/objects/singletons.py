@@ -8,6 +8,7 @@ few that fall outside it, the ``exports`` of packages, and their ``markers``.
 
 from __future__ import annotations
 
+import datetime
 import sys
 from types import ModuleType
 from typing import Any
@@ -48,6 +49,8 @@ class Singletons:
         self._by_module: dict[str, dict[int, str]] = {}
         self._by_class: dict[type, frozenset[int]] = {}
         self._named: dict[int, tuple[str, str]] = {}
+        if sys.version_info < (3, 11):  # later versions have it as an attribute of the module
+            self._named[id(datetime.timezone.utc)] = ("datetime", "timezone.utc")
         for module, attribute in _ELSEWHERE:
             value = getattr(sys.modules.get(module), attribute, None)
             if ORIGINALS.known(module, attribute):
