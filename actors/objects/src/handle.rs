@@ -182,7 +182,7 @@ impl Objects {
 
     /// Tells the host that chunks have become garbage.
     pub fn collect_soon(&self) {
-        self.node.store.sweep_wanted.notify_one();
+        self.node.store.want_sweep(Instant::now());
     }
 
     /// Returns when [`Self::collect_soon`] was called or room is short. The host's loop is the only caller.

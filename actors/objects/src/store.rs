@@ -51,6 +51,8 @@ pub(crate) struct Store {
     files: Mutex<()>,
     /// Notified when a chunk waits to be flushed, and when the flusher has to end.
     to_flush: Condvar,
+    /// Notified when a collection has made spare files or has ended.
+    swept: Condvar,
     /// How many flushes have a call that waits for them. The flusher in the background makes way for these.
     urgent: AtomicUsize,
     /// How many chunks are on their way to peers while a call waits for them. The flusher makes way for these too, for a while.
@@ -125,6 +127,7 @@ impl Store {
             index: Mutex::default(),
             files: Mutex::default(),
             to_flush: Condvar::new(),
+            swept: Condvar::new(),
             urgent: AtomicUsize::new(0),
             awaited: AtomicUsize::new(0),
             coming: coming::Coming::default(),

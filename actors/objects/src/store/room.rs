@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::{Entry, Place, Store, name, remove_if_there, storage, sync_dir};
+use super::{Entry, Index, Place, Store, name, remove_if_there, storage, sync_dir};
 use crate::collection::Retention;
 use crate::push::EXPRESS_BYTES;
 use crate::{BlobId, Error};
@@ -24,12 +24,28 @@ const MARGIN: u64 = 256 << 20;
 /// Chunks that are dropped before their files become spares, so that a step that has begun gets the first of them early.
 const BATCH: usize = 64;
 
+/// While a sweep is due, the store grows by one part in so many, or by [`LEAST_LEAD`], before large chunks wait for its files.
+const LEAD_PART: u64 = 5;
+pub(super) const LEAST_LEAD: u64 = 32 << 20;
+
+/// No chunk waits for a sweep that has been due for longer, because a silent peer or a hung replica may hold it up.
+const LONGEST_WAIT: Duration = Duration::from_secs(2);
+
 /// The files that wait to be overwritten, by length and serial, each with the time at which it is deleted instead.
 #[derive(Debug, Default)]
 pub(super) struct Spares {
     files: BTreeMap<(u64, u64), Instant>,
     bytes: u64,
     pub(super) last_arrival: Option<Instant>,
+    due: Option<Due>,
+}
+
+/// A sweep that was asked for and has not ended. It waits for the disk and writers do not, so they could add version after version.
+#[derive(Debug)]
+struct Due {
+    since: Instant,
+    /// The bytes that may still arrive without a wait.
+    lead: u64,
 }
 
 /// The file of a chunk that has left the index.
@@ -51,6 +67,13 @@ impl Spares {
         Some(self.remove(*key))
     }
 
+    /// Counts an arriving chunk. Returns the time until which it waits for a spare file, if it has to.
+    fn count(&mut self, len: u64) -> Option<Instant> {
+        let due = self.due.as_mut()?;
+        due.lead = due.lead.saturating_sub(len);
+        (due.lead == 0).then_some(due.since + LONGEST_WAIT)
+    }
+
     fn take_expired(&mut self, now: Instant) -> Option<u64> {
         let (key, _) = self.files.iter().find(|(_, until)| **until <= now)?;
         Some(self.remove(*key))
@@ -64,6 +87,14 @@ impl Spares {
 }
 
 impl Store {
+    /// Asks for a sweep, because chunks have become garbage.
+    pub(crate) fn want_sweep(&self, now: Instant) {
+        let mut index = self.index.lock();
+        let lead = (index.bytes / LEAD_PART).max(LEAST_LEAD);
+        index.spares.due.get_or_insert(Due { since: now, lead });
+        self.sweep_wanted.notify_one();
+    }
+
     /// Deletes the chunks that the retention drops. Returns how many chunks were deleted.
     pub(crate) fn retain(&self, retention: &Retention) -> Result<usize, Error> {
         let unused = |(id, entry): (&BlobId, &Entry)| retention.drops(id, entry.age).then_some(*id);
@@ -77,6 +108,9 @@ impl Store {
             deleted += files.len();
             self.spare(files, retention.at).map_err(storage("delete a chunk"))?;
         }
+        let has_seen = |due: &mut Due| retention.asked >= Some(due.since);
+        self.index.lock().spares.due.take_if(has_seen);
+        self.swept.notify_all();
         self.coming.forget_stale(retention.at);
         let is_live = self.index.lock().entries.keys().all(|id| retention.live.contains(id));
         self.has_leftovers.store(!is_live, Ordering::Relaxed);
@@ -102,22 +136,30 @@ impl Store {
 
     /// Opens a file for a chunk of about so many bytes. It may have older content, which the caller overwrites and cuts off.
     pub(super) fn make_file(&self, path: &Path, len: u64) -> io::Result<File> {
-        let take = |len| self.index.lock().spares.take(len);
         if self.is_short_of_room() {
             self.shortages.send_replace(());
             self.sweep_wanted.notify_one();
         }
         while self.free() < self.reserve {
-            let serial = take(u64::MAX).ok_or(ErrorKind::StorageFull)?;
+            let serial = self.index.lock().spares.take(u64::MAX).ok_or(ErrorKind::StorageFull)?;
             remove_if_there(&self.trash_path(serial))?;
         }
         if len > EXPRESS_BYTES
-            && let Some(serial) = take(len)
+            && let Some(serial) = self.await_spare(len)
             && fs::rename(self.trash_path(serial), path).is_ok()
         {
             return File::options().write(true).open(path);
         }
         nbos_private::create_new(path)
+    }
+
+    fn await_spare(&self, len: u64) -> Option<u64> {
+        let mut index = self.index.lock();
+        if let Some(until) = index.spares.count(len) {
+            let waits = |index: &mut Index| index.spares.due.is_some() && index.spares.is_empty();
+            self.swept.wait_while_until(&mut index, waits, until);
+        }
+        index.spares.take(len)
     }
 
     /// Deletes the spare files that no chunk has taken in time.
@@ -170,6 +212,7 @@ impl Store {
             index.spares.bytes += file.len;
         }
         drop(index);
+        self.swept.notify_all();
         self.to_flush.notify_all();
         let remove = |file: &Trash| remove_if_there(&self.trash_path(file.serial));
         small.iter().try_for_each(remove)

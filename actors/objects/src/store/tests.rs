@@ -394,6 +394,31 @@ fn a_new_chunk_overwrites_the_file_of_a_dropped_one_and_unused_files_go() {
 }
 
 #[test]
+fn a_writer_far_ahead_of_a_sweep_waits_for_its_files_but_not_for_ever() {
+    let ((_dir, store), start) = (store(), Instant::now());
+    let (later, lead) = (start + GRACE, usize::try_from(room::LEAST_LEAD).expect("fits"));
+    let begin = |len| store.arrive(BlobId::of(b"new"), Encoding::Raw, len, None);
+    put(&store, &vec![1; 400_000], start).expect("stores");
+    store.flush_batch(0);
+    store.want_sweep(later);
+    drop(begin(lead - 1).expect("is within the lead"));
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| begin(400_000).expect("begins"));
+        while !store.swept.notify_one() {
+            assert!(!writer.is_finished(), "the writer has not waited");
+            std::thread::yield_now();
+        }
+        let mut sweep = retention(&BTreeSet::new(), later);
+        sweep.asked = Some(later);
+        store.retain(&sweep).expect("retains");
+        let _arrival = writer.join().expect("ends");
+        assert_eq!((files(&store.blobs), files(&store.fresh)), (0, 1));
+    });
+    store.want_sweep(start);
+    begin(lead).expect("begins without the sweep");
+}
+
+#[test]
 fn the_copy_of_a_second_user_replaces_the_first_without_a_moment_of_danger() {
     let ((_dir, store), now) = (store(), Instant::now());
     let (id, encoded) = (BlobId::of(b"weights"), Encoded::of(b"weights".as_slice().into()));
