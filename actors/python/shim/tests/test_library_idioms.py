@@ -194,6 +194,13 @@ def test_registries_of_matplotlib_do_not_join_figures(plot):
         assert "unchanged  a (a hook" not in session.run("len(days)", "%nbos why")
 
 
+def test_colour_maps_share_their_tables_after_a_move():
+    own = "tones = [[0, 0, 0], [1, 1, 1]]; mpl.colormaps.register(mpl.colors.ListedColormap(tones, 'own'))"
+    made = [f"{name} = [mpl.colormaps[it] for it in ('viridis', 'own')]" for name in "ab"]
+    asked = "a[0].colors is b[0].colors is mpl.colormaps['viridis'].colors, a[1].colors is b[1].colors is tones"
+    check_beside_plain(["import matplotlib as mpl", own, *made, MOVE, asked, CRASH, asked])
+
+
 def test_a_variable_keeps_more_entries_than_a_librarys_table_can_take_along():
     with moving() as session:
         session.run("from http.client import responses", "responses.update(dict.fromkeys(range(1000, 4000), 'x'))")

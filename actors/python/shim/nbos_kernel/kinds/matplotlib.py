@@ -5,17 +5,19 @@ from __future__ import annotations
 import functools
 import gc
 import itertools
+import pickle
 import sys
 import types
 import weakref
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import matplotlib
 
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.digests import attributes, hash_of
-from nbos_kernel.objects.kind import Child, Found, Kind, Type, full_name, known
+from nbos_kernel.objects.kind import Call, Child, Found, Kind, Type, full_name, known
 from nbos_kernel.objects.rebuild import Context, bare
 from nbos_kernel.stored import stored
 
@@ -32,8 +34,10 @@ _CONNECTED = ("toolbar", "toolmanager", "key_press_handler_id", "button_press_ha
 _NOTED = ("stale", "invalid", "cached", "mouseover", "remove_method", "layout", "renderer", "tight")
 _CACHED = frozenset({"_x", "_y", "_xy", "_subslice", "_transformed_path", "_path", "_dpi", "_original_dpi", "number", "_us_lw"})
 _OF_TRANSFORMS = frozenset({"_invalid", "_inverted", "_parents", "_shorthand_name"})
-_PARTS = "artist.Artist markers.MarkerStyle path.Path ticker.ScalarFormatter colors.Colormap font_manager.FontProperties".split()
+_PARTS = "artist.Artist markers.MarkerStyle path.Path".split()
 _HOLDERS = "markers markers.MarkerStyle path.Path transforms.IdentityTransform".split()
+# The table that was loaded last for each place, because a figure may load before its style or its colour map.
+_LOADED: dict[tuple[str, str], Any] = {}
 
 
 class Part(Kind):
@@ -53,6 +57,23 @@ class Part(Kind):
     def state(self, part: Any, digest: Any) -> Any:
         cls: Any = type(part)
         return None if known(cls).reduce or cls.__module__[:11] != "matplotlib." else getattr(cls, "__getstate__", vars)(part)
+
+
+class Styled(Part):
+    """The copies of these parts share matplotlib's parameters and colour tables again, as the originals do."""
+
+    types = ("matplotlib.ticker.ScalarFormatter", "matplotlib.colors.Colormap", "matplotlib.font_manager.FontProperties")
+
+    def reduce(self, pickler: StatePickler, part: Any) -> Any:
+        reduced = pickler.ordinary(part)
+        if len(reduced) < 3 or type(reduced[2]) is not dict or Context.has_older_nodes:
+            return reduced
+        places = _places(weakref.ref(pickler))
+        shared = {name: Call(table_or, places[id(it)], it) for name, it in reduced[2].items() if id(it) in places}
+        return (*reduced[:2], {**reduced[2], **shared}, *reduced[3:]) if shared else reduced
+
+    def state(self, part: Any, digest: Any) -> Any:
+        return vars(part) if type(part).__module__[:11] == "matplotlib." else None
 
 
 class Renderer(Kind):
@@ -199,12 +220,23 @@ def _constants(_walk: object) -> dict[int, Any]:
     for module, _, name in (it.partition(".") for it in _HOLDERS):
         home = sys.modules.get(f"matplotlib.{module}")
         found += getattr(getattr(home, name, home), "__dict__", {}).values()
-    # Registries hand out their converters, and shallow copies of their colour maps.
     found += getattr(sys.modules.get("matplotlib.units"), "registry", {}).values()
     found = [it for it in found if type(it).__module__ != "__main__"]
-    found += [part for it in matplotlib.colormaps._cmaps.values() for part in vars(it).values()]
+    found += _tables().values()
     found += [array for it in found if type(it).__name__ == "Path" for array in vars(it).values()]
     return {id(it): it for it in found}
+
+
+def _tables() -> dict[tuple[str, str], Any]:
+    """The registry hands out shallow copies of its colour maps. A table that a variable names is the notebook's own data."""
+    holders = [("", matplotlib.rcParams), *((name, vars(it)) for name, it in matplotlib.colormaps._cmaps.items())]
+    named = set(map(id, Context.namespace.values()))
+    return {(name, key): it for name, of in holders for key, it in dict.items(of) if type(it) not in ATOMS and id(it) not in named}
+
+
+@functools.lru_cache(maxsize=1)
+def _places(_pickler: object) -> dict[int, tuple[str, str]]:
+    return {id(it): place for place, it in _tables().items() if type(it) is not tuple}
 
 
 def _content_of(array: Any) -> Any:
@@ -237,6 +269,23 @@ def _draws_alone(canvas: Any) -> bool:
 def _no_backend() -> Any:
     """What stands for a backend that was not chosen yet."""
     return getattr(sys.modules.get("matplotlib.rcsetup"), "_auto_backend_sentinel", None)
+
+
+@stored("matplotlib.table_or")
+def table_or(place: tuple[str, str], copy: Any) -> Any:
+    """The copy stands in where this process has another value in that place."""
+    name, key = place
+    own = dict.get(getattr(matplotlib.colormaps._cmaps.get(name), "__dict__", {}) if name else matplotlib.rcParams, key)
+    _LOADED[place] = next((it for it in (own, _LOADED.get(place)) if _is_equal(it, copy)), copy)
+    return _LOADED[place]
+
+
+def _is_equal(table: Any, copy: Any) -> bool:
+    with suppress(ValueError):  # arrays compare by element
+        return type(table) is type(copy) and bool(table == copy)
+    with suppress(Exception):
+        return pickle.dumps(table) == pickle.dumps(copy)
+    return False
 
 
 @stored("figures.set_parameters")
