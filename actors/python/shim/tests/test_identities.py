@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from beside import CRASH, MOVE, check_beside_plain, with_library
+from beside import CRASH, MOVE, check_beside_plain, complaints, with_library
 from moving import moving
 
 NODE = "class Node:\n    seen = {}\n    def __init__(self): self.key = id(self); Node.seen[id(self)] = len(Node.seen)\n"
@@ -27,11 +27,33 @@ def test_numbers_follow_their_objects():
     check_beside_plain([*made, MOVE, *asked, CRASH, *asked, MOVE, *asked])
 
 
-@pytest.mark.parametrize("store,read", [("json.dumps", "json.loads"), ("pickle.dumps", "pickle.loads"), ("np.array", "list")])
+@pytest.mark.parametrize(
+    "store,read", [("json.dumps", "json.loads"), ("pickle.dumps", "pickle.loads"), ("np.array", "list"), ("pd.Series", "list")]
+)
 def test_numbers_that_are_stored_as_labels_still_find_their_entries(store, read):
-    made = f"import json, pickle, numpy as np; table = {{id(it): it for it in ([1], [2])}}; labels = {store}(list(table))"
+    made = f"import json, pickle, numpy as np, pandas as pd; table = {{id(it): it for it in ([1], [2])}}; labels = {store}(list(table))"
     asked = f"[table[it] for it in {read}(labels)]"
     check_beside_plain([made, MOVE, asked, CRASH, asked])
+
+
+@pytest.mark.parametrize(
+    "made,asked",
+    [
+        ("seen = {id(a)}; text = f'made {id(a)}'", "id(a) in seen"),
+        ("seen = {f'node{id(a)}': 1}\ndef has(it): return f'node{id(it)}' in seen", "has(a)"),
+        ("seen = [hex(id(a))]", "hex(id(a)) in seen"),
+        ("import pandas as pd; seen = pd.DataFrame({'n': [1], 'at': [id(a)]})", "(seen['at'] == id(a)).any()"),
+    ],
+)
+def test_numbers_that_could_not_follow_are_told_once_when_they_meet_new_ones(made, asked):
+    with moving() as session:
+        session.run("a = [1]; shown = repr(object())", made, asked)
+        session.crash()
+        session.run("len(seen)", "id(a), shown")
+        assert complaints(session) == []
+        session.run(asked, asked)
+        (notice,) = complaints(session)
+        assert "NB0905: 'seen' seems to have numbers from id()" in notice
 
 
 def test_the_check_of_copies_accepts_new_numbers(tmp_path):

@@ -338,6 +338,7 @@ class Apply:
         BOOK.loaded.clear()
         with checkout.loading(group, self._not_restored), orders.watched() as misfits:
             variables, made = session.codec.load(payload, salvage)
+        IDENTITIES.arrived.update(group["names"])
         # A heap that is loaded in part does not report its other sets again.
         for name in () if FILLING.heaps else group["names"]:
             session.lost.pop(_ORDER + name, None)

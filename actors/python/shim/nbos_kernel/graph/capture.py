@@ -153,7 +153,9 @@ class Capture:
         FILLING.touched(goes_on=self._beside_cells)
         session.groups.loosen(self._before, self._plan.codes)
         if ("id" in self._plan.names or "id" in reads) and "id" not in session.namespace:
-            IDENTITIES.runs([*self._plan.codes, *(it for group in session.groups.by_key.values() for it in group.facts.codes)])
+            functions = [it for group in session.groups.by_key.values() for it in group.facts.codes]
+            for text in IDENTITIES.runs(self._plan.codes, functions, self._plan.names | reads, session.namespace):
+                _warn(text)
         IDENTITIES.let_go()
         self._is_looked_at = False
 

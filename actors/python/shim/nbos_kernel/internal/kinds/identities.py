@@ -8,6 +8,7 @@ from __future__ import annotations
 import gc
 import io
 import itertools
+import re
 import sys
 from collections.abc import Iterable
 from types import CodeType, FunctionType, ModuleType
@@ -26,8 +27,11 @@ _SAMPLE, _EDGE = 2000, 32
 # The search for the objects gives up after so many.
 _SEARCHED = 3_000_000
 _ALIGNMENT = 16
-# So many numbers are looked for in so many bytes of each text.
-_TRIED, _START = 8, 1 << 16
+# So many characters of each text are searched.
+_START = 1 << 16
+# The address in an object's ``repr`` is no label.
+_WRITTEN = re.compile(r"(?<![0-9.])(?<! at )([1-9][0-9]{13,14}(?![0-9])|0x[0-9a-f]{12}\b)")
+_PICKLED = re.compile(rb"\x8a[\x06\x07](.{6})", re.DOTALL)
 
 
 class Identities:
@@ -36,14 +40,20 @@ class Identities:
         # The objects by their addresses. They are let go before the notebook's code runs.
         self._found: dict[int, Any] = {}
         self._missed: set[int] = set()
+        # The loaded variables that no code with ``id`` has reached since.
+        self.arrived: set[str] = set()
+        self.renewed: set[int] = set()
 
-    def runs(self, codes: Iterable[CodeType]) -> None:
-        """This code is about to run. A session pays nothing until it uses ``id``."""
-        work = list(codes)
-        for code in work:
-            work += (it for it in code.co_consts if type(it) is CodeType)
-            if "id" in code.co_names and any(it.names == ("id",) for it in statements.chains(code)):
-                self._is_used, self._missed = True, set()
+    def runs(self, cell: list[CodeType], functions: list[CodeType], reached: set[str], namespace: dict[str, Any]) -> list[str]:
+        """A session pays nothing until it uses ``id``. Returns the notices for a cell that may compare it with outdated numbers."""
+        if any(map(_uses_id, _called(cell + functions, []))):
+            self._is_used, self._missed = True, set()
+        names = self.arrived & reached & namespace.keys()
+        if not names or not any(map(_uses_id, _called(cell, functions))):
+            return []
+        self.arrived -= names
+        stale = [it for it in sorted(names) if _numbers(namespace[it], is_sample=True) - self.renewed or _labels([namespace[it]])]
+        return [f"NB0905: '{it}' seems to have numbers from id() of an earlier process, which do not hold here" for it in stale]
 
     def loaded(self, obj: Any) -> int:
         self._is_used, self._found[id(obj)] = True, obj
@@ -58,7 +68,9 @@ class Identities:
         if not self._is_used or Context.has_older_nodes or not self.objects(_numbers(value, is_sample=True), namespace):
             return {}
         found = self.objects(_numbers(value, is_sample=False), namespace)
-        return {} if _are_labels(sorted(found), namespace) else found
+        # A label cannot change, so the numbers that are looked up by it have to stay too.
+        variables = [it for name, it in list(namespace.items()) if name[:1] != "_" and name not in ("In", "Out")]
+        return found if _labels(variables).isdisjoint(found) else {}
 
     def objects(self, numbers: set[int], namespace: dict[str, Any]) -> dict[int, Any]:
         """An address may be free by now, so it is never read. The variables are searched for an object that has it."""
@@ -80,30 +92,45 @@ IDENTITIES = Identities()
 @stored("rebuild.identity_of")
 def identity_of(obj: Any, at_home: str) -> int:
     """A pinned object keeps its address."""
-    return int(at_home) if type(obj) is Placeholder else IDENTITIES.loaded(obj)
+    number = int(at_home) if type(obj) is Placeholder else IDENTITIES.loaded(obj)
+    IDENTITIES.renewed.add(number)
+    return number
 
 
-def _are_labels(numbers: list[int], namespace: dict[str, Any]) -> bool:
-    """Whether a variable has one of them in a text, in bytes or in an array. That one cannot change, so the others have to stay too."""
-    some = numbers[:: 1 + len(numbers) // _TRIED]
-    forms = [form for it in some for form in (b"%d" % it, it.to_bytes(8, "little").rstrip(b"\0"))]
-    work = [it for name, it in list(namespace.items()) if name[:1] != "_" and name not in ("In", "Out")]
+def _uses_id(code: CodeType) -> bool:
+    return "id" in code.co_names and any(it.names == ("id",) for it in statements.chains(code))
+
+
+def _called(codes: list[CodeType], functions: list[CodeType]) -> set[CodeType]:
+    """The codes, their inner ones, and the functions that these name or that need no name."""
+    found, work = set[CodeType](), codes + [it for it in functions if it.co_name.startswith(("__", "<"))]
+    for code in work:
+        if code not in found:
+            found.add(code)
+            work += [it for it in code.co_consts if type(it) is CodeType] + [it for it in functions if it.co_name in code.co_names]
+    return found
+
+
+def _labels(work: list[Any]) -> set[int]:
+    """The numbers in texts, pickles and arrays that can be addresses."""
+    found, seen, array = set[int](), {id(Context.namespace)}, getattr(sys.modules.get("numpy"), "ndarray", None)
     for it in itertools.islice(work, _SAMPLE):
-        if type(it) in (list, tuple, dict):
-            work += itertools.islice(it.values() if type(it) is dict else it, _EDGE)
-        elif (data := _start_of(it)) and any(form in data for form in forms):
-            return True
-    return False
-
-
-def _start_of(it: Any) -> bytes:
-    if type(it) is str:
-        return it[:_START].encode(errors="replace")
-    if type(it) in (io.BytesIO, io.StringIO):
-        return b"" if it.closed else _start_of(it.getvalue())
-    if type(it) is getattr(sys.modules.get("numpy"), "ndarray", None) and it.dtype.kind in "iu":
-        return bytes(it.flat[: _START // 8].data)
-    return bytes(it[:_START]) if type(it) in (bytes, bytearray) else b""
+        cls = type(it)
+        if cls is str:
+            found.update(int(number, 0) for number in _WRITTEN.findall(it, 0, _START))
+        elif cls in (bytes, bytearray):
+            found.update(int.from_bytes(number, "little") for number in _PICKLED.findall(it, 0, _START))
+            work.append(it[:_START].decode("latin-1"))
+        elif cls in (io.BytesIO, io.StringIO):
+            work.append(it.closed or it.getvalue())
+        elif cls is array:
+            some = it.flat[:: 1 + it.size // _SAMPLE].tolist() if it.dtype.kind in "iuOU" else []
+            found.update(number for number in some if type(number) is int)
+            work += some[:_EDGE]
+        elif cls not in ATOMS and id(it) not in seen:
+            seen.add(id(it))
+            work += itertools.islice(it if cls in (list, tuple, set) else it.items() if cls is dict else _parts(it), _EDGE)
+    return {it for it in found if it in ADDRESSES and it % _ALIGNMENT == 0}
 
 
 def _parts(it: Any) -> Iterable[Any]:
