@@ -15,6 +15,7 @@ import random
 import struct
 import sys
 import threading
+from contextlib import closing, nullcontext
 
 import built_scanner  # noqa: F401
 import pytest
@@ -26,6 +27,7 @@ from nbos_kernel.internal.objects.loading import load
 from nbos_kernel.objects.filling import FILLING
 from nbos_kernel.objects.segments import Store
 from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.settings import collector
 from nbos_kernel.wire.chunks import Chunks
 
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.heavy) for seed in range(1, int(os.environ.get("SCANNER_SEEDS", "8"))))]
@@ -202,15 +204,17 @@ class Copier:
     def __init__(self) -> None:
         self.chunks, self.stored, self.units = Chunks(), {}, []
         self.untouched, self.loaded, self.updates = None, None, 0
+        self.threads = threading.active_count()
         self.chunks.send = lambda name, data: self.stored.update({name: bytes(data)})
 
-    def copy(self, root: object) -> object:
+    def copy(self, root: object, hook=lambda: None) -> object:
         scan = Scan(Store(self.chunks, None), Singletons(), lambda: [id(math.nan)])
-        try:
-            heap = Heap(scan, [~block for block in scan.enter("root", [root]).blocks], set())
-            number = scanner.met(id(root))
-        finally:
-            scan.end()
+        with collector.held() if threading.active_count() == self.threads else nullcontext(), closing(scan):
+            tokens = [~block for block in scan.enter("root", [root]).blocks]
+            scan.protect()
+            hook()
+            heap, number = Heap(scan, tokens, set()), scanner.met(id(root))
+        self.recalled = scan.recalled
         self.units, (outside, blocks, units) = heap.units, heap.call.arguments
         scanner.call(b"keep", blocks)
         self.chunks.hold([{"key": "root", "names": [], "buffers": [it.content for it in self.units if type(it.content) is dict]}], [])

@@ -29,11 +29,21 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
     match (command.content()?, &mut state.scan) {
         (b"begin", None) => {
             let reader = Reader::new(argument)?;
-            state.scan = Some(Scan::new(take(&mut state.numbers), reader));
+            let (takes_notes, trusts_notes) = (index(request.list_item(2)?)? != 0, index(request.list_item(3)?)? != 0);
+            if !(takes_notes && trusts_notes) {
+                state.numbers.drop_notes();
+            }
+            state.numbers.stamps.now += 1;
+            let scan = state.scan.insert(Scan::new(take(&mut state.numbers), reader));
+            if takes_notes {
+                scan.recall.switch_on();
+            }
         }
         (b"end", _) => {
             if let Some(scan) = state.scan.take() {
-                state.numbers = scan.numbers;
+                let recalled = scan.recall.nodes;
+                state.numbers = scan.end();
+                return Owned::integer(recalled as i64);
             }
         }
         (b"keep", None) => {
@@ -91,6 +101,7 @@ fn of_scan(scan: &mut Scan, command: &[u8], argument: Object) -> Result<Owned> {
                 .map(|it| it as usize)
                 .filter(|it| scan.met(*it).is_some()),
         ),
+        b"protect" => scan.protect().and_then(|()| Owned::list([])),
         b"sweep" => sweep(scan, index(argument)?),
         b"block" => Encoder::new(scan)?.block(index(argument)?),
         b"piece" => Encoder::new(scan)?.piece(index(argument)?),
@@ -101,7 +112,7 @@ fn of_scan(scan: &mut Scan, command: &[u8], argument: Object) -> Result<Owned> {
 /// Frees the numbers of a block that the scan has not met. Gives its signature, and its long containers with their pieces.
 fn sweep(scan: &mut Scan, index: usize) -> Result<Owned> {
     let block = scan.blocks.get(index).ok_or(Stop::Refused)?;
-    for (place, _) in block.nodes.iter().enumerate().filter(|(_, node)| node.is_none()) {
+    for (place, _) in block.marks.iter().enumerate().filter(|(_, mark)| **mark == 0) {
         scan.numbers.forget(join(index, place));
     }
     let long = scan.long.iter().filter(|(number, _)| split(**number as u32).0 == index);

@@ -9,9 +9,13 @@ mod calls;
 mod encode;
 mod fingerprint;
 mod memory;
+mod notes;
 mod numbers;
+mod pieces;
 mod reader;
+mod recall;
 mod scan;
+mod stamps;
 mod sys;
 
 type Result<T = ()> = std::result::Result<T, Stop>;

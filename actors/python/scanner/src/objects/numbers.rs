@@ -4,6 +4,8 @@
 //! An inherited number is harmless, because signatures come from content alone.
 
 use super::memory::{Addresses, Map, Push};
+use super::notes::Notes;
+use super::stamps::Stamps;
 use super::{Result, Stop};
 
 /// A block has so many numbers. Stored state depends on it.
@@ -20,6 +22,7 @@ const SMALL_BLOCKS: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Numbers {
+    pub stamps: Stamps,
     by_address: Addresses,
     blocks: Vec<Block>,
     /// The block that takes new objects.
@@ -33,6 +36,9 @@ struct Block {
     addresses: Vec<usize>,
     /// The bytes that it still takes.
     room: usize,
+    /// The scan that has opened it. An older note means another block by the same numbers.
+    opened: u32,
+    notes: Notes,
 }
 
 /// The block of a number, and its place there.
@@ -92,6 +98,7 @@ impl Numbers {
         let (block, place) = split(number);
         let address = std::mem::take(&mut self.blocks[block].addresses[place]);
         if address != 0 {
+            self.blocks[block].notes.remove(place);
             self.by_address.remove(address, number);
         }
     }
@@ -107,6 +114,7 @@ impl Numbers {
 
     /// Takes the numbers that another process has given, in rising order. Objects that had them here get new ones at their next scan.
     pub(super) fn adopt(&mut self, objects: impl Iterator<Item = (u32, usize)>) -> Result {
+        self.drop_notes();
         let mut last = None;
         for (number, address) in objects {
             let (block, place) = split(number);
@@ -123,6 +131,34 @@ impl Numbers {
         Ok(())
     }
 
+    /// Zero for a number that is not in use.
+    pub(super) fn address(&self, number: u32) -> usize {
+        let (block, place) = split(number);
+        self.blocks[block].addresses.get(place).map_or(0, |it| *it)
+    }
+
+    /// An object may inherit the number of one that lay a few bytes away.
+    pub(super) fn correct(&mut self, number: u32, address: usize) {
+        let (block, place) = split(number);
+        self.blocks[block].addresses[place] = address;
+    }
+
+    pub(super) fn was_given(&self, number: u32, by_scan: u32) -> bool {
+        self.blocks[split(number).0].opened <= by_scan
+    }
+
+    pub(super) fn notes(&self, block: usize) -> &Notes {
+        &self.blocks[block].notes
+    }
+
+    pub(super) fn notes_mut(&mut self, block: usize) -> &mut Notes {
+        &mut self.blocks[block].notes
+    }
+
+    pub(super) fn drop_notes(&mut self) {
+        self.blocks.iter_mut().for_each(|it| it.notes = Notes::default());
+    }
+
     fn has_room(&self, block: usize) -> bool {
         self.blocks[block].room > 0 && self.given(block) < BLOCK
     }
@@ -131,6 +167,7 @@ impl Numbers {
         let block = (0..BLOCKS).find(|it| self.given(*it) == 0).ok_or(Stop::Refused)?;
         self.reach(block)?;
         self.blocks[block].room = if self.opened < SMALL_BLOCKS { WEIGHT } else { 8 * WEIGHT };
+        self.blocks[block].opened = self.stamps.now;
         (self.open, self.opened) = (Some(block), self.opened + 1);
         Ok(block)
     }

@@ -257,6 +257,20 @@ impl Reader {
         })
     }
 
+    /// The list or dictionary that has all the content of an object, and whether it is a dictionary.
+    #[inline(always)]
+    pub(super) fn container(&self, it: Object, layout: Layout) -> Result<Option<(Object, bool)>> {
+        if !layout.is_derived {
+            return Ok(matches!(layout.sort, Sort::List | Sort::Dict).then_some((it, layout.sort == Sort::Dict)));
+        }
+        if layout.sort != Sort::Instance || !layout.has_attributes {
+            return Ok(None);
+        }
+        let (names, own) = (self.names[layout.names as usize].get(), it.attributes()?);
+        let is_all = names.list_len() == 2 && own.references() == 1 && own.class() == names.list_item(1)?;
+        Ok(is_all.then_some((own, true)))
+    }
+
     /// None for an array that only the shim can copy.
     #[inline(never)]
     pub(super) fn array(&self, it: Object, layout: Layout) -> Option<Array> {

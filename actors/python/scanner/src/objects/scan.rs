@@ -1,13 +1,14 @@
 //! One pass over the plain objects that some variables lead to.
 //!
 //! A *node* is a container, an instance or a long text. Nodes refer to each other by number, so sharing and cycles cost nothing more.
-//! The items of a long container lie in *pieces*, whose borders follow the content: an insertion changes one piece.
 
 use std::ops::Range;
 
 use super::memory::{Map, Push, mix};
 use super::numbers::{Numbers, split};
+use super::pieces::Piece;
 use super::reader::{Content, DESCRIPTION, Description, Layout, Reader, Sort};
+use super::recall::Recall;
 use super::sys::{Object, Owned, prefetch};
 use super::{Result, Stop, arrays, atoms};
 
@@ -17,11 +18,8 @@ const LONG_TEXT: Range<usize> = atoms::LONG_TEXT..1 << 20;
 /// A container with so many items has pieces.
 const LONG: usize = 8192;
 
-/// A piece has between a half and four times these bytes, or a multiple in a very long container.
-const PIECE: usize = 64 << 10;
-
 /// So many items of a long container are fetched from memory side by side.
-const BATCH: usize = 64;
+pub(super) const BATCH: usize = 64;
 
 /// Nodes up to this depth are visited at once, so that a record and its parts get neighbouring numbers.
 const DEPTH: usize = 6;
@@ -51,6 +49,7 @@ pub(super) struct Scan {
     pub found: Found,
     /// While nodes are encoded, one that the scan has not met is a change by a thread.
     pub is_closed: bool,
+    pub recall: Recall,
     entries: u32,
     /// New nodes that lie too deep to be visited at once.
     deep: Vec<u32>,
@@ -63,24 +62,15 @@ pub(super) struct Scan {
     tuples: u8,
 }
 
-/// The nodes of one block that this scan has met. The scan holds them, because Python runs between its calls.
+/// The nodes of one block that this scan has met. The scan holds those that it has read, because Python runs between its calls.
 #[derive(Default)]
 pub(super) struct Block {
     pub nodes: Vec<Option<Owned>>,
     /// Zero for a node that was not met. Else one more than the depth of the tuples in it, with [`NO_KEY`].
-    marks: Vec<u8>,
+    pub marks: Vec<u8>,
     pub signature: u64,
     /// The last entry that has led here.
     entry: u32,
-}
-
-pub(super) struct Piece {
-    /// The container, or a list of a set's items.
-    pub source: Owned,
-    pub sort: Sort,
-    pub start: isize,
-    pub length: usize,
-    pub signature: u64,
 }
 
 /// All that one entry leads to, up to the nodes of earlier entries.
@@ -98,8 +88,9 @@ pub(super) struct Found {
 pub(super) struct Item {
     pub signature: u64,
     pub form: Form,
-    mark: u8,
-    weight: u16,
+    pub mark: u8,
+    pub weight: u16,
+    pub number: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -113,6 +104,16 @@ pub(super) enum Form {
 }
 
 impl Block {
+    #[inline(always)]
+    pub(super) fn hold(&mut self, place: usize, node: Object) -> Result {
+        if place >= self.nodes.len() {
+            self.nodes.try_reserve(self.marks.len() - self.nodes.len())?;
+            self.nodes.resize_with(self.marks.len(), || None);
+        }
+        self.nodes[place] = Some(node.hold());
+        Ok(())
+    }
+
     /// Nodes are made in the order of their ranks.
     pub(super) fn rank(&self, place: usize) -> u8 {
         (self.marks[place] & !NO_KEY) - 1
@@ -129,6 +130,7 @@ impl Scan {
             long: Map::default(),
             found: Found::default(),
             is_closed: false,
+            recall: Recall::default(),
             entries: 0,
             deep: Vec::new(),
             far: Vec::new(),
@@ -142,8 +144,10 @@ impl Scan {
     /// Visits all that the items of a list lead to. Gives the list's pieces.
     pub(super) fn enter(&mut self, list: Object) -> Result<Range<usize>> {
         (self.entries, self.found, self.is_closed) = (self.entries + 1, Found::default(), false);
-        let pieces = self.cut(list.hold(), Sort::List)?;
-        while !self.far.is_empty() {
+        let pieces = self.cut(list.hold(), Sort::List, false)?;
+        while !self.far.is_empty() || !self.recall.is_done() {
+            self.read_referents()?;
+            self.visit_deep()?;
             let mut far = std::mem::take(&mut self.far);
             far.sort_unstable();
             for (at, number) in far.iter().enumerate() {
@@ -163,7 +167,7 @@ impl Scan {
     /// The number of the node at this address, if this scan has met one.
     pub(super) fn met(&self, address: usize) -> Option<u32> {
         let number = self.numbers.near(address)?;
-        (self.held(number)?.address() == address).then_some(number)
+        (self.mark(number) != 0 && self.numbers.address(number) == address).then_some(number)
     }
 
     #[inline(always)]
@@ -237,7 +241,7 @@ impl Scan {
     }
 
     #[inline(always)]
-    fn mark(&self, number: u32) -> u8 {
+    pub(super) fn mark(&self, number: u32) -> u8 {
         let (block, place) = split(number);
         self.blocks
             .get(block)
@@ -246,7 +250,7 @@ impl Scan {
     }
 
     #[inline(always)]
-    fn reference(&mut self, number: u32) -> Result<Item> {
+    pub(super) fn reference(&mut self, number: u32) -> Result<Item> {
         let (index, place) = split(number);
         let block = &mut self.blocks[index];
         if std::mem::replace(&mut block.entry, self.entries) != self.entries {
@@ -255,12 +259,13 @@ impl Scan {
         }
         Ok(Item {
             mark: block.marks[place],
+            number,
             ..Item::new(Sort::Instance.sign(number.into()), Form::Node, 5)
         })
     }
 
     /// The mark of an item of a tuple, or of a key. Refuses a key that a loader could not hash.
-    fn final_mark(&mut self, it: Object, mut mark: u8, is_key: bool) -> Result<u8> {
+    pub(super) fn final_mark(&mut self, it: Object, mut mark: u8, is_key: bool) -> Result<u8> {
         if mark & WAITS != 0 && self.reader.layout(it)?.sort.is_frozen() {
             let number = self.numbers.near(it.address()).ok_or(Stop::Refused)?;
             self.resume(number, false)?;
@@ -273,7 +278,7 @@ impl Scan {
         }
     }
 
-    fn visit_deep(&mut self) -> Result {
+    pub(super) fn visit_deep(&mut self) -> Result {
         while self.depth < DEPTH
             && let Some(number) = self.deep.pop()
         {
@@ -308,19 +313,17 @@ impl Scan {
         if self.is_closed {
             return Err(Stop::Refused);
         }
-        let number = known.map_or_else(|| self.numbers.give(it.address()), Ok)?;
-        let (index, place) = split(number);
-        (self.blocks.len()..=index).try_for_each(|_| self.blocks.try_push(Block::default()))?;
-        let block = &mut self.blocks[index];
-        if place >= block.marks.len() {
-            let given = self.numbers.given(index);
-            block.nodes.try_reserve(given - block.nodes.len())?;
-            block.marks.try_reserve(given - block.marks.len())?;
-            block.nodes.resize_with(given, || None);
-            block.marks.resize(given, 0);
+        if let Some(number) = known
+            && self.recalls(it, layout, number)?
+        {
+            return Ok(number);
         }
-        block.nodes[place] = Some(it.hold());
-        block.marks[place] = if layout.has_own_hash { NO_KEY | 1 } else { 1 };
+        let number = known.map_or_else(|| self.numbers.give(it.address()), Ok)?;
+        self.numbers.correct(number, it.address());
+        let (index, place) = split(number);
+        self.block_with(number)?.hold(place, it)?;
+        let block = &mut self.blocks[index];
+        block.marks[place] = first_mark(layout);
         self.found.nodes += 1;
         // A tuple needs the ranks of its items. No mutable object is visited meanwhile, for it could lead back to the tuple.
         let is_near = known.is_none() || std::mem::replace(&mut self.last, number).abs_diff(number) <= NEAR;
@@ -338,6 +341,21 @@ impl Scan {
         Ok(number)
     }
 
+    #[inline(always)]
+    pub(super) fn block_with(&mut self, number: u32) -> Result<&mut Block> {
+        let (index, place) = split(number);
+        while self.blocks.len() <= index {
+            self.blocks.try_push(Block::default())?;
+        }
+        let block = &mut self.blocks[index];
+        if place >= block.marks.len() {
+            let given = self.numbers.given(index);
+            block.marks.try_reserve(given - block.marks.len())?;
+            block.marks.resize(given, 0);
+        }
+        Ok(block)
+    }
+
     fn visit(&mut self, it: Object, layout: Layout, number: u32, is_new: bool) -> Result {
         let (sort, frozen) = (layout.sort, u8::from(layout.sort.is_frozen()));
         (self.depth, self.tuples) = (self.depth + 1, self.tuples + frozen);
@@ -351,8 +369,10 @@ impl Scan {
         let (content, mut signature) =
             self.read(description.as_ref().map_or(it, |it| it.call.get()), layout, number)?;
         let is_long = content.items.is_empty() && length(it, sort) > 0;
+        let draft = if is_long { None } else { self.draft(it, layout)? };
         if layout.is_derived {
-            self.outside(it.class())?;
+            let class = self.outside(it.class())?;
+            draft.map_or(Ok(()), |_| self.note_item(it.class(), class))?;
         }
         let (mut weight, mut rank, mut marks) = (16, 1, 0);
         let (mut rest, mut fetched) = (content.all(), 0);
@@ -367,6 +387,7 @@ impl Scan {
                     .for_each(|it| self.numbers.prefetch(it.address()));
             }
             let item = self.item(self.reader.read[at])?;
+            draft.map_or(Ok(()), |_| self.note_item(self.reader.read[at], item))?;
             signature = mix(signature, item.signature);
             weight += usize::from(item.weight);
             if item.mark > 1 {
@@ -402,117 +423,18 @@ impl Scan {
             }
             block.marks[place] = (block.marks[place] | marks) & NO_KEY | (rank + 1);
         }
-        block.signature = block.signature.wrapping_add(mix(signature, block.rank(place).into()));
+        let signature = mix(signature, block.rank(place).into());
+        block.signature = block.signature.wrapping_add(signature);
+        self.note(draft, number, signature)?;
         if is_new {
             self.numbers.weigh(number, weight + sort.atom(it).map_or(0, |it| it.1));
         }
         if is_long {
-            let pieces = self.cut(listed(it, sort)?, sort)?;
+            let pieces = self.cut_or_recall(it, sort, number)?;
             self.long.try_push((number as usize, pieces))?;
         }
         (self.depth, self.tuples) = (self.depth - 1, self.tuples - frozen);
         Ok(())
-    }
-
-    #[inline(never)]
-    fn cut(&mut self, source: Owned, sort: Sort) -> Result<Range<usize>> {
-        let (it, width) = (source.get(), if sort == Sort::Dict { 2 } else { 1 });
-        let count = || {
-            if sort == Sort::Dict {
-                it.dict_len()
-            } else {
-                it.list_len()
-            }
-        };
-        let total = count();
-        let mean = PIECE << ((total >> 17).max(1).ilog2() & !1).min(4);
-        let begin = |start| Piece {
-            source: it.hold(),
-            sort,
-            start,
-            length: 0,
-            signature: 0,
-        };
-        let (mut pieces, mut piece, mut at, mut weight, mut rolling) = (Vec::new(), begin(0), 0, 0, 0_u64);
-        let (mut has_nodes, mut signature) = (false, sort.sign(0));
-        for first in (0..total).step_by(BATCH) {
-            let (start, mut ends) = (self.reader.read.len(), [0; BATCH]);
-            let ends = &mut ends[..BATCH.min(total - first)];
-            self.reader.batch(it, sort, at, ends)?;
-            at = ends[ends.len() - 1];
-            let (mut met, nodes) = ([None; 2 * BATCH], std::mem::take(&mut has_nodes));
-            let batch = &self.reader.read[start..];
-            // Short loops let the processor wait for many places in memory at once. A node that was met need not be fetched at all.
-            if nodes {
-                batch.iter().for_each(|it| self.numbers.prefetch(it.address()));
-                for (met, it) in met.iter_mut().zip(batch) {
-                    *met = self.numbers.near(it.address());
-                }
-            }
-            for (met, it) in met.iter_mut().zip(batch) {
-                if let Some((block, place)) = met.take_if(|number| self.mark(*number) == 0).map(split)
-                    && let Some(block) = self.blocks.get(block)
-                {
-                    prefetch(block.nodes.as_ptr().wrapping_add(place).addr());
-                }
-                if met.is_none() {
-                    prefetch(it.address());
-                }
-            }
-            if nodes {
-                let unmet = met.iter().zip(batch).filter(|(met, _)| met.is_none());
-                unmet.for_each(|(_, it)| self.reader.prefetch_items(*it));
-            }
-            for (index, end) in ends.iter().enumerate() {
-                let before = weight;
-                for (place, met) in (index * width..).zip(&met[index * width..][..width]) {
-                    let it = self.reader.read[start + place];
-                    if met.is_none()
-                        && let Some((atom, size)) = self.reader.atoms.sign(it)
-                    {
-                        (signature, weight, rolling) = (
-                            mix(signature, atom),
-                            weight + size + 2,
-                            (rolling << 2).wrapping_add(atom),
-                        );
-                        continue;
-                    }
-                    let item = match *met {
-                        Some(number) => self.reference(number)?,
-                        None => self.item(it)?,
-                    };
-                    has_nodes |= item.mark != 0;
-                    if item.mark > 1 && is_key(sort, place) {
-                        self.final_mark(it, item.mark, true)?;
-                    }
-                    signature = mix(signature, item.signature);
-                    weight += usize::from(item.weight);
-                    // Addresses would move the borders in another process.
-                    if matches!(item.form, Form::Atom(_) | Form::Node) {
-                        rolling = (rolling << 2).wrapping_add(item.signature);
-                    }
-                }
-                piece.length += 1;
-                if weight >= 4 * mean || weight >= mean / 2 && (mix(0, rolling) as usize & (mean - 1)) < weight - before
-                {
-                    piece.signature = std::mem::replace(&mut signature, sort.sign(0));
-                    pieces.try_push(std::mem::replace(&mut piece, begin(*end)))?;
-                    weight = 0;
-                }
-            }
-            self.reader.done(start)?;
-            self.visit_deep()?;
-        }
-        // A thread that only appends leaves the items as they were when this began.
-        if count() < total {
-            return Err(Stop::Refused);
-        }
-        pieces.try_push(Piece { signature, ..piece })?;
-        self.found.items += total * width;
-        self.pieces.try_reserve(pieces.len())?;
-        let first = self.pieces.len();
-        self.pieces.append(&mut pieces);
-        Ok(first..self.pieces.len())
     }
 }
 
@@ -522,12 +444,17 @@ impl Item {
             signature,
             form,
             mark: 0,
+            number: u32::MAX,
             weight,
         }
     }
 }
 
-fn is_key(sort: Sort, at: usize) -> bool {
+pub(super) fn first_mark(layout: Layout) -> u8 {
+    if layout.has_own_hash { NO_KEY | 1 } else { 1 }
+}
+
+pub(super) fn is_key(sort: Sort, at: usize) -> bool {
     matches!(sort, Sort::Set | Sort::Frozenset) || sort == Sort::Dict && at.is_multiple_of(2)
 }
 
@@ -539,18 +466,4 @@ fn length(it: Object, sort: Sort) -> usize {
         Sort::Set => it.set_len(),
         _ => 0,
     }
-}
-
-/// A set has no positions in the stable ABI, so its items are copied into a list. The plan of its table follows in short parts,
-/// so that a change of the set changes few pieces, and then the number of items.
-fn listed(it: Object, sort: Sort) -> Result<Owned> {
-    if sort != Sort::Set {
-        return Ok(it.hold());
-    }
-    let mut items = Vec::new();
-    it.referents(&mut items)?;
-    let plan = it.plan()?;
-    let parts = plan.chunks(LONG_TEXT.start - 1).map(Owned::bytes);
-    let count = Owned::integer(items.len() as i64);
-    Owned::list(items.iter().map(|item| Ok(item.hold())).chain(parts).chain([count]))
 }

@@ -2,12 +2,14 @@
 //!
 //! Two rules make these calls sound. The thread holds the interpreter's lock, because Python calls through `ctypes.PyDLL`. And an
 //! [`Object`] is borrowed: it is used only while an [`Owned`] holds it, or no Python code has run since a holder showed it. Only
-//! [`Object::call`] and the drop of an [`Owned`] can run Python code, because the garbage collector is paused.
+//! [`Object::call`] and the drop of an [`Owned`] can run Python code, because the garbage collector is paused. Only
+//! [`super::recall`] keeps one for longer, while the memory of its holder is not written.
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::mem::MaybeUninit;
 use std::num::NonZeroUsize;
+use std::ops::Range;
 use std::{ptr, slice};
 
 use super::memory::Push;
@@ -136,6 +138,11 @@ extern "C" fn nbos_objects_if_met(bound: Object, it: Object) -> Option<Owned> {
 }
 
 impl Object {
+    /// The referent of a recalled node.
+    pub(super) fn at(address: usize) -> Result<Self> {
+        NonZeroUsize::new(address).map(Self).ok_or(Stop::Refused)
+    }
+
     pub(super) fn address(self) -> usize {
         self.0.get()
     }
@@ -160,6 +167,29 @@ impl Object {
         // SAFETY: the object lives, and both have more than four words.
         let words = unsafe { ptr::with_exposed_provenance::<[usize; 5]>(self.address()).read() };
         (0..3).for_each(|line| prefetch(words[3 + usize::from(is_dict)].wrapping_add(64 * line)));
+    }
+
+    /// The length of a `list` or a `dict`, and the addresses of its tables.
+    #[inline(always)]
+    pub(super) fn outline(self, is_dict: bool) -> [usize; 3] {
+        // SAFETY, also for the next one: the shim lets a scan take notes only after `compat/tables.py` has checked these layouts.
+        (if is_dict { [2, 4, 5] } else { [2, 3, 4] }).map(|at| unsafe { word(self.address(), at) })
+    }
+
+    /// The items of a `list`, or the values of a `dict`. Every change of its keys writes one of them, or changes its length.
+    #[inline(always)]
+    pub(super) fn table(self, is_dict: bool) -> Range<usize> {
+        if !is_dict {
+            let [length, start, _] = self.outline(false);
+            return start..start + 8 * length;
+        }
+        let [_, keys, values] = self.outline(true);
+        let ([_, index_bits, kind, ..], count) = unsafe { (word(keys, 1).to_le_bytes(), word(keys, 3)) };
+        if values != 0 {
+            return values..values + 8 * (count + 1);
+        }
+        let entries = keys + 32 + (1 << index_bits);
+        entries..entries + count * if kind == 0 { 24 } else { 16 }
     }
 
     pub(super) fn hold(self) -> Owned {
@@ -381,6 +411,12 @@ impl Drop for Owned {
     fn drop(&mut self) {
         Py_DecRef(self.0);
     }
+}
+
+#[inline(always)]
+unsafe fn word(address: usize, at: usize) -> usize {
+    // SAFETY: the caller answers for the address.
+    unsafe { ptr::with_exposed_provenance::<usize>(address).add(at).read() }
 }
 
 /// Asks the processor to fetch memory that will be read soon.

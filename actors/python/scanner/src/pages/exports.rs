@@ -76,7 +76,7 @@ unsafe fn with_content<T: Default>(object: *mut c_void, work: impl FnOnce(&mut T
     }
 }
 
-fn with_tracker<T>(work: impl FnOnce(&mut Tracker) -> T) -> Result<T, c_int> {
+pub(crate) fn with_tracker<T>(work: impl FnOnce(&mut Tracker) -> T) -> Result<T, c_int> {
     const ENOSYS: c_int = 38;
     let (mut tracker, process) = (TRACKER.lock().unwrap_or_else(PoisonError::into_inner), process::id());
     tracker.take_if(|(owner, _)| *owner != process);

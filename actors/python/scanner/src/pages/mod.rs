@@ -5,8 +5,12 @@
 mod exports;
 mod linux;
 mod records;
+mod set;
 mod sys;
 mod tracker;
+
+pub(crate) use exports::with_tracker;
+pub(crate) use set::{PAGE, PageSet};
 
 /// A range of addresses.
 type Span = std::ops::Range<usize>;

@@ -9,16 +9,18 @@ use std::io;
 use super::linux::{self, Linux};
 use super::records::Records;
 use super::sys::{self, Advice};
-use super::{CHUNK, Print, Span, common, joined};
+use super::{CHUNK, PAGE, PageSet, Print, Span, common, joined};
 
 /// A buffer that so many runs of code in a row have rewritten has no protection during the next, because each page would cost a fault.
 const HOT_AFTER: u32 = 2;
 /// Finding out that a mapping is shared can take longer than hashing its buffer, so the answer is kept for so many runs of code.
 const REFUSED_FOR: u64 = 8;
 
-pub(super) struct Tracker {
+pub(crate) struct Tracker {
     linux: Linux,
     records: Records,
+    /// The pages of objects that nothing has protected anew since [`Self::watch`].
+    watched: PageSet,
     page: usize,
     looks: u64,
     runs: u64,
@@ -47,6 +49,7 @@ impl Tracker {
         Ok(Self {
             linux: Linux::open()?,
             records: Records::default(),
+            watched: PageSet::default(),
             page: sys::page_size(),
             looks: 0,
             runs: 0,
@@ -119,14 +122,51 @@ impl Tracker {
         }
     }
 
+    /// The watched pages that were not written.
+    pub(crate) fn unwritten(&mut self) -> &PageSet {
+        let mut protected = PageSet::default();
+        for extent in self.watched.extents() {
+            let found = self.linux.scan(&extent, linux::PROTECTED).unwrap_or_default();
+            found.iter().for_each(|span| protected.add(span));
+        }
+        self.watched.retain(&protected);
+        &self.watched
+    }
+
+    /// Watches these pages of objects from now on, and no others.
+    pub(crate) fn watch(&mut self, mut pages: PageSet) {
+        if self.page != PAGE {
+            return;
+        }
+        self.open = None;
+        for span in pages.without(self.unwritten()) {
+            self.records.outdate(&span, &span);
+            let protected = self.linux.protect(&span).or_else(|_| {
+                self.register_mappings(&span, &span)?;
+                self.linux.protect(&span)
+            });
+            if protected.is_err() {
+                pages.remove(&span);
+            }
+        }
+        self.watched = pages;
+    }
+
+    /// Some versions of Linux leave the marks of protection on pages that have moved, and these count again from now on.
+    fn register_mappings(&mut self, span: &Span, kept: &Span) -> io::Result<()> {
+        self.linux.register(span, |whole| {
+            self.records.outdate(whole, kept);
+            self.watched.remove(whole);
+        })
+    }
+
     fn register(&mut self, buffer: &Span, written: &[Span]) -> io::Result<()> {
         for span in written {
             for new in self.linux.scan(span, linux::UNREGISTERED)? {
                 if self.runs < self.records.of(buffer, self.page).refused_until {
                     return Err(io::ErrorKind::Unsupported.into());
                 }
-                // Some versions of Linux leave the marks of protection on pages that have moved, and these count again from now on.
-                let registered = self.linux.register(&new, |whole| self.records.outdate(whole, buffer));
+                let registered = self.register_mappings(&new, buffer);
                 let record = self.records.of(buffer, self.page);
                 record.had_huge_pages = false;
                 registered.inspect_err(|_| record.refused_until = self.runs + REFUSED_FOR)?;
@@ -139,6 +179,7 @@ impl Tracker {
         self.keep_huge_pages(buffer, written)?;
         let mut protected = written.iter().try_for_each(|span| {
             self.records.outdate(span, buffer);
+            self.watched.remove(span);
             self.linux.protect(span)
         });
         if linux::may_be_pinned(written) {

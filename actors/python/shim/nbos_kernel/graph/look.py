@@ -11,6 +11,7 @@ import operator
 import sys
 import time
 from collections.abc import Container, Iterable
+from contextlib import closing, suppress
 from types import ModuleType
 from typing import Any
 
@@ -36,6 +37,7 @@ from nbos_kernel.internal.objects.heap import Heap, Scan
 from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.pins import BOOK, is_absent, pin_of
 from nbos_kernel.objects.segments import Cutter, remember
+from nbos_kernel.settings import collector
 from nbos_kernel.settings.places import is_place
 from nbos_kernel.settings.torch_options import neutral
 from nbos_kernel.wire.chunks import Interrupted
@@ -289,20 +291,19 @@ class Look:
     # What did not.
 
     def _scan_and_restructure(self, touched: list[str]) -> None:
-        """Begins again without the scanner for the variables that it refuses."""
-        session, old = self._session, dict(self._old)
+        """After a refusal it begins again: with all nodes read, and then without the scanner for the variables at hand."""
+        session, old, may_recall = self._session, dict(self._old), True
         while True:
-            scan = Scan(self._cutter.store, session.codec.singletons, lambda: [*session.codec.by_name, *self._named_nans()])
-            try:
+            scan = Scan(self._cutter.store, session.codec.singletons, lambda: [*session.codec.by_name, *self._named_nans()], may_recall)
+            with collector.held(), closing(scan), suppress(scanner.Refused):
                 self._restructure(touched, scan)
                 break
-            except scanner.Refused:
+            if not scan.recalled:
                 names = {name: id(session.namespace.get(name)) for name in self._at_hand}
                 self._may_scan = not names.items() <= self._refused.items()
                 self._refused.update(names)
-                self._old, self._cutter = dict(old), Cutter(session.chunks, session.codec.check)
-            finally:
-                scan.end()
+            self._old, self._cutter = dict(old), Cutter(session.chunks, session.codec.check)
+            may_recall = may_recall and not scan.recalled
         if scanner.IS_LOADED and (scan.has_begun or any(group.facts.nodes for group in self._old.values())):
             heaps = (group.facts for group in session.groups.by_key.values() if group.facts.nodes)
             scanner.call(b"keep", [~token for facts in heaps for token in facts.tokens if token < 0])
@@ -315,6 +316,7 @@ class Look:
         broken: dict[str, str] = {}
         try:
             self._walk_all(touched, walker, classes, broken)
+            scan.protect()
             self._keep_together(walker)
             self._regroup(walker, classes, broken)
         except BaseException as error:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import datetime
+import gc
 import io
 import os
 import pickle
@@ -20,6 +21,7 @@ from itertools import zip_longest
 from types import FunctionType
 from typing import Any, NamedTuple
 
+from nbos_kernel.compat import tables
 from nbos_kernel.internal.objects import layouts, loading, scanner
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.internal.wire import pages
@@ -70,6 +72,8 @@ class Column:
 _UNITS: weakref.WeakValueDictionary[int, Unit] = weakref.WeakValueDictionary()
 # The same by the version of a chunk's memory.
 _COLUMNS: weakref.WeakValueDictionary[bytes, Column] = weakref.WeakValueDictionary()
+# The layouts on which the scanner's notes rest, by the identities of the classes.
+_LAYOUTS: dict[int, tuple[weakref.ref[type], layouts.Layout]] = {}
 
 
 def rules(layout_of: Callable[[Any], layouts.Layout], singletons: Singletons, named: Iterable[int], check: Callable[[], None]) -> list[Any]:
@@ -79,11 +83,13 @@ def rules(layout_of: Callable[[Any], layouts.Layout], singletons: Singletons, na
 
 
 class Scan:
-    """The scan of one walk. It begins with the first entry, and holds its objects until `end`."""
+    """The scan of one walk. It begins with the first entry, and holds its objects until `close`."""
 
-    def __init__(self, store: Store, singletons: Singletons, named: Callable[[], Iterable[int]]) -> None:
+    def __init__(self, store: Store, singletons: Singletons, named: Callable[[], Iterable[int]], may_recall: bool = True) -> None:
         self._store, self._singletons, self._named = store, singletons, named
         self.has_begun = False
+        # Nodes whose pages were not written are not read. `close` counts them.
+        self._may_recall, self.recalled = may_recall and not store.chunks.distrusts, 0
         self._member = ""
         # A unit that was found once has to be found again.
         self._units: list[Unit] = []
@@ -96,8 +102,11 @@ class Scan:
         if not self.has_begun:
             # Other threads would run during a check or a description, and could change a container that is half read.
             alone = not self._store.chunks.copies
-            layout_of, check = (layouts.to_copy, self._store.check) if alone else (layouts.to_copy_beside_threads, lambda: None)
-            self._call(b"begin", rules(layout_of, self._singletons, self._named(), check))
+            layout_of, check = (_noted_layout, self._store.check) if alone else (layouts.to_copy_beside_threads, lambda: None)
+            # A thread or the collector could free a node that the scan does not hold.
+            takes_notes = alone and not gc.isenabled() and tables.IS_KNOWN and not pages.why_untracked()
+            trusts_notes = takes_notes and _same_layouts() and self._may_recall
+            self._call(b"begin", rules(layout_of, self._singletons, self._named(), check), takes_notes, trusts_notes)
             self.has_begun = True
         if member != self._member:
             self._member = member
@@ -131,9 +140,14 @@ class Scan:
     def met(self, addresses: list[int]) -> list[int]:
         return self._call(b"met", addresses) if self.has_begun else []
 
-    def end(self) -> None:
+    def protect(self) -> None:
+        """The walk is over, and pickle hooks may run from now on."""
+        if self.has_begun and self._failure is None:
+            self._call(b"protect")
+
+    def close(self) -> None:
         if self.has_begun:
-            scanner.call(b"end")
+            self.recalled = scanner.call(b"end") or 0
         self.outside, self.arrays, self._failure = {}, {}, None
 
     def sweep(self, block: int) -> Any:
@@ -155,12 +169,12 @@ class Scan:
             self._units.append(unit)
         return unit is not None and (isinstance(unit.content, bytes) or self._store.has(unit.content))
 
-    def _call(self, command: bytes, argument: Any) -> Any:
+    def _call(self, command: bytes, *arguments: Any) -> Any:
         """A scan that has failed is incomplete, so it fails for all that follows."""
         if self._failure is not None:
             raise self._failure
         try:
-            return scanner.call(command, argument)
+            return scanner.call(command, *arguments)
         except BaseException as error:
             self._failure = error
             raise
@@ -222,6 +236,24 @@ class Heap:
         self.units.append(unit)
         data = unit.content if isinstance(unit.content, bytes) else Stored.mark(unit.content)
         return data, list(map(self._scan.outside.__getitem__, unit.outside)), container
+
+
+def _noted_layout(cls: type) -> layouts.Layout:
+    layout = layouts.to_copy(cls)
+    if layout.is_derived:
+        _LAYOUTS[id(cls)] = weakref.ref(cls), layout
+    return layout
+
+
+def _same_layouts() -> bool:
+    """A class can get a hook or a hash without a write to its instances."""
+    for key, (ref, layout) in list(_LAYOUTS.items()):
+        if (cls := ref()) is None:
+            del _LAYOUTS[key]
+        elif layouts.to_copy(cls) != layout:
+            _LAYOUTS.clear()
+            return False
+    return True
 
 
 def _versions(array: Any) -> list[bytes]:

@@ -1,0 +1,364 @@
+//! A scan *recalls* a list, a dictionary or an instance from its note, and does not read its items, while their table was not written.
+//!
+//! The table's pages say so, and the object says that it still has this table. The object's own page could not tell, because every loop
+//! and the garbage collector write to it. The scan does not hold a recalled node.
+
+use std::mem::{replace, take};
+use std::ops::Range;
+
+use super::atoms::Atoms;
+use super::memory::{Push, mix};
+use super::notes::{LongNote, Note};
+use super::numbers::{Numbers, join, split};
+use super::pieces::{Piece, listed};
+use super::reader::{Layout, Sort};
+use super::scan::{Form, Item, Scan, first_mark};
+use super::sys::{Object, prefetch};
+use super::{Result, Stop};
+use crate::pages::PAGE;
+
+/// So many nodes take less time than a question about pages.
+const FEW: usize = 8192;
+
+/// The bit of a referent that is the upper half of an outside object's address.
+const OUTSIDE: u32 = 1 << 31;
+
+#[derive(Default)]
+pub(super) struct Recall {
+    phase: Phase,
+    pub nodes: usize,
+    read: usize,
+    /// The referents and the pages of the nodes that are being read, innermost last.
+    referents: Vec<u32>,
+    pages: Vec<u32>,
+    /// The referents of recalled nodes: those that are not tried yet, those that have to be read, and outside objects.
+    work: Vec<u32>,
+    unread: Vec<u32>,
+    outside: Vec<usize>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    /// The scan neither uses nor makes notes.
+    #[default]
+    Off,
+    Unchecked,
+    /// Written pages are known. Later writes are the scan's own, because no code of the notebook and no pickle hook runs.
+    Checked,
+    /// The walk is over, so writes count again.
+    Protected,
+}
+
+/// A node's outline, and the starts of its lists in [`Recall`].
+pub(super) type Draft = Option<(u64, [usize; 2])>;
+
+enum Referent {
+    Node(u32),
+    Outside(usize),
+}
+
+impl Recall {
+    pub(super) fn switch_on(&mut self) {
+        self.phase = Phase::Unchecked;
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.unread.is_empty() && self.outside.is_empty()
+    }
+}
+
+impl Scan {
+    /// Meets a node and all below it whose notes hold. False if the node has to be read.
+    #[inline(always)]
+    pub(super) fn recalls(&mut self, it: Object, layout: Layout, number: u32) -> Result<bool> {
+        if self.recall.phase == Phase::Unchecked && self.numbers.notes(split(number).0).stamp != 0 {
+            self.check_pages();
+        }
+        if self.recall.phase != Phase::Checked || !self.recalls_one(it, layout, number)? {
+            return Ok(false);
+        }
+        self.recall.work.pop().map_or(Ok(()), |next| self.follow(next))?;
+        Ok(true)
+    }
+
+    /// Meets a referent, and all that wait in `work`.
+    fn follow(&mut self, mut number: u32) -> Result {
+        loop {
+            let (index, place) = split(number);
+            let mut is_met = self.mark(number) != 0;
+            if !is_met && self.numbers.notes(index).has(place) {
+                let it = Object::at(self.numbers.address(number))?;
+                let layout = self.reader.layout(it)?;
+                is_met = !self.reader.is_named(it) && self.recalls_one(it, layout, number)?;
+            }
+            if is_met {
+                self.reference(number)?;
+            } else {
+                self.recall.unread.try_push(number)?;
+            }
+            let Some(next) = self.recall.work.pop() else {
+                return Ok(());
+            };
+            number = next;
+        }
+    }
+
+    /// The pieces of a long container.
+    #[inline(never)]
+    pub(super) fn cut_or_recall(&mut self, it: Object, sort: Sort, number: u32) -> Result<Range<usize>> {
+        let (is_dict, (index, place)) = (sort == Sort::Dict, split(number));
+        if self.recall.phase == Phase::Unchecked && sort != Sort::Set && it.outline(is_dict)[0] > 4 * FEW {
+            self.check_pages();
+        }
+        if self.recall.phase != Phase::Checked || sort == Sort::Set {
+            return self.cut(listed(it, sort)?, sort, false);
+        }
+        let (outline, old) = (
+            outline(it, (it, is_dict)),
+            self.numbers.notes_mut(index).long.remove(&place),
+        );
+        let holds =
+            |note: &LongNote| note.outline == outline && self.numbers.stamps.are_unwritten(&note.pages, note.stamp);
+        let (note, pieces) = match old.filter(holds) {
+            Some(note) => self.recall_long(it, sort, note)?,
+            None => self.read_long(it, sort, outline)?,
+        };
+        self.numbers.notes_mut(index).long.try_push((place, note))?;
+        Ok(pieces)
+    }
+
+    fn recall_long(&mut self, it: Object, sort: Sort, mut note: LongNote) -> Result<(LongNote, Range<usize>)> {
+        self.recall.nodes += 1;
+        // The order of the numbers is mostly that of the memory.
+        note.nodes.sort_unstable();
+        for (at, &number) in note.nodes.iter().enumerate() {
+            if !self.numbers.was_given(number, note.stamp) {
+                return Err(Stop::Refused);
+            }
+            if self.mark(number) == 0 {
+                prefetch(note.nodes.get(at + 16).map_or(0, |it| self.numbers.address(*it)));
+                self.follow(number)?;
+            } else {
+                self.reference(number)?;
+            }
+        }
+        note.outside
+            .keys()
+            .try_for_each(|address| self.recall.outside.try_push(*address))?;
+        let first = self.pieces.len();
+        for &(start, length, signature) in &note.pieces {
+            self.found.items += length << u8::from(sort == Sort::Dict);
+            self.pieces.try_push(Piece {
+                source: it.hold(),
+                sort,
+                start,
+                length,
+                signature,
+            })?;
+        }
+        Ok((note, first..self.pieces.len()))
+    }
+
+    fn read_long(&mut self, it: Object, sort: Sort, outline: u64) -> Result<(LongNote, Range<usize>)> {
+        let (pages, referents) = (take(&mut self.recall.pages), take(&mut self.recall.referents));
+        self.note_memory(it.table(sort == Sort::Dict))?;
+        let pieces = self.cut(it.hold(), sort, true)?;
+        let (stamp, pages) = (self.numbers.stamps.now, replace(&mut self.recall.pages, pages));
+        let mut note = LongNote {
+            stamp,
+            outline,
+            pages,
+            ..LongNote::default()
+        };
+        for referent in referents_of(&replace(&mut self.recall.referents, referents)) {
+            match referent {
+                Referent::Node(number) => note.nodes.try_push(number)?,
+                Referent::Outside(address) => note.outside.try_push((address, ()))?,
+            }
+        }
+        for piece in &self.pieces[pieces.clone()] {
+            note.pieces.try_push((piece.start, piece.length, piece.signature))?;
+        }
+        Ok((note, pieces))
+    }
+
+    #[inline(always)]
+    fn recalls_one(&mut self, it: Object, layout: Layout, number: u32) -> Result<bool> {
+        let (index, place) = split(number);
+        let (notes, recall) = (self.numbers.notes(index), &mut self.recall);
+        let (Some(note), Some((container, is_dict))) = (notes.get(place), self.reader.container(it, layout)?) else {
+            return Ok(false);
+        };
+        if outline(it, (container, is_dict)) != note.outline
+            || !self.numbers.stamps.are_unwritten(note.pages, notes.stamp)
+        {
+            return Ok(false);
+        }
+        recall.nodes += 1;
+        for referent in referents_of(note.referents) {
+            match referent {
+                Referent::Node(number) if self.numbers.was_given(number, notes.stamp) => {
+                    prefetch(self.numbers.address(number));
+                    recall.work.try_push(number)?;
+                }
+                Referent::Node(_) => return Err(Stop::Refused),
+                Referent::Outside(address) if recall.outside.iter().rev().take(4).any(|it| *it == address) => {}
+                Referent::Outside(address) => recall.outside.try_push(address)?,
+            }
+        }
+        self.found.nodes += 1;
+        self.found.items += container.outline(is_dict)[0] << u8::from(is_dict);
+        let (mark, signature) = (first_mark(layout), note.signature);
+        let block = self.block_with(number)?;
+        (block.marks[place], block.signature) = (mark, block.signature.wrapping_add(signature));
+        Ok(true)
+    }
+
+    /// Reads the referents of recalled nodes. Each has to travel as it did, because its holder's signature says so.
+    pub(super) fn read_referents(&mut self) -> Result {
+        let mut unread = take(&mut self.recall.unread);
+        unread.sort_unstable();
+        unread.dedup();
+        for (at, number) in unread.iter().enumerate() {
+            prefetch(unread.get(at + 8).map_or(0, |it| self.numbers.address(*it)));
+            if self.item(Object::at(self.numbers.address(*number))?)?.number != *number {
+                return Err(Stop::Refused);
+            }
+        }
+        while let Some(address) = self.recall.outside.pop() {
+            if !matches!(self.item(Object::at(address)?)?.form, Form::Outside) {
+                return Err(Stop::Refused);
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins the note of a node that is read.
+    #[inline(always)]
+    pub(super) fn draft(&mut self, it: Object, layout: Layout) -> Result<Draft> {
+        self.recall.read += 1;
+        if self.recall.phase == Phase::Unchecked && self.recall.read > FEW {
+            self.check_pages();
+        }
+        if self.recall.phase != Phase::Checked {
+            return Ok(None);
+        }
+        let Some((container, is_dict)) = self.reader.container(it, layout)? else {
+            return Ok(None);
+        };
+        let starts = [self.recall.pages.len(), self.recall.referents.len()];
+        self.note_memory(container.table(is_dict))?;
+        Ok(Some((outline(it, (container, is_dict)), starts)))
+    }
+
+    #[inline(always)]
+    fn note_memory(&mut self, span: Range<usize>) -> Result {
+        if !span.is_empty() {
+            for page in span.start / PAGE..span.end.div_ceil(PAGE) {
+                self.recall.pages.try_push(self.numbers.stamps.want(page)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    pub(super) fn note_item(&mut self, it: Object, item: Item) -> Result {
+        match item.form {
+            Form::Node => self.recall.referents.try_push(item.number),
+            Form::Outside => {
+                self.recall.referents.try_push(it.address() as u32)?;
+                self.recall.referents.try_push((it.address() >> 32) as u32 | OUTSIDE)
+            }
+            // Not-a-number becomes an outside object when a variable takes it.
+            Form::Atom(Sort::Float) if it.float().is_nan() => self.note_memory(it.address()..it.address() + 1),
+            Form::Atom(_) | Form::Value => Ok(()),
+        }
+    }
+
+    /// Ends the note of a node, with its share of its block's signature.
+    #[inline(always)]
+    pub(super) fn note(&mut self, draft: Draft, number: u32, signature: u64) -> Result {
+        let (index, place) = split(number);
+        let (notes, recall) = (self.numbers.notes_mut(index), &mut self.recall);
+        let Some((outline, [first_page, first_referent])) = draft else {
+            notes.remove(place);
+            return Ok(());
+        };
+        let (pages, referents) = (&recall.pages[first_page..], &recall.referents[first_referent..]);
+        let note = Note {
+            signature,
+            outline,
+            pages,
+            referents,
+        };
+        notes.put(place, &note)?;
+        recall.pages.truncate(first_page);
+        recall.referents.truncate(first_referent);
+        Ok(())
+    }
+
+    /// The walk is over. The nodes of changed blocks are held now, because they are encoded between pickle hooks.
+    pub(super) fn protect(&mut self) -> Result {
+        if self.recall.phase != Phase::Checked {
+            return Ok(());
+        }
+        for (index, block) in self
+            .blocks
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, it)| !it.marks.is_empty())
+        {
+            if self.numbers.notes(index).signature != block.signature {
+                for place in 0..block.marks.len() {
+                    if block.marks[place] != 0 && block.nodes.get(place).is_none_or(Option::is_none) {
+                        block.hold(place, Object::at(self.numbers.address(join(index, place)))?)?;
+                    }
+                }
+            }
+            let (now, notes) = (self.numbers.stamps.now, self.numbers.notes_mut(index));
+            notes.retain(&block.marks)?;
+            (notes.stamp, notes.signature) = (now, block.signature);
+        }
+        self.recall.phase = Phase::Protected;
+        self.numbers.stamps.protect();
+        Ok(())
+    }
+
+    /// Lets the objects go. That only writes their counts of references, unless a pickle hook has made the scan their last holder.
+    pub(super) fn end(mut self) -> Numbers {
+        let mut numbers = take(&mut self.numbers);
+        if self.recall.phase == Phase::Protected {
+            numbers.stamps.check();
+            let nodes = self.blocks.drain(..).flat_map(|block| block.nodes).flatten();
+            let orphans: Vec<_> = nodes.filter(|it| it.get().references() == 1).collect();
+            self.reader.atoms = Atoms::default();
+            numbers.stamps.protect();
+            drop(orphans);
+        }
+        numbers
+    }
+
+    fn check_pages(&mut self) {
+        self.recall.phase = Phase::Checked;
+        self.numbers.stamps.check();
+    }
+}
+
+#[inline(always)]
+fn outline(it: Object, (container, is_dict): (Object, bool)) -> u64 {
+    let [length, first, second] = container.outline(is_dict).map(|word| word as u64);
+    let identity = mix(mix(0, it.address() as u64), it.class().address() as u64);
+    mix(identity, mix(mix(0, first ^ length.rotate_right(16)), second))
+}
+
+/// From the last to the first.
+#[inline(always)]
+fn referents_of(words: &[u32]) -> impl Iterator<Item = Referent> {
+    let mut words = words.iter().rev();
+    std::iter::from_fn(move || match *words.next()? {
+        word if word & OUTSIDE == 0 => Some(Referent::Node(word)),
+        word => Some(Referent::Outside(
+            ((word ^ OUTSIDE) as usize) << 32 | *words.next()? as usize,
+        )),
+    })
+}

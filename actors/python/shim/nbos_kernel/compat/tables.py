@@ -1,0 +1,40 @@
+"""Checks that lists and dictionaries lie in memory as the scanner's ``sys.rs`` expects. That is no part of Python's stable ABI."""
+
+from __future__ import annotations
+
+import ctypes
+import sys
+from typing import Any
+
+
+class _Record:
+    def __init__(self) -> None:
+        self.first, self.last = object(), object()
+
+
+def _words(address: int, count: int) -> list[int]:
+    return list((ctypes.c_size_t * count).from_address(address))
+
+
+def _has_its_values(table: dict[Any, Any]) -> bool:
+    length, _, keys, values = _words(id(table), 6)[2:]
+    _, sizes, _, count = _words(keys, 4)
+    _, index_bits, kind = sizes.to_bytes(8, "little")[:3]
+    if count != len(table) or length != count or index_bits > 8:
+        return False
+    found = _words(values, count + 1) if values else _words(keys + 32 + (1 << index_bits), count * (2 if kind else 3))
+    return set(found).issuperset(map(id, table.values()))
+
+
+def _is_known() -> bool:
+    if sys.implementation.name != "cpython" or sys.version_info < (3, 11) or (list.__basicsize__, dict.__basicsize__) != (40, 48):
+        return False
+    items = [object() for _ in range(20)]
+    length, start = _words(id(items), 4)[2:]
+    if length != len(items) or _words(start, length) != list(map(id, items)):
+        return False
+    record = _Record()
+    return all(map(_has_its_values, (dict(enumerate(items)), dict(zip("abc", items)), vars(record))))
+
+
+IS_KNOWN = _is_known()
