@@ -172,9 +172,10 @@ class Kernel:
 
     @staticmethod
     def outcome(connection, msg_id):
-        printed, reply, is_idle = "", None, False
+        printed, reply, is_idle, heard = "", None, False, []
         while not (reply and is_idle):
             message = json.loads(connection.recv())
+            heard.append((message["header"].get("date"), message["header"]["msg_type"], str(message["content"])[:120]))
             if message["parent_header"].get("msg_id") == msg_id:
                 content = message["content"]
                 printed = "" if message["header"]["msg_type"] == "clear_output" else printed
@@ -182,6 +183,8 @@ class Kernel:
                 reply = message if message["header"]["msg_type"] == "execute_reply" else reply
                 is_idle |= content.get("execution_state") == "idle"
         connection.close()
+        if not printed:
+            print("a cell has printed nothing:", *heard, sep="\n  ")
         return printed.strip(), reply
 
     def record(self):

@@ -124,6 +124,12 @@ impl Clients {
             .collect()
     }
 
+    /// Whether the client has joined a cell's outputs midway, and has not been told the earlier ones. True only once.
+    pub(crate) fn take_lack(&mut self, id: ClientId, msg_id: &str) -> bool {
+        let numbers = self.map.get_mut(&id).and_then(|it| it.seen.numbers.get_mut(msg_id));
+        numbers.is_some_and(|it| std::mem::take(&mut it.lacks_start))
+    }
+
     /// An output that the client may have missed has come again. False when the client has it.
     pub(crate) fn has_missed(&mut self, id: ClientId, cell: Option<&CellOutput>, message: &JupyterMessage) -> bool {
         let Some(seen) = self.map.get_mut(&id).map(|client| &mut client.seen) else {
@@ -147,6 +153,7 @@ impl Clients {
         };
         let is_missing = !seen.numbers.get(&output.msg_id).is_some_and(has);
         seen.pass(output);
+        self.take_lack(id, &output.msg_id);
         is_missing
     }
 
@@ -229,6 +236,7 @@ struct Numbers {
     highest: u64,
     /// The page shows every output from this one to the highest.
     from: Option<u64>,
+    lacks_start: bool,
 }
 
 impl Seen {
@@ -238,12 +246,18 @@ impl Seen {
             let new = highest > numbers.highest;
             if new {
                 let follows = highest - 1 == numbers.highest;
-                let from = numbers.from.filter(|_| follows).or(from);
-                *numbers = Numbers { highest, from };
+                (numbers.highest, numbers.from) = (highest, numbers.from.filter(|_| follows).or(from));
             }
             return new;
         }
-        self.numbers.insert(output.msg_id.clone(), Numbers { highest, from });
+        // The first output is `busy`, which a waiting cell sends without its number.
+        let lacks_start = highest > 2;
+        let numbers = Numbers {
+            highest,
+            from,
+            lacks_start,
+        };
+        self.numbers.insert(output.msg_id.clone(), numbers);
         self.order.push_back(output.msg_id.clone());
         if self.order.len() > REMEMBERED_CELLS
             && let Some(oldest) = self.order.pop_front()

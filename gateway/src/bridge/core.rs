@@ -416,6 +416,14 @@ impl Core {
         if channel != Channel::Stdin {
             let msg_type = message.header_fields().unwrap_or_default().msg_type;
             let asked = message.parent_fields().msg_id;
+            // A script that sends its cell again may have seen the last outputs first, so the earlier ones were dropped as repeats.
+            if !self.is_foreign
+                && self.clients.take_lack(client, &asked)
+                && let Some(seq) = self.pending.follow(client, &asked)
+            {
+                self.submitting.take_if(|call| call.seq == seq);
+                return;
+            }
             if msg_type == "execute_reply" && !self.clients.has_listener() {
                 actions.push(Action::Save);
             }

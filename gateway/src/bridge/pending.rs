@@ -13,6 +13,8 @@ use crate::framing::Inbound;
 /// After a restart a request may still be answered for this long; it is not sent again.
 const ABANDONED_FOR: Millis = 10_000;
 
+const FOLLOW: &str = "nbos_follow_request";
+
 /// How a request may be repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -33,7 +35,7 @@ impl Kind {
     pub(crate) fn of(channel: Channel, msg_type: &str) -> Self {
         match (channel, msg_type) {
             (_, "execute_request") => Self::Execute,
-            (_, "kernel_info_request" | "history_request" | "comm_info_request" | "nbos_follow_request") => Self::Query,
+            (_, "kernel_info_request" | "history_request" | "comm_info_request" | FOLLOW) => Self::Query,
             (_, "complete_request" | "inspect_request" | "is_complete_request") => Self::Hint,
             (Channel::Stdin, _) | (Channel::Control, "interrupt_request" | "shutdown_request") => Self::UntilTaken,
             (Channel::Shell | Channel::Control | Channel::Iopub, _) => Self::Once,
@@ -315,6 +317,14 @@ impl Pending {
     pub(crate) fn first_cell(&self) -> Option<&bytes::Bytes> {
         let cell = self.list.iter().find(|request| request.kind == Kind::Execute)?;
         Some(&cell.message.header)
+    }
+
+    /// The request asks for all outputs of its cell, which has ended, and then for the reply again.
+    pub(crate) fn follow(&mut self, client: ClientId, msg_id: &str) -> Option<u64> {
+        let index = self.position(client, msg_id)?;
+        let request = self.list.get_mut(index).filter(|it| it.phase != Phase::Abandoned)?;
+        (request.fields.msg_type, request.phase) = (FOLLOW.to_owned(), Phase::Waiting);
+        Some(request.seq)
     }
 
     /// A reply came: the request is settled.
