@@ -11,6 +11,7 @@ from typing import Any
 from IPython.core.interactiveshell import InteractiveShell
 
 from nbos_kernel.compat import stdlib
+from nbos_kernel.internal.graph import sleepers
 from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
 from nbos_kernel.settings.hooks import is_own_callback
 from nbos_kernel.settings.modules import is_made_here
@@ -33,10 +34,27 @@ class Background:
         self._own_threads = set(threading.enumerate())
         # The loop of the cells, for other threads that ask.
         self._loop: asyncio.AbstractEventLoop | None = None
+        # The `clocks` before the last look at everything.
+        self.looked: dict[int, object] = {}
 
     def runs(self) -> bool:
         """Whether a thread or a task of the notebook may change variables at any moment."""
-        return bool(SUBSHELLS) or any(True for _ in self.threads()) or any(True for _ in self.tasks()) or bool(self.callbacks())
+        return any(True for _ in self.threads()) or self._has_other_work()
+
+    def has_run(self) -> bool:
+        """Whether they may have changed a variable since `looked`."""
+        return self.clocks() != self.looked or self._has_other_work()
+
+    def may_wake(self) -> bool:
+        """False if they all wait until another thread gives them work, as those of an idle pool do."""
+        before = self.clocks()
+        return self._has_other_work() or not all(map(sleepers.is_parked, self.threads())) or self.clocks() != before
+
+    def clocks(self) -> dict[int, object]:
+        return {id(it): sleepers.clock_of(it) for it in self.threads()}
+
+    def _has_other_work(self) -> bool:
+        return bool(SUBSHELLS) or any(True for _ in self.tasks()) or bool(self.callbacks())
 
     def threads(self) -> Iterator[threading.Thread]:
         for thread in threading.enumerate():

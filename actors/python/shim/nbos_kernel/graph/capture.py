@@ -16,9 +16,7 @@ from contextlib import suppress
 from types import ModuleType
 from typing import Any
 
-from IPython.core.inputtransformer2 import TransformerManager
-
-from nbos_kernel.graph import about, histories, reach, static
+from nbos_kernel.graph import about, reach
 from nbos_kernel.graph.background import Background
 from nbos_kernel.graph.groups import NOTHING, Group, is_variable
 from nbos_kernel.graph.look import Look
@@ -27,7 +25,7 @@ from nbos_kernel.graph.plain import Plain
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.static import DYNAMIC, Plan
 from nbos_kernel.graph.work import KEY
-from nbos_kernel.internal.graph import unnamed
+from nbos_kernel.internal.graph import touches, unnamed
 from nbos_kernel.internal.kinds.identities import IDENTITIES
 from nbos_kernel.internal.objects.plugins import PLUGINS
 from nbos_kernel.objects.filling import FILLING
@@ -84,6 +82,8 @@ class Capture:
         self._background = Background()
         # Threads or tasks of the notebook run, as of the last time it was asked.
         self._beside_cells = False
+        # They have used the processor since a cell last ended with a look at everything.
+        self._have_run = False
         # Code that uses a GPU without a lease would be held back, and get one.
         self.is_gated: Callable[[], bool] = lambda: False
 
@@ -101,7 +101,7 @@ class Capture:
         self._began, self._session.may_scan = time.perf_counter(), self._session.stale.is_understood
         self._session.deferred.begin()
         # What began since the last cell was begun by something that has everything looked at.
-        self._beside_cells = self._beside_cells and self._background.runs()
+        self._note_threads()
         with suppress(OSError):  # code of the notebook may have closed its descriptor; `_files` says so
             self._session.project.before()
         self._session.packages.before()
@@ -125,7 +125,9 @@ class Capture:
         reads: set[str] = set()
         names = {*plan.names, *session.history.behind(plan.names), *session.places.hot(self._scope())}
         reached = session.groups.closure(names, reads) | names | reads
-        return session.deferred.behind(reached, self._everything() or not reads.isdisjoint(DYNAMIC))
+        return session.deferred.behind(
+            reached, self._everything() or (self._beside_cells and not self.narrow) or not reads.isdisjoint(DYNAMIC)
+        )
 
     def planned(self) -> None:
         """The plan has grown and its code is about to run: note what that code can reach as things
@@ -171,6 +173,8 @@ class Capture:
         `Interrupted` before a chunk is sent."""
         self._session.costs.begin()
         with collector.held():
+            clocks = self._background.clocks() if self._beside_cells else {}
+            self._note_threads()
             names = self._session.bindings.look()
             plain = not self._everything() and self._plain.ended(self._plan.names | self._before_reads, names[1], names[2])
             delta = self._begin_look(check, plain)
@@ -179,7 +183,7 @@ class Capture:
                 PLUGINS.refresh(environment.changed())
             reasons = self._variables(delta, names, plain)
             self._is_looked_at = True
-            self.was_plain = plain and not self.has_stale()
+            self.was_plain = plain and not (self.has_stale() or self._beside_cells)
         if plain:
             self._step(self._input, delta)
             if self._session.work.is_of_another():
@@ -189,6 +193,8 @@ class Capture:
             for text in self._session.libraries.news(self._named):
                 _warn(text)
         self.look_at_everything = self._has_stood_by = False
+        if not self.narrow:
+            self._have_run, self._background.looked = False, clocks
         while PLUGINS.notices:
             _warn(PLUGINS.notices.pop(0))
         while self._session.lost:
@@ -220,7 +226,7 @@ class Capture:
         finally:
             self._session.chunks.distrusts = Kind.distrusts = False
         self._beside(delta)
-        self._deep = self._whole = self.look_at_everything = self._has_stood_by = False
+        self._deep = self._whole = self.look_at_everything = self._has_stood_by = self._have_run = False
         return self._end_look(delta)
 
     def save_point(self, delta: Delta, check: Callable[[], None]) -> None:
@@ -293,55 +299,18 @@ class Capture:
 
     def touches(self, code: str, of: list[str], files: Container[str] = ()) -> list[str]:
         """Tells, on any thread and without running the code, which of these names it can touch: of files, those whose names it has."""
-        named = [name for name in of if name in files and name.rpartition("/")[2] in code]
-        others = [name for name in of if name not in files]
-        found = self._reaches(code) if others else None
-        if found is None:
-            return named + others
-        reached, reads = found
-        reached |= self._session.libraries.used_by(reached)
-        # A class is pinned under its own name, which code that uses an instance does not have.
-        reached |= {name for it in list(self._session.groups.with_pins.values()) if it.members[0] in reached for name, _ in it.pinned_names}
-        return named + [name for name in self._but_idle_histories(code, others, reads) if name in reached]
-
-    def _reaches(self, code: str) -> tuple[set[str], set[str]] | None:
-        """The names that the code can touch, and those of them that the functions it can call have; None when it can touch any."""
-        shell, session = self._session.shell, self._session
-        plan = Plan()
-        reads: set[str] = set()
-        if shell.ast_transformers or shell.input_transformers_post:
-            return None
-        for _ in range(3):
-            try:
-                static.add_source(code, TransformerManager().transform_cell, plan)
-                names = {*plan.names, *session.history.behind(plan.names), *list(session.places.now)}
-                reached = session.groups.closure(names, reads) | names | reads
-                return None if plan.everything or not reads.isdisjoint(DYNAMIC) else (reached, reads)
-            except RuntimeError:  # a cell changes the session at this moment
-                continue
-        return None
-
-    def _but_idle_histories(self, code: str, names: list[str], reads: set[str]) -> list[str]:
-        """Without the variables of which all travels but the history of a tensor, if the code has no use for that."""
-        groups = list(self._session.groups.with_pins.values())
-        kinds = {name: entry["kind"] for name, entry in BOOK.received()}  # also of groups that have not arrived here
-        kinds.update((name, pin.kind) for group in groups for name, pin in group.pinned_names)
-        idle = {name for name, kind in kinds.items() if kind == "autograd"} - reads
-        if idle:
-            with suppress(SyntaxError, ValueError, RecursionError):
-                idle -= histories.used(code, TransformerManager().transform_cell)
-        return [name for name in names if name not in idle]
+        return touches.among(self._session, code, of, files)
 
     def gpu(self, code: str) -> str | None:
         """Why a piece of code may touch a GPU; None when it provably does not. On any thread; nothing is run for it."""
         is_gated = not self.narrow and self.is_gated()
         if self._beside_cells and not (is_gated and VISIBLE.is_on):
             return "threads or tasks of the notebook run beside its cells"
-        is_looked_at = self._is_looked_at and not self.may_all_differ()
+        is_looked_at = self._is_looked_at and not (self.may_all_differ() or self._beside_cells)
         why = reach.gpu(self._session, code, is_looked_at=is_looked_at, is_gated=is_gated)
         if why is None and self.narrow:
             # The look after the cell takes in what shares objects with its variables.
-            found = self._reaches(code)
+            found = touches.names_of(self._session, code)
             names = [name for name in list(self._session.bindings.ids) if found is None or name in found[0]]
             why = reach.gpu(self._session, "\n".join(filter(str.isidentifier, names)))
         return why
@@ -384,12 +353,18 @@ class Capture:
     def _begin_look(self, check: Callable[[], None], plain: bool = False) -> Delta:
         session = self._session
         if not plain:
-            self._beside_cells = self._background.runs()
+            self._note_threads(may_be_new=True)
         if self._beside_cells or self.look_at_everything:
             session.groups.unreached.clear()
         FILLING.touched(goes_on=self._beside_cells)
-        session.chunks.check, session.chunks.copies = check, self._beside_cells
+        session.chunks.check, session.chunks.copies = check, self._beside_cells and self._background.may_wake()
         return Delta()
+
+    def _note_threads(self, *, may_be_new: bool = False) -> None:
+        """One that has ended has run, too."""
+        before = self._beside_cells
+        self._beside_cells = (before or may_be_new) and self._background.runs()
+        self._have_run = self._have_run or (self._background.has_run() if self._beside_cells else before)
 
     def _end_look(self, delta: Delta) -> Delta:
         self._session.chunks.check = _no_check  # a few megabytes at most
@@ -421,7 +396,7 @@ class Capture:
         return not self.narrow and (self._plan.everything or self.may_all_differ())
 
     def may_all_differ(self) -> bool:
-        return self.look_at_everything or self._has_stood_by or self._beside_cells
+        return self.look_at_everything or self._has_stood_by or self._have_run
 
     def _scope(self) -> Scope:
         plan = self._plan
@@ -451,7 +426,7 @@ class Capture:
         if (self._plan.everything and not self._deep) or not reads.isdisjoint(DYNAMIC):
             groups.unreached.clear()
         if self._everything() or not reads.isdisjoint(DYNAMIC):
-            add((*current, *groups.by_member), "a thread runs" if self._beside_cells else "code has run that can reach any variable")
+            add((*current, *groups.by_member), "a thread runs" if self._have_run else "code has run that can reach any variable")
         add(self._before, "the cell's code leads to it")
         add(self._unverified & current, "an earlier capture was incomplete")
         if not plain and groups.cost < max(FULL_PASS, _SHARE * (time.perf_counter() - self._began)):

@@ -1,0 +1,76 @@
+"""Threads that do nothing cost a cell nothing, and one that wakes hides no change."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from moving import DEADLINE, moving
+
+from nbos_kernel.graph.background import Background
+
+ROWS = "rows = [[n] for n in range(100_000)]"
+
+
+def until(condition):
+    end = time.monotonic() + DEADLINE
+    while not condition():
+        assert time.monotonic() < end
+
+
+def rests(session):
+    until(lambda: "rows" not in session.run("1 + 1", "%nbos why"))
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        "import asyncio; await asyncio.to_thread(len, '')",
+        "from concurrent.futures import ProcessPoolExecutor; pool = ProcessPoolExecutor(1); pool.submit(len, '').result()",
+        "import threading, time; threading.Thread(target=time.sleep, args=(900,), daemon=True).start()",
+    ],
+)
+def test_a_cell_beside_idle_threads_looks_only_at_its_own_variables(start):
+    with moving() as session:
+        assert "rows" in session.run(ROWS, start, "%nbos why")
+        rests(session)
+        session.run("if 'pool' in dir(): pool.shutdown()")
+
+
+@pytest.mark.parametrize("then", ["threading.Event().wait()", "pass"], ids=["stays", "ends"])
+def test_the_change_of_a_thread_that_wakes_is_in_the_cell_that_woke_it(then):
+    work = f"def work():\n    os.read(go[0], 1); rows[50_000][0] = -1; os.write(done[1], b'1'); {then}"
+    with moving() as session:
+        session.run(
+            ROWS, "import os, threading; go, done = os.pipe(), os.pipe()", work, "threading.Thread(target=work, daemon=True).start()"
+        )
+        rests(session)
+        assert "sent  rows" in session.run("os.write(go[1], b'1'); os.read(done[0], 1)", "%nbos why")
+        session.crash()
+        assert session.run("rows[50_000]") == "[-1]"
+
+
+def test_the_last_change_of_a_thread_that_ends_between_cells_is_kept(tmp_path):
+    os.mkfifo(go := tmp_path / "go")
+    work = f"import threading\ndef work(): open({str(go)!r}).read(); rows[50_000][0] = -1"
+    with moving() as session:
+        number = session.run(ROWS, work, "(lambda it: it.start() or it.native_id)(threading.Thread(target=work))")
+        go.write_text("")
+        until(lambda: not os.path.exists(f"/proc/{number}"))
+        session.run("pass")
+        session.crash()
+        assert session.run("rows[50_000]") == "[-1]"
+
+
+def test_a_pool_is_parked_only_while_it_has_no_task():
+    background = Background()
+    with ThreadPoolExecutor(3) as pool:
+        for _ in range(200):
+            end = threading.Event()
+            pool.submit(end.wait, DEADLINE)
+            assert background.may_wake()
+            end.set()
+            until(lambda: not background.may_wake())
