@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +13,7 @@ import pytest
 from moving import DEADLINE, moving
 
 from nbos_kernel.graph.background import Background
+from nbos_kernel.graph.work import _children
 
 ROWS = "rows = [[n] for n in range(100_000)]"
 
@@ -74,3 +77,12 @@ def test_a_pool_is_parked_only_while_it_has_no_task():
             assert background.may_wake()
             end.set()
             until(lambda: not background.may_wake())
+
+
+def test_a_process_of_the_check_is_no_work_while_it_ends():
+    code = "'nbos_kernel.internal.audit'; memory = b'1' * (300 << 20); print(flush=True); input()"
+    with subprocess.Popen([sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        process.kill()
+        while process.poll() is None:
+            assert str(process.pid) not in [pid for pid, _, _ in _children()]

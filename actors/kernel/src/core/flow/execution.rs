@@ -38,6 +38,7 @@ impl Core {
             return;
         };
         match *cell.phase() {
+            Phase::AwaitingGpus if self.gpus.lease().is_some() || self.gpus.lost().is_some() => self.start_with_gpus(),
             Phase::Ready { .. } if self.gpus.lost().is_some() => self.cell_lost_child(),
             // The copy of earlier cells has failed since this one was started.
             Phase::Ready { seq } if self.passes.lost_cells(&self.log).is_some() => {
@@ -350,6 +351,7 @@ impl Core {
         if self.gpus.work.is_active() {
             return self.gpus.park(cell.needs().gpus(), self.step.now);
         }
+        self.gpus.takes_any = !self.facts().process_is_kept();
         let epoch = self.log.state().epoch();
         let here_for = if self.facts().is_at_work() && !cell.needs().stays_here() {
             STAYS_US

@@ -79,11 +79,25 @@ impl Core {
             ));
         }
         if self.must_load() && self.may_ask_again() {
-            self.gpus.give_back(&mut self.step);
-            self.turn.enter(Phase::Asking { asked: None }, self.step.now);
+            self.ask_again();
         } else {
-            self.propose_start();
+            self.start_with_gpus();
         }
+    }
+
+    /// The last pass of a process may find a reason to keep it. So a cell with other GPUs starts only when that process is gone, and
+    /// otherwise asks for the GPUs that CUDA shows there.
+    pub(super) fn start_with_gpus(&mut self) {
+        if !(self.gpus.takes_any && self.gpus.are_foreign() && self.residue.replaces(&self.process)) {
+            self.propose_start();
+        } else if !self.residue.ends_process(self.facts()) {
+            self.ask_again();
+        }
+    }
+
+    fn ask_again(&mut self) {
+        self.gpus.give_back(&mut self.step);
+        self.turn.enter(Phase::Asking { asked: None }, self.step.now);
     }
 
     /// The time until another process of this host has the session.

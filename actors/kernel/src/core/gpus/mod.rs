@@ -66,6 +66,8 @@ pub(super) struct Gpus {
     /// The lease whose GPUs CUDA does not show to the process, and whether the next lease is such a one.
     foreign: Option<LeaseId>,
     is_next_foreign: bool,
+    /// Nothing kept the process when the search began, so it takes any GPUs.
+    pub(super) takes_any: bool,
     /// The search is that of a training which has yielded, and does not give up.
     pub(super) is_patient: bool,
 }
@@ -132,6 +134,7 @@ impl Gpus {
             parked: None,
             foreign: None,
             is_next_foreign: false,
+            takes_any: false,
             is_patient: false,
         }
     }

@@ -6,7 +6,7 @@ mod turns;
 use nbos_gpu::internal::Loss;
 use nbos_protocol::Channel;
 use nbos_protocol::internal::ErrorCode;
-use nbos_python::internal::ProcessEvent;
+use nbos_python::internal::{ProcessEvent, ReportedPin};
 use nbos_python::{LeftOnDevice, Released};
 use serde_json::json;
 
@@ -262,6 +262,38 @@ fn a_cell_that_has_stood_in_line_for_long_keeps_its_gpus_for_the_new_process() {
     kernel.commit();
     assert!(kernel.is_ended_within(1, None));
     assert_eq!(kernel.lent.len(), 1);
+}
+
+#[test]
+fn a_cell_asks_for_the_old_gpus_if_the_last_pass_pins_a_variable() {
+    for is_pinned_first in [false, true] {
+        let mut kernel = on_a_gpu();
+        kernel.finishes("a");
+        kernel.submit("b", 1);
+        kernel.ledger_says(Err(ErrorCode::NoRoomForGpus));
+        kernel.wait(15);
+        for pins in [is_pinned_first, !is_pinned_first] {
+            if pins {
+                kernel.passes_with(vec![ReportedPin {
+                    kind: Default::default(),
+                    name: "model".to_owned(),
+                    type_name: "Model".to_owned(),
+                    why: "its copy differs".to_owned(),
+                    home: None,
+                    cell: None,
+                }]);
+            } else {
+                kernel.step(Event::ForeignGpus);
+                kernel.ledger_says(Ok(()));
+            }
+            kernel.commit();
+        }
+        assert!(kernel.ran().is_empty() && kernel.lent.is_empty());
+        assert!(!kernel.is_ended_within(3, None) && kernel.core.needs_its_process());
+        kernel.ledger_says(Ok(()));
+        kernel.commit();
+        assert_eq!(kernel.ran(), ["b"]);
+    }
 }
 
 #[test]

@@ -297,6 +297,10 @@ impl Solo {
 
     /// The process answers the oldest order for a pass, and has found nothing.
     pub(super) fn passes(&mut self) {
+        self.passes_with(Vec::new());
+    }
+
+    pub(super) fn passes_with(&mut self, pinned: Vec<nbos_python::internal::ReportedPin>) {
         let order = self.orders.iter().find_map(|order| match order {
             ChildCommand::Scrub { id } => Some(*id),
             _ => None,
@@ -307,7 +311,7 @@ impl Solo {
             of: Captured::Scrub { order },
             groups: Vec::new(),
             deleted: Vec::new(),
-            pinned: Vec::new(),
+            pinned,
             execution_count: 2,
         }));
         self.step(Event::Tick);

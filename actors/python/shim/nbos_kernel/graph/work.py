@@ -48,6 +48,8 @@ _POOLS = ("multiprocessing", "loky", "joblib", "torch/_inductor/compile_worker",
 # The node marks a kernel and all that it starts with this limit, whose lowest bits are the kernel's id (`isolation/src/lineage.rs`).
 _RLIMIT_LOCKS = 10
 _PID_BITS = (1 << 22) - 1
+# Linux's `PF_EXITING`.
+_EXITING = 4
 # The cgroup of an isolated kernel has this in its path.
 _ISOLATED = "nbos-users-"
 
@@ -179,12 +181,14 @@ def _children() -> Iterator[tuple[str, Item, bool]]:
     }  # `ProcessPoolExecutor` has such threads
     for pid in _ids() + _orphans():
         with suppress(OSError):
-            if _text(f"/proc/{pid}/stat").rpartition(")")[2].split()[0] == "Z":
-                continue
+            # A process has no command while it starts or ends, which can take seconds for one of nbos with a low priority.
             command = _text(f"/proc/{pid}/cmdline").replace("\0", " ").strip()
+            state = _text(f"/proc/{pid}/stat").rpartition(")")[2].split()
+            if state[0] == "Z" or int(state[6]) & _EXITING:
+                continue
             if "debugpy" in command or "nbos_kernel.audit" in command or "nbos_kernel.internal.audit" in command:
                 continue
-            waits = any(part in command for part in _POOLS)
+            waits = not command or any(part in command for part in _POOLS)
             if pid in known:  # it was forked, and has the command of this one
                 waits, command = known[pid].daemon or int(pid) in pools, known[pid].name
             yield pid, {"kind": "process", "name": pid, "what": command}, waits

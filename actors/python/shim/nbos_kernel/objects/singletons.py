@@ -66,7 +66,7 @@ class Singletons:
             return named
         if (cls := type(obj)) not in self._by_class:
             self._by_class[cls] = frozenset(self.of_class(cls))
-        if id(obj) not in self._by_class[cls] and not callable(obj) and cls is not object:
+        if id(obj) not in self._by_class[cls] and cls is not object and not exports.has_name(obj):
             return None
         home: Any = getattr(cls, "__module__", None)
         name = self._of_module(home).get(id(obj))

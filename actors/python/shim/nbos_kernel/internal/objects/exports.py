@@ -34,10 +34,18 @@ def find(obj: Any, module: Any) -> tuple[str, str] | None:
     return None
 
 
+def has_name(obj: Any) -> bool:
+    """Whether it may be a function that a decorator has wrapped. Most objects that can be called, such as layers, have no name."""
+    try:
+        return callable(obj) and "__name__" in object.__getattribute__(obj, "__dict__")
+    except (AttributeError, TypeError):
+        return False
+
+
 def instance(obj: Any) -> tuple[str, str] | None:
     cls: Any = type(obj)
     home = getattr(cls, "__module__", None)
-    if callable(obj) and _package(home):
+    if has_name(obj) and _package(home):
         with suppress(AttributeError, KeyError, TypeError):
             own = object.__getattribute__(obj, "__dict__")
             module, name = own["__module__"], own["__name__"]
