@@ -111,6 +111,16 @@ HARD = {
         "b = {(it,): it.n for it in a}",
         "b[K(7),] == 7 and next(iter(b))[0] is a[0]",
     ),
+    "keys that hash by another variable": (
+        "def z(n): return n % width\na, width = {}, 900\nclass K:\n    def __init__(s, n): s.n = n\n    def __hash__(s): return z(s.n)",
+        "a = {K(i): [i] for i in range(2000)}",
+        "all(a[it] == [it.n] for it in a) and len(a) == 2000",
+    ),
+    "lambdas of nested tables": (
+        "from collections import defaultdict as d; a = d(lambda: d(lambda: 5))\nfor i in range(3000): a[i]",
+        "a[7]['x'] += 1; a[8].default_factory.tag = 2; b = a[9].default_factory",
+        "(a[7]['x'], a[1]['y'], a[8].default_factory.tag) == (6, 5, 2) and b is a[9].default_factory is not a[1].default_factory",
+    ),
     "a time zone of the notebook": (
         "import datetime as d\nclass Z(d.tzinfo): pass\na = [d.datetime(2020, 1, 1)] * 2000",
         "a[9] = d.datetime(2020, 1, 1, tzinfo=Z())",

@@ -54,6 +54,14 @@ class Frozen:
     a: object = None
 
 
+@dataclasses.dataclass
+class Keyed:
+    a: object
+
+    def __hash__(self):
+        return hash(tuple(self.a))
+
+
 class Hooked:
     """None of this may run in a copy."""
 
@@ -288,6 +296,18 @@ def test_depth_is_no_limit_for_lists_and_too_deep_tuples_are_refused() -> None:
     for _ in range(20_000):
         chain, nested = [(chain,)], (nested,)
     assert shape(Copier().copy(chain)) == shape(chain)
-    for refused in ([nested], {Frozen(1): 2}, [{(0, Frozen(1))}]):
+    for refused in ([nested], {Keyed({1: 2}): 2}, [{(0, Keyed({1}))}], [frozenset([Frozen(1)])], {Keyed([0] * 9000)}):
         with pytest.raises(scanner.Refused):
             Copier().copy(refused)
+
+
+@pytest.mark.parametrize("count", [50, 9000])
+def test_keys_that_hash_their_content_are_found_in_the_copy(count: int) -> None:
+    keys = [it for n in range(count) for it in (Frozen(n), (0, Frozen(Frozen((n, "a")))), Keyed([n, Frozen(n)]))]
+    root, copier = [dict.fromkeys(keys, 0), set(keys), Table.fromkeys(keys), keys], Copier()
+    for step in range(3):
+        root[0][keys[step]] += 1
+        copy = copier.copy(root)
+        assert all(key in table for table in copy[:3] for key in keys)
+        assert list(map(list, copy)) == list(map(list, root)) and copy[0] == root[0]
+    assert copier.updates > 0

@@ -33,6 +33,9 @@ const RARE: usize = 64;
 
 const FILL: u8 = RANKS;
 
+/// Dictionaries and sets come last, because the hash of a key may need its attributes.
+const FILL_TABLES: u8 = FILL + 1;
+
 /// Pickle's opcodes, by its names.
 mod op {
     pub(super) const ADDITEMS: u8 = 0x90;
@@ -69,7 +72,7 @@ mod op {
 /// The encoder signs what it writes. The shim remembers a unit by the scan's signature, so both must agree.
 pub(super) struct Encoder<'a> {
     scan: &'a mut Scan,
-    sections: [Section; FILL as usize + 1],
+    sections: [Section; FILL_TABLES as usize + 1],
     stage: usize,
     signature: u64,
     outside: Owned,
@@ -178,7 +181,8 @@ impl<'a> Encoder<'a> {
         self.out().sized(op::BINPUT, memo)?;
         self.out().put(&[op::POP])?;
 
-        self.stage = FILL.into();
+        let has_keys = matches!(layout.sort, Sort::Dict | Sort::Set);
+        self.stage = if has_keys { FILL_TABLES } else { FILL }.into();
         if has_order && layout.sort == Sort::Set {
             self.out().sized(op::BINGET, FILL_SET)?;
             self.out().sized(op::BINGET, memo)?;

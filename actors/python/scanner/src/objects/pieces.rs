@@ -95,7 +95,7 @@ impl Scan {
                     }
                     has_nodes |= item.mark != 0;
                     if item.mark > 1 && is_key(sort, place) {
-                        self.final_mark(it, item.mark, true)?;
+                        self.final_mark(it, item.mark, Some(sort))?;
                     }
                     signature = mix(signature, item.signature);
                     weight += usize::from(item.weight);

@@ -27,8 +27,11 @@ const DEPTH: usize = 6;
 /// Tuples may be nested so deeply, which bounds the recursion.
 pub(super) const RANKS: u8 = 32;
 
-/// The bit of [`Block::marks`] for an object whose hash needs its content. A loader has not filled it when it makes the keys.
+/// The bit of [`Block::marks`] for an object whose hash needs its content. A loader has not filled it when it makes frozen sets.
 const NO_KEY: u8 = 0x80;
+
+/// Such a key may lead to so many objects.
+const KEY_ITEMS: usize = 256;
 
 /// The bit of [`Block::marks`] for a node that is met and not visited yet.
 const WAITS: u8 = 0x40;
@@ -265,17 +268,39 @@ impl Scan {
     }
 
     /// The mark of an item of a tuple, or of a key. Refuses a key that a loader could not hash.
-    pub(super) fn final_mark(&mut self, it: Object, mut mark: u8, is_key: bool) -> Result<u8> {
+    pub(super) fn final_mark(&mut self, it: Object, mut mark: u8, key_of: Option<Sort>) -> Result<u8> {
         if mark & WAITS != 0 && self.reader.layout(it)?.sort.is_frozen() {
             let number = self.numbers.near(it.address()).ok_or(Stop::Refused)?;
             self.resume(number, false)?;
             mark = self.mark(number);
         }
-        if is_key && mark & NO_KEY != 0 {
+        if let Some(sort) = key_of
+            && mark & NO_KEY != 0
+            && (sort.is_frozen() || !self.is_filled_early(it, &mut { KEY_ITEMS })?)
+        {
             Err(Stop::Refused)
         } else {
             Ok(mark & !WAITS)
         }
+    }
+
+    /// Whether a loader has completed all that this object leads to before it fills dictionaries and sets.
+    fn is_filled_early(&mut self, it: Object, budget: &mut usize) -> Result<bool> {
+        let (layout, start) = (self.reader.layout(it)?, self.reader.read.len());
+        if !layout.sort.has_content() {
+            return Ok(true);
+        }
+        if matches!(layout.sort, Sort::Dict | Sort::Set | Sort::Described) {
+            return Ok(false);
+        }
+        self.reader.items(it, layout.sort)?;
+        let content = self.reader.content(it, layout, start)?.all();
+        *budget = budget.saturating_sub(content.len());
+        let mut is_early = *budget > 0;
+        for at in content {
+            is_early = is_early && self.is_filled_early(self.reader.read[at], budget)?;
+        }
+        self.reader.done(start).map(|()| is_early)
     }
 
     pub(super) fn visit_deep(&mut self) -> Result {
@@ -395,7 +420,7 @@ impl Scan {
                 let is_key =
                     of_pairs.map_or_else(|| is_key(sort, at - content.items.start), |at| is_key(Sort::Dict, at));
                 if is_key || sort.is_frozen() {
-                    let mark = self.final_mark(self.reader.read[at], item.mark, is_key)?;
+                    let mark = self.final_mark(self.reader.read[at], item.mark, is_key.then_some(sort))?;
                     (rank, marks) = (rank.max(mark & !NO_KEY), marks | mark);
                 }
             }

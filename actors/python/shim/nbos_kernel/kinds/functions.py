@@ -16,12 +16,14 @@ from typing import TYPE_CHECKING, Any
 from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.internal.objects import exports
+from nbos_kernel.internal.objects.layouts import DESCRIBERS
 from nbos_kernel.kinds import instances
 from nbos_kernel.objects import codes, rebuild
 from nbos_kernel.objects.bytecode import code_names
 from nbos_kernel.objects.classify import ATOMS, is_a, is_loose
 from nbos_kernel.objects.kind import Found, Kind, Sharing, Type, of_closure
 from nbos_kernel.objects.originals import ORIGINALS
+from nbos_kernel.objects.survey import MANY
 from nbos_kernel.settings import modules
 from nbos_kernel.settings.modules import TRACKED
 from nbos_kernel.stored import stored
@@ -94,6 +96,28 @@ class Function(Kind):
             home = func.__globals__ if module is None else module
             made = (rebuild.function, (func.__code__, func.__name__, cells, home))
         return *made, state, None, None, rebuild.set_function
+
+
+def _describe_lambda(func: Any) -> tuple[Any, ...]:
+    """Each inner table of ``defaultdict(lambda: defaultdict(lambda: 0))`` has a function of its own, which is nothing but its code."""
+    code = func.__code__
+    if sys.getrefcount(code) < MANY or func.__globals__ is not rebuild.Context.namespace or code.co_name != "<lambda>":
+        return ()
+    if code.co_names or types.CodeType in map(type, code.co_consts):
+        return ()  # the walk has to see which variables it uses
+    has_more = func.__closure__ or func.__defaults__ or func.__kwdefaults__ or func.__dict__ or func.__annotations__ or func.__doc__
+    is_renamed = func.__name__ != "<lambda>" or func.__module__ != "__main__"
+    return () if has_more or is_renamed else (b"", (bare_lambda, code, func.__qualname__))
+
+
+DESCRIBERS[types.FunctionType] = _describe_lambda
+
+
+@stored("rebuild.bare_lambda")
+def bare_lambda(_memory: bytes, code: types.CodeType, qualified: str) -> Any:
+    made = rebuild.function(code, "<lambda>", None)
+    made.__qualname__, made.__module__ = qualified, "__main__"
+    return made
 
 
 def shown_as(func: types.FunctionType) -> tuple[str, str] | None:

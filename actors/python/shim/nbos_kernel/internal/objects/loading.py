@@ -24,8 +24,8 @@ from nbos_kernel.stored import stored
 SECTION = struct.Struct("<BI")
 # The stage of the section that the shim adds to a unit: one pickle of its values, the last one first.
 VALUES = 255
-# The stage that fills the mutable nodes, and the place of the first node in the memo.
-_FILL, _NODES = 32, 1 << 16
+# The stages that fill the mutable nodes, and the place of the first node in the memo.
+_FILLS, _NODES = (32, 33), 1 << 16
 _PLACE = struct.Struct("<cI")
 _FRAME = struct.Struct("<3sQ")
 
@@ -44,7 +44,7 @@ class _Part(NamedTuple):
 
     def only_adds_to(self, old: _Part) -> bool:
         """Whether this block makes the nodes of an earlier version, and at most some further mutable ones."""
-        stages = (self.sections.keys() | old.sections.keys()) - {0, _FILL, VALUES}
+        stages = (self.sections.keys() | old.sections.keys()) - {0, *_FILLS, VALUES}
         if any(self.sections.get(stage) != old.sections.get(stage) for stage in (stages and {*stages, VALUES})):
             return False
         return self.sections.get(0, b"").startswith(old.sections.get(0, b"")) and all(map(operator.is_, self.outside, old.outside))
@@ -107,7 +107,7 @@ class Loaded:
         for block in again:
             sections, outside = blocks[block]
             new = sections.get(0, b"")[len(old[block].sections.get(0, b"")) :]
-            changed[block] = _Part({0: new} | {stage: sections[stage] for stage in sections.keys() & {_FILL, VALUES}}, outside)
+            changed[block] = _Part({0: new} | {stage: sections[stage] for stage in sections.keys() & {*_FILLS, VALUES}}, outside)
         refilled = [it for it in {*pieces, *self._pieces} if it // BLOCK in changed or _differ(pieces.get(it), self._pieces.get(it))]
         for number in self._pieces.keys() & refilled:
             _base(type(it := self.node(number))).clear(it)
