@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import _thread
 import ctypes
 import gc
 import heapq
 import os
 import sys
+import threading
 from contextlib import suppress
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
+from test_idle_threads import until
 from test_pages import linux_can
 from test_scanner import SEEDS, Copier, Graph, Other, Plain, shape
 
@@ -88,6 +91,17 @@ def test_a_write_of_a_pickle_hook_is_found_by_the_next_scan(copied):
     root, copier = copied
     copier.copy(root, hook=lambda: root[0].__setitem__(20_000, -1))
     assert copier.copy(root)[0] == root[0]
+
+
+def test_all_is_read_beside_a_thread_that_threading_does_not_know(copied):
+    root, copier = copied
+    started, end = threading.Event(), threading.Event()
+    thread = _thread.start_new_thread(lambda: (started.set(), end.wait()), ())
+    started.wait()
+    copier.copy(root)
+    end.set()
+    until(lambda: thread not in sys._current_frames())
+    assert copier.recalled == 0
 
 
 def test_a_buffer_on_the_same_pages_hides_no_write(copied):

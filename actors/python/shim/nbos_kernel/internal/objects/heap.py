@@ -12,6 +12,8 @@ import gc
 import io
 import os
 import pickle
+import sys
+import threading
 import weakref
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
@@ -103,8 +105,7 @@ class Scan:
             # Other threads would run during a check or a description, and could change a container that is half read.
             alone = not self._store.chunks.copies
             layout_of, check = (_noted_layout, self._store.check) if alone else (layouts.to_copy_beside_threads, lambda: None)
-            # A thread or the collector could free a node that the scan does not hold.
-            takes_notes = alone and not gc.isenabled() and tables.IS_KNOWN and not pages.why_untracked()
+            takes_notes = alone and _may_take_notes()
             trusts_notes = takes_notes and _same_layouts() and self._may_recall
             self._call(b"begin", rules(layout_of, self._singletons, self._named(), check), takes_notes, trusts_notes)
             self.has_begun = True
@@ -236,6 +237,12 @@ class Heap:
         self.units.append(unit)
         data = unit.content if isinstance(unit.content, bytes) else Stored.mark(unit.content)
         return data, list(map(self._scan.outside.__getitem__, unit.outside)), container
+
+
+def _may_take_notes() -> bool:
+    """The collector, or a thread that compiled code has started, could free a node that the scan does not hold."""
+    are_threads_known = sys._current_frames().keys() <= {it.ident for it in threading.enumerate()}
+    return are_threads_known and not gc.isenabled() and tables.IS_KNOWN and not pages.why_untracked()
 
 
 def _noted_layout(cls: type) -> layouts.Layout:
