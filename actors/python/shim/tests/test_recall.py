@@ -9,7 +9,7 @@ import heapq
 import os
 import sys
 import threading
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
@@ -18,7 +18,11 @@ from test_pages import linux_can
 from test_scanner import SEEDS, Copier, Graph, Other, Plain, shape
 
 from nbos_kernel.internal.objects import scanner
+from nbos_kernel.internal.objects.heap import Scan
 from nbos_kernel.internal.wire import pages
+from nbos_kernel.objects.segments import Store
+from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.settings import collector
 
 pytestmark = pytest.mark.skipif(not linux_can() or sys.version_info < (3, 11), reason="this Linux or Python cannot tell written tables")
 
@@ -102,6 +106,15 @@ def test_all_is_read_beside_a_thread_that_threading_does_not_know(copied):
     end.set()
     until(lambda: thread not in sys._current_frames())
     assert copier.recalled == 0
+
+
+def test_no_note_outlives_a_node_that_dies_with_its_scan(copied):
+    root, copier = copied
+    with collector.held(), closing(Scan(Store(copier.chunks, None), Singletons(), list)) as scan:
+        scan.enter("root", [root, [[2] * 5000]])
+        scan.protect()
+    copier.copy(root)
+    assert scan.recalled > 0 == copier.recalled
 
 
 def test_a_buffer_on_the_same_pages_hides_no_write(copied):

@@ -6,7 +6,6 @@
 use std::mem::{replace, take};
 use std::ops::Range;
 
-use super::atoms::Atoms;
 use super::memory::{Push, mix};
 use super::notes::{LongNote, Note};
 use super::numbers::{Numbers, join, split};
@@ -324,16 +323,20 @@ impl Scan {
         Ok(())
     }
 
-    /// Lets the objects go. That only writes their counts of references, unless a pickle hook has made the scan their last holder.
+    /// Lets the objects go. That only writes their counts of references, unless the scan is their last holder.
     pub(super) fn end(mut self) -> Numbers {
         let mut numbers = take(&mut self.numbers);
         if self.recall.phase == Phase::Protected {
             numbers.stamps.check();
-            let nodes = self.blocks.drain(..).flat_map(|block| block.nodes).flatten();
+            let blocks = take(&mut self.blocks);
+            drop(self);
+            let nodes = blocks.into_iter().flat_map(|block| block.nodes).flatten();
             let orphans: Vec<_> = nodes.filter(|it| it.get().references() == 1).collect();
-            self.reader.atoms = Atoms::default();
             numbers.stamps.protect();
-            drop(orphans);
+            // The next walk may make other objects in the same memory, and its writes do not count.
+            if !orphans.is_empty() {
+                numbers.drop_notes();
+            }
         }
         numbers
     }

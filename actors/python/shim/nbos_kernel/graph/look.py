@@ -324,6 +324,8 @@ class Look:
                 for group in self._old.values():
                     groups.add(group)
                 raise
+        finally:
+            walker.let_go()
         if self._unsent:
             self._keep_stored(walker.facts)
         for member in walker.facts:

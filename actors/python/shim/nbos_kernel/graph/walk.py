@@ -407,6 +407,10 @@ class Walker:
         self._keep.append(made)
         return made
 
+    def let_go(self) -> None:
+        """The scan knows objects that were made for the walk by being their last holder."""
+        self._keep.clear()
+
     def elements(self, values: list[Any]) -> None:
         """The objects in memory that lies beside Python's objects."""
         if not ATOMS.issuperset(map(type, values)):
