@@ -124,6 +124,9 @@ impl Fetching {
             {
                 let plan = self.plan.lock();
                 if plan.is_over() {
+                    drop(plan);
+                    // The last chunk may have arrived since the report above.
+                    progress(*arrived.borrow());
                     return Ok(());
                 }
                 if let Some(id) = plan.nowhere() {
@@ -331,7 +334,9 @@ impl Fetching {
 
     fn arrived(&self, id: &BlobId, bytes: u64) {
         self.store.ended(id, self.bringer);
-        self.plan.lock().arrived(id);
+        // The plan stays locked, so that a call which finds it complete has counted these bytes.
+        let mut plan = self.plan.lock();
+        plan.arrived(id);
         self.tell(bytes);
     }
 
