@@ -361,7 +361,7 @@ class Capture:
         return Delta()
 
     def _note_threads(self, *, may_be_new: bool = False) -> None:
-        """One that has ended has run, too."""
+        """A thread or task that has ended since the last look may have changed variables, too."""
         before = self._beside_cells
         self._beside_cells = (before or may_be_new) and self._background.runs()
         self._have_run = self._have_run or (self._background.has_run() if self._beside_cells else before)
