@@ -7,12 +7,14 @@ import ctypes
 import gc
 import heapq
 import os
+import signal
 import sys
 import threading
 from contextlib import closing, suppress
 
 import pytest
 from beside import CRASH, MOVE, check_beside_plain
+from moving import moving
 from test_idle_threads import until
 from test_pages import linux_can
 from test_scanner import SEEDS, Copier, Graph, Other, Plain, shape
@@ -106,6 +108,50 @@ def test_all_is_read_beside_a_thread_that_threading_does_not_know(copied):
     end.set()
     until(lambda: thread not in sys._current_frames())
     assert copier.recalled == 0
+
+
+def test_all_is_read_while_a_handler_of_a_signal_may_reach_the_data(copied):
+    root, copier = copied
+    for handler, may_recall in [(lambda *_: None, True), (lambda *_: root.clear(), False), (root.insert, False)]:
+        before = signal.signal(signal.SIGUSR1, handler)
+        copier.copy(root)
+        signal.signal(signal.SIGUSR1, before)
+        assert (copier.recalled > 0) == may_recall
+
+
+CALL_BACK = """
+import ctypes
+def call_back(function):
+    libc, thread, callback = ctypes.CDLL(None), ctypes.c_ulong(), ctypes.CFUNCTYPE(None)(function)
+    libc.pthread_create(ctypes.byref(thread), None, callback, None)
+    libc.pthread_join(thread, None)
+"""
+
+
+def test_a_callback_from_a_native_thread_ends_a_walk_with_notes(copied):
+    root, copier = copied
+    exec(CALL_BACK, space := {})
+    with collector.held(), closing(Scan(Store(copier.chunks, None), Singletons(), list)) as scan:
+        scan.enter("root", [root])
+        space["call_back"](root[2][1000]["list"].reverse)
+        with pytest.raises(scanner.Refused):
+            scan.protect()
+    assert not scan.was_alone
+    assert copier.copy(root)[2][1000]["list"] == [1, 2, 3] * 5
+
+
+def test_a_change_by_a_native_callback_in_the_middle_of_a_capture_survives():
+    intrude = """
+from nbos_kernel.internal.objects.heap import Scan
+def intrude(frame, event, _):
+    if frame.f_code is Scan.protect.__code__:
+        sys.setprofile(None)
+        call_back(rows[30_000].reverse)
+"""
+    with moving() as session:
+        session.run(CALL_BACK, intrude, "import sys; rows = [[n, 0] for n in range(40_000)]", "len(rows)", "sys.setprofile(intrude)", "len(rows)")
+        session.crash()
+        assert session.run("rows[30_000]") == "[0, 30000]"
 
 
 def test_no_note_outlives_a_node_that_dies_with_its_scan(copied):

@@ -10,7 +10,7 @@ use super::memory::{Map, Push};
 use super::numbers::{Numbers, join, split};
 use super::reader::{Reader, integers};
 use super::scan::Scan;
-use super::sys::{Object, Owned};
+use super::sys::{Object, Owned, next_thread};
 use super::{Result, Stop};
 
 /// Callers only try this lock, because its holder may be waiting for the interpreter's.
@@ -27,9 +27,11 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
     let state = &mut *STATE.try_lock().map_err(|_| Stop::Refused)?;
     let (command, argument) = (request.list_item(0)?.hold(), request.list_item(1)?);
     match (command.content()?, &mut state.scan) {
+        (b"thread", None) => return Owned::integer(next_thread()? as i64),
         (b"begin", None) => {
-            let reader = Reader::new(argument)?;
-            let (takes_notes, trusts_notes) = (index(request.list_item(2)?)? != 0, index(request.list_item(3)?)? != 0);
+            let (mut reader, last_thread) = (Reader::new(argument)?, index(request.list_item(2)?)? as u64);
+            let (takes_notes, trusts_notes) = (last_thread != 0, index(request.list_item(3)?)? != 0);
+            reader.last_thread = takes_notes.then_some(last_thread);
             if !(takes_notes && trusts_notes) {
                 state.numbers.drop_notes();
             }
@@ -40,10 +42,10 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             }
         }
         (b"end", _) => {
-            if let Some(scan) = state.scan.take() {
-                let recalled = scan.recall.nodes;
+            if let Some(mut scan) = state.scan.take() {
+                let (recalled, was_alone) = (scan.recall.nodes, scan.reader.is_alone().unwrap_or(false));
                 state.numbers = scan.end();
-                return Owned::integer(recalled as i64);
+                return list([recalled, usize::from(was_alone)]);
             }
         }
         (b"keep", None) => {
@@ -65,6 +67,7 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
         }
         (command, Some(scan)) => {
             scan.reader.reset();
+            scan.reader.is_alone()?.then_some(()).ok_or(Stop::Refused)?;
             return of_scan(scan, command, argument);
         }
         _ => return Err(Stop::Refused),

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::arrays::Array;
 use super::atoms::Atoms;
 use super::memory::{Map, Push, mix};
-use super::sys::{Object, Owned, prefetch};
+use super::sys::{Object, Owned, next_thread, prefetch};
 use super::{Result, Stop};
 
 /// The shim may end a scan after so many items, which take about a millisecond.
@@ -79,6 +79,8 @@ pub(super) struct Reader {
     /// The content of the objects at hand, innermost last. The reader holds it before it calls the shim.
     pub read: Vec<Object>,
     pub atoms: Atoms,
+    /// The newest thread state, while the scan relies on notes.
+    pub last_thread: Option<u64>,
     held: Vec<Owned>,
     names: Vec<Owned>,
     /// So many of `read` are held.
@@ -165,6 +167,7 @@ impl Reader {
         let mut reader = Self {
             read: Vec::new(),
             atoms: Atoms::default(),
+            last_thread: None,
             held: Vec::new(),
             names: Vec::new(),
             safe: 0,
@@ -321,7 +324,17 @@ impl Reader {
             .iter()
             .try_for_each(|it| self.held.try_push(it.hold()))?;
         self.safe = self.read.len();
-        function.call(argument)
+        let answer = function.call(argument)?;
+        self.is_alone()?.then_some(answer).ok_or(Stop::Refused)
+    }
+
+    /// False for good once a new thread may have run, which could have freed a recalled node.
+    pub(super) fn is_alone(&mut self) -> Result<bool> {
+        let Some(last) = &mut self.last_thread else {
+            return Ok(true);
+        };
+        *last += 1;
+        Ok(next_thread()? == *last)
     }
 
     /// Drops what an error has left in `read`, which nothing holds.

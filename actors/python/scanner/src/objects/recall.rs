@@ -298,6 +298,7 @@ impl Scan {
 
     /// The walk is over. The nodes of changed blocks are held now, because they are encoded between pickle hooks.
     pub(super) fn protect(&mut self) -> Result {
+        self.reader.last_thread = None;
         if self.recall.phase != Phase::Checked {
             return Ok(());
         }

@@ -94,6 +94,11 @@ unsafe extern "C" {
     safe fn PyDict_Size(it: Object) -> isize;
     safe fn PyDict_Next(it: Object, at: &mut isize, key: &mut Object, value: &mut Object) -> c_int;
     safe fn PyBuffer_IsContiguous(buffer: &Buffer, order: c_char) -> c_int;
+    safe fn PyInterpreterState_Get() -> *mut c_void;
+    fn PyThreadState_New(interpreter: *mut c_void) -> *mut c_void;
+    fn PyThreadState_GetID(state: *mut c_void) -> u64;
+    fn PyThreadState_Clear(state: *mut c_void);
+    fn PyThreadState_Delete(state: *mut c_void);
     fn PyObject_GetBuffer(it: Object, buffer: *mut Buffer, flags: c_int) -> c_int;
     fn PyBuffer_Release(buffer: &mut Buffer);
     fn PyType_GetSlot(class: Object, slot: c_int) -> Option<Traverse>;
@@ -134,6 +139,18 @@ extern "C" fn nbos_objects_if_met(bound: Object, it: Object) -> Option<Owned> {
     match calls::find(it.address()) {
         Some(found) if found % 2 == 1 => PyList_GetItem(bound, 0)?.call(it).ok(),
         _ => PyList_GetItem(bound, 1).map(Object::hold),
+    }
+}
+
+/// Draws a number from the counter of thread states. A thread of compiled code needs such a state in order to call Python.
+pub(super) fn next_thread() -> Result<u64> {
+    // SAFETY: The state is new, and no thread ever runs with it.
+    unsafe {
+        let state = ptr::NonNull::new(PyThreadState_New(PyInterpreterState_Get())).ok_or(Stop::NoMemory)?;
+        let number = PyThreadState_GetID(state.as_ptr());
+        PyThreadState_Clear(state.as_ptr());
+        PyThreadState_Delete(state.as_ptr());
+        Ok(number)
     }
 }
 

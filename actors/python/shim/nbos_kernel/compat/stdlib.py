@@ -18,7 +18,7 @@ from nbos_kernel.compat.library import PYTHON, Library
 LIBRARY = Library(
     PYTHON,
     checked={
-        "_signal": "signal",
+        "_signal": "signal getsignal",
         "abc": "_get_dump",
         "asyncio": "Handle._callback",
         "copyreg": "_reconstructor _slotnames",
@@ -48,7 +48,8 @@ LIBRARY.require()
 # The unpickler that is written in Python, whose steps can be replaced.
 Unpickler: Any = pickle._Unpickler
 # `signal.signal` is this with a search for an enum, which takes ten times as long.
-set_signal_handler = importlib.import_module("_signal").signal
+_signal = importlib.import_module("_signal")
+set_signal_handler = _signal.signal
 # How much room each instruction leaves behind it; None before Python 3.11.
 INLINE_CACHE_ENTRIES: Any = getattr(opcode, "_inline_cache_entries", None)
 
@@ -105,3 +106,8 @@ def around_imports(before: Callable[[str], None], after: Callable[[str], None]) 
             after(self._name)
 
     machinery._ModuleLockManager = Lock
+
+
+def signal_handlers() -> list[Any]:
+    """That of an interrupt is left out, because it is the kernel's."""
+    return [_signal.getsignal(number) for number in range(1, _signal.NSIG) if number != _signal.SIGINT]

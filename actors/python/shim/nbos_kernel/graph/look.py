@@ -298,12 +298,12 @@ class Look:
             with collector.held(), closing(scan), suppress(scanner.Refused):
                 self._restructure(touched, scan)
                 break
-            if not scan.recalled:
+            if is_for_content := scan.was_alone and not scan.recalled:
                 names = {name: id(session.namespace.get(name)) for name in self._at_hand}
                 self._may_scan = not names.items() <= self._refused.items()
                 self._refused.update(names)
             self._old, self._cutter = dict(old), Cutter(session.chunks, session.codec.check)
-            may_recall = may_recall and not scan.recalled
+            may_recall = may_recall and is_for_content
         if scanner.IS_LOADED and (scan.has_begun or any(group.facts.nodes for group in self._old.values())):
             heaps = (group.facts for group in session.groups.by_key.values() if group.facts.nodes)
             scanner.call(b"keep", [~token for facts in heaps for token in facts.tokens if token < 0])

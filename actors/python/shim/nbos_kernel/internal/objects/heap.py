@@ -23,12 +23,13 @@ from itertools import zip_longest
 from types import FunctionType
 from typing import Any, NamedTuple
 
-from nbos_kernel.compat import tables
+from nbos_kernel.compat import stdlib, tables
 from nbos_kernel.internal.objects import layouts, loading, scanner
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.internal.wire import pages
 from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
 from nbos_kernel.objects.kind import Call, known
+from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.segments import Store, Stored
 from nbos_kernel.objects.singletons import Singletons
 from nbos_kernel.wire.chunks import CHUNK, Layout
@@ -91,7 +92,9 @@ class Scan:
         self._store, self._singletons, self._named = store, singletons, named
         self.has_begun = False
         # Nodes whose pages were not written are not read. `close` counts them.
-        self._may_recall, self.recalled = may_recall and not store.chunks.distrusts, 0
+        self._may_recall, self.recalled = may_recall, 0
+        # A thread that begins during a walk with notes makes the scanner refuse.
+        self.was_alone = True
         self._member = ""
         # A unit that was found once has to be found again.
         self._units: list[Unit] = []
@@ -105,9 +108,10 @@ class Scan:
             # Other threads would run during a check or a description, and could change a container that is half read.
             alone = not self._store.chunks.copies
             layout_of, check = (_noted_layout, self._store.check) if alone else (layouts.to_copy_beside_threads, lambda: None)
-            takes_notes = alone and _may_take_notes()
-            trusts_notes = takes_notes and _same_layouts() and self._may_recall
-            self._call(b"begin", rules(layout_of, self._singletons, self._named(), check), takes_notes, trusts_notes)
+            last_thread = self._call(b"thread")
+            takes_notes = alone and self._may_recall and _may_take_notes()
+            trusts_notes = takes_notes and _same_layouts() and not self._store.chunks.distrusts
+            self._call(b"begin", rules(layout_of, self._singletons, self._named(), check), takes_notes and last_thread, trusts_notes)
             self.has_begun = True
         if member != self._member:
             self._member = member
@@ -148,7 +152,7 @@ class Scan:
 
     def close(self) -> None:
         if self.has_begun:
-            self.recalled = scanner.call(b"end") or 0
+            self.recalled, self.was_alone = scanner.call(b"end") or (0, True)
         self.outside, self.arrays, self._failure = {}, {}, None
 
     def sweep(self, block: int) -> Any:
@@ -240,9 +244,20 @@ class Heap:
 
 
 def _may_take_notes() -> bool:
-    """The collector, or a thread that compiled code has started, could free a node that the scan does not hold."""
-    are_threads_known = sys._current_frames().keys() <= {it.ident for it in threading.enumerate()}
-    return are_threads_known and not gc.isenabled() and tables.IS_KNOWN and not pages.why_untracked()
+    """The collector, a handler of a signal, or a thread that compiled code has started could free a node that the scan does not hold."""
+    # This table also has the threads that are between two callbacks, unlike that of frames.
+    are_threads_known = sys._current_exceptions().keys() <= {it.ident for it in threading.enumerate()}
+    is_alone = are_threads_known and not gc.isenabled() and not any(map(_may_reach_data, stdlib.signal_handlers()))
+    return is_alone and tables.IS_KNOWN and not pages.why_untracked()
+
+
+def _may_reach_data(handler: Any) -> bool:
+    """A library's handler that only passes the signal on, as that of torch's loaders, has no object of the notebook."""
+    if not callable(handler):
+        return False
+    if type(handler) is not FunctionType or library_of(handler, frozenset({"__main__"})) is None:
+        return True
+    return not all(type(it) in ATOMS for it in gc.get_referents(*handler.__closure__ or ()))
 
 
 def _noted_layout(cls: type) -> layouts.Layout:
