@@ -236,3 +236,31 @@ def test_the_records_of_a_frame_with_timestamps_are_scanned(session: Watched) ->
     session.run("rows = pd.DataFrame({'t': times, 'gap': pd.NaT, 'none': pd.NA}).to_dict('records'); rows[1]['none'] = pd.NA")
     session.reads("first = rows[1]")
     assert fails(session, ["repr(first['t']) == repr(times[1])", "first['gap'] is pd.NaT", "first['none'] is pd.NA"]) == "[]"
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    "value",
+    [
+        "pd.Interval(np.float64(n), n + 0.5)",
+        "np.datetime64(n, 'D')",
+        "np.complex64(n)",
+        "range(n)",
+        "datetime.datetime.fromtimestamp(n, tz.UTC)",
+        "datetime.datetime.fromtimestamp(n, tz.tzoffset('X', 7200))",
+        "Word(n)",
+    ],
+)
+def test_records_with_rarer_values_are_scanned(session: Watched, value: str) -> None:
+    session.run("import datetime, numpy as np, pandas as pd; from dateutil import tz\nclass Word(str): pass")
+    session.run(f"rows = [[{value}] for n in range(9000)]; n = 8000")
+    session.reads("first = rows[n]")
+    assert fails(session, [f"repr(first) == repr([{value}])", f"type(first[0]) is type({value})", "first is rows[n]"]) == "[]"
+
+
+@pytest.mark.parametrize("holder", ["functools.partial(len, options)", "KeyError(options)", "(lambda it: lambda: it)(options)"])
+def test_an_outside_object_may_share_a_few_objects_with_the_heap(session: Watched, holder: str) -> None:
+    session.run(f"import functools; options = {{'a': [1]}}; rows = [[n, options] for n in range(9000)] + [{holder}]")
+    session.reads("first = rows[7]; options['a'].append(2)")
+    held = "rows[-1].args[0] if hasattr(rows[-1], 'args') else rows[-1]()"
+    assert fails(session, [f"({held}) is first[1] is rows[8000][1] is options", "options == {'a': [1, 2]}"]) == "[]"

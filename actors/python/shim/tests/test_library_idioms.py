@@ -213,3 +213,9 @@ def test_no_module_is_asked_for_a_function_that_exec_has_made(tmp_path):
     source = "def __getattr__(name):\n    if name == 'made': open('asked', 'w').close()\n    raise AttributeError(name)"
     made = "import os; names = {}; exec('def made(): return 7', names)"
     check_beside_plain([with_library(tmp_path, source), made, "os.path.exists('asked')", MOVE, "names['made']()"])
+
+
+@pytest.mark.parametrize("pattern", [r"r'(\d)(\d)?'", r"r'\b|\d+'", r"r'(?<= )\d*?'"])
+def test_the_matches_of_a_search_load_in_any_order(pattern):
+    made = f"import re; found = list(re.compile({pattern}).finditer(' '.join(map(str, range(9000))), 3)); found[99:] = found[:98:-1]"
+    check_beside_plain([made, CRASH, "hash(tuple((it.regs, it.pos, it.endpos, it.lastindex or 0) for it in found)), found[500]"])

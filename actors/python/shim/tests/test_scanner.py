@@ -72,6 +72,10 @@ class Hooked:
         raise AttributeError(name)
 
 
+class Text(str):
+    pass
+
+
 class Table(dict):
     update = clear = None
 
@@ -81,7 +85,7 @@ class Row(list):
 
 
 Pair = collections.namedtuple("Pair", "left right")
-INSTANCES = (Plain, Other, Slotted, Both, Frozen, Hooked)
+INSTANCES = (Plain, Other, Slotted, Both, Frozen, Hooked, Text)
 LISTS = (list, Row)
 TABLES = (dict, Table, collections.defaultdict, collections.Counter)
 # The scanner hands these back. A copy has the very same ones.
@@ -135,7 +139,7 @@ def shape(root: object) -> list[object]:
                 work += [getattr(it, "__dict__", None), *(getattr(it, name, "unset") for name in Slotted.__slots__)]
             else:
                 work += it
-            found.append((kind, len(work) - before))
+            found.append((kind, len(work) - before, kind is Text and it[:]))
     return found
 
 
@@ -161,6 +165,7 @@ class Graph:
         a, b = self.new(depth - 1), self.new(depth - 1)
         if sort < 9:
             made = self.chance.choice(self.classes)()
+            made = Text(self.atom()) if type(made) is Text else made
             object.__setattr__(made, "a", a)
             return made
         tables = ({self.atom(): a, Plain(): b}, collections.defaultdict(len, a=a), collections.Counter({1: a}))
@@ -236,7 +241,7 @@ class Copier:
 
 def fingerprint(root: object) -> int:
     how = rules(layouts.to_compare, Singletons(), map(id, OUTSIDE), lambda: None)
-    return scanner.call(b"fingerprint", how, [root], lambda hidden: list(map(pickle.dumps, hidden)), [], False)
+    return scanner.call(b"fingerprint", how, [root], lambda hidden: [(it[:], vars(it)) if type(it) is Text else pickle.dumps(it) for it in hidden], [], False)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

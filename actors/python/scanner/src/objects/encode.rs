@@ -161,7 +161,11 @@ impl<'a> Encoder<'a> {
             _ if layout.is_raw => {
                 self.out().sized(op::BINGET, RAW)?;
                 self.foreign(it.class(), Form::Outside)?;
-                self.out().put(&[op::TUPLE1, op::REDUCE])
+                if layout.has_text {
+                    self.out().atom(it, Sort::Str)?;
+                }
+                self.out()
+                    .put(&[if layout.has_text { op::TUPLE2 } else { op::TUPLE1 }, op::REDUCE])
             }
             _ if layout.is_derived => {
                 self.foreign(it.class(), Form::Outside)?;

@@ -55,6 +55,8 @@ pub(super) struct Layout {
     has_attributes: bool,
     /// Pickle's opcodes would run code of the class, so the loader makes and fills the object.
     pub is_raw: bool,
+    /// The class is derived from `str`.
+    pub has_text: bool,
     /// The place in [`Reader::names`] of a list of `"__dict__"`, the class `dict` and the names of its slots.
     /// The first item is empty where no loader can set the `__dict__`.
     names: u16,
@@ -266,7 +268,7 @@ impl Reader {
         if !layout.is_derived {
             return Ok(matches!(layout.sort, Sort::List | Sort::Dict).then_some((it, layout.sort == Sort::Dict)));
         }
-        if layout.sort != Sort::Instance || !layout.has_attributes {
+        if layout.sort != Sort::Instance || !layout.has_attributes || layout.has_text {
             return Ok(None);
         }
         let (names, own) = (self.names[layout.names as usize].get(), it.attributes()?);
@@ -405,6 +407,7 @@ impl Reader {
                 has_own_hash: number(2)? != 0,
                 has_attributes: number(3)? != 0,
                 is_raw: number(4)? != 0,
+                has_text: number(7)? != 0,
                 names: self.names.len().try_into().map_err(|_| Stop::Refused)?,
             };
             self.name(answer.get().tuple_item(6)?)?;

@@ -209,7 +209,9 @@ impl Scan {
             self.reader.items(it, layout.sort)?;
         }
         let content = self.reader.content(it, layout, start)?;
-        let text = if layout.sort.has_content() {
+        let text = if layout.has_text {
+            Sort::Bytes.atom(it.utf8()?.get())
+        } else if layout.sort.has_content() {
             None
         } else {
             layout.sort.atom(it)
@@ -399,7 +401,7 @@ impl Scan {
             let class = self.outside(it.class())?;
             draft.map_or(Ok(()), |_| self.note_item(it.class(), class))?;
         }
-        let (mut weight, mut rank, mut marks) = (16, 1, 0);
+        let (mut weight, mut rank, mut marks) = (16 + if layout.has_text { it.text_len() } else { 0 }, 1, 0);
         let (mut rest, mut fetched) = (content.all(), 0);
         loop {
             let (signed, count, more) = self.reader.atoms.run(&self.reader.read[rest.clone()], signature);

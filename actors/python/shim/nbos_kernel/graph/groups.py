@@ -218,6 +218,11 @@ class Groups:
                     work.append(other)
         return reached
 
+    def joined_by(self, names: list[str], namespace: dict[str, Any]) -> dict[str, Group]:
+        """By key, the sealed groups to whose objects one of these names has just been bound. They are pickled whatever their seals say."""
+        owners = ((name, self.owner.get(id(namespace.get(name)))) for name in names)
+        return {it.key: it for name, it in owners if it is not None and it.seal is not None and not it.pins and name not in it.members}
+
     def loosen(self, members: Iterable[str], codes: Iterable[CodeType]) -> None:
         """This code is about to run and can reach these members. An object that it lets go has to end at once, as in any Python."""
         for group in {it.key: it for it in map(self.by_member.get, members) if it is not None}.values():

@@ -147,10 +147,10 @@ class Look:
 
     # What kept its shape.
 
-    def _verify(self, touched: Iterable[str]) -> list[str]:
+    def _verify(self, touched: list[str]) -> list[str]:
         """Look at groups one by one. Returns the members that need more than that."""
-        by_member, rest = self._session.groups.by_member, []
-        done: set[str] = set()
+        by_member, joined = self._session.groups.by_member, self._session.groups.joined_by(touched, self._session.namespace)
+        done, rest = set(joined), [member for group in joined.values() for member in group.members]
         for member in touched:
             group = by_member.get(member)
             if group is None:
@@ -298,7 +298,7 @@ class Look:
             with collector.held(), closing(scan), suppress(scanner.Refused):
                 self._restructure(touched, scan)
                 break
-            if is_for_content := scan.was_alone and not scan.recalled:
+            if is_for_content := scan.was_alone and not (scan.recalled or scan.leaves_out_more):
                 names = {name: id(session.namespace.get(name)) for name in self._at_hand}
                 self._may_scan = not names.items() <= self._refused.items()
                 self._refused.update(names)

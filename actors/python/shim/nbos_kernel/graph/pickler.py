@@ -134,7 +134,7 @@ class StatePickler(cloudpickle_package.Pickler):
         if cls is Orders:
             return list, (orders.of_pickled(self, self._is_copied_set),)
         if cls is Heap:  # it follows its call
-            obj.is_written = True
+            obj.mark_written()
             return tuple, ()
         if id(obj) in ORIGINALS.names:
             return originals.original, ORIGINALS.names[id(obj)]

@@ -342,8 +342,8 @@ class Walker:
         return is_queue and (self._may_enter or isinstance(self._cutter, AsLoaded)) and self.cuts(obj, lambda: items_of_queue(obj))
 
     def _enters(self, obj: Any) -> bool:
-        """False for an object that the scanner does not take for a node."""
-        if id(obj) in self._by_name:
+        """False for an object that the scanner does not take for a node, or to which a cycle has led the walk back."""
+        if id(obj) in self._by_name or self._seen.get(id(obj)) is self._member:
             return False
         if self.scan is None:
             raise NeedsScan

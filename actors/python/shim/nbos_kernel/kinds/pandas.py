@@ -179,7 +179,7 @@ class Moment(Kind):
 
 
 class Offset(Shown):
-    types = ("pandas._libs.tslibs.offsets.BaseOffset", "pandas._libs.tslibs.period._Period")
+    types = ("pandas._libs.tslibs.offsets.BaseOffset", "pandas._libs.tslibs.period._Period", "pandas._libs.interval.IntervalMixin")
 
 
 # The parts of a frame.

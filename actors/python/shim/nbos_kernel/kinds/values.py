@@ -5,6 +5,7 @@ from __future__ import annotations
 import array
 import datetime
 import decimal
+import functools
 import operator
 import pathlib
 import random
@@ -20,7 +21,8 @@ from nbos_kernel.compat import cloudpickle
 from nbos_kernel.internal.kinds import hints
 from nbos_kernel.objects.classify import SHARED_BYTES
 from nbos_kernel.objects.digests import Shown
-from nbos_kernel.objects.kind import Found, Kind, Sharing
+from nbos_kernel.objects.kind import Call, Found, Kind, Sharing
+from nbos_kernel.objects.rebuild import Context
 from nbos_kernel.settings import modules
 from nbos_kernel.stored import stored
 
@@ -121,6 +123,10 @@ class Match(Kind):
     exact = True
 
     def reduce(self, pickler: StatePickler, match: Any) -> Any:
+        if match.start() > match.pos and type(match.string) in (str, bytes) and not Context.has_older_nodes:
+            key = "matches", id(match.re), id(match.string), match.pos, match.endpos
+            search = pickler.made.setdefault(key, Call(Matches, match.re, match.string, match.pos, match.endpos))
+            return operator.getitem, (search, match.span())
         for how in ("match", "fullmatch", "finditer"):
             where = (match.re, how, match.string, match.pos, match.endpos, match.regs)
             try:
@@ -235,3 +241,27 @@ def match_again(pattern: Any, how: str, text: Any, start: int, end: int, regs: A
         if match is not None and match.regs == regs:
             return match
     raise LookupError(pattern)
+
+
+@stored("values.Matches")
+class Matches:
+    """The matches of one search, by their spans. Only a search from its start gives them their ``pos``, and it runs twice at most."""
+
+    def __init__(self, pattern: Any, text: Any, start: int, end: int) -> None:
+        self._search = functools.partial(pattern.finditer, short_text(text), start, end)
+        self._rest, self._last = self._search(), (-1, -1)
+        # The passed matches are kept once the spans have come out of order.
+        self._passed: dict[tuple[int, int], Any] | None = None
+
+    def __getitem__(self, span: tuple[int, int]) -> Any:
+        if span <= self._last and self._passed is None:
+            self._rest, self._passed = self._search(), {}
+        if self._passed and span in self._passed:
+            return self._passed[span]
+        for match in self._rest:
+            self._last = match.span()
+            if self._passed is not None:
+                self._passed[self._last] = match
+            if self._last == span:
+                return match
+        raise LookupError(span)

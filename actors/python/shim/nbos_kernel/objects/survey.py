@@ -36,10 +36,9 @@ _TEXT_HOLDERS = 8
 _SHORT = 16
 
 _VALUES = frozenset(
-    {int, float, bool, str, bytes, complex, type(None), decimal.Decimal}
+    {int, float, bool, str, bytes, complex, range, type(None), decimal.Decimal}
     | {datetime.date, datetime.datetime, datetime.time, datetime.timedelta, datetime.timezone}
 )
-_NUMPY_VALUES = frozenset("bool int8 int16 int32 int64 uint8 uint16 uint32 uint64 float16 float32 float64 str_".split())
 _TEXTS = frozenset({str, bytes})
 _CONTAINERS = frozenset({dict, list, tuple, set, frozenset, bytearray})
 # Instances of a class with one of these are more than their attributes, or run code when they are pickled, loaded or freed.
@@ -60,7 +59,9 @@ class Irregular(Exception):
 @functools.lru_cache(maxsize=4096)
 def is_value(cls: type) -> bool:
     """Whether the instances of a class cannot change, and travel as the pickle protocol says."""
-    return cls in _VALUES or (cls.__module__ == "numpy" and cls.__name__ in _NUMPY_VALUES)
+    numpy: Any = sys.modules.get("numpy") if cls.__module__ == "numpy" else None
+    # A row of a structured array is the one scalar that is a view.
+    return cls in _VALUES or (numpy is not None and issubclass(cls, numpy.generic) and not issubclass(cls, numpy.void))
 
 
 def is_record(cls: type) -> bool:

@@ -1,7 +1,7 @@
 """The *heap* of a group: its many plain objects, which the scanner reads and writes in place of the walk and the pickler.
 
 The walk hands over *entries*. The scan follows them up to *outside* objects, which it hands back. The heap travels in *units*, each a chunk
-that is known by its signature. Its outside objects are loaded before it, so none of them may lead back into it.
+that is known by its signature. Its outside objects are loaded before it, so all that they lead to has to be outside too.
 """
 
 from __future__ import annotations
@@ -27,11 +27,13 @@ from nbos_kernel.compat import stdlib, tables
 from nbos_kernel.internal.objects import layouts, loading, scanner
 from nbos_kernel.internal.objects.scanner import Refused
 from nbos_kernel.internal.wire import pages
+from nbos_kernel.objects import rebuild
 from nbos_kernel.objects.classify import ATOMS, is_a, is_notebook_class
 from nbos_kernel.objects.kind import Call, known
 from nbos_kernel.objects.libraries import library_of
 from nbos_kernel.objects.segments import Store, Stored
 from nbos_kernel.objects.singletons import Singletons
+from nbos_kernel.objects.survey import MANY
 from nbos_kernel.wire.chunks import CHUNK, Layout
 
 # A smaller unit stays in the group's stream (bytes).
@@ -77,6 +79,8 @@ _UNITS: weakref.WeakValueDictionary[int, Unit] = weakref.WeakValueDictionary()
 _COLUMNS: weakref.WeakValueDictionary[bytes, Column] = weakref.WeakValueDictionary()
 # The layouts on which the scanner's notes rest, by the identities of the classes.
 _LAYOUTS: dict[int, tuple[weakref.ref[type], layouts.Layout]] = {}
+# The addresses of plain objects to which outside objects have led. A later object at such an address only travels more slowly.
+_LEFT_OUT: set[int] = set()
 
 
 def rules(layout_of: Callable[[Any], layouts.Layout], singletons: Singletons, named: Iterable[int], check: Callable[[], None]) -> list[Any]:
@@ -93,8 +97,8 @@ class Scan:
         self.has_begun = False
         # Nodes whose pages were not written are not read. `close` counts them.
         self._may_recall, self.recalled = may_recall, 0
-        # A thread that begins during a walk with notes makes the scanner refuse.
-        self.was_alone = True
+        # A refusal need not come again if a thread has begun during a walk with notes, or if the next scan leaves out more objects.
+        self.was_alone, self.leaves_out_more = True, False
         self._member = ""
         # A unit that was found once has to be found again.
         self._units: list[Unit] = []
@@ -111,7 +115,8 @@ class Scan:
             last_thread = self._call(b"thread")
             takes_notes = alone and self._may_recall and _may_take_notes()
             trusts_notes = takes_notes and _same_layouts() and not self._store.chunks.distrusts
-            self._call(b"begin", rules(layout_of, self._singletons, self._named(), check), takes_notes and last_thread, trusts_notes)
+            how = rules(layout_of, self._singletons, [*self._named(), *_LEFT_OUT], check)
+            self._call(b"begin", how, takes_notes and last_thread, trusts_notes)
             self.has_begun = True
         if member != self._member:
             self._member = member
@@ -164,7 +169,7 @@ class Scan:
         if unit is None or not self._is_sent(signature):
             data, outside, values = self._call(command, index)
             if values:
-                data += _section_of(values)
+                data += _section_of(values, self._singletons)
             unit = _UNITS[signature] = Unit(data if len(data) < _INLINE else self._store.chunks.put(data), list(map(id, outside)), values)
         return unit
 
@@ -211,6 +216,8 @@ class Heap:
         }
         self.is_written = False
         self._used: dict[int, Call] = {}
+        # The nodes to which its outside objects lead.
+        self._early: set[int] = set()
 
     def reference(self, obj: Any) -> Call | None:
         """For a node of this heap."""
@@ -220,7 +227,21 @@ class Heap:
         number = scanner.met(id(obj))
         if number is None or number // scanner.BLOCK not in self._blocks:
             return None
+        if not self.is_written and len(self._early) < MANY:
+            self._early.add(id(obj))
+            return None
         return self._use(id(obj), Call(loading.node, self.call, number))
+
+    def mark_written(self) -> None:
+        """The pickle has the outside objects and the units."""
+        if self._early:
+            if len(_LEFT_OUT) > 8 * MANY:
+                _LEFT_OUT.clear()
+            else:
+                self._scan.leaves_out_more = not self._early <= _LEFT_OUT
+            _LEFT_OUT.update(self._early)
+            raise Refused
+        self.is_written = True
 
     def elements(self, array: Any) -> Call | None:
         return self._use(id(array), self._arrays[id(array)]) if id(array) in self._arrays else None
@@ -292,20 +313,26 @@ def _versions(array: Any) -> list[bytes]:
 
 
 class _ValuePickler(pickle.Pickler):
+    singletons: Singletons
+
     def reducer_override(self, obj: Any) -> Any:
         """A value may hold an object of the notebook, as a date does its time zone."""
         if is_notebook_class(obj) if is_a(obj, type) else (obj if type(obj) is FunctionType else type(obj)).__module__ == "__main__":
             raise Refused
-        # Two times are subtracted by the wall clock only if they have the very same zone, and each unit would get its own.
-        if is_a(obj, datetime.tzinfo) and type(obj) is not datetime.timezone and pickle.loads(pickle.dumps(obj)) is not obj:
-            raise Refused
+        if is_a(obj, datetime.tzinfo) and type(obj) is not datetime.timezone:
+            if (found := self.singletons.find(obj)) is not None:
+                return rebuild.singleton, found
+            # Each unit gets its own zone. If its offset varies, two times need the very same one to be subtracted by the wall clock.
+            if obj.utcoffset(None) is None and pickle.loads(pickle.dumps(obj)) is not obj:
+                raise Refused
         return NotImplemented
 
 
-def _section_of(values: list[Any]) -> bytes:
-    file = io.BytesIO()
+def _section_of(values: list[Any], singletons: Singletons) -> bytes:
+    pickler = _ValuePickler(file := io.BytesIO(), 5)
+    pickler.singletons = singletons
     try:
-        _ValuePickler(file, 5).dump(values[::-1])
+        pickler.dump(values[::-1])
     except MemoryError:
         raise
     except Exception as error:

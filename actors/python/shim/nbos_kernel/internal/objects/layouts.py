@@ -17,7 +17,7 @@ from nbos_kernel.compat import sets
 from nbos_kernel.internal.objects.slot_hooks import HOOKS, only_pass_slots
 from nbos_kernel.objects.classify import defines, is_notebook_class
 from nbos_kernel.objects.digests import Named
-from nbos_kernel.objects.kind import Sharing, known
+from nbos_kernel.objects.kind import Kind, Sharing, known
 from nbos_kernel.objects.survey import is_value
 
 # As in `reader.rs`.
@@ -38,6 +38,10 @@ _MANAGED_DICT, _HAVE_GC = 1 << 4, 1 << 14
 DESCRIBERS: dict[type, Callable[[Any], tuple[Any, ...]]] = {}
 
 
+class WithoutHooks(Kind):
+    """The `reduce` of such a kind copies just the attributes, so the scanner may do that in its place."""
+
+
 class Layout(NamedTuple):
     sort: Sort
     is_derived: bool = False
@@ -46,9 +50,11 @@ class Layout(NamedTuple):
     slots: tuple[Any, ...] = ()
     is_raw: bool = False
     can_share_attributes: bool = True
+    # The instances are texts with attributes.
+    has_text: bool = False
 
     def for_scanner(self, singletons: list[int]) -> tuple[Any, ...]:
-        return *self[:4], self.is_raw, ["__dict__" if self.can_share_attributes else "", dict, *self.slots], singletons
+        return *self[:4], self.is_raw, ["__dict__" if self.can_share_attributes else "", dict, *self.slots], singletons, self.has_text
 
 
 _OTHER = Layout(Sort.OTHER)
@@ -56,6 +62,10 @@ _OTHER = Layout(Sort.OTHER)
 
 def to_compare(cls: Any) -> Layout:
     """For a fingerprint. The scanner reads an object if all its state is in Python's own containers and attributes."""
+    return _OTHER if (layout := _in_memory(cls)).has_text else layout
+
+
+def _in_memory(cls: Any) -> Layout:
     if cls in _BUILTINS and cls is not object:
         return Layout(_SORTS[cls])
     if issubclass(cls, type):
@@ -71,10 +81,11 @@ def to_compare(cls: Any) -> Layout:
             return _OTHER
         base, slots = base.__base__, slots | own
     slots |= _slots(base)
-    if _SORTS[base] < Sort.INSTANCE or cls.__itemsize__ != base.__itemsize__ or any(_nearest(cls, it) is not slots[it] for it in slots):
+    sort = Sort.INSTANCE if base is str else _SORTS[base]
+    if sort < Sort.INSTANCE or cls.__itemsize__ != base.__itemsize__ or any(_nearest(cls, it) is not slots[it] for it in slots):
         return _OTHER
     has_own_hash = all(_nearest(cls, "__hash__") is not it for it in (None, base.__hash__))
-    return Layout(_SORTS[base], True, has_own_hash, cls.__dictoffset__ != 0, tuple(slots))
+    return Layout(sort, True, has_own_hash, cls.__dictoffset__ != 0, tuple(slots), has_text=base is str)
 
 
 def to_copy(cls: Any) -> Layout:
@@ -87,9 +98,11 @@ def to_copy(cls: Any) -> Layout:
         return Layout(Sort.DESCRIBED, slots=(DESCRIBERS[cls],))
     if issubclass(cls, (set, frozenset)) and not sets.IS_KNOWN:
         return _OTHER
-    layout = to_compare(cls)
+    layout = _in_memory(cls)
     if not layout.is_derived or cls is collections.defaultdict or cls is collections.Counter:
         return _OTHER if layout.sort in (Sort.VALUE, Sort.ORDERED) else layout
+    if isinstance(getattr(known(cls).reduce, "__self__", None), WithoutHooks):
+        return layout._replace(is_raw=True)
     if known(cls).reduce or cls in copyreg.dispatch_table:
         return _OTHER
     if cls is SimpleNamespace:
@@ -106,9 +119,10 @@ def to_copy(cls: Any) -> Layout:
         return _OTHER if layout.has_attributes or hooks & _HOOKS else layout
     if layout.sort > Sort.DICT or (layout.has_attributes and type(_nearest(cls, "__dict__")) is not GetSetDescriptorType):
         return _OTHER
-    if hooks and not (hooks == HOOKS and layout.sort is Sort.INSTANCE and only_pass_slots(cls, layout.slots)):
+    if hooks and not (hooks == HOOKS and layout.sort is Sort.INSTANCE and not layout.has_text and only_pass_slots(cls, layout.slots)):
         return _OTHER
-    return layout._replace(is_raw=layout.sort is not Sort.INSTANCE or not defined.isdisjoint(("__new__", "__setstate__", "__getattr__")))
+    has_content = layout.sort is not Sort.INSTANCE or layout.has_text
+    return layout._replace(is_raw=has_content or not defined.isdisjoint(("__new__", "__setstate__", "__getattr__")))
 
 
 def to_copy_beside_threads(cls: Any) -> Layout:

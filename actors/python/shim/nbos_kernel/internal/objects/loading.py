@@ -238,6 +238,8 @@ def _raw(it: Any, items: Any = None, attributes: Any = None) -> Any:
     """Makes an instance of a class, or fills one, without code of that class."""
     if items is None:
         return _base(it).__new__(it)
+    if type(items) is str:
+        return str.__new__(it, items)
     if items:
         dict.update(it, zip(items[::2], items[1::2])) if isinstance(it, dict) else list.extend(it, items)
     if attributes:
