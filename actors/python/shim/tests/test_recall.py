@@ -149,7 +149,9 @@ def intrude(frame, event, _):
         call_back(rows[30_000].reverse)
 """
     with moving() as session:
-        session.run(CALL_BACK, intrude, "import sys; rows = [[n, 0] for n in range(40_000)]", "len(rows)", "sys.setprofile(intrude)", "len(rows)")
+        session.run(
+            CALL_BACK, intrude, "import sys; rows = [[n, 0] for n in range(40_000)]", "len(rows)", "sys.setprofile(intrude)", "len(rows)"
+        )
         session.crash()
         assert session.run("rows[30_000]") == "[0, 30000]"
 

@@ -241,7 +241,11 @@ class Copier:
 
 def fingerprint(root: object) -> int:
     how = rules(layouts.to_compare, Singletons(), map(id, OUTSIDE), lambda: None)
-    return scanner.call(b"fingerprint", how, [root], lambda hidden: [(it[:], vars(it)) if type(it) is Text else pickle.dumps(it) for it in hidden], [], False)
+    return scanner.call(b"fingerprint", how, [root], explain, [], False, [], [])
+
+
+def explain(hidden: list) -> list:
+    return [(it[:], vars(it)) if type(it) is Text else pickle.dumps(it) for it in hidden]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

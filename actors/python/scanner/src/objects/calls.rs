@@ -63,7 +63,10 @@ pub(super) fn serve(request: Object) -> Result<Owned> {
             let mut fingerprint = Fingerprint::new(&state.numbers, Reader::new(argument)?)?;
             fingerprint.counts = index(request.list_item(5)?)? != 0;
             let (root, explain) = (request.list_item(2)?.hold(), request.list_item(3)?);
-            return Owned::integer(fingerprint.of(root, explain, integers(request.list_item(4)?))? as i64);
+            let signature = fingerprint.of(root, explain, integers(request.list_item(4)?))?;
+            let is_met = |it| fingerprint.place(it as usize).is_some();
+            let fits = integers(request.list_item(6)?).all(is_met) && !integers(request.list_item(7)?).any(is_met);
+            return Owned::integer(fits.then_some(signature).ok_or(Stop::Refused)? as i64);
         }
         (command, Some(scan)) => {
             scan.reader.reset();

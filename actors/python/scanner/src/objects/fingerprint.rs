@@ -40,7 +40,7 @@ impl<'a> Fingerprint<'a> {
 
     /// `explain` takes a list of hidden objects and gives their descriptions. The objects at the addresses `tokens` and the nodes of
     /// scans count with their identities too: an equal object in their place may belong to another variable.
-    pub(super) fn of(mut self, mut root: Owned, explain: Object, tokens: impl Iterator<Item = i64>) -> Result<u64> {
+    pub(super) fn of(&mut self, mut root: Owned, explain: Object, tokens: impl Iterator<Item = i64>) -> Result<u64> {
         loop {
             self.waiting.try_push(root.get())?;
             while let Some(it) = self.waiting.pop() {
@@ -53,11 +53,14 @@ impl<'a> Fingerprint<'a> {
             root = self.reader.call(explain, unread.get())?;
         }
         Ok(tokens.fold(self.signature, |all, token| {
-            let address = token as usize;
-            let place = self.hidden.get(&address).copied().or_else(|| self.places.get(address));
-            let place = place.filter(|it| self.met[*it as usize].get().address() == address);
-            mix(all, place.map_or(u64::MAX, u64::from))
+            mix(all, self.place(token as usize).map_or(u64::MAX, u64::from))
         }))
+    }
+
+    /// The place of the object at this address in the order in which all were met.
+    pub(super) fn place(&self, address: usize) -> Option<u32> {
+        let place = self.hidden.get(&address).copied().or_else(|| self.places.get(address));
+        place.filter(|it| self.met[*it as usize].get().address() == address)
     }
 
     fn visit(&mut self, it: Object) -> Result {

@@ -54,6 +54,8 @@ class Context:
 
     cutter: Cutter
     heap: Heap | None = None
+    # `Codec.dump` leaves its pickler's memo here.
+    memo: Any = None
 
 
 class Codec:
@@ -156,6 +158,8 @@ class Codec:
             of=made,
             context=context,
         )
+        if context is not None:
+            context.memo = pickler.memo
         length = sum(memoryview(part).nbytes for part in skeletons)
         return Payload([SKELETON_LENGTH.pack(length), *skeletons, *sink.parts], sink.buffers, pins | pickler.pins)
 

@@ -19,6 +19,7 @@ from nbos_kernel.objects.pins import BOOK, Pin
 from nbos_kernel.settings.history import OUTPUT_NAME
 from nbos_kernel.settings.places import PLACE_PREFIX, is_place
 from nbos_kernel.wire.chunks import Layout
+from nbos_kernel.wire.delta import Packed
 from nbos_kernel.wire.streams import PART_MIN
 
 CLASS_PREFIX = "@class:"
@@ -100,6 +101,10 @@ class Group:
     # See ``seals`` and ``heap``.
     seal: int | None = None
     units: list[Unit | Column] = field(default_factory=list)
+    # See ``appendix``: the stream as it was sent, the numbers of the tokens in it, and the same group without its appendix.
+    packed: Packed | None = None
+    numbers: dict[int, int] = field(default_factory=dict)
+    core: Group | None = None
     # Of a group that was loaded: segments that the next version need not load again.
     untouched: Untouched | None = None
     # The number of the first cell whose change the stored version may lack (``stale``); 0 if it lacks none.
@@ -119,6 +124,7 @@ class Group:
     def unsent(self) -> None:
         """Others do not have its content."""
         self.fingerprint, self.received, self.held, self.flat, self.seal, self.looked = b"unsent", None, NOTHING, None, None, -1
+        self.packed = self.core = None
 
     @property
     def needed(self) -> bool:
@@ -217,11 +223,6 @@ class Groups:
                 if other not in reached and other in self.by_member:
                     work.append(other)
         return reached
-
-    def joined_by(self, names: list[str], namespace: dict[str, Any]) -> dict[str, Group]:
-        """By key, the sealed groups to whose objects one of these names has just been bound. They are pickled whatever their seals say."""
-        owners = ((name, self.owner.get(id(namespace.get(name)))) for name in names)
-        return {it.key: it for name, it in owners if it is not None and it.seal is not None and not it.pins and name not in it.members}
 
     def loosen(self, members: Iterable[str], codes: Iterable[CodeType]) -> None:
         """This code is about to run and can reach these members. An object that it lets go has to end at once, as in any Python."""

@@ -7,12 +7,9 @@ cannot be captured costs its own group at most; a look that is interrupted leave
 
 from __future__ import annotations
 
-import operator
-import sys
 import time
 from collections.abc import Container, Iterable
 from contextlib import closing, suppress
-from types import ModuleType
 from typing import Any
 
 from nbos_kernel.graph.codec import Context, stand_in
@@ -30,11 +27,10 @@ from nbos_kernel.graph.groups import (
 )
 from nbos_kernel.graph.session import Session
 from nbos_kernel.graph.walk import Facts, Walker, nans_of
-from nbos_kernel.internal.graph import seals
+from nbos_kernel.internal.graph import appendix, flat, seals
 from nbos_kernel.internal.graph.stale import passes
 from nbos_kernel.internal.objects import scanner
 from nbos_kernel.internal.objects.heap import Heap, Scan
-from nbos_kernel.objects.classify import ATOMS
 from nbos_kernel.objects.pins import BOOK, is_absent, pin_of
 from nbos_kernel.objects.segments import Cutter, remember
 from nbos_kernel.settings import collector
@@ -51,11 +47,8 @@ from nbos_kernel.wire.delta import (
 )
 from nbos_kernel.wire.streams import Payload
 
-# Containers up to this length are compared item by item with what was in them.
-SNAPSHOT = 1 << 17
 # A heap of so many nodes does not fit the processor's cache.
 _MANY_NODES = 50_000
-Content = tuple[tuple[Any, ...], tuple[Any, ...]]
 
 INTERRUPTED = "NB0906: its replication was interrupted; it is sent after the next cell that touches it, or when the kernel is idle"
 NO_MEMORY = "NB0904: it could not be captured: the process is short of memory"
@@ -137,7 +130,7 @@ class Look:
                 if member in self._session.groups.unreached:
                     continue
                 if group.held is not NOTHING:
-                    if group.held is namespace.get(member, self) and _stays(group.held):
+                    if group.held is namespace.get(member, self) and flat.stays(group.held):
                         continue
                 elif group.flat is not None and self._still_flat(group, namespace.get(member)):
                     group.looked = self._session.groups.doubts
@@ -149,10 +142,14 @@ class Look:
 
     def _verify(self, touched: list[str]) -> list[str]:
         """Look at groups one by one. Returns the members that need more than that."""
-        by_member, joined = self._session.groups.by_member, self._session.groups.joined_by(touched, self._session.namespace)
-        done, rest = set(joined), [member for group in joined.values() for member in group.members]
+        groups, done, rest = self._session.groups, set[str](), list[str]()
+        for key, aliases in appendix.wanted(self._session, touched).items():
+            members = groups.by_key[key].members
+            with self._session.costs.of(members):
+                rest += () if not self._give_way and self._appends(groups.by_key[key], aliases) else members
+            done.add(groups.by_member[members[0]].key)
         for member in touched:
-            group = by_member.get(member)
+            group = groups.by_member.get(member)
             if group is None:
                 rest.append(member)
             elif group.key not in done:
@@ -165,6 +162,21 @@ class Look:
                     else:
                         rest += group.members
         return rest
+
+    def _appends(self, old: Group, aliases: list[str]) -> bool:
+        session = self._session
+        if (extended := appendix.extend(session, old, aliases, self._current, self._named_nans())) is None:
+            return False
+        group, packed = extended
+        for name in group.names:
+            if name in session.groups.by_member:
+                session.groups.remove(session.groups.by_member[name])
+            session.bindings.note(name, id(session.namespace[name]))
+        session.groups.add(group)
+        if packed is not None:
+            self._dirty.add(group.key)
+            self._changed.append((group, _rank(session.values(group)), packed))
+        return True
 
     def _same_shape(self, group: Group) -> bool:
         session = self._session
@@ -197,7 +209,7 @@ class Look:
             return False  # the other way keeps its stored version
         except Exception:  # noqa: BLE001 - the other way isolates what is wrong with it
             return False
-        group.facts, group.fingerprint, group.layouts, group.seal = facts, fingerprint, layouts, None
+        group.facts, group.fingerprint, group.layouts, group.seal, group.packed = facts, fingerprint, layouts, None, None
         for name in group.names:
             session.bindings.note(name, id(values[name]))
         if payload.pins or group.pins:
@@ -207,10 +219,10 @@ class Look:
             group.received = None  # others have this content now
             self._dirty.add(group.key)
             self._changed.append((group, _rank(values), packed))
-        _quick(group, values, payload)
+        flat.note(group, values, payload)
         self._pickled.append(group)
         took = time.perf_counter() - start
-        session.groups.measured(group, 0.0 if group.held is not NOTHING else took if group.flat is None else _cost(group.flat))
+        session.groups.measured(group, 0.0 if group.held is not NOTHING else took if group.flat is None else flat.cost(group.flat))
         return True
 
     def _is_sealed(self, group: Group) -> bool:
@@ -251,7 +263,7 @@ class Look:
         """The quick way for a container of values that cannot change: the same one with the same content?"""
         if id(value) != group.facts.tokens[0]:
             return False
-        return _is_still(value, group.flat)
+        return flat.is_still(value, group.flat)
 
     def _value(self, member: str, classes: dict[str, Any]) -> Any:
         """Raises KeyError when the member is gone."""
@@ -429,6 +441,8 @@ class Look:
             before = self._old.get(group.key)
             unchanged = before is not None and before.same(group) and before.key not in self._dirty
             packed = None if unchanged else pack(payload, group.layouts, session.chunks)
+            if sent := packed or (before and before.packed):
+                appendix.prepare(group, context.memo, sent)
         except Exception as error:
             if self._postpones(error, group.members):
                 return []
@@ -439,9 +453,9 @@ class Look:
             why = f"NB0904: it could not be captured: {str(error) or type(error).__name__}"
             self._failed_classes.update({member: why for member in group.members if is_class(member)})
             return self._stand_ins(group, values, why)
-        _quick(group, values, payload)
+        flat.note(group, values, payload)
         if group.held is NOTHING:
-            group.cost = group.last = _guess(group, payload) if group.flat is None else _cost(group.flat)
+            group.cost = group.last = _guess(group, payload) if group.flat is None else flat.cost(group.flat)
         self._pickled.append(group)
         session.groups.add(group)
         if packed is not None:
@@ -546,48 +560,6 @@ def _has_foreign_pins(group: Group) -> bool:
 
 def _guess(group: Group, payload: Payload) -> float:
     return guess(payload.size, sum(map(len, payload.buffers)), group.facts)
-
-
-def _quick(group: Group, values: dict[str, Any], payload: Payload) -> None:
-    """Note what the next look at a lone variable can do without a pickle."""
-    group.held, group.flat, group.size = NOTHING, None, payload.size
-    if len(values) == 1 and is_variable(group.members[0]):
-        (value,) = values.values()
-        facts = group.facts
-        if type(value) in ATOMS and not facts.identities:
-            group.held = value
-        elif type(value) is ModuleType:
-            if not (facts.tokens or facts.uses or facts.by_name):
-                group.held = value
-        elif len(facts.tokens) == 1 + len(facts.entries) and facts.tokens[0] == id(value) and not facts.by_name and not facts.types:
-            group.flat = _content(value)
-
-
-def _stays(held: Any) -> bool:
-    """Whether what cannot change still travels as it did: a module by its name, while it is found there."""
-    return type(held) is not ModuleType or sys.modules.get(held.__name__) is held
-
-
-def _content(value: Any) -> Content | None:
-    """The items of a short list, set or dictionary of values that cannot change; None for any other."""
-    kind = type(value)
-    if not (kind is list or kind is set or kind is dict) or len(value) > SNAPSHOT or not ATOMS.issuperset(map(type, value)):
-        return None
-    if kind is dict and not ATOMS.issuperset(map(type, value.values())):
-        return None
-    return tuple(value), tuple(value.values()) if kind is dict else ()
-
-
-def _is_still(value: Any, content: Content) -> bool:
-    items, values = content
-    if len(value) != len(items) or not all(map(operator.is_, value, items)):
-        return False
-    return not values or all(map(operator.is_, value.values(), values))
-
-
-def _cost(content: Content) -> float:
-    """Seconds that the quick comparison takes, about."""
-    return 1.5e-6 + 20e-9 * (len(content[0]) + len(content[1]))
 
 
 def _rank(values: dict[str, Any]) -> int:

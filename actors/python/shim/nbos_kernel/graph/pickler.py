@@ -2,7 +2,7 @@
 
 The payload of a group is ``u32le skeleton length | skeletons | state``. The skeletons are a pickled
 list (empty for most groups), the state is one pickle of ``(variables, class states)``: one pickle, so
-that aliases survive. In released state a further pickle may follow, the *appendix*, with variables that refer to objects of the first.
+that aliases survive. A further pickle may follow, the *appendix*, with variables that refer to objects of the first.
 """
 
 from __future__ import annotations

@@ -199,6 +199,10 @@ class Block(Kind):
 class SeriesManager(Kind):
     types = ("pandas.core.internals.managers.SingleBlockManager",)
 
+    def children(self, manager: Any) -> Iterable[Any]:
+        """Its cache is left out, because any read of the series would break the seal."""
+        return *manager.blocks, *manager.axes
+
     def reduce(self, pickler: StatePickler, manager: Any) -> Any:
         """What pandas says of it leaves out with whom it shares its memory."""
         return make_manager, (type(manager), manager.blocks[0], manager.axes[0])

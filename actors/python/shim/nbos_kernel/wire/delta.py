@@ -7,7 +7,7 @@ from typing import Any
 
 from nbos_kernel.wire.chunks import Chunks, Layout
 from nbos_kernel.wire.frames import Buffer, as_bytes_view
-from nbos_kernel.wire.streams import Payload
+from nbos_kernel.wire.streams import IN_BUFFERS, Payload
 
 # Ranks of the contract: a fresh process is rebuilt in this order.
 RANK_IMPORTS, RANK_DEFINITIONS, RANK_VARIABLES, RANK_HISTORY = 1, 2, 3, 4
@@ -73,6 +73,14 @@ def pack(payload: Payload, layouts: list[Layout], chunks: Chunks) -> Packed:
     packed = spill(payload, chunks)
     packed.buffers += layouts
     return packed
+
+
+def append(packed: Packed, data: bytes, chunks: Chunks) -> Packed:
+    """The same payload with more bytes at the end of its stream."""
+    if packed.inline[0] == b"\0":
+        return pack(Payload([*packed.inline[1:], data]), packed.buffers, chunks)
+    _, pieces = IN_BUFFERS.unpack(packed.inline[0])
+    return Packed([IN_BUFFERS.pack(1, pieces + 1)], packed.size, [*packed.buffers[:pieces], chunks.put(data), *packed.buffers[pieces:]])
 
 
 def spill(payload: Payload, chunks: Chunks) -> Packed:

@@ -22,7 +22,7 @@ from nbos_kernel.wire.frames import Buffer, as_bytes_view
 BUFFER_MIN = 64 << 10
 # A part of a stream from here on starts a buffer of its own, so that what comes before it does not move it.
 PART_MIN = 1 << 20
-_IN_BUFFERS = struct.Struct("<BI")
+IN_BUFFERS = struct.Struct("<BI")
 
 
 class Sink:
@@ -86,7 +86,7 @@ class Payload:
                 pieces.append([])
             pieces[-1].append(part)
             after_large = large
-        return _IN_BUFFERS.pack(1, len(pieces)), pieces
+        return IN_BUFFERS.pack(1, len(pieces)), pieces
 
 
 @dataclass
@@ -103,7 +103,7 @@ class Body:
     @property
     def pieces(self) -> int:
         """How many of the buffers hold the stream."""
-        return 0 if self.inline[:1] == b"\0" else _IN_BUFFERS.unpack_from(self.inline)[1]
+        return 0 if self.inline[:1] == b"\0" else IN_BUFFERS.unpack_from(self.inline)[1]
 
     def fingerprint(self) -> bytes:
         """As `Payload.fingerprint`."""

@@ -7,6 +7,7 @@ reduce value, and the scanner goes on with that. Large memory counts by `Chunks.
 from __future__ import annotations
 
 import pickle
+from collections.abc import Iterable
 from typing import Any
 
 from nbos_kernel.graph.groups import Group, is_class, scan_cost, segments_cost
@@ -37,14 +38,15 @@ def is_worth(group: Group) -> bool:
     return spared >= _WORTH + scan_cost(facts)
 
 
-def of(session: Session, group: Group, nans: frozenset[int]) -> int | None:
-    """None if the scanner cannot tell."""
+def of(session: Session, group: Group, nans: frozenset[int], inside: Iterable[int] = (), outside: Iterable[int] = ()) -> int | None:
+    """None if the scanner cannot tell, or unless the group has objects at all addresses `inside` and at none `outside`."""
     codec, facts = session.codec, group.facts
     how = rules(layouts.to_compare, codec.singletons, [*codec.by_name, *nans], codec.check or (lambda: None))
     # Only its reference count shows that an object is still private to a segment.
     counts = any(segment.ids for cut in facts.cuts.values() for segment in cut.segments)
     try:
-        return int(scanner.call(b"fingerprint", how, session.values(group), _Describer(session, group), facts.tokens, counts))
+        values, describer = session.values(group), _Describer(session, group)
+        return int(scanner.call(b"fingerprint", how, values, describer, facts.tokens, counts, [*inside], [*outside]))
     except Interrupted:
         raise
     except (Exception, scanner.Refused):  # noqa: BLE001 - the look that follows deals with errors of libraries

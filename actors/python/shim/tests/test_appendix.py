@@ -1,0 +1,64 @@
+"""An alias into a graph that only Python can pickle costs no new pickle, and is the same object after a crash."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from beside import CRASH, MOVE, check_beside_plain
+from test_heaps import fails
+from test_reading import Watched, session  # noqa: F401
+
+# ruff: noqa: F811 - the fixture is imported
+
+TREE = "import xml.etree.ElementTree as ET; root = ET.fromstring('<r>' + '<a x=\"1\"><b/></a>' * {} + '</r>')"
+
+
+@pytest.mark.parametrize("size", [300, 3000], ids=["inline", "chunks"])
+def test_an_alias_needs_no_walk(session: Watched, size: int) -> None:
+    session.run(TREE.format(size) + "; one = None")
+    session.looks()
+    for code in ("one = root[5]", "root[6][0]", "some = root[7:9]", "pair = same = one, root[1]", "len(root)"):
+        session.run(code)
+        assert "cell:root" not in session.looks(), code
+    checks = ["one is root[5] is pair[0]", "root[6][0] in Out.values()", "some == root[7:9]", "pair is same"]
+    assert fails(session, checks) == "[]"
+
+
+def test_a_tuple_of_the_group_is_not_taken_for_a_new_slice() -> None:
+    check_beside_plain([TREE.format(400) + "; pairs = [(root[1], root[2])]", "pair = pairs[0]", CRASH, "pair is pairs[0]"])
+
+
+STEPS = """
+{a} = root[{n}]
+{a} = root[{n}]
+{a} = root[{n}:{n} + 2]
+{a} = {b}
+{a} = [{b}]
+{a} = {n}
+del {a}; {a} = None
+root[{n}].set('x', '{n}'); {a} = root[{n}]
+root[{n}] = ET.fromstring('<a x="1"><b/></a>'); {a} = root[{n}]
+type({a}) is list and {a}.append(root[{n}])
+type({a}) is list and {a}.append({n})
+{a} = root[{n}:{n} + 2]; box.append({a})
+box.append({a})
+""".strip().splitlines()
+SHOWN = """
+def shown(it, seen):
+    if type(it) is list:
+        seen.append(it)
+        return [other is it for other in seen].index(True), [shown(part, seen) for part in it]
+    return (it in root[:] and root[:].index(it), it.get('x')) if type(it) is ET.Element else it
+"""
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.heavy) for seed in range(1, 6))])
+def test_random_aliases_and_changes_equal_those_of_a_plain_kernel(seed: int) -> None:
+    chance, steps = random.Random(seed), [TREE.format(400), SHOWN]
+    for turn in range(6):
+        names = [f"{it}{turn}" for it in "abz"]
+        steps.append(f"{' = '.join(names)} = 0; box = []; root.set('turn', '{turn}')")
+        steps += [chance.choice(STEPS).format(a=chance.choice(names), b=chance.choice(names), n=chance.randrange(9)) for _ in range(5)]
+        steps += [CRASH if turn % 3 else MOVE, f"print(shown([{', '.join(names)}, box], []))"]
+    check_beside_plain(steps)
