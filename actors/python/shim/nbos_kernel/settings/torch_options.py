@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import sys
+import warnings
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -22,6 +24,28 @@ _FLAGS = (
 _ATTENTION = ("flash", "mem_efficient", "math", "cudnn")
 # Where float32 may be computed with less precision: backend and operator. One without a value of its own follows one before it.
 _PRECISIONS = (("generic", "all"), *((backend, it) for backend in ("cuda", "mkldnn") for it in ("all", "matmul", "conv", "rnn")))
+# The further switches whose compiled setters a cell has led to, by the setters' names, with their values before that.
+_MET: dict[str, tuple[Row, bool]] = {}
+_ASKED: set[str] = set()
+_SETTER = re.compile(r"(_?|_jit_)set_(\w+)")
+
+
+def meet(name: str) -> None:
+    """Code that is about to run may call this function of ``torch._C``. Others are not asked, because some getters look for GPUs."""
+    if name in _ASKED or not (words := _SETTER.fullmatch(name)) or not hasattr(core := sys.modules.get("torch._C"), name):
+        return
+    getters = (getattr(core, words[1] + it + words[2], None) for it in ("get_", "is_", ""))
+    get = _flushes_denormals if name == "set_flush_denormal" else next(filter(None, getters), None)
+    if get is not None:
+        _ASKED.add(name)
+        with warnings.catch_warnings():
+            warnings.simplefilter("error")  # an outdated getter would warn after each cell
+            if type(before := _ask(get)) is bool:
+                _MET[name] = _row(name, get, getattr(core, name)), before
+
+
+def _flushes_denormals() -> bool:
+    return sys.float_info.min / 2 == 0
 
 
 class Torch(Switches):
@@ -43,6 +67,7 @@ class Torch(Switches):
             return None
         if not self._started:
             self._begin(torch)
+        self._add_met()
         return super().read()
 
     def unchanged(self, scope: Scope) -> bool:
@@ -51,7 +76,7 @@ class Torch(Switches):
             self._sets_threads = "set_num_threads" in scope.names
             return torch is None
         try:
-            seen: Any = self._quickly(torch), [_ask(get) for _, get, _ in self._of_gpus]
+            seen: Any = self._quickly(torch), [_ask(get) for _, get, _ in (*self._of_gpus, *(row for row, _ in _MET.values()))]
         except AttributeError:  # another version
             return False
         same, self._seen = seen == self._seen, seen
@@ -86,7 +111,16 @@ class Torch(Switches):
 
         if not self._started:
             self._begin(torch)
+        for name in value:
+            meet(name)
+        self._add_met()
         super().write(value)
+
+    def _add_met(self) -> None:
+        """These come first, so that a fixed row for the same switch has the last word."""
+        for name, (row, before) in _MET.items():
+            if name not in self._start:
+                self.table, self._start[name] = (row, *self.table), before
 
     def _begin(self, torch: Any) -> None:
         """Its defaults, which are the same everywhere but for the number of threads."""

@@ -18,7 +18,7 @@ from nbos_kernel.internal.settings.census import Change
 from nbos_kernel.objects.classify import ATOMS, defines, is_a
 from nbos_kernel.objects.libraries import KNOWN
 from nbos_kernel.objects.originals import MISSING
-from nbos_kernel.settings import holders, patches, statements, tables
+from nbos_kernel.settings import holders, patches, statements, tables, torch_options
 from nbos_kernel.settings.holders import ATTRIBUTE, CONTENT, ITEM, Path
 from nbos_kernel.settings.modules import is_made_here
 from nbos_kernel.settings.watches import PROPERTY, THIN, ask
@@ -51,6 +51,8 @@ class Glance:
             for it in (namespace.get(name, sys.modules.get(name)) for name in code.co_names):
                 if type(it) is FunctionType:
                     self._call(it, None, None)
+                elif type(it) is BuiltinFunctionType:
+                    torch_options.meet(it.__name__)
                 elif type(it) not in ATOMS and _is_observed(it) and (path := holders.path_of(it)) is not None:
                     self._note(it, path, code, None)
 
@@ -82,6 +84,10 @@ class Glance:
             if type(method) in (FunctionType, classmethod, staticmethod) and (user is None or _only_passes_on(code)):
                 for function in holders.functions_of(method)[-1:]:
                     self._call(function, None if is_module else holder, path)
+            if type(value) is BuiltinFunctionType:
+                torch_options.meet(value.__name__)
+            elif is_a(value, type) and user is None and name[:4] == "set_" and type(vars(value).get("__init__")) is FunctionType:
+                self._call(vars(value)["__init__"], None, None)  # a setter that also serves a ``with`` is a class
             if is_a(value, ModuleType, type):
                 if _is_observed(value) and (own_path := holders.path_of(value)) is not None:
                     self._note(value, own_path, code, user)
